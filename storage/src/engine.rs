@@ -37,7 +37,7 @@ pub trait Engine: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
     /// Calls `visit` for the keys from `from` (included) to `to` (excluded; `None`: the end), ascending, until it
-    /// returns `false`. The whole scan sees the state in which it began. If an entry cannot be read, `visit` gets an
+    /// returns `false`. The whole scan sees the state of one moment at its start. If an entry cannot be read, `visit` gets an
     /// error, and the scan ends.
     fn scan(
         &self,

@@ -1,12 +1,13 @@
 //! The sorted tables on disk: an [`Engine`](quoit_storage::engine::Engine) over the lsm-tree crate.
 //!
-//! lsm-tree provides memtables, sorted files, bloom filters, a block cache and compaction. This module adds what
-//! lsm-tree leaves to its user (sequence numbers, the state that readers see, the persisted sequence, limits), and
-//! what it lacks: an open that never trusts damaged files.
+//! lsm-tree provides sorted files, bloom filters, a block cache and compaction. This module adds what lsm-tree leaves to
+//! its user (sequence numbers, the state that readers see, the persisted sequence, limits), a faster memtable, and an
+//! open that never trusts damaged files.
 //!
 //! | module | content |
 //! |---|---|
-//! | `engine`, `view`, `key_filter`, `flush` | the operations of a running store |
+//! | `engine`, `scan`, `flush` | the operations of a running store |
+//! | `memtable`, `view`, `key_filter` | unflushed changes, and the list of files with their filters |
 //! | `open`, `guard`, `record` | opening: verify the files, then let lsm-tree open them |
 //! | `reported`, `excision`, `blocks`, `excised` | damage: find it, cut out blocks, compute indexes anew |
 //! | `failure` | classify errors |
@@ -17,22 +18,15 @@
 //!
 //! lsm-tree numbers its own commits (flushes and compactions) from a counter of the caller. A read at a number sees the
 //! newest commit *below* it. In the documented use, commits and writes share one counter. Here this would cause gaps in
-//! the log's numbering, and hide a flush until the next write. Therefore commits have their own counter, from 0, and
-//! the log's sequence `s` is written as `s + 2^32`. Every read number is above every commit number, so every read
-//! sees the newest commit.
-//!
-//! The price: readers cannot use old numbers, because flushes and compactions keep only the newest version of each key.
-//! A scan does not need old numbers: it takes hold of memtables and files when it begins, and they stay as they are.
-//! But between reading the published sequence and taking hold, a flush may remove a version that the reader needs. So
-//! each rotation notes the sequence up to which versions may disappear from then on. A reader whose sequence is lower
-//! may have missed something, and reads again (`Tables::saw_everything`). No reader registers or waits.
+//! the log's numbering. Therefore commits have their own counter, from 0, and all entries of a memtable whose last
+//! sequence is `s` get the number `s + 2^32`. Reads use the greatest number: files have only the newest version of each
+//! key, and a scan takes hold of memtables and files when it begins.
 //!
 //! # Locks
 //!
-//! lsm-tree has one lock on its list of memtables and files. Its own inserts and gets take this lock, and flushes and
-//! compactions hold it while they sync. So here gets use a `View` of the same memtables and files, and inserts go to
-//! the view's memtable. Replacing the view takes only a moment. Scans, which have their own threads, and the closing
-//! of a memtable still take the lock.
+//! lsm-tree has one lock on its list of files, and flushes and compactions hold it while they sync. So gets use a `View`
+//! of the memtables and files, and inserts go to the view's memtable. Replacing the view takes only a moment. Scans,
+//! which have their own threads, still take the lock.
 //!
 //! lsm-tree syncs a file of up to 64 MiB only when it is complete, and the log's syncs then have to wait. So a thread
 //! makes the system write each new MiB early (`write_behind`).
@@ -42,11 +36,11 @@
 //!
 //! # The persisted sequence
 //!
-//! A flush writes the oldest closed memtables (all of them, if there is space). So the tree's files always contain a
+//! A flush writes the closed memtables in their order. So the tree's files always contain a
 //! prefix of the log. lsm-tree's highest number is only a lower bound of its end, and falls when a compaction drops the
 //! newest removals, although the log may have been cut by then. So the end is also in a record of our own, with the
 //! number of the tree's version. A tree with a lower version than the record has gone back in time. During a replay,
-//! inserts up to the end are skipped: lsm-tree searches memtables first, and would take an old record for the newest.
+//! inserts up to the end are skipped: a read searches memtables first, and would take an old record for the newest.
 //!
 //! # Damage
 //!
@@ -81,10 +75,12 @@ mod guard;
 mod held;
 mod key_filter;
 mod leftovers;
+mod memtable;
 mod open;
 mod options;
 mod record;
 mod reported;
+mod scan;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -112,7 +108,7 @@ use self::{
     open::TreePaths,
     record::Persisted,
     reported::Reported,
-    view::Views,
+    view::{Flushed, Views},
     write_behind::WriteBehind,
 };
 pub use excision::Excision;
@@ -126,9 +122,9 @@ const NUMBERS_START: SeqNo = 1 << 32;
 const COLLECT_ALL: SeqNo = SeqNo::MAX;
 /// A number that no version of the tree has.
 const NO_VERSION: u64 = u64::MAX;
-/// Number of files in level 0 that a compaction merges into level 1. Each of these files has keys from the whole range,
-/// so a compaction rewrites all of level 1. With more files this happens less often, but a read looks into all of them.
-const LEVEL_0_FILES: u8 = 8;
+/// Number of files in level 0 that a compaction merges into level 1. Each flush has keys from the whole range, so a
+/// compaction rewrites all of level 1. With more files this happens less often, but a scan looks into all of them.
+const LEVEL_0_FILES: u8 = 12;
 
 /// Chooses the tables of each compaction.
 fn strategy() -> Leveled {
@@ -142,10 +138,8 @@ pub struct Tables {
     /// Numbers the tree's own commits.
     commits: SequenceNumberCounter,
     paths: TreePaths,
-    /// The last sequence that readers see. Set after all its changes are inserted.
+    /// The sequence of the last insert.
     published: AtomicU64,
-    /// Versions of keys that were replaced up to this sequence may have been removed.
-    collected: AtomicU64,
     /// The files contain everything up to this sequence.
     persisted: AtomicU64,
     /// The persisted sequence when the tables were opened. A replay may begin before it.
@@ -207,7 +201,6 @@ impl Tables {
             behind: WriteBehind::new(paths.directory.join(TABLES_FOLDER)),
             paths,
             published: AtomicU64::new(record.sequence.0),
-            collected: AtomicU64::new(0),
             persisted: AtomicU64::new(record.sequence.0),
             opened_at: record.sequence,
             writer: Mutex::default(),
@@ -237,19 +230,12 @@ impl Tables {
         Sequence(self.published.load(Ordering::Acquire))
     }
 
-    /// Whether a read that began at `published` saw every version up to there. If a memtable with later versions was
-    /// closed in between, a flush may have removed the version that the read needed.
-    fn saw_everything(&self, published: u64) -> bool {
-        self.collected.load(Ordering::Acquire) <= published
-    }
-
     fn writer(&self) -> MutexGuard<'_, Writer> {
         self.writer.lock().expect("an insert panics only on a caller's bug")
     }
 
-    /// Updates the view after a possible commit of the tree. `flushed` is the number of closed memtables, the oldest
-    /// first, that the files now contain.
-    fn note_commit(&self, flushed: usize) {
+    /// Updates the view after a possible commit of the tree: a flush, or a compaction (`None`).
+    fn note_commit(&self, flushed: Option<Flushed>) {
         assert!(self.commits.get() < NUMBERS_START, "commits reached the log's numbers");
         self.views.on_commit(flushed, &self.tree);
     }

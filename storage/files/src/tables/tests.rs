@@ -65,7 +65,7 @@ fn flush_all(tables: &Tables) -> Sequence {
 /// Merges all files into the last level, however few there are.
 fn compact_all(tables: &Tables) {
     lsm_tree::AbstractTree::major_compact(&tables.tree, 64 << 20, super::COLLECT_ALL).unwrap();
-    tables.note_commit(0);
+    tables.note_commit(None);
 }
 
 fn read_all(tables: &Tables) -> Vec<(Bytes, Bytes)> {
@@ -228,7 +228,7 @@ fn inserts_and_gets_do_not_wait_while_the_tree_makes_a_commit_durable() {
     assert_eq!(values.unwrap(), expected.map(|value| value.map(Bytes::from)));
     // After a flush, the files have the closed memtables as well.
     flush_all(&tables);
-    assert_eq!(tables.views.closed_count(), 0);
+    assert!(tables.views.oldest_closed().is_none());
     assert_eq!(tables.get(b"closed").unwrap().unwrap(), "3");
     assert_eq!(tables.get(b"removed").unwrap(), None);
 }

@@ -1,4 +1,4 @@
-//! Views: the memtables and files of lsm-tree at one moment, so that gets and inserts need not wait for its lock.
+//! Views: the memtables and files of one moment. So gets and inserts need not wait for lsm-tree's lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,44 +6,45 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 use std::{mem, thread};
 
+use bytes::Bytes;
 use lsm_tree::table::filter::standard_bloom::Builder;
-use lsm_tree::{AbstractTree, InternalValue, Memtable, SeqNo, Slice, Table, Tree};
-use quoit_storage::engine::EngineSize;
+use lsm_tree::{AbstractTree, InternalValue, SeqNo, Slice, Table, Tree};
+use quoit_storage::engine::{EngineSize, Sequence};
 
 use super::key_filter::KeyFilter;
 use super::leftovers::Reading;
+use super::memtable::{Memtable, SortedRuns};
 
 /// Pause between two checks whether a replaced view is still in use.
 const LAST_USE_PAUSE: Duration = Duration::from_millis(1);
 /// Maximum number of these checks.
 const LAST_USE_CHECKS_MAX: u32 = 1_000;
+/// Minimum length of a value that is returned without a copy. A shorter value would keep its whole block in memory.
+const SHARED_BYTES_MIN: usize = 4_096;
 
-/// Finds the newest version of a key, with this hash, below a number in the files of one version of the tree. A
-/// closure, because lsm-tree does not export the type of the version that it holds.
-type Find =
-    dyn Fn(&[u8], u64, SeqNo, &Filters) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
+/// Finds the newest version of a key in the files of one version of the tree. A closure, because lsm-tree does not
+/// export the type of the version that it holds.
+type Find = dyn Fn(&[u8], &Filters) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
 
-/// For each file in level 0 the filters of the memtables that it may contain. Empty for a file from before the tables
-/// were opened.
-type Filters = BTreeMap<u64, Vec<Arc<KeyFilter>>>;
+/// The filters of the files that were flushed since the tables were opened, by the number of the file.
+type Filters = BTreeMap<u64, Arc<KeyFilter>>;
 
-/// A memtable with a filter for its keys.
+/// A memtable that takes no more inserts, and waits for its flush.
 #[derive(Clone)]
-pub(super) struct FilteredMemtable {
-    memtable: Arc<Memtable>,
-    keys: Arc<KeyFilter>,
+pub(super) struct Closed {
+    pub(super) memtable: Arc<Memtable>,
+    /// The sequence of the last insert.
+    pub(super) last: Sequence,
+    /// The memory that the memtable takes.
+    pub(super) bytes: u64,
 }
 
-impl FilteredMemtable {
-    fn new(memtable: Arc<Memtable>) -> Self {
-        Self { memtable, keys: Arc::new(KeyFilter::new()) }
-    }
-
-    /// Inserts an item, and returns its size in memory.
-    pub(super) fn insert(&self, item: InternalValue) -> u64 {
-        self.keys.add(Builder::get_hash(&item.key.user_key));
-        self.memtable.insert(item).0
-    }
+/// The files to which the oldest closed memtable was flushed.
+pub(super) struct Flushed {
+    /// The numbers of the new files.
+    pub(super) tables: Vec<u64>,
+    /// The keys of all these files.
+    pub(super) keys: KeyFilter,
 }
 
 /// The files of one version of the tree. While they are held, none of them is deleted.
@@ -61,8 +62,8 @@ struct Files {
 }
 
 impl Files {
-    /// The current files, without filters. Takes lsm-tree's lock.
-    fn of(tree: &Tree) -> Self {
+    /// The current files, with those of `filters` that belong to one of them. Takes lsm-tree's lock.
+    fn of(tree: &Tree, mut filters: Filters) -> Self {
         let version = tree.current_version();
         let size = EngineSize {
             disk_bytes: version.iter_levels().map(|level| level.size()).sum(),
@@ -70,17 +71,15 @@ impl Files {
         };
         let next_number = version.iter_tables().map(|table| table.id() + 1).max().unwrap_or(0);
         let runs = version.level(0).map_or(0, |level| level.run_count());
-        let level_0 = version.level(0).into_iter().flat_map(|level| level.list_ids());
-        let filters = level_0.map(|table| (table, Vec::new())).collect();
+        filters.retain(|number, _| version.iter_tables().any(|table| table.id() == *number));
         let number = version.id();
-        let find = Arc::new(move |key: &[u8], hash, number, filters: &Filters| {
-            let may_have = |table: &Table| {
-                let filters = filters.get(&table.id()).map_or(&[][..], Vec::as_slice);
-                filters.is_empty() || filters.iter().any(|filter| filter.may_have(hash))
-            };
+        let find = Arc::new(move |key: &[u8], filters: &Filters| {
+            let hash = Builder::get_hash(key);
+            let may_have =
+                |table: &Table| filters.get(&table.id()).is_none_or(|keys| keys.may_have(hash));
             let runs = version.iter_levels().flat_map(|level| level.iter());
             for table in runs.filter_map(|run| run.get_for_key(key)).filter(|it| may_have(it)) {
-                let found = table.get(key, number, hash)?;
+                let found = table.get(key, SeqNo::MAX, hash)?;
                 if found.is_some() {
                     return Ok(found);
                 }
@@ -89,51 +88,52 @@ impl Files {
         });
         Self { version: number, next_number, runs, find, filters, size }
     }
-
-    /// Adds the filters. `view` must have been taken after the list of files: a file that it lacks is new, and it still
-    /// has all memtables from which this file may have been flushed.
-    fn with_filters(mut self, view: &View) -> Self {
-        let memtables = view.closed.iter().chain([&view.active]);
-        let recent: Vec<_> = memtables.map(|memtable| memtable.keys.clone()).collect();
-        for (number, filters) in &mut self.filters {
-            filters.clone_from(view.files.filters.get(number).unwrap_or(&recent));
-        }
-        self
-    }
 }
 
 /// Memtables and files that together contain everything that was inserted.
 #[derive(Clone)]
 pub(super) struct View {
     /// The memtable for inserts.
-    active: FilteredMemtable,
-    /// Closed memtables, the newest last. Some of them may be in the files already.
-    closed: Vec<FilteredMemtable>,
+    active: Arc<Memtable>,
+    /// Closed memtables, the newest last. The oldest may be in the files already.
+    closed: Vec<Closed>,
     files: Files,
     /// Keeps the files from being deleted while the view is in use.
     reading: Reading,
 }
 
 impl View {
-    /// The newest value of a key below a number; `None` if the key is absent or removed.
-    pub(super) fn get(&self, key: &[u8], number: SeqNo) -> lsm_tree::Result<Option<Slice>> {
-        let hash = Builder::get_hash(key);
-        let memtables = [&self.active].into_iter().chain(self.closed.iter().rev());
-        let mut memtables = memtables.filter(|memtable| memtable.keys.may_have(hash));
-        let found = match memtables.find_map(|it| it.memtable.get(key, number)) {
-            Some(found) => Some(found),
-            None => (self.files.find)(key, hash, number, &self.files.filters)?,
-        };
-        Ok(found.filter(|item| !item.key.is_tombstone()).map(|item| item.value))
+    /// The value of a key; `None` if the key is absent or removed.
+    pub(super) fn get(&self, key: &[u8]) -> lsm_tree::Result<Option<Bytes>> {
+        if let Some(entry) = self.memtables().find_map(|memtable| memtable.get(key)) {
+            return Ok(entry.owned_value());
+        }
+        let found = (self.files.find)(key, &self.files.filters)?;
+        Ok(found.filter(|item| !item.key.is_tombstone()).map(|item| into_bytes(item.value)))
+    }
+
+    /// The entries of each memtable in order, the newest memtable first.
+    pub(super) fn sorted(&self) -> Vec<SortedRuns> {
+        self.memtables().map(Memtable::sorted).collect()
+    }
+
+    /// Whether no memtable was closed between this view and another one.
+    pub(super) fn has_same_memtable(&self, other: &View) -> bool {
+        Arc::ptr_eq(&self.active, &other.active)
     }
 
     pub(super) fn size(&self) -> EngineSize {
-        let memtables = [&self.active].into_iter().chain(&self.closed);
-        let in_memory: usize = memtables.map(|filtered| filtered.memtable.len()).sum();
+        let in_memory: usize = self.memtables().map(Memtable::len).sum();
         EngineSize {
             keys_estimate: self.files.size.keys_estimate + in_memory as u64,
             ..self.files.size
         }
+    }
+
+    /// The newest first.
+    fn memtables(&self) -> impl Iterator<Item = &Memtable> {
+        let closed = self.closed.iter().rev().map(|closed| &*closed.memtable);
+        [&*self.active].into_iter().chain(closed)
     }
 }
 
@@ -149,7 +149,7 @@ pub(super) struct Views {
 
 impl Views {
     pub(super) fn new(tree: &Tree) -> Self {
-        let (active, files) = (FilteredMemtable::new(tree.active_memtable()), Files::of(tree));
+        let (active, files) = (Arc::new(Memtable::with_room(0)), Files::of(tree, Filters::new()));
         let runs_count = AtomicUsize::new(files.runs);
         let view = View { active, closed: Vec::new(), files, reading: Reading::default() };
         Self { current: RwLock::new(Arc::new(view)), committing: Mutex::default(), runs_count }
@@ -166,18 +166,14 @@ impl Views {
     }
 
     /// The memtable for inserts. Unlike a view, it keeps no files.
-    pub(super) fn active(&self) -> FilteredMemtable {
+    pub(super) fn active(&self) -> Arc<Memtable> {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
         current.active.clone()
     }
 
-    pub(super) fn closed_count(&self) -> usize {
-        self.current().closed.len()
-    }
-
-    /// The closed memtables, the newest last. Some of them may be in the files already.
-    pub(super) fn closed(&self) -> Vec<Arc<Memtable>> {
-        self.current().closed.iter().map(|filtered| filtered.memtable.clone()).collect()
+    /// The closed memtable that is flushed next.
+    pub(super) fn oldest_closed(&self) -> Option<Closed> {
+        self.current().closed.first().cloned()
     }
 
     /// lsm-tree's number of the version that gets read.
@@ -195,23 +191,33 @@ impl Views {
         self.runs_count.load(Ordering::Relaxed)
     }
 
-    /// Updates the view after the tree has closed its memtable and begun a new one.
-    pub(super) fn on_rotated(&self, active: Arc<Memtable>) {
-        let active = FilteredMemtable::new(active);
-        drop(self.change(|view| view.closed.push(mem::replace(&mut view.active, active))));
+    /// Closes the memtable for inserts, which takes `bytes` and whose last insert was `last`, and begins a new one.
+    pub(super) fn rotate(&self, last: Sequence, bytes: u64) {
+        // The next memtable probably gets as many keys.
+        let next = Arc::new(Memtable::with_room(self.active().len()));
+        drop(self.change(|view| {
+            let memtable = mem::replace(&mut view.active, next);
+            view.closed.push(Closed { memtable, last, bytes });
+        }));
     }
 
-    /// Updates the view after a possible commit of the tree. The files now contain the oldest `flushed` closed
-    /// memtables. Frees these memtables, and the files that were replaced. Slow: for a maintenance thread.
-    pub(super) fn on_commit(&self, flushed: usize, tree: &Tree) {
+    /// Updates the view after a possible commit of the tree. Frees the memtable that was flushed, if any, and the files
+    /// that were replaced. Slow: for a maintenance thread.
+    pub(super) fn on_commit(&self, flushed: Option<Flushed>, tree: &Tree) {
         let committing = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
-        if flushed == 0 && tree.current_version().id() == self.current().files.version {
+        if flushed.is_none() && tree.current_version().id() == self.current().files.version {
             return;
         }
-        let files = Files::of(tree).with_filters(&self.current());
+        let flushed_count = usize::from(flushed.is_some());
+        let mut filters = self.current().files.filters.clone();
+        if let Some(Flushed { tables, keys }) = flushed {
+            let keys = Arc::new(keys);
+            filters.extend(tables.into_iter().map(|number| (number, keys.clone())));
+        }
+        let files = Files::of(tree, filters);
         self.runs_count.store(files.runs, Ordering::Relaxed);
         let before = self.change(|view| {
-            view.closed.drain(..flushed);
+            view.closed.drain(..flushed_count);
             view.files = files;
         });
         drop(committing);
@@ -228,7 +234,7 @@ impl Views {
     /// version, and the [`Reading`] of the earlier readers. Call this only while no flush and no compaction runs.
     pub(super) fn renew(&self, tree: &Tree) -> (BTreeSet<u64>, Weak<()>) {
         let _committing = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
-        let files = Files::of(tree).with_filters(&self.current());
+        let files = Files::of(tree, self.current().files.filters.clone());
         let numbers = tree.current_version().iter_tables().map(|table| table.id()).collect();
         self.runs_count.store(files.runs, Ordering::Relaxed);
         let before = self.change(|view| {
@@ -244,5 +250,14 @@ impl Views {
         let mut view = View::clone(&current);
         change(&mut view);
         mem::replace(&mut *current, Arc::new(view))
+    }
+}
+
+/// Converts a key or a value of lsm-tree without a copy, unless it is short: see [`SHARED_BYTES_MIN`].
+pub(super) fn into_bytes(slice: Slice) -> Bytes {
+    if slice.len() < SHARED_BYTES_MIN {
+        Bytes::copy_from_slice(&slice)
+    } else {
+        Bytes::from_owner(slice)
     }
 }

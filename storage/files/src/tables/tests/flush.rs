@@ -18,8 +18,8 @@ fn the_oldest_memtable_is_flushed_if_there_is_no_space_for_all() {
     }
     assert_eq!(tables.pressure(), Pressure::Halt);
     for round in 1..=3 {
-        // Make the next file fail. So the flush of all memtables fails, and then that of the oldest succeeds.
-        let taken = tables.table_path(tables.tree.next_table_id());
+        // Make the second file fail, so that only the oldest memtable is flushed.
+        let taken = tables.table_path(tables.tree.next_table_id() + 1);
         fs::create_dir(&taken).unwrap();
         assert!(matches!(tables.flush(), Err(EngineError::Io(_))));
         fs::remove_dir(&taken).unwrap();

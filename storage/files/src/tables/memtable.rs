@@ -1,0 +1,252 @@
+//! The memtable: the changes since the last flush, in memory.
+//!
+//! lsm-tree's own memtable is a skip list with three allocations for each entry. An insert follows some twenty pointers
+//! there, and most of them miss the processor's caches. Here an insert appends key and value to a large block of memory,
+//! and puts the entry into a hash table. Only scans and the flush need the keys in order, so they sort them (`sorted`).
+
+mod sorted;
+
+use std::hash::{BuildHasher, RandomState};
+use std::hint::black_box;
+use std::mem;
+use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use bytes::{Bytes, BytesMut};
+use hashbrown::HashTable;
+use quoit_storage::engine::Change;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+pub(super) use sorted::{Merged, SortedRuns};
+
+/// Size of a block of memory for keys and values.
+const BLOCK_BYTES: usize = 1 << 20;
+/// Maximum size of a key and its value in a shared block. A larger entry gets memory of its own.
+const SHARED_BYTES_MAX: usize = 4 << 10;
+/// Number of entries that are copied into one block together. With [`SHARED_BYTES_MAX`], it bounds the unused end of a
+/// block.
+const GROUP_ENTRIES: usize = 16;
+/// Size of a line of the processor's cache.
+const CACHE_LINE_BYTES: usize = 64;
+/// Memory of an entry besides its key and value: in a sorted run, and in a hash table that is half full.
+const OVERHEAD_BYTES: usize = 3 * size_of::<Entry>();
+
+/// A key with its value, or the removal of a key. Clones share the bytes.
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    /// The key, then the value.
+    bytes: Bytes,
+    /// The first bytes of the key, which decide most comparisons.
+    prefix: u64,
+    /// The hash of the key. With it, the hash table can grow without reading every key.
+    hash: u32,
+    key_bytes: u16,
+    is_removal: bool,
+}
+
+impl Entry {
+    pub(super) fn key(&self) -> &[u8] {
+        &self.bytes[..usize::from(self.key_bytes)]
+    }
+
+    /// `None` for a removal.
+    pub(super) fn value(&self) -> Option<&[u8]> {
+        (!self.is_removal).then(|| &self.bytes[usize::from(self.key_bytes)..])
+    }
+
+    /// Loads the bytes of entries into the processor's cache. The processor waits for all of them at once here. With
+    /// other work in between, it would wait for each entry in turn.
+    pub(super) fn prefetch(entries: &[&Entry]) {
+        let lines = entries.iter().flat_map(|entry| entry.bytes.iter().step_by(CACHE_LINE_BYTES));
+        black_box(lines.fold(0, |all, byte| all ^ byte));
+    }
+
+    /// As [`Entry::value`], for callers that keep the value. A value in a shared block is copied, because it would keep
+    /// the whole block in memory.
+    pub(super) fn owned_value(&self) -> Option<Bytes> {
+        self.value().map(|value| match self.bytes.len() <= SHARED_BYTES_MAX {
+            true => Bytes::copy_from_slice(value),
+            false => self.bytes.slice_ref(value),
+        })
+    }
+}
+
+/// The changes between two rotations. Any thread may read, and one at a time may insert.
+pub(super) struct Memtable {
+    contents: RwLock<Contents>,
+    /// The entries that have left [`Contents::unsorted`]. Locked while entries move here, so that no scan misses them.
+    sorted: Mutex<SortedRuns>,
+    /// The unused rest of the newest block.
+    block: Mutex<BytesMut>,
+    /// The secret seed of the hashes, so that no client can choose keys with the same hash.
+    seed: u64,
+}
+
+struct Contents {
+    /// The newest entry of each key.
+    newest: HashTable<Entry>,
+    /// The entries since the last scan, oldest first.
+    unsorted: Vec<Entry>,
+}
+
+impl Memtable {
+    /// An empty memtable with room for `keys` keys. Readers wait while the hash table grows beyond that.
+    pub(super) fn with_room(keys: usize) -> Self {
+        Self {
+            contents: RwLock::new(Contents {
+                newest: HashTable::with_capacity(keys),
+                unsorted: Vec::with_capacity(keys),
+            }),
+            sorted: Mutex::default(),
+            block: Mutex::default(),
+            seed: RandomState::new().hash_one(()),
+        }
+    }
+
+    /// Inserts changes, and returns the memory that they take. A reader sees all of them or none.
+    pub(super) fn insert(&self, changes: &[Change]) -> u64 {
+        // Copy before locking the contents: readers then wait for the hash table only.
+        let mut entries = Vec::with_capacity(changes.len());
+        changes.chunks(GROUP_ENTRIES).for_each(|group| self.copy(group, &mut entries));
+        let bytes = entries.iter().map(|entry| entry.bytes.len() + OVERHEAD_BYTES).sum::<usize>();
+        let mut contents = self.contents_mut();
+        contents.unsorted.extend_from_slice(&entries);
+        for entry in entries {
+            let is_same = |other: &Entry| other.hash == entry.hash && other.key() == entry.key();
+            let rehash = |other: &Entry| widened(other.hash);
+            contents.newest.entry(widened(entry.hash), is_same, rehash).insert(entry);
+        }
+        bytes as u64
+    }
+
+    /// The newest entry of a key; `None` if no change here has this key.
+    pub(super) fn get(&self, key: &[u8]) -> Option<Entry> {
+        let hash = self.hash(key);
+        let is_same = |entry: &Entry| entry.hash == hash && entry.key() == key;
+        self.contents().newest.find(widened(hash), is_same).cloned()
+    }
+
+    /// Number of different keys.
+    pub(super) fn len(&self) -> usize {
+        self.contents().newest.len()
+    }
+
+    /// The entries in the order of their keys. Later inserts do not change the result. Sorts what was inserted since the
+    /// last call, which takes some milliseconds for 100,000 entries. Gets and inserts do not wait for that.
+    pub(super) fn sorted(&self) -> SortedRuns {
+        let mut sorted = self.sorted.lock().unwrap_or_else(PoisonError::into_inner);
+        let unsorted = mem::take(&mut self.contents_mut().unsorted);
+        sorted.add(unsorted);
+        sorted.clone()
+    }
+
+    /// Copies changes, and adds their entries to `entries`.
+    fn copy(&self, changes: &[Change], entries: &mut Vec<Entry>) {
+        let length_of = |change: &Change| parts_of(change).map(<[u8]>::len).iter().sum::<usize>();
+        let is_shared = |change: &&Change| length_of(change) <= SHARED_BYTES_MAX;
+        let mut block = self.block.lock().unwrap_or_else(PoisonError::into_inner);
+        if block.capacity() < changes.iter().filter(is_shared).map(length_of).sum() {
+            *block = BytesMut::with_capacity(BLOCK_BYTES);
+        }
+        // Copy all changes before splitting the block. A split is an atomic operation, which waits until all earlier copies
+        // have reached the cache.
+        for part in changes.iter().filter(is_shared).flat_map(parts_of) {
+            block.extend_from_slice(part);
+        }
+        entries.extend(changes.iter().map(|change| Entry {
+            bytes: match is_shared(&change) {
+                true => block.split_to(length_of(change)).freeze(),
+                false => parts_of(change).concat().into(),
+            },
+            prefix: sorted::prefix_of(&change.key),
+            hash: self.hash(&change.key),
+            key_bytes: u16::try_from(change.key.len()).expect("keys are bounded by their layout"),
+            is_removal: change.value.is_none(),
+        }));
+    }
+
+    fn hash(&self, key: &[u8]) -> u32 {
+        xxh3_64_with_seed(key, self.seed) as u32
+    }
+
+    fn contents(&self) -> RwLockReadGuard<'_, Contents> {
+        self.contents.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn contents_mut(&self) -> RwLockWriteGuard<'_, Contents> {
+        self.contents.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The key and the value of a change, as an entry has them.
+fn parts_of(change: &Change) -> [&[u8]; 2] {
+    [&change.key, change.value.as_deref().unwrap_or_default()]
+}
+
+/// A hash for the hash table, which uses the lowest and the highest bits.
+fn widened(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    type Model = BTreeMap<Bytes, Option<Bytes>>;
+
+    /// Few different keys, many of which agree in their first eight bytes, or differ only in zeros at their end.
+    fn key() -> impl Strategy<Value = Bytes> {
+        (prop_oneof![Just(0), Just(7)], vec(0..2_u8, 1..4))
+            .prop_map(|(zeros, end)| [vec![0; zeros], end].concat().into())
+    }
+
+    fn change() -> impl Strategy<Value = Change> {
+        let length = prop_oneof![0..3_usize, SHARED_BYTES_MAX - 12..SHARED_BYTES_MAX + 2];
+        let value = (any::<u8>(), length).prop_map(|(byte, length)| vec![byte; length].into());
+        (key(), proptest::option::of(value)).prop_map(|(key, value)| Change { key, value })
+    }
+
+    fn listed(entries: Merged<'_>) -> Vec<(Bytes, Option<Bytes>)> {
+        entries.map(|entry| (Bytes::copy_from_slice(entry.key()), entry.owned_value())).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn gets_and_scans_agree_with_an_ordered_map_and_scans_keep_their_moment(
+            batches in vec((vec(change(), 0..2 * GROUP_ENTRIES), any::<bool>()), 1..30),
+            from in key(),
+            to in proptest::option::of(key()),
+        ) {
+            let (memtable, mut model) = (Memtable::with_room(0), Model::new());
+            let mut scans = Vec::new();
+            for (changes, is_scanned) in batches {
+                memtable.insert(&changes);
+                model.extend(changes.into_iter().map(|change| (change.key, change.value)));
+                if is_scanned {
+                    scans.push((memtable.sorted(), model.clone()));
+                }
+            }
+            prop_assert_eq!(memtable.len(), model.len());
+            for key in model.keys().chain([&from]) {
+                prop_assert_eq!(memtable.get(key).map(|it| it.owned_value()), model.get(key).cloned());
+            }
+            for (sorted, mut model) in scans {
+                model.retain(|key, _| *key >= from && to.as_ref().is_none_or(|to| key < to));
+                let scanned = listed(Merged::new(&[sorted], &from, to.as_deref()));
+                prop_assert_eq!(scanned, model.into_iter().collect::<Vec<_>>());
+            }
+        }
+    }
+
+    #[test]
+    fn replaced_values_count_because_their_memory_stays_in_use() {
+        let memtable = Memtable::with_room(0);
+        let change = [Change { key: "key".into(), value: Some(vec![0; 1_000].into()) }];
+        let sizes = [memtable.insert(&change), memtable.insert(&change)];
+        assert_eq!(sizes, [1_003 + OVERHEAD_BYTES as u64; 2]);
+    }
+}
