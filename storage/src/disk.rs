@@ -52,6 +52,13 @@ pub trait DiskFile: Send {
     /// [`DiskFile::sync_data`].
     fn write_all_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
+    /// As [`DiskFile::write_all_at`], for a caller that fills a file from front to back, syncs after each write, and does
+    /// not read it soon. May wait for the disk, and may overwrite the next bytes of the file with zeros. As with any write, a
+    /// crash leaves each sector written completely or not at all.
+    fn append_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.write_all_at(bytes, offset)
+    }
+
     /// Extends the file to `length` with zeros, and reserves the space. Later writes inside it then need no space,
     /// and change no metadata. After an error the file has its old length, and takes no more space than before.
     fn allocate(&mut self, length: u64) -> io::Result<()>;

@@ -4,6 +4,8 @@
 //! durable, and a sync of the directory makes names durable. A lock on the file `LOCK` keeps out a second process,
 //! which would overwrite the log.
 
+mod direct;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
@@ -12,6 +14,8 @@ use std::sync::Arc;
 
 use quoit_storage::disk::{Disk, DiskFile};
 use rustix::fs::{FallocateFlags, FlockOperation};
+
+use direct::DirectWrites;
 
 /// Name of the lock file. No file of the store may have this name.
 const LOCK: &str = "LOCK";
@@ -112,13 +116,13 @@ impl FileDisk {
 impl Disk for FileDisk {
     fn open(&self, path: &str) -> io::Result<Box<dyn DiskFile>> {
         let file = OpenOptions::new().read(true).write(true).open(self.file(path)?)?;
-        Ok(Box::new(OpenFile { file }))
+        Ok(Box::new(OpenFile { file, direct: DirectWrites::default() }))
     }
 
     fn create(&self, path: &str) -> io::Result<Box<dyn DiskFile>> {
         let file =
             OpenOptions::new().read(true).write(true).create_new(true).open(self.file(path)?)?;
-        Ok(Box::new(OpenFile { file }))
+        Ok(Box::new(OpenFile { file, direct: DirectWrites::default() }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -198,9 +202,9 @@ pub(crate) fn remove_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-#[derive(Debug)]
 struct OpenFile {
     file: File,
+    direct: DirectWrites,
 }
 
 impl DiskFile for OpenFile {
@@ -209,11 +213,17 @@ impl DiskFile for OpenFile {
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.direct.switch_off(&self.file)?;
         self.file.read_exact_at(buffer, offset)
     }
 
     fn write_all_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.direct.switch_off(&self.file)?;
         self.file.write_all_at(bytes, offset)
+    }
+
+    fn append_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.direct.append(&self.file, bytes, offset)
     }
 
     /// If the file system cannot reserve space, this only sets the file's length. A later write may then find the

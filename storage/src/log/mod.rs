@@ -44,7 +44,7 @@
 //! sequences. The module `recovery` describes how a torn tail is distinguished from damage.
 //!
 //! # Invariants
-//! - A batch is one write, and never spans segments.
+//! - A batch is one call of the [`DiskFile`], and never spans segments.
 //! - A segment may end before its allocated space does, after a write that found the disk full. (Copy-on-write file
 //!   systems may report this even for allocated space.) The next segment's header names the last record before it, so
 //!   recovery ignores the rest.
@@ -202,6 +202,8 @@ pub struct Log {
     poisoned: bool,
     /// The log reserves its spare itself, because there is no [`SpareKeeper`].
     reserves_spare: bool,
+    /// See [`Log::expect_syncs`].
+    syncs_each_batch: bool,
 }
 
 impl std::fmt::Debug for Log {
@@ -265,7 +267,10 @@ impl Log {
             self.roll(buffer.len() as u64)?;
         }
         let (last, chain) = record::seal(buffer, self.last, self.synced, self.chain, self.seed);
-        let written = self.file.write_all_at(buffer, self.end);
+        let written = match self.syncs_each_batch {
+            true => self.file.append_at(buffer, self.end),
+            false => self.file.write_all_at(buffer, self.end),
+        };
         if let Err(error) = written {
             if is_full(&error) {
                 // Nothing was acknowledged, and `last` stays as it is. So the next batch gets the same sequences, in
@@ -325,6 +330,12 @@ impl Log {
             self.reserve_spare();
         }
         Ok(())
+    }
+
+    /// Announces that each batch is synced at once. [`Log::append`] may then wait for the disk, which makes the append and
+    /// the sync cheaper.
+    pub fn expect_syncs(&mut self) {
+        self.syncs_each_batch = true;
     }
 
     /// Returns a keeper that creates the spares from now on, for a maintenance thread. The log then only uses them.

@@ -69,6 +69,7 @@ pub(super) fn open(
         is_spoiled: false,
         poisoned: false,
         reserves_spare: true,
+        syncs_each_batch: false,
     };
     log.reserve_spare();
     Ok((log, recovered.recovery))

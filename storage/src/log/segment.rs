@@ -401,7 +401,7 @@ impl SpareKeeper {
         let zeros = vec![0; FILL_BYTES.min(self.segment_bytes) as usize];
         for _ in 0..FILLS_MAX {
             let size = FILL_BYTES.min(self.segment_bytes - at);
-            file.write_all_at(&zeros[..size as usize], at)?;
+            file.append_at(&zeros[..size as usize], at)?;
             // Sync in small portions, so that the log's own syncs do not wait for one large one.
             file.sync_data()?;
             at += size;

@@ -71,6 +71,9 @@ pub fn open(
         stand_in_bytes: AtomicU64::new(0),
         coordinators_max: AtomicUsize::new(0),
     });
+    if options.durability == super::Durability::Group {
+        log.expect_syncs();
+    }
     let heads = Heads::new(options.heads_bytes_max, log.identity());
     let mut writer = Writer {
         log,
