@@ -18,13 +18,12 @@ impl ClusterRecord {
         vnode: VnodeIndex,
         replication: u8,
         token: Token,
-    ) -> Vec<NodeId> {
-        let mut nodes: Vec<NodeId> = self.primaries(vnode, replication).collect();
+    ) -> impl Iterator<Item = NodeId> {
         // The highest bits are the number of the virtual node, so the lowest ones decide.
         let shift = usize::try_from(token.0 & 0xffff).expect("16 bits");
-        let count = nodes.len().max(1);
-        nodes.rotate_left(shift % count);
-        nodes
+        let shift = shift % self.replica_count(vnode, replication).max(1);
+        let primaries = || self.primaries(vnode, replication);
+        primaries().skip(shift).chain(primaries().take(shift))
     }
 }
 
@@ -51,7 +50,7 @@ mod tests {
         let replicas: BTreeSet<NodeId> = record.primaries(vnode, 3).collect();
         let mut preferred = BTreeSet::new();
         for token in 0..30 {
-            let order = record.register_coordinators(vnode, 3, Token(token));
+            let order: Vec<_> = record.register_coordinators(vnode, 3, Token(token)).collect();
             assert_eq!(order.iter().copied().collect::<BTreeSet<_>>(), replicas);
             preferred.insert(order[0]);
         }

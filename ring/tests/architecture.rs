@@ -84,6 +84,7 @@ const PURE: [(&str, &[&str]); 5] = [
             "serde",
             "serde_bytes",
             "siphasher",
+            "smallvec",
             "thiserror",
             "xxhash-rust",
         ],
@@ -95,7 +96,16 @@ const PURE: [(&str, &[&str]); 5] = [
     ("client/session", &["bytes", "thiserror"]),
     (
         "node/core",
-        &["bytes", "hdrhistogram", "rmp-serde", "serde", "serde_bytes", "siphasher", "thiserror"],
+        &[
+            "bytes",
+            "hdrhistogram",
+            "rmp-serde",
+            "serde",
+            "serde_bytes",
+            "siphasher",
+            "smallvec",
+            "thiserror",
+        ],
     ),
 ];
 

@@ -23,7 +23,8 @@ fn greatest_share(members: u64, replication: u8, down: Option<NodeId>) -> f64 {
     let mut keys: BTreeMap<NodeId, u64> = BTreeMap::new();
     for vnode in vnodes.all() {
         for token in 0..KEYS {
-            let nodes = record.register_coordinators(vnode, replication, Token(token));
+            let nodes: Vec<_> =
+                record.register_coordinators(vnode, replication, Token(token)).collect();
             let first = nodes.into_iter().find(|node| Some(*node) != down);
             *keys.entry(first.expect("several replicas")).or_default() += 1;
         }

@@ -20,7 +20,9 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::HybridTime;
 
-use crate::version::{Actor, Content, Dot, INLINE_BYTES_MAX, SiblingSet, Version, VersionVector};
+use crate::version::{
+    Actor, Content, Dot, INLINE_BYTES_MAX, SiblingSet, Version, VersionVector, Versions,
+};
 
 const FORMAT_INLINE: u8 = 1;
 const FORMAT_OUT_OF_LINE: u8 = 2;
@@ -188,27 +190,27 @@ fn decode_parts(input: &mut Bytes, has_base: bool) -> Option<SiblingSet> {
     if input.len() < entry_count * 16 {
         return None;
     }
-    let mut entries = Vec::with_capacity(entry_count);
-    for _ in 0..entry_count {
-        entries.push((Actor(input.get_u64_le()), HybridTime(input.get_u64_le())));
-    }
-    if !entries.is_sorted_by(|a, b| a.0 < b.0) || entries.iter().any(|(_, time)| *time <= base) {
-        return None;
-    }
-    let mut vector = VersionVector::new(entries);
+    let mut vector = VersionVector::default();
     vector.raise_base(base);
+    for _ in 0..entry_count {
+        let (actor, time) = (Actor(input.get_u64_le()), HybridTime(input.get_u64_le()));
+        if time <= base || vector.entries().last().is_some_and(|(last, _)| *last >= actor) {
+            return None;
+        }
+        vector.add(Dot { time, actor });
+    }
     let version_count = usize::from(input.try_get_u16_le().ok()?);
     if input.len() < version_count * 17 {
         return None;
     }
-    let mut versions = Vec::with_capacity(version_count);
+    let mut versions = Versions::with_capacity(version_count);
     for _ in 0..version_count {
         versions.push(decode_version(input)?);
     }
     if !versions.is_sorted_by(|a, b| a.dot < b.dot) {
         return None;
     }
-    SiblingSet::new(vector, versions)
+    SiblingSet::from_parts(vector, versions)
 }
 
 fn decode_version(input: &mut Bytes) -> Option<Version> {

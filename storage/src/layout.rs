@@ -95,7 +95,7 @@ impl StoredKey {
             return Err(KeyError);
         }
         let mut bytes = BytesMut::with_capacity(FIXED_BYTES + partition.len() + sort.len());
-        bytes.put_slice(&partition_prefix(token, table, partition));
+        put_partition(token, table, partition, &mut bytes);
         bytes.put_slice(sort);
         Ok(Self::of(bytes.freeze()))
     }
@@ -273,11 +273,15 @@ pub fn stand_ins_prefix(primary: NodeId) -> Bytes {
 /// The prefix of all items of a partition key.
 pub fn partition_prefix(token: Token, table: TableId, partition: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(FIXED_BYTES + partition.len());
+    put_partition(token, table, partition, &mut bytes);
+    bytes.freeze()
+}
+
+fn put_partition(token: Token, table: TableId, partition: &[u8], bytes: &mut BytesMut) {
     bytes.put_u64(token.0);
     bytes.put_u32(table.0);
     bytes.put_u16(u16::try_from(partition.len()).expect("checked when the key came in"));
     bytes.put_slice(partition);
-    bytes.freeze()
 }
 
 /// The smallest bytes after everything that begins with `prefix`; `None` if there are none.

@@ -18,6 +18,7 @@
 
 use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, HybridTime, Token, WallTime};
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::planted::{PlantedBug, is_planted};
@@ -42,7 +43,7 @@ pub struct VersionVector {
     /// Every dot up to this time is claimed, of any actor.
     base: HybridTime,
     /// Ascending by actor, one entry each, all above the base.
-    entries: Vec<(Actor, HybridTime)>,
+    entries: SmallVec<[(Actor, HybridTime); 1]>,
 }
 
 impl VersionVector {
@@ -255,8 +256,11 @@ pub struct SiblingSet {
     /// The dots that the replica has seen.
     vector: VersionVector,
     /// The pairs, ascending by dot. The vector claims each dot.
-    versions: Vec<Version>,
+    versions: Versions,
 }
+
+/// The pairs of a set. Almost every set has one, which needs no allocation.
+pub(crate) type Versions = SmallVec<[Version; 1]>;
 
 /// The replica has seen a greater dot: the write has no effect here and does not count. The coordinator makes a dot
 /// above this time, and sends the write again.
@@ -266,7 +270,12 @@ pub struct Older(pub HybridTime);
 impl SiblingSet {
     /// Creates a set from a vector and its pairs; `None` if the vector does not claim a dot, or if a dot occurs
     /// twice.
-    pub fn new(vector: VersionVector, mut versions: Vec<Version>) -> Option<Self> {
+    pub fn new(vector: VersionVector, versions: Vec<Version>) -> Option<Self> {
+        Self::from_parts(vector, versions.into())
+    }
+
+    /// As [`SiblingSet::new`], without an allocation for a single pair.
+    pub(crate) fn from_parts(vector: VersionVector, mut versions: Versions) -> Option<Self> {
         versions.sort_by_key(|version| version.dot);
         let distinct = versions.windows(2).all(|pair| pair[0].dot != pair[1].dot);
         let is_claimed = |dot: Dot| dot.time > HybridTime::ZERO && vector.has_seen(dot);
@@ -277,7 +286,7 @@ impl SiblingSet {
     /// The set with one pair and a vector with its dot: that of a first write, and every set of a `latest` table.
     pub fn of(version: Version) -> Self {
         let vector = VersionVector::new([(version.dot.actor, version.dot.time)]);
-        Self { vector, versions: vec![version] }
+        Self { vector, versions: [version].into() }
     }
 
     /// The dots that the replica has seen.
@@ -371,7 +380,7 @@ impl SiblingSet {
     }
 
     fn merge_siblings(&self, other: &Self) -> Self {
-        let mut versions: Vec<Version> = Vec::with_capacity(self.versions.len());
+        let mut versions = Versions::with_capacity(self.versions.len());
         for version in &self.versions {
             if other.holds(version.dot) || !other.vector.has_seen(version.dot) {
                 versions.push(version.clone());
@@ -412,7 +421,7 @@ impl SiblingSet {
             ConflictPolicy::Register => return Ok(Self::blind(version, &[])),
             ConflictPolicy::Siblings => {}
         }
-        let mut versions: Vec<Version> =
+        let mut versions: Versions =
             self.versions.iter().filter(|stored| !context.has_seen(stored.dot)).cloned().collect();
         let mut vector = self.vector.clone();
         if !is_planted(PlantedBug::ForgetContext) {

@@ -84,7 +84,7 @@ impl Session {
         let is_asked_again = failure
             .is_some_and(|it| matches!(it.code, FailureCode::Overloaded | FailureCode::Conflict));
         let nodes = record.register_coordinators(routing.vnode, table.options.replication, token);
-        let able = nodes.into_iter().filter_map(|node| {
+        let able = nodes.filter_map(|node| {
             let peer = self.peers.nodes.get(&node)?;
             let penalty = self.rank(now, pending, node, peer, record)?.penalty;
             (penalty <= TRIED).then_some((penalty == TRIED && !is_asked_again, node, peer))

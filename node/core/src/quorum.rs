@@ -14,6 +14,7 @@ mod parts;
 
 use quoit_ring::{JointLists, NodeId, Preference, Quorum};
 use quoit_storage::planted::{PlantedBug, is_planted};
+use smallvec::SmallVec;
 
 /// The state of one replica's answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +37,7 @@ const ASKED: [Answer; 3] = [Answer::Counted, Answer::Learning, Answer::Waiting];
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tally {
     /// In the order of the preference list.
-    replicas: Vec<(Preference, Answer)>,
+    replicas: SmallVec<[(Preference, Answer); 3]>,
     /// The answers that are required; in a joint configuration, from the old list.
     quorum: Quorum,
     /// The replicas that must hold what a read returns; in a joint configuration, of the old list.
@@ -64,7 +65,7 @@ impl Tally {
     /// A strict quorum: this one of the primaries of a preference list must answer. Fallbacks may be asked, but never
     /// count.
     pub fn strict(list: impl Iterator<Item = Preference>, quorum: impl Into<Quorum>) -> Self {
-        let replicas: Vec<_> = list.map(|preference| (preference, Answer::NotAsked)).collect();
+        let replicas: SmallVec<_> = list.map(|preference| (preference, Answer::NotAsked)).collect();
         let is_primary =
             |(preference, _): &&(Preference, Answer)| matches!(preference, Preference::Primary(_));
         let (quorum, count) = (quorum.into(), replicas.iter().filter(is_primary).count());

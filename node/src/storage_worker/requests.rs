@@ -3,6 +3,7 @@
 use quoit_core::Spent;
 use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
 use quoit_storage::codec;
+use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{Change, Mutation};
 use quoit_storage::version::{Content, Version};
 
@@ -51,6 +52,16 @@ pub(super) fn is_mutation(request: &StorageRequest) -> bool {
             | FallbackWrite { .. }
             | Forget { .. }
     )
+}
+
+/// The key of a request that changes one key of this replica.
+pub(super) fn changed_key(request: &Request) -> Option<&StoredKey> {
+    match &request.request {
+        StorageRequest::Apply { mutation, .. } | StorageRequest::Accept { mutation, .. } => {
+            Some(&mutation.key)
+        }
+        _ => None,
+    }
 }
 
 /// Takes the documents out of a list of requests. Both lists keep their order.

@@ -10,6 +10,8 @@
 //! The sets of `register` tables have long vectors, which list changes. The next state replaces them anyway, so the head
 //! of a state that was accepted leaves them out.
 
+use std::hint::black_box;
+
 use quoit_ring::HybridTime;
 use siphasher::sip128::SipHasher13;
 
@@ -73,6 +75,15 @@ impl Heads {
         if bytes <= self.bucket_bytes_max {
             bucket.push(slot);
         }
+    }
+
+    /// Loads the buckets of keys into the processor's cache. The processor waits for all of them at once here. Lookups with
+    /// other work in between would wait for each bucket in turn.
+    pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a StoredKey>) {
+        let places: Vec<usize> = keys.map(|key| self.place_of(key).1).collect();
+        let buckets: Vec<&[Slot]> = places.iter().map(|at| &self.buckets[*at][..]).collect();
+        let slots = buckets.into_iter().flatten();
+        black_box(slots.fold(0, |all, slot| all ^ slot.key.0));
     }
 
     pub(super) fn clear(&mut self) {

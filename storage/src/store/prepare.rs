@@ -77,6 +77,11 @@ impl Writer {
         }
     }
 
+    /// Announces the keys of the next mutations, which are then prepared faster. Changes nothing.
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a StoredKey>) {
+        self.heads.prefetch(keys);
+    }
+
     /// Returns the reason why the store accepts no changes now, if it accepts none.
     pub(super) fn check_writable(&self) -> Result<(), &'static str> {
         if self.poisoned.is_some() {

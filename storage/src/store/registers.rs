@@ -153,7 +153,7 @@ impl Writer {
         let new_values = self.new_values(key, &held, &set, &[ballot], values, false)?;
         self.extend_lease_beyond(ballot.time)?;
         self.sync_next();
-        self.batch.accepting.insert(self.options.vnodes.vnode_of(key.token()));
+        self.batch.accepting.push(self.options.vnodes.vnode_of(key.token()));
         let vnodes = self.pending_vnodes();
         let is_distrusted = vnodes.trusted_from(key, Some(replication)) > Era(0);
         // The accepted state is all that there is under the key, so it ends the key's own mark. But a replica that has

@@ -124,8 +124,8 @@ pub(super) struct Batch {
     is_sync_requested: bool,
     /// The state of the virtual nodes after the batch, if it changes them.
     pub(super) vnodes: Option<Vnodes>,
-    /// Virtual nodes with states of `register` tables that the batch accepts.
-    pub(super) accepting: BTreeSet<VnodeIndex>,
+    /// Virtual nodes with states of `register` tables that the batch accepts, one for each state.
+    pub(super) accepting: Vec<VnodeIndex>,
     /// The keys that the batch changes, as they are after it.
     pub(super) overlay: BTreeMap<StoredKey, Held>,
     /// The out-of-line values that the batch writes, or removes (`None`).
@@ -241,7 +241,9 @@ impl Writer {
     /// # Errors
     /// See [`CommitError`]. The batch is dropped after either error.
     pub fn commit(&mut self) -> Result<(), CommitError> {
-        let batch = std::mem::take(&mut self.batch);
+        // The next batch is probably as large as this one.
+        let entries = Vec::with_capacity(self.batch.entries.len());
+        let batch = std::mem::replace(&mut self.batch, Batch { entries, ..Batch::default() });
         if let Some(reason) = &self.poisoned {
             return Err(CommitError::Poisoned(reason.clone()));
         }
@@ -401,6 +403,7 @@ impl Writer {
                 self.recount_due |= change.over_damage;
             }
         }
+        self.heads.prefetch(batch.overlay.keys());
         for (key, held) in &batch.overlay {
             self.heads.replace(key, held.head());
             if let Some(ballot) = held.set.ballot() {

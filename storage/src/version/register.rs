@@ -110,7 +110,7 @@ impl SiblingSet {
         let mut vector = VersionVector::new(changes);
         vector.add(dot);
         vector.raise_base(base);
-        Self { vector, versions: vec![version] }
+        Self { vector, versions: [version].into() }
     }
 
     /// The changes that this state lists, with the times of their ballots.

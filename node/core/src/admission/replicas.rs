@@ -59,10 +59,15 @@ impl Turn<'_> {
         quorum: Quorum,
     ) -> Result<Tally, Failure> {
         let record = self.record()?;
-        let list = record.preference_list(routing.vnode, routing.replication);
-        let count = record.replica_count(routing.vnode, routing.replication);
-        let fallbacks = usize::from(is_planted(PlantedBug::CountFallback));
-        Ok(Tally::strict(list.take(count + fallbacks), quorum))
+        let Routing { vnode, replication, .. } = routing;
+        if is_planted(PlantedBug::CountFallback) {
+            let count = record.replica_count(vnode, replication) + 1;
+            return Ok(Tally::strict(
+                record.preference_list(vnode, replication).take(count),
+                quorum,
+            ));
+        }
+        Ok(Tally::strict(record.primaries(vnode, replication).map(Preference::Primary), quorum))
     }
 
     /// What a level requires of the primaries.

@@ -1,6 +1,7 @@
 //! The requests that wait for their key in a `register` table. One round at a time changes a key, and the next one
 //! carries out the requests that have arrived meanwhile. So a busy key needs one round for many requests.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 use quoit_protocol::Key;
@@ -75,13 +76,22 @@ impl KeyQueues {
         is_idle
     }
 
+    /// Notes that a round begins for one request that has not waited. Returns `false`, and changes nothing, if a round for
+    /// its key is in progress.
+    pub(super) fn begin_alone(&mut self, asked: &KeyRequest) -> bool {
+        let Entry::Vacant(entry) = self.keys.entry(asked.stored_key.clone()) else { return false };
+        entry.insert(KeyQueue { rebuilds: usize::from(asked.is_rebuild()), ..KeyQueue::default() });
+        true
+    }
+
     /// Takes the requests that the next round of a key carries out, when the last one has ended. `None` if none wait.
     pub(super) fn begin(&mut self, key: &StoredKey) -> Option<Vec<KeyRequest>> {
-        let queue = self.keys.get_mut(key)?;
-        if queue.waiting.is_empty() {
-            self.keys.remove(key);
+        let Entry::Occupied(entry) = self.keys.entry(key.clone()) else { return None };
+        if entry.get().waiting.is_empty() {
+            entry.remove();
             return None;
         }
+        let queue = entry.into_mut();
         let count = queue.waiting.len().min(ROUND_REQUESTS_MAX);
         let mut begun = Vec::with_capacity(count);
         for (number, asked) in queue.waiting.drain(..count) {

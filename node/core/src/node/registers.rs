@@ -7,16 +7,17 @@
 
 use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
 use quoit_protocol::{ClientResponse, Failure, FailureCode, TableChange, WriteId};
-use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, NodeId, TableId};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableId};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::ChangeName;
+use smallvec::SmallVec;
 
 use super::key_queues::KeyRequest;
 use super::{NodeCore, Operation, known_writes};
 use crate::admission::{KeyMessage, RoutedWrite};
 use crate::coordinator::forward::ForwardOperation;
 use crate::coordinator::register::{
-    RegisterOperation, RegisterParts, RegisterRequest, RegisterTask,
+    PerRequest, RegisterOperation, RegisterParts, RegisterRequest, RegisterTask,
 };
 use crate::event::Effects;
 use crate::handshake::LAYOUT_SINCE;
@@ -163,9 +164,10 @@ impl NodeCore {
     ) -> Result<NodeId, Failure> {
         let (own, liveness) = (self.shared.config.node, &self.shared.liveness);
         let Routing { vnode, replication, .. } = routing;
-        let coordinators =
-            |record: &ClusterRecord| record.register_coordinators(vnode, replication, key.token());
-        let mut nodes = self.record().map(coordinators).unwrap_or_default();
+        let mut nodes = SmallVec::<[NodeId; 3]>::new();
+        if let Some(record) = self.record() {
+            nodes.extend(record.register_coordinators(vnode, replication, key.token()));
+        }
         if let Origin::Peer { .. } = origin {
             return match nodes.contains(&own) {
                 true => Ok(own),
@@ -250,7 +252,12 @@ impl NodeCore {
         }
         self.shared.rebuilds_running += usize::from(asked.is_rebuild());
         let key = asked.stored_key.clone();
-        if self.key_queues.add(asked) {
+        // Most requests find their key idle. They need no place in its queue.
+        if now.instant < asked.request.deadline && self.key_queues.begin_alone(&asked) {
+            if self.begin_round([asked], now, effects) == Progress::Done {
+                self.on_round_ended(&key, now, effects);
+            }
+        } else if self.key_queues.add(asked) {
             self.begin_rounds(&key, now, effects);
         }
     }
@@ -267,12 +274,19 @@ impl NodeCore {
     }
 
     /// Begins a round that carries out these requests for one key.
-    fn begin_round(&mut self, asked: Vec<KeyRequest>, now: Now, effects: &mut Effects) -> Progress {
+    fn begin_round(
+        &mut self,
+        asked: impl AsRef<[KeyRequest]> + IntoIterator<Item = KeyRequest>,
+        now: Now,
+        effects: &mut Effects,
+    ) -> Progress {
         let turn = Self::turn(&mut self.shared, now, effects);
-        let first = asked.iter().find(|it| it.routing.trace.is_some()).unwrap_or(&asked[0]);
+        let all = asked.as_ref();
+        let first = all.iter().find(|it| it.routing.trace.is_some()).unwrap_or(&all[0]);
         let (key, stored_key) = (first.key.clone(), first.stored_key.clone());
         let routing = turn.coordinated_routing(first.routing);
-        let requests: Vec<RegisterRequest> = asked.into_iter().map(|it| it.request).collect();
+        let requests: PerRequest<RegisterRequest> =
+            asked.into_iter().map(|it| it.request).collect();
         let routing = match routing {
             Ok(routing) => routing,
             Err(failure) => {

@@ -53,7 +53,8 @@ impl Client {
     fn coordinators(&self, name: &str) -> [NodeId; 3] {
         let record = self.world.record(node(1));
         let token = record.token(name.as_bytes());
-        let nodes = record.register_coordinators(record.vnodes.vnode_of(token), 3, token);
+        let nodes: Vec<_> =
+            record.register_coordinators(record.vnodes.vnode_of(token), 3, token).collect();
         nodes.try_into().expect("N is 3")
     }
 

@@ -34,7 +34,8 @@ fn key_of(bench: &Bench, coordinator: u64) -> Key {
     let record = bench.core.record().expect("it has a record");
     let meets_there = |name: &u8| {
         let token = record.token(&[*name]);
-        let order = record.register_coordinators(record.vnodes.vnode_of(token), 3, token);
+        let order: Vec<_> =
+            record.register_coordinators(record.vnodes.vnode_of(token), 3, token).collect();
         order.first() == Some(&NodeId(coordinator))
     };
     let name = (b'a'..=b'z').find(meets_there).expect("keys are spread over the nodes");

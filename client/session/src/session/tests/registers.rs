@@ -10,7 +10,8 @@ use super::*;
 fn coordinators() -> Vec<LinkId> {
     let record = record(1, 3);
     let token = record.token(b"k");
-    let nodes = record.register_coordinators(record.vnodes.vnode_of(token), 3, token);
+    let nodes: Vec<_> =
+        record.register_coordinators(record.vnodes.vnode_of(token), 3, token).collect();
     nodes.into_iter().map(|node| LinkId(node.0)).collect()
 }
 

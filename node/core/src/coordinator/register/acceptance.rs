@@ -9,7 +9,7 @@ use quoit_storage::version::{SiblingSet, VersionVector};
 
 use super::super::ValueMissing;
 use super::compute::{Basis, NextState, Outcome, Verdict};
-use super::{RegisterOperation, RegisterRequest, RegisterTask, Step, WaitingRequest};
+use super::{PerRequest, RegisterOperation, RegisterRequest, RegisterTask, Step, WaitingRequest};
 use crate::operation::{Origin, Progress, not_done};
 use crate::peer::{PeerAccept, wire_values};
 use crate::replica::ReplicaRequest;
@@ -49,9 +49,7 @@ impl RegisterOperation {
             waiting.outcome = Some(outcome);
         }
         // These requests end now, whatever the replicas do with the next state.
-        let requests = std::mem::take(&mut self.requests).into_iter();
-        let (forgotten, others) = requests.partition(WaitingRequest::is_forgotten);
-        self.requests = others;
+        let forgotten = self.requests.extract_if(.., |waiting| waiting.is_forgotten()).collect();
         self.answer(forgotten, turn);
         match next {
             _ if self.requests.is_empty() => Progress::Done,
@@ -74,7 +72,7 @@ impl RegisterOperation {
         &self,
         latest: Option<&SiblingSet>,
         turn: &Turn<'_>,
-    ) -> Result<(Vec<Outcome>, Option<NextState>), Missing> {
+    ) -> Result<(PerRequest<Outcome>, Option<NextState>), Missing> {
         let version = latest.and_then(|latest| latest.versions().last());
         let value = self.values.iter().find(|value| version.is_some_and(|it| it.dot == value.dot));
         let basis = Basis {
@@ -134,7 +132,9 @@ impl RegisterOperation {
         self.step = Step::Acceptance;
         self.wake_at = None;
         self.tally.restart();
-        self.tally = self.tally.clone().for_write();
+        if self.tally.is_joint() {
+            self.tally = self.tally.clone().for_write();
+        }
         let (set, values) = (codec::encode(&next.set), wire_values(next.value.clone()));
         let reserved_until = self.reserve(&set, turn);
         let asked = self.ask_replicas(turn).into_iter();

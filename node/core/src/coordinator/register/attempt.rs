@@ -3,6 +3,7 @@
 use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::{HybridTime, Level, NodeId};
 use quoit_storage::planted::{PlantedBug, is_planted};
+use smallvec::SmallVec;
 
 use super::super::OTHER_RECORD_MS;
 use super::{
@@ -79,9 +80,9 @@ impl RegisterOperation {
 
     /// The replicas that can be reached, this node's own one among them. The caller sends each of them the request of the
     /// present step.
-    pub(super) fn ask_replicas(&mut self, turn: &Turn<'_>) -> Vec<NodeId> {
+    pub(super) fn ask_replicas(&mut self, turn: &Turn<'_>) -> SmallVec<[NodeId; 3]> {
         let replicas = self.tally.primaries();
-        let (reachable, others): (Vec<NodeId>, Vec<NodeId>) =
+        let (reachable, others): (SmallVec<_>, SmallVec<_>) =
             replicas.partition(|node| turn.is_reachable(*node));
         reachable.iter().for_each(|node| self.tally.ask(*node));
         others.iter().for_each(|node| self.tally.refuse(*node));

@@ -14,7 +14,7 @@ use quoit_storage::version::{
 };
 
 use super::super::{ValueMissing, sibling};
-use super::{Action, Condition, NewValue, RegisterTask, WaitingRequest};
+use super::{Action, Condition, NewValue, PerRequest, RegisterTask, WaitingRequest};
 use crate::expiry::ValueExpiry;
 
 /// Maximum length of a number that can be added to: that of the least number of 64 bits, with its sign.
@@ -74,10 +74,10 @@ pub(super) struct Computed {
     /// The out-of-line value of `version`, if it is known.
     value: Option<Bytes>,
     /// The names of the requests that have changed the key, and of the refusals that the next state has to list.
-    names: Vec<ChangeName>,
+    names: PerRequest<ChangeName>,
     is_rebuild: bool,
     /// One for each request.
-    pub(super) outcomes: Vec<Outcome>,
+    pub(super) outcomes: PerRequest<Outcome>,
 }
 
 /// The state that the replicas are to accept.
@@ -96,9 +96,9 @@ impl Basis<'_> {
         let mut computed = Computed {
             version: self.latest.and_then(|latest| latest.versions().last().cloned()),
             value: self.value.clone(),
-            names: Vec::new(),
+            names: PerRequest::new(),
             is_rebuild: false,
-            outcomes: Vec::with_capacity(requests.len()),
+            outcomes: PerRequest::with_capacity(requests.len()),
         };
         for (place, waiting) in requests.iter().enumerate() {
             let name = waiting.request.name;

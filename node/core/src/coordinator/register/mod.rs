@@ -45,6 +45,7 @@ use quoit_protocol::Key;
 use quoit_ring::{Epoch, HybridTime, NodeId};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Actor, ChangeName, Content, Dot, OutOfLineValue, SiblingSet};
+use smallvec::SmallVec;
 
 use self::compute::Outcome;
 use super::describe_refusal;
@@ -69,6 +70,9 @@ const PAUSE_MS_MAX: u64 = 64;
 /// Takes the place of [`PAUSE_MS_MAX`] for attempts that need replicas of other datacenters.
 const FAR_PAUSE_MS_MAX: u64 = 4_000;
 
+/// A list with an item for each request of a round. Most rounds have one request, which needs no allocation.
+pub(crate) type PerRequest<T> = SmallVec<[T; 1]>;
+
 /// The arguments with which a round begins, already checked.
 #[derive(Debug)]
 pub(crate) struct RegisterParts {
@@ -77,7 +81,7 @@ pub(crate) struct RegisterParts {
     pub(crate) key: Key,
     pub(crate) stored_key: StoredKey,
     /// At least one, and at most [`ROUND_REQUESTS_MAX`], in the order in which they are carried out.
-    pub(crate) requests: Vec<RegisterRequest>,
+    pub(crate) requests: PerRequest<RegisterRequest>,
 }
 
 /// A request for a key, which a round carries out.
@@ -241,13 +245,13 @@ struct WaitingRequest {
     /// The result, once this attempt has computed it. It holds if a majority accepts the new state.
     outcome: Option<Outcome>,
     /// The outcomes of attempts that have sent the change, each with the time of its ballot.
-    made: Vec<(HybridTime, Outcome)>,
+    made: SmallVec<[(HybridTime, Outcome); 1]>,
 }
 
 impl WaitingRequest {
     fn new(request: RegisterRequest) -> Self {
         let dot = Dot { time: HybridTime::ZERO, actor: Actor(0) };
-        Self { request, dot, outcome: None, made: Vec::new() }
+        Self { request, dot, outcome: None, made: SmallVec::new() }
     }
 
     /// The name under which states list the change.

@@ -73,7 +73,7 @@ fn compute(
         Basis { latest, value, ballot, token: TOKEN, judged_at: JUDGED_AT, expires: &expires };
     let mut computed = basis.compute(requests)?;
     let next = computed.next_state(&basis)?;
-    Ok((computed.outcomes, next))
+    Ok((computed.outcomes.into_vec(), next))
 }
 
 /// The outcome of a single request at the time 20.

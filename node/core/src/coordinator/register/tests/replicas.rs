@@ -157,7 +157,7 @@ impl Coordinator {
         let key = Key { partition: Bytes::from_static(b"k"), sort: Bytes::new() };
         let stored_key = StoredKey::new(TOKEN, TableId(1), b"k", b"").expect("short");
         let id = OperationId::new(5);
-        let parts = RegisterParts { id, routing, key, stored_key, requests };
+        let parts = RegisterParts { id, routing, key, stored_key, requests: requests.into() };
         let begun = self.bench.call(|_, _, turn| RegisterOperation::begin(parts, turn));
         self.operation = Some(begun.0);
         self.after(begun.1);
