@@ -287,7 +287,11 @@ impl Inbox {
     /// Queues an event that came in a frame of `bytes` bytes, and waits for space if necessary. The caller
     /// reads nothing more from its stream meanwhile.
     pub(super) async fn send(&self, inbound: Inbound, bytes: usize) -> Result<(), Fault> {
-        let arrived = Arrived { inbound, at: Instant::now() };
+        self.send_arrived(Arrived { inbound, at: Instant::now() }, bytes).await
+    }
+
+    /// As [`Inbox::send`], for a caller that knows when the frame came.
+    pub(super) async fn send_arrived(&self, arrived: Arrived, bytes: usize) -> Result<(), Fault> {
         let bytes = u32::try_from(bytes + MESSAGE_COST_BYTES).expect("frames are bounded");
         // First the client's own space, then the space of all clients: a client whose own queue is full must
         // not hold shared space while it waits.

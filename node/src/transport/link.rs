@@ -60,9 +60,10 @@ impl Link {
     }
 
     /// Counts a request that has to be answered, and ends the idle time of the connection.
-    pub(super) fn on_request(&self) {
-        let now = u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.heard_ms.store(now, Ordering::Relaxed);
+    pub(super) fn on_request(&self, came: Instant) {
+        let passed = came.saturating_duration_since(self.since);
+        let heard_ms = u64::try_from(passed.as_millis()).unwrap_or(u64::MAX);
+        self.heard_ms.fetch_max(heard_ms, Ordering::Relaxed);
         self.unanswered.fetch_add(1, Ordering::Relaxed);
     }
 

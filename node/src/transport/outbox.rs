@@ -19,7 +19,7 @@ use super::stats::{Counters, add, sub};
 
 /// Size in bytes at which a chunk of the queue is complete; the next message begins a new one.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Initial capacity in bytes of a new chunk.
+/// Minimum capacity in bytes of a new chunk.
 const NEW_CHUNK_BYTES: usize = 1 << 10;
 
 /// What happened to a message that was put into an outbox.
@@ -55,6 +55,8 @@ struct Queue {
     full: Vec<Bytes>,
     /// The chunk to which frames are appended.
     open: BytesMut,
+    /// Size of the last chunk. The next one begins with room for more than that, so it is rarely moved.
+    last_chunk_bytes: usize,
     /// Large frames, each of which gets a stream of its own.
     large: VecDeque<Bytes>,
     /// Whether the outbox is on the list for the next flush.
@@ -252,7 +254,7 @@ impl Queue {
     /// Appends the frame that `write` encodes, and returns its size.
     fn encode(&mut self, write: impl FnOnce(&mut BytesMut)) -> usize {
         if self.open.capacity() == 0 {
-            self.open.reserve(NEW_CHUNK_BYTES);
+            self.open.reserve((2 * self.last_chunk_bytes).clamp(NEW_CHUNK_BYTES, CHUNK_BYTES));
         }
         let start = self.open.len();
         write(&mut self.open);
@@ -282,6 +284,7 @@ impl Queue {
 
     fn end_chunk(&mut self) {
         if !self.open.is_empty() {
+            self.last_chunk_bytes = self.open.len();
             self.full.push(mem::take(&mut self.open).freeze());
         }
     }

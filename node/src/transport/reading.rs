@@ -2,6 +2,7 @@
 //! the streams that carry one large frame each.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quinn::{ReadError, RecvStream};
@@ -14,7 +15,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 
 use super::closing::{Close, Fault};
-use super::inbox::Inbound;
+use super::inbox::{Arrived, Inbound};
 use super::limits::{LARGE_BYTES_PER_CONNECTION_MAX, LARGE_FRAME_TIMEOUT, peer_frame_timeout};
 use super::link::Link;
 use super::origin::Origin;
@@ -31,6 +32,8 @@ pub(super) struct FrameReader {
     buffer: BytesMut,
     body_bytes_max: usize,
     chunks: [Bytes; CHUNKS],
+    /// When the last bytes were read.
+    filled_at: Instant,
 }
 
 impl FrameReader {
@@ -38,7 +41,14 @@ impl FrameReader {
     pub(super) fn new(stream: RecvStream, shared: Arc<Shared>) -> Self {
         let chunks = std::array::from_fn(|_| Bytes::new());
         let body_bytes_max = SHARED_STREAM_BODY_BYTES_MAX;
-        Self { stream, shared, buffer: BytesMut::new(), body_bytes_max, chunks }
+        Self {
+            stream,
+            shared,
+            buffer: BytesMut::new(),
+            body_bytes_max,
+            chunks,
+            filled_at: Instant::now(),
+        }
     }
 
     /// Reads the next frame; `None` at the end of the stream. Not cancel safe.
@@ -85,6 +95,7 @@ impl FrameReader {
         consume_budget().await;
         let read = self.stream.read_chunks(&mut self.chunks).await.map_err(lost)?;
         let Some(count) = read else { return Ok(false) };
+        self.filled_at = Instant::now();
         let bytes: usize = self.chunks[..count].iter().map(Bytes::len).sum();
         self.buffer.reserve(bytes);
         for chunk in &mut self.chunks[..count] {
@@ -100,12 +111,12 @@ impl FrameReader {
 async fn deliver(
     link: &Link,
     shared: &Shared,
-    inbound: Inbound,
+    arrived: Arrived,
     bytes: usize,
 ) -> Result<(), Fault> {
-    link.on_request();
+    link.on_request(arrived.at);
     link.on_operation(|| shared.client_count());
-    shared.inbox.send(inbound, bytes).await
+    shared.inbox.send_arrived(arrived, bytes).await
 }
 
 /// Whether this is a control request of a client (see `allowance`).
@@ -139,7 +150,7 @@ impl PendingControlRequest {
         bytes: usize,
     ) -> Result<(), Fault> {
         // Noted first, so that the client does not count as idle while its request waits here.
-        link.on_request();
+        link.on_request(Instant::now());
         self.submitted().await?;
         link.on_control_request();
         let shared = Arc::clone(shared);
@@ -173,7 +184,10 @@ pub(super) async fn read_stream(
             Some(inbound) if is_control_request(&inbound) => {
                 pending.submit(&link, &frames.shared, inbound, bytes).await?;
             }
-            Some(inbound) => deliver(&link, &frames.shared, inbound, bytes).await?,
+            Some(inbound) => {
+                let arrived = Arrived { inbound, at: frames.filled_at };
+                deliver(&link, &frames.shared, arrived, bytes).await?;
+            }
             None => {}
         }
         link.wait_until_allowed().await?;
@@ -234,7 +248,7 @@ async fn read_large(
             // client has only one pending.
             return Err(Fault::garbage("a control request came on a stream for large frames"));
         }
-        deliver(&link, &shared, inbound, length).await?;
+        deliver(&link, &shared, Arrived { inbound, at: frames.filled_at }, length).await?;
     }
     match timeout(LARGE_FRAME_TIMEOUT, frames.next()).await.map_err(too_slow)?? {
         None => Ok(()),
