@@ -74,7 +74,8 @@ struct Queue {
 }
 
 impl Outgoing {
-    /// Queues a request. Returns `false`, and queues nothing, if the queue is full.
+    /// Queues a request, to be written after [`Outgoing::flush`]. Returns `false`, and queues nothing, if the queue is
+    /// full.
     pub(crate) fn put(&self, request: u64, message: &ClientRequest) -> bool {
         let mut queue = self.queue();
         if queue.bytes > QUEUE_BYTES_MAX {
@@ -91,9 +92,12 @@ impl Outgoing {
             let frame = queue.shared.split_off(start).freeze();
             queue.large.push(frame);
         }
-        drop(queue);
-        self.changed.notify_one();
         true
+    }
+
+    /// Wakes the task that writes the queued requests.
+    pub(crate) fn flush(&self) {
+        self.changed.notify_one();
     }
 
     /// Closes the connection. Queued frames are not written.

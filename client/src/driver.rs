@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Sleep;
 
 use crate::client::{Answered, Clock, Command, DroppedCount, Ended, Known};
+use crate::coalescing::{Coalescing, may_wait};
 use crate::connection::{self, CLOSE_TIMEOUT, LinkEvent, Outgoing, Target};
 use crate::credentials::Credentials;
 use crate::metrics::{Kind, Metrics};
@@ -40,6 +41,7 @@ pub(crate) struct Driver {
     link_event_sender: mpsc::Sender<LinkEvent>,
     link_events: mpsc::Receiver<LinkEvent>,
     links: BTreeMap<LinkId, Arc<Outgoing>>,
+    coalescing: Coalescing,
     replies: HashMap<OperationId, PendingReply>,
     dropped_count: DroppedCount,
     operation_last: u64,
@@ -87,6 +89,7 @@ impl Driver {
             link_event_sender,
             link_events,
             links: BTreeMap::new(),
+            coalescing: Coalescing::default(),
             replies: HashMap::new(),
             dropped_count: DroppedCount::default(),
             operation_last: 0,
@@ -138,7 +141,8 @@ impl Driver {
         commands: &mut Vec<Command>,
         link_events: &mut Vec<LinkEvent>,
     ) -> Woken {
-        let deadline = self.session.next_deadline();
+        let deadlines = [self.session.next_deadline(), self.coalescing.next_deadline()];
+        let deadline = deadlines.into_iter().flatten().min();
         if let Some(deadline) = deadline.map(|at| self.clock.timer(at))
             && (deadline < self.alarm.deadline() || self.alarm.is_elapsed())
         {
@@ -197,6 +201,8 @@ impl Driver {
                 Command::Close { done } => close = Some(done),
             }
         }
+        let flush = |link| self.links.get(&link).into_iter().for_each(|outgoing| outgoing.flush());
+        self.coalescing.release(self.clock.now(), |link| self.session.in_flight_on(link), flush);
         close
     }
 
@@ -212,10 +218,11 @@ impl Driver {
 
     fn handle(&mut self, event: Event) {
         let mut effects = std::mem::take(&mut self.effects);
-        self.session.handle(self.clock.now(), event, &mut effects);
+        let now = self.clock.now();
+        self.session.handle(now, event, &mut effects);
         let mut refused = Vec::new();
         for effect in effects.drain(..) {
-            refused.extend(self.execute(effect));
+            refused.extend(self.execute(now, effect));
         }
         self.effects = effects;
         for event in refused {
@@ -225,7 +232,7 @@ impl Driver {
     }
 
     /// Executes an effect. Returns an event if the effect could not be executed.
-    fn execute(&mut self, effect: Effect) -> Option<Event> {
+    fn execute(&mut self, now: Instant, effect: Effect) -> Option<Event> {
         match effect {
             Effect::Connect { link, address, node } => {
                 let outgoing = Arc::new(Outgoing::default());
@@ -245,15 +252,21 @@ impl Driver {
                 }
             }
             Effect::Send { link, request, message } => {
-                let sent =
-                    self.links.get(&link).is_some_and(|outgoing| outgoing.put(request, &message));
-                if !sent {
+                let outgoing = self.links.get(&link);
+                let Some(outgoing) = outgoing.filter(|outgoing| outgoing.put(request, &message))
+                else {
                     return Some(Event::NotSent { link, request });
+                };
+                if self.session.record().is_some_and(|record| may_wait(&message, record)) {
+                    self.coalescing.add(link, now);
+                } else {
+                    outgoing.flush();
+                    self.coalescing.on_sent(link);
                 }
             }
             Effect::Complete { operation, outcome, service } => {
                 if let Some(pending) = self.replies.remove(&operation) {
-                    self.reply(pending, outcome, service);
+                    self.reply(now, pending, outcome, service);
                 }
             }
             Effect::RecordChanged(record) => {
@@ -266,12 +279,13 @@ impl Driver {
 
     fn reply(
         &mut self,
+        now: Instant,
         pending: PendingReply,
         outcome: Result<Answer, OperationError>,
         service: Service,
     ) {
         let PendingReply { reply, since, kind } = pending;
-        let took_us = self.clock.now().since_us(since);
+        let took_us = now.since_us(since);
         self.metrics.count(kind, &outcome, &service, took_us);
         tracing::trace!(?kind, took_us, attempts = service.trail.attempts, coordinator = ?service.coordinator, is_done = outcome.is_ok(), "a request ended");
         let took = Duration::from_micros(took_us);

@@ -71,6 +71,7 @@ pub mod blocking;
 mod builder;
 mod change;
 mod client;
+mod coalescing;
 mod conditional;
 mod connection;
 mod context;

@@ -160,7 +160,7 @@ pub struct Session {
     /// When `time` was last set.
     pub(crate) time_observed_at: Instant,
     pub(crate) peers: Peers,
-    pub(crate) operations: BTreeMap<OperationId, Pending>,
+    pub(crate) operations: BTreeMap<OperationId, Box<Pending>>,
     /// Number of operations in [`Phase::Queued`].
     pub(crate) queued: usize,
     /// Unanswered requests of operations, by request number.
@@ -252,6 +252,11 @@ impl Session {
         self.operations.len()
     }
 
+    /// Number of operations' requests that were sent on a connection, and are not answered yet.
+    pub fn in_flight_on(&self, link: LinkId) -> u32 {
+        self.peers.of_link(link).and_then(|id| self.peers.get(id)).map_or(0, |peer| peer.in_flight)
+    }
+
     fn on_submitted(
         &mut self,
         now: Instant,
@@ -272,7 +277,7 @@ impl Session {
             return;
         }
         let deadline = what.deadline;
-        let old = self.operations.insert(id, Pending::new(now, what));
+        let old = self.operations.insert(id, Box::new(Pending::new(now, what)));
         assert!(old.is_none(), "the driver used an operation id twice");
         self.timers.insert((deadline, Timer::Operation(id)));
         self.dispatch(now, id, effects);
