@@ -11,6 +11,8 @@ pub(super) const MIB_MIN: i64 = 64;
 /// Maximum number of memtables at the same time: one that takes writes, and those that wait for a flush. Writers stop
 /// before there are more.
 const TABLES_IN_MEMORY: u64 = 5;
+/// Size to which the default memtable shrinks if the caches are set larger than their defaults.
+const CROWDED_MEMTABLE_BYTES: u64 = 32 << 20;
 
 /// Limits of a node's queues and caches, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +42,7 @@ impl MemoryBounds {
     pub(super) fn defaults() -> Self {
         Self {
             limit: None,
-            memtable: 32 << 20,
+            memtable: 128 << 20,
             block_cache: 128 << 20,
             heads: 64 << 20,
             queued: 64 << 20,
@@ -69,6 +71,12 @@ impl MemoryBounds {
         }
     }
 
+    /// The default size of a memtable beside caches of this size.
+    pub(super) fn memtable_beside(&self, caches: u64) -> u64 {
+        let room = self.limit.map_or(u64::MAX, |limit| (limit / 2).saturating_sub(caches));
+        whole_mib(room / TABLES_IN_MEMORY).max(CROWDED_MEMTABLE_BYTES).min(self.memtable)
+    }
+
     /// Whether memtables and caches of these sizes leave half of the memory for the rest.
     pub(super) fn has_room_for(&self, memtable: u64, caches: u64) -> bool {
         let tables = TABLES_IN_MEMORY.saturating_mul(memtable);
@@ -84,6 +92,17 @@ fn whole_mib(bytes: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_default_memtable_leaves_room_for_larger_caches() {
+        let bounds = MemoryBounds::within(2_048 << 20);
+        assert_eq!(bounds.memtable_beside(bounds.block_cache + bounds.heads), bounds.memtable);
+        for (caches_mib, has_room) in [(764, true), (864, true), (865, false)] {
+            let memtable = bounds.memtable_beside(caches_mib << 20);
+            assert_eq!(bounds.has_room_for(memtable, caches_mib << 20), has_room, "{caches_mib}");
+        }
+        assert_eq!(MemoryBounds::defaults().memtable_beside(u64::MAX), 128 << 20);
+    }
 
     #[test]
     fn the_sum_of_all_limits_is_within_the_setting() {

@@ -65,12 +65,14 @@ pub(super) fn read(
     memory: &MemoryBounds,
 ) -> StorageSettings {
     let mib = |bytes: u64| i64::try_from(bytes >> 20).unwrap_or(i64::MAX);
-    let memtable_bytes = positive(section, "memtable_mib", 1..=4_096, mib(memory.memtable)) << 20;
     let block_cache_bytes =
         positive(section, "block_cache_mib", 1..=1_048_576, mib(memory.block_cache)) << 20;
     let head_cache_bytes =
         positive(section, "head_cache_mib", 1..=1_048_576, mib(memory.heads)) << 20;
-    if !memory.has_room_for(memtable_bytes, block_cache_bytes + head_cache_bytes) {
+    let caches = block_cache_bytes + head_cache_bytes;
+    let memtable_bytes =
+        positive(section, "memtable_mib", 1..=4_096, mib(memory.memtable_beside(caches))) << 20;
+    if !memory.has_room_for(memtable_bytes, caches) {
         section.wrong(
             "block_cache_mib",
             "with head_cache_mib and five times memtable_mib it is more than half of \

@@ -75,7 +75,7 @@ fn missing_settings_have_their_defaults() {
     assert_eq!(config.cluster.vnodes, VnodeCount::DEFAULT);
     assert_eq!(config.cluster.replication, 3);
     assert_eq!(config.storage.durability, Durability::Group);
-    assert_eq!(config.storage.memtable_bytes, 32 << 20);
+    assert_eq!(config.storage.memtable_bytes, 128 << 20);
     assert_eq!(config.repair.datacenter_interval_ms, 600_000);
     assert_eq!(config.repair.datacenter_bytes_per_second, 8 << 20);
     assert_eq!(config.limits.data, Limits::default());
