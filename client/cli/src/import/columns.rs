@@ -179,7 +179,7 @@ pub(crate) fn count_fields(record: &[u8], delimiter: u8, quoting: bool) -> usize
     if quoting && record.contains(&b'"') {
         fields(record, delimiter, quoting).count()
     } else {
-        record.iter().filter(|&&byte| byte == delimiter).count() + 1
+        memchr::memchr_iter(delimiter, record).count() + 1
     }
 }
 

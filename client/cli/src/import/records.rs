@@ -6,6 +6,8 @@
 
 use std::io::{self, Read};
 
+use memchr::{memchr, memchr_iter, memchr2};
+
 use super::columns::{MARK, QuoteState};
 use super::malformed::Malformed;
 
@@ -108,7 +110,7 @@ impl<R: Read> RecordCutter<R> {
     fn find_end(&mut self) -> Option<usize> {
         let Some(delimiter) = self.quoted_by else {
             let rest = &self.buffer[self.scanned..];
-            let at = rest.iter().position(|&byte| byte == self.line_end);
+            let at = memchr(self.line_end, rest);
             self.scanned = at.map_or(self.buffer.len(), |at| self.scanned + at);
             return at.map(|_| self.scanned);
         };
@@ -121,8 +123,16 @@ impl<R: Read> RecordCutter<R> {
                 return None;
             }
         }
-        while self.scanned < self.buffer.len() {
-            let byte = self.buffer[self.scanned];
+        loop {
+            let rest = &self.buffer[self.scanned..];
+            // Within a field, only these bytes change the state.
+            let skipped = match self.state {
+                QuoteState::Plain => memchr2(delimiter, self.line_end, rest),
+                QuoteState::Quoted => memchr(b'"', rest),
+                _ => Some(0),
+            };
+            self.scanned += skipped.unwrap_or(rest.len());
+            let byte = *self.buffer.get(self.scanned)?;
             if byte == self.line_end && self.state != QuoteState::Quoted {
                 return Some(self.scanned);
             }
@@ -131,20 +141,19 @@ impl<R: Read> RecordCutter<R> {
             self.state = after;
             self.scanned += 1;
         }
-        None
     }
 
     /// Returns the index of the first line end after the start of the record, even if it is inside quotes.
     fn first_line_end(&self) -> Option<usize> {
         let rest = &self.buffer[self.start..];
-        rest.iter().position(|&byte| byte == self.line_end).map(|at| self.start + at)
+        memchr(self.line_end, rest).map(|at| self.start + at)
     }
 
     /// Returns the part of the file before `end`, and starts the next record there. `dropped` is the number of
     /// bytes of this part that were already removed from the buffer.
     fn take(&mut self, end: usize, dropped: u64, record: Result<Vec<u8>, Malformed>) -> Cut {
         let taken = &self.buffer[self.start..end];
-        let line_ends = taken.iter().filter(|&&byte| byte == self.line_end).count();
+        let line_ends = memchr_iter(self.line_end, taken).count();
         let file_bytes = dropped + taken.len() as u64;
         let cut = Cut { line: self.line, file_bytes, record };
         self.line += line_ends as u64;
