@@ -12,7 +12,7 @@ const BUCKET: u64 = 1 << 36;
 enum Given {
     /// A mutation: its key, its kind and a detail.
     Drawn(u64, u8, u16),
-    Whole(Mutation),
+    Whole(Box<Mutation>),
 }
 
 /// The expected state of the store.
@@ -98,7 +98,9 @@ impl Model {
             }
             Step::Collect => {
                 let collect = |number| mutation(&key(number), Change::Collect);
-                self.mutate((0..KEYS).map(|number| Given::Whole(collect(number))).collect());
+                self.mutate(
+                    (0..KEYS).map(|number| Given::Whole(Box::new(collect(number)))).collect(),
+                );
             }
             Step::Rotate => self.rig.writer.rotate(),
             Step::Flush => {
@@ -134,7 +136,7 @@ impl Model {
             let held = after.get(&key).cloned().unwrap_or_default();
             let mutation = match given {
                 Given::Drawn(_, kind, detail) => self.mutation(&key, &held, kind, detail),
-                Given::Whole(mutation) => mutation,
+                Given::Whole(mutation) => *mutation,
             };
             let expected = expect(&held, &mutation, &self.rig.options, self.floor);
             let outcome = self.rig.writer.prepare(mutation);
