@@ -22,8 +22,8 @@ const WAIT_US_MAX: u64 = 3_000;
 #[derive(Debug, Default)]
 pub(crate) struct Coalescing {
     groups: BTreeMap<LinkId, Group>,
-    /// Whether the last group had a single request. A caller that waits for each answer gains nothing by waiting, even if
-    /// slow requests of other callers make the node look busy.
+    /// Whether the last group had a single request. A caller that waits for each answer gains nothing by waiting, even
+    /// if slow requests of other callers make the node look busy.
     was_alone: bool,
 }
 

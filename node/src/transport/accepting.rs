@@ -302,7 +302,7 @@ async fn accept_client(
     let bytes = HEADER_BYTES + first.body.len();
     match from.inbound(first)? {
         Some(hello @ Inbound::Client { message: ClientRequest::Hello(_), .. }) => {
-            link.on_request(std::time::Instant::now());
+            link.on_request(Instant::now());
             shared.inbox.send(hello, bytes).await?;
         }
         _ => return Err(Fault::garbage("a message came before hello")),

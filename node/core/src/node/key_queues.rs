@@ -76,8 +76,8 @@ impl KeyQueues {
         is_idle
     }
 
-    /// Notes that a round begins for one request that has not waited. Returns `false`, and changes nothing, if a round for
-    /// its key is in progress.
+    /// Notes that a round begins for one request that has not waited. Returns `false`, and changes nothing, if a round
+    /// for its key is in progress.
     pub(super) fn begin_alone(&mut self, asked: &KeyRequest) -> bool {
         let Entry::Vacant(entry) = self.keys.entry(asked.stored_key.clone()) else { return false };
         entry.insert(KeyQueue { rebuilds: usize::from(asked.is_rebuild()), ..KeyQueue::default() });
