@@ -51,7 +51,7 @@ impl Coalescing {
         self.groups.values().map(|group| group.until).min()
     }
 
-    /// Calls `send` for each connection whose requests should wait no longer. `in_flight` is the number of unanswered
+    /// Calls `send` for each connection whose group of requests is due. `in_flight` is the number of unanswered
     /// requests of a connection, those that wait here included.
     pub(crate) fn release(
         &mut self,

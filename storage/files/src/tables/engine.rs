@@ -77,7 +77,8 @@ impl Engine for Tables {
     fn flush(&self) -> Result<Sequence, EngineError> {
         let mut record = self.record.lock().expect("a flush does not panic");
         let closed = self.writer().sealed.back().copied();
-        // Memtables that are closed from now on wait for the next call, so that the caller gets to cut the log.
+        // Flush only the memtables that were closed before this call. Otherwise steady writes could keep the call from
+        // returning, and the caller from cutting the log.
         let is_due = |oldest: &Closed| Some(oldest.last) <= closed;
         while let Some(oldest) = self.views.oldest_closed().filter(is_due) {
             // Record earlier flushes first, also those of an earlier call: this flush may find no space.
