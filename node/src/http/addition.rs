@@ -14,9 +14,6 @@ use super::response::{self, JSON, Response};
 use super::tag::{self, Preconditions, Tag};
 use super::{body, keys};
 
-/// Maximum size of the body of an addition, which is a number, in bytes.
-const AMOUNT_BYTES_MAX: u32 = 64;
-
 /// Answers `POST .../keys/{key}/add`: adds the number in the body to the value, and returns the sum.
 pub(super) async fn add(
     gateway: &Gateway,
@@ -32,7 +29,7 @@ pub(super) async fn add(
         ExactConditions::new(preconditions, changes::repeats_of_headers(request.headers())?);
     let target = gateway.table(table, query.timeout()?).await?;
     let key = keys::key(partition, &query, &target)?;
-    let held = gateway.body_memory.read(request.into_body(), AMOUNT_BYTES_MAX).await?;
+    let held = gateway.body_memory.read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let action = KeyAction::Add(amount(&held.bytes)?);
     let Changed { done, .. } = conditions.change(&target, &key, action).await?;
     let Some(sum) = done.sum else {

@@ -14,6 +14,9 @@ use super::problem::{Kind, Problem};
 
 /// Maximum size of all request bodies in memory together, in KiB.
 const BODIES_KIB_MAX: u32 = 128 << 10;
+/// Maximum size of a body that is one JSON value, in bytes. Valid ones are far smaller. The room lets a wrong body be
+/// read, so that the answer can say what is wrong with it.
+pub(super) const JSON_BYTES_MAX: u32 = 64 << 10;
 /// Deadline for a body that is read as a whole.
 const WHOLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the next part of a streamed body may take to arrive.

@@ -21,8 +21,6 @@ use super::query::{Query, TIMEOUT};
 use super::response::{self, Response};
 use super::tag::Preconditions;
 
-/// Maximum size of the request body, which has the options of a table, in bytes.
-const OPTIONS_BYTES_MAX: u32 = 4 << 10;
 /// Greatest time to live of a table's values: a hundred years, in milliseconds. The OpenAPI document has the same
 /// limit.
 const TTL_MS_MAX: u64 = 3_153_600_000_000;
@@ -131,7 +129,7 @@ async fn create(
     check_json(&request)?;
     let preconditions = Preconditions::of_headers(request.headers())?;
     let client = gateway.client(Instant::now() + TIMEOUT).await?;
-    let held = gateway.body_memory.read(request.into_body(), OPTIONS_BYTES_MAX).await?;
+    let held = gateway.body_memory.read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let known = client.refresh_record().await?;
     let (options, replicas) = options(&held.bytes, &known)?;
     options.check(name, known.members.len()).map_err(TableChangeError::Options)?;
@@ -156,7 +154,7 @@ async fn alter(
     check_json(&request)?;
     let preconditions = Preconditions::of_headers(request.headers())?;
     let client = gateway.client(Instant::now() + TIMEOUT).await?;
-    let held = gateway.body_memory.read(request.into_body(), OPTIONS_BYTES_MAX).await?;
+    let held = gateway.body_memory.read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let alteration = alteration(&held.bytes)?;
     let known = client.refresh_record().await?;
     let Some(table) = known.table(name) else {

@@ -44,7 +44,8 @@ async fn an_addition_returns_the_sum_and_counts_once_when_it_is_repeated() {
     nodes.table("locks", r#"{"policy": "register"}"#).await;
     nodes.table("plain", "").await;
     let add = format!("{KEY}/add");
-    for (body, sum) in [("", "1"), ("41", "42"), ("-2", "40")] {
+    let padded = format!("{:>1000}", -2);
+    for (body, sum) in [("", "1"), ("41", "42"), (&padded, "40")] {
         let added = nodes.ask("POST", &add, &[JSON], body.as_bytes()).await;
         assert_eq!((added.status, &added.body[..]), (200, sum.as_bytes()), "{added:?}");
         let got = nodes.ask_node(1, "GET", KEY, &[], b"").await;
@@ -63,9 +64,11 @@ async fn an_addition_returns_the_sum_and_counts_once_when_it_is_repeated() {
     assert_eq!(nodes.ask("PUT", KEY, &[], b"forty").await.status, 204);
     let tag = nodes.ask("GET", KEY, &[], b"").await.header("etag").to_owned();
     let elsewhere = "/v1/tables/plain/keys/door/add";
+    let list = format!("{:?}", [1; 1_000]);
     for (path, headers, body, status, kind) in [
         (&*add, &[JSON][..], "1", 422, "cannot-be-had"),
         (&*add, &[JSON], "1.5", 400, "invalid"),
+        (&*add, &[JSON], &list, 400, "invalid"),
         (&*add, &[], "1", 415, "unsupported-media-type"),
         (&*add, &[JSON, ("if-none-match", "*")], "1", 412, "precondition-failed"),
         (&*add, &[JSON, ("quoit-repeats", "7")], "1", 400, "invalid"),
