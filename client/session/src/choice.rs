@@ -84,13 +84,15 @@ impl Session {
         let is_asked_again = failure
             .is_some_and(|it| matches!(it.code, FailureCode::Overloaded | FailureCode::Conflict));
         let nodes = record.register_coordinators(routing.vnode, table.options.replication, token);
-        let able = nodes.filter_map(|node| {
+        let mut able = nodes.filter_map(|node| {
             let peer = self.peers.nodes.get(&node)?;
             let penalty = self.rank(now, pending, node, peer, record)?.penalty;
             (penalty <= TRIED).then_some((penalty == TRIED && !is_asked_again, node, peer))
         });
-        // `min_by_key` returns the first of equal elements, so the order of the coordinators decides.
-        let (_, node, peer) = able.min_by_key(|&(is_tried, ..)| is_tried)?;
+        let (_, node, peer) = match able.next()? {
+            first @ (true, ..) => able.find(|(is_tried, ..)| !is_tried).unwrap_or(first),
+            first => first,
+        };
         if pending.is_hedging() || peer.has_room() {
             Some(Choice::Send(node, peer.up()?))
         } else {

@@ -32,11 +32,10 @@ const DEADLINE_MS_MIN: u32 = 1;
 /// Deadline in milliseconds of the read from which a key is rebuilt.
 const REBUILD_DEADLINE_MS: u32 = 5_000;
 
-/// A write or a change whose key, routing and replicas are known. It may have to be forwarded to another node.
+/// A write or a change whose key and routing are known. It may have to be forwarded to another node.
 pub(crate) struct RoutedWrite {
     pub(crate) deadline: Instant,
     pub(crate) level: Level,
-    pub(crate) tally: Tally,
     options: TableOptions,
     pub(crate) routing: Routing,
     pub(crate) stored_key: StoredKey,
@@ -198,13 +197,17 @@ impl Turn<'_> {
         Ok(parts)
     }
 
-    /// Determines the routing of a write or a change, and the replicas of its key.
+    /// Determines the routing of a write or a change.
     pub(crate) fn route_write(&mut self, head: &Head, key: &Key) -> Result<RoutedWrite, Failure> {
         let Admitted { options, routing, deadline } = self.admit(head)?;
         let level = level_of(head.level.unwrap_or(options.write_level), &options);
-        let tally = self.tally(routing, &options, level)?.for_write();
         let stored_key = self.stored_key(routing, key)?;
-        Ok(RoutedWrite { deadline, level, tally, options, routing, stored_key })
+        Ok(RoutedWrite { deadline, level, options, routing, stored_key })
+    }
+
+    /// The replicas of a write. A round of a `register` table determines them itself, for each attempt.
+    pub(crate) fn write_tally(&self, routed: &RoutedWrite) -> Result<Tally, Failure> {
+        Ok(self.tally(routed.routing, &routed.options, routed.level)?.for_write())
     }
 
     /// Checks a write that this node will coordinate.
@@ -214,8 +217,9 @@ impl Turn<'_> {
         origin: Origin,
         write: Write,
         routed: RoutedWrite,
+        tally: Tally,
     ) -> Result<WriteParts, Failure> {
-        let RoutedWrite { deadline, level, tally, options, routing, stored_key } = routed;
+        let RoutedWrite { deadline, level, options, routing, stored_key } = routed;
         let context = self.open_context(&stored_key, &write.context)?;
         let expiry = ValueExpiry::of(&write, &options)?;
         let (content, out_of_line) = self.content_of(&stored_key, write.value, write.checksum)?;

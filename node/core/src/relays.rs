@@ -195,28 +195,26 @@ impl RelayedRequest {
 impl Turn<'_> {
     /// Sends a request to several replicas, to each under a number of its own. If the request is a write, and datacenters
     /// count separately, it crosses once to each other datacenter.
-    pub(crate) fn ask_all(&mut self, to: Vec<(NodeId, u64)>, request: &ReplicaRequest) {
+    pub(crate) fn ask_all(&mut self, to: &[(NodeId, u64)], request: ReplicaRequest) {
         let is_separate = self.shared.consensus.current().is_some_and(ClusterRecord::is_separate);
-        let relayed = if is_separate { RelayedRequest::of(request) } else { None };
-        let to = match relayed {
-            Some(relayed) => self.ask_relays(to, &relayed),
-            None => to,
+        let relayed = if is_separate { RelayedRequest::of(&request) } else { None };
+        let left = relayed.map(|relayed| self.ask_relays(to, &relayed));
+        let Some((&(last, last_number), others)) = left.as_deref().unwrap_or(to).split_last()
+        else {
+            return;
         };
-        for (node, number) in to {
+        for &(node, number) in others {
             self.ask(node, number, request.clone());
         }
+        self.ask(last, last_number, request);
     }
 
     /// Sends a request once to each other datacenter in which several replicas are to get it. Returns the replicas that
     /// are left.
-    fn ask_relays(
-        &mut self,
-        to: Vec<(NodeId, u64)>,
-        request: &RelayedRequest,
-    ) -> Vec<(NodeId, u64)> {
-        let Some(record) = self.shared.consensus.current() else { return to };
+    fn ask_relays(&mut self, to: &[(NodeId, u64)], request: &RelayedRequest) -> Vec<(NodeId, u64)> {
+        let Some(record) = self.shared.consensus.current() else { return to.to_vec() };
         let mut datacenters: BTreeMap<Option<&str>, Vec<(NodeId, u64)>> = BTreeMap::new();
-        for (node, number) in to {
+        for &(node, number) in to {
             datacenters.entry(record.datacenter(node)).or_default().push((node, number));
         }
         let mut left = datacenters.remove(&record.datacenter(self.own())).unwrap_or_default();
@@ -402,11 +400,11 @@ mod tests {
         let mut bench = coordinator();
         let write = ReplicaRequest::from(request(10, 5_000));
         let replicas: Vec<(NodeId, u64)> = (1..=3).map(|id| (NodeId(id), id)).collect();
-        bench.call(|_, _, turn| turn.ask_all(replicas.clone(), &write));
+        bench.call(|_, _, turn| turn.ask_all(&replicas, write.clone()));
         let sent = bench.sent();
         assert!(matches!(sent[..], [(_, _, PeerMessage::Relay(_))]), "{sent:?}");
         bench.shared.relays.bytes = BYTES_MAX;
-        bench.call(|_, _, turn| turn.ask_all(replicas.clone(), &write));
+        bench.call(|_, _, turn| turn.ask_all(&replicas, write.clone()));
         let sent = bench.sent();
         assert!(sent.iter().all(|(.., message)| matches!(message, PeerMessage::Merge(_))));
         let asked: Vec<(NodeId, u64)> = sent.iter().map(|(to, number, _)| (*to, *number)).collect();

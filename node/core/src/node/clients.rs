@@ -13,6 +13,7 @@ use crate::coordinator::write::WriteOperation;
 use crate::event::{ConnectionId, CoreTask, Effect, Effects, StatusDetail, StorageRequest};
 use crate::operation::{OperationId, Origin, Progress, Routing, not_done};
 use crate::peer::{Forward, PeerMessage};
+use crate::quorum::Tally;
 use crate::record::{ChangeResult, RecordEvent};
 use crate::time::Now;
 use crate::trace::TracedRequest;
@@ -237,26 +238,30 @@ impl NodeCore {
             let message = KeyMessage::Write(write);
             return self.coordinate_or_forward(id, origin, message, routed, now, effects);
         }
+        let tally = match turn.write_tally(&routed) {
+            Ok(tally) => tally,
+            Err(failure) => return turn.refuse(origin, failure),
+        };
         let own = turn.own();
-        let may_coordinate = match routed.tally.is_learner(own) {
+        let may_coordinate = match tally.is_learner(own) {
             // A learner coordinates once it has all data.
             true => self.recovery.distrust(routed.routing.vnode).is_none(),
             false => {
                 let Routing { vnode, configuration, .. } = routed.routing;
-                routed.tally.primaries().any(|node| node == own)
+                tally.primaries().any(|node| node == own)
                     && !self.membership.coordination.is_handed_over(vnode, configuration)
             }
         };
         // In a sloppy table, a fallback coordinates if no primary can be reached. If a peer has forwarded the write
         // to this fallback, the peer has found no primary either, and this node must not forward the write again.
-        let stands_in = routed.tally.is_fallback(turn.own())
-            && routed.tally.is_sloppy()
+        let stands_in = tally.is_fallback(turn.own())
+            && tally.is_sloppy()
             && (matches!(origin, Origin::Peer { .. })
-                || !routed.tally.primaries().any(|node| {
+                || !tally.primaries().any(|node| {
                     turn.is_reachable(node) && turn.may_coordinate(node, routed.level)
                 }));
         if !may_coordinate && !stands_in {
-            return self.forward(id, origin, write, &routed, now, effects);
+            return self.forward(id, origin, write, (&routed, &tally), now, effects);
         }
         let problem = self.coordination_problem();
         let mut turn = Self::turn(&mut self.shared, now, effects);
@@ -265,7 +270,7 @@ impl NodeCore {
         }
         write.write_id = write_id;
         let begun = turn
-            .admit_write(id, origin, write, routed)
+            .admit_write(id, origin, write, routed, tally)
             .and_then(|parts| WriteOperation::begin(parts, &mut turn));
         match begun {
             Ok(write) => {
@@ -300,7 +305,7 @@ impl NodeCore {
         id: OperationId,
         origin: Origin,
         mut write: Write,
-        routed: &RoutedWrite,
+        (routed, tally): (&RoutedWrite, &Tally),
         now: Now,
         effects: &mut Effects,
     ) {
@@ -323,22 +328,22 @@ impl NodeCore {
         let own = turn.own();
         let may_coordinate = |node: &NodeId| {
             *node != own
-                && (is_handed_over || !routed.tally.is_learner(*node))
+                && (is_handed_over || !tally.is_learner(*node))
                 && turn.may_coordinate(*node, routed.level)
         };
-        let primaries = routed.tally.primaries().filter(may_coordinate);
+        let primaries = tally.primaries().filter(may_coordinate);
         let mut order = turn.by_responsiveness(primaries, rotation);
         order.retain(|node| turn.is_reachable(*node));
-        if order.is_empty() && routed.tally.is_sloppy() {
+        if order.is_empty() && tally.is_sloppy() {
             let may_stand_in = |node: &NodeId| {
-                routed.tally.is_fallback(*node)
+                tally.is_fallback(*node)
                     && turn.is_reachable(*node)
                     && turn.may_coordinate(*node, routed.level)
             };
-            order.extend(routed.tally.nodes().filter(may_stand_in));
+            order.extend(tally.nodes().filter(may_stand_in));
         }
         if order.is_empty() {
-            let mut primaries = routed.tally.primaries();
+            let mut primaries = tally.primaries();
             let place = match primaries.all(|node| turn.may_coordinate(node, routed.level)) {
                 true => String::new(),
                 false => turn.in_datacenter_of(&[own]),

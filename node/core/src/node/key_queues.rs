@@ -39,6 +39,15 @@ struct KeyQueue {
     rebuilds: usize,
 }
 
+/// What is left to do after a round.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct EndedRound {
+    /// Number of rebuilds among its requests.
+    pub(super) rebuilds: usize,
+    /// Whether requests wait for the key. The caller must then call [`KeyQueues::begin`].
+    pub(super) has_waiting: bool,
+}
+
 /// The waiting requests of all keys.
 #[derive(Debug, Default)]
 pub(super) struct KeyQueues {
@@ -102,9 +111,14 @@ impl KeyQueues {
         Some(begun)
     }
 
-    /// The round of a key has ended. Returns the number of rebuilds among its requests.
-    pub(super) fn end(&mut self, key: &StoredKey) -> usize {
-        self.keys.get_mut(key).map_or(0, |queue| std::mem::take(&mut queue.rebuilds))
+    /// Notes that the round of a key has ended.
+    pub(super) fn end(&mut self, key: &StoredKey) -> EndedRound {
+        let Some((key, queue)) = self.keys.remove_entry(key) else { return EndedRound::default() };
+        let ended = EndedRound { rebuilds: queue.rebuilds, has_waiting: !queue.waiting.is_empty() };
+        if ended.has_waiting {
+            self.keys.insert(key, KeyQueue { rebuilds: 0, ..queue });
+        }
+        ended
     }
 
     /// Earliest deadline of the waiting requests.
@@ -208,7 +222,10 @@ mod tests {
         assert!(queues.has_rebuild(&key));
         queues.begin(&key);
         assert!(!queues.has_rebuild(&key));
-        assert_eq!(queues.end(&key), 1);
-        assert_eq!(queues.end(&key), 0);
+        queues.add(read(b"a", 5));
+        assert_eq!(queues.end(&key), EndedRound { rebuilds: 1, has_waiting: true });
+        assert!(queues.begin(&key).is_some());
+        assert_eq!(queues.end(&key), EndedRound { rebuilds: 0, has_waiting: false });
+        assert!(queues.begin_alone(&rebuild()), "no round is in progress any more");
     }
 }

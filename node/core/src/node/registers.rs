@@ -238,22 +238,19 @@ impl NodeCore {
 
     /// Begins a round for a request, or lets the request wait until the round in progress for its key has ended.
     fn coordinate(&mut self, asked: KeyRequest, now: Now, effects: &mut Effects) {
-        let failure = self.coordination_problem().or_else(|| {
-            let is_full = self.key_queues.is_full(&asked.stored_key);
-            is_full.then(|| {
-                not_done(
-                    FailureCode::Overloaded,
-                    "the maximum number of requests waits for this key: try again later",
-                )
-            })
-        });
-        if let Some(failure) = failure {
+        if let Some(failure) = self.coordination_problem() {
+            return self.refuse_request(&asked.request, failure, now, effects);
+        }
+        // Most requests find their key idle. They need no place in its queue.
+        let is_alone = now.instant < asked.request.deadline && self.key_queues.begin_alone(&asked);
+        if !is_alone && self.key_queues.is_full(&asked.stored_key) {
+            let reason = "the maximum number of requests waits for this key: try again later";
+            let failure = not_done(FailureCode::Overloaded, reason);
             return self.refuse_request(&asked.request, failure, now, effects);
         }
         self.shared.rebuilds_running += usize::from(asked.is_rebuild());
         let key = asked.stored_key.clone();
-        // Most requests find their key idle. They need no place in its queue.
-        if now.instant < asked.request.deadline && self.key_queues.begin_alone(&asked) {
+        if is_alone {
             if self.begin_round([asked], now, effects) == Progress::Done {
                 self.on_round_ended(&key, now, effects);
             }
@@ -269,7 +266,7 @@ impl NodeCore {
             if self.begin_round(asked, now, effects) == Progress::Continue {
                 return;
             }
-            self.shared.rebuilds_running -= self.key_queues.end(key);
+            self.shared.rebuilds_running -= self.key_queues.end(key).rebuilds;
         }
     }
 
@@ -282,11 +279,13 @@ impl NodeCore {
     ) -> Progress {
         let turn = Self::turn(&mut self.shared, now, effects);
         let all = asked.as_ref();
-        let first = all.iter().find(|it| it.routing.trace.is_some()).unwrap_or(&all[0]);
-        let (key, stored_key) = (first.key.clone(), first.stored_key.clone());
-        let routing = turn.coordinated_routing(first.routing);
-        let requests: PerRequest<RegisterRequest> =
-            asked.into_iter().map(|it| it.request).collect();
+        let traced = all.iter().find(|it| it.routing.trace.is_some()).unwrap_or(&all[0]);
+        let routing = turn.coordinated_routing(traced.routing);
+        let mut asked = asked.into_iter();
+        let KeyRequest { key, stored_key, request, .. } =
+            asked.next().expect("a round has requests");
+        let mut requests = PerRequest::from([request]);
+        requests.extend(asked.map(|it| it.request));
         let routing = match routing {
             Ok(routing) => routing,
             Err(failure) => {
@@ -303,15 +302,18 @@ impl NodeCore {
         let parts = RegisterParts { id, routing, key, stored_key, requests };
         let (round, progress) = RegisterOperation::begin(parts, &mut turn);
         if progress == Progress::Continue {
-            self.operations.keep(id, Operation::Register(Box::new(round)));
+            self.operations.keep(id, Operation::Register(round));
         }
         progress
     }
 
     /// A round has ended, and all its requests are answered. Begins the next one, if requests wait for the same key.
     pub(super) fn on_round_ended(&mut self, key: &StoredKey, now: Now, effects: &mut Effects) {
-        self.shared.rebuilds_running -= self.key_queues.end(key);
-        self.begin_rounds(key, now, effects);
+        let ended = self.key_queues.end(key);
+        self.shared.rebuilds_running -= ended.rebuilds;
+        if ended.has_waiting {
+            self.begin_rounds(key, now, effects);
+        }
     }
 
     /// Refuses a request that was in no round.

@@ -2,14 +2,17 @@
 
 use quoit_protocol::change::Changed;
 use quoit_protocol::{ClientResponse, Failure, FailureCode, Got, Written};
-use quoit_ring::HybridTime;
+use quoit_ring::{ConflictPolicy, HybridTime};
 use quoit_storage::codec;
 use quoit_storage::planted::{PlantedBug, is_planted};
+use quoit_storage::store::{Change, Mutation};
 use quoit_storage::version::{SiblingSet, VersionVector};
+use smallvec::SmallVec;
 
 use super::super::ValueMissing;
 use super::compute::{Basis, NextState, Outcome, Verdict};
 use super::{PerRequest, RegisterOperation, RegisterRequest, RegisterTask, Step, WaitingRequest};
+use crate::event::{StorageRequest, Tag};
 use crate::operation::{Origin, Progress, not_done};
 use crate::peer::{PeerAccept, wire_values};
 use crate::replica::ReplicaRequest;
@@ -53,7 +56,7 @@ impl RegisterOperation {
         self.answer(forgotten, turn);
         match next {
             _ if self.requests.is_empty() => Progress::Done,
-            Some(next) => self.send_state(&next, turn),
+            Some(next) => self.send_state(next, turn),
             None => {
                 self.keep_reservation(latest);
                 self.answer_all(turn)
@@ -124,7 +127,7 @@ impl RegisterOperation {
         self.give_up(turn)
     }
 
-    fn send_state(&mut self, next: &NextState, turn: &mut Turn<'_>) -> Progress {
+    fn send_state(&mut self, next: NextState, turn: &mut Turn<'_>) -> Progress {
         for waiting in &mut self.requests {
             waiting.note_sent(self.ballot.time);
         }
@@ -137,12 +140,41 @@ impl RegisterOperation {
         }
         let (set, values) = (codec::encode(&next.set), wire_values(next.value.clone()));
         let reserved_until = self.reserve(&set, turn);
-        let asked = self.ask_replicas(turn).into_iter();
-        let asked = asked.map(|node| (node, self.id.request(self.slot(node)))).collect();
+        let mut nodes = self.ask_replicas(turn);
         let (head, epoch, key) = (self.head(turn), self.epoch, self.key.clone());
+        // Here the checks of a replica cannot fail. So the own one gets the state as it is, and need not decode it.
+        if epoch == turn.shared.consensus.epoch() && turn.shared.continuity.is_confirmed() {
+            nodes.retain(|node| *node != turn.own());
+            let request = self.own_acceptance(next, reserved_until);
+            let until = turn.instant().plus_ms(u64::from(head.deadline_ms));
+            turn.ask_storage(
+                Tag::Operation(self.id.request(self.slot(turn.own()))),
+                request,
+                until,
+            );
+        }
+        let asked: SmallVec<[_; 3]> =
+            nodes.into_iter().map(|node| (node, self.id.request(self.slot(node)))).collect();
         let accept = PeerAccept { head, epoch, key, set, values, reserved_until };
-        turn.ask_all(asked, &ReplicaRequest::Accept(accept));
+        turn.ask_all(&asked, ReplicaRequest::Accept(accept));
         self.conclude(turn)
+    }
+
+    /// The request with which this node's own replica accepts the next state.
+    fn own_acceptance(
+        &self,
+        next: NextState,
+        reserved_until: Option<HybridTime>,
+    ) -> StorageRequest {
+        let mutation = Box::new(Mutation {
+            key: self.stored_key.clone(),
+            replication: self.routing.replication,
+            policy: ConflictPolicy::Register,
+            change: Change::Merge { set: next.set, rebuild: false, authority: None },
+            values: next.value.into_iter().collect(),
+        });
+        // A coordinator is in the old list of a joint configuration, so it is no learner.
+        StorageRequest::Accept { mutation, reserved_until, learns: false }
     }
 
     /// Answers all requests: a majority holds the state from which the outcomes follow.

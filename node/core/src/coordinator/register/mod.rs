@@ -268,9 +268,9 @@ impl WaitingRequest {
 
 impl RegisterOperation {
     /// Begins a round with its first attempt.
-    pub(crate) fn begin(parts: RegisterParts, turn: &mut Turn<'_>) -> (Self, Progress) {
+    pub(crate) fn begin(parts: RegisterParts, turn: &mut Turn<'_>) -> (Box<Self>, Progress) {
         let RegisterParts { id, routing, key, stored_key, requests } = parts;
-        let mut operation = Self {
+        let mut operation = Box::new(Self {
             id,
             routing,
             key,
@@ -295,7 +295,7 @@ impl RegisterOperation {
             is_other_record: false,
             has_lost_peer: false,
             trouble: None,
-        };
+        });
         let progress = operation.begin_attempt(turn);
         (operation, progress)
     }

@@ -25,7 +25,7 @@ impl WriteOperation {
             asked.push((node, self.id.request(self.slot(node))));
         }
         let merge = self.merge_request(None, set.clone(), wire_values(self.own_value()), turn);
-        turn.ask_all(asked, &ReplicaRequest::Merge(merge));
+        turn.ask_all(&asked, ReplicaRequest::Merge(merge));
         self.ask_fallbacks(false, turn);
     }
 

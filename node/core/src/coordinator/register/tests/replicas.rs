@@ -159,7 +159,7 @@ impl Coordinator {
         let id = OperationId::new(5);
         let parts = RegisterParts { id, routing, key, stored_key, requests: requests.into() };
         let begun = self.bench.call(|_, _, turn| RegisterOperation::begin(parts, turn));
-        self.operation = Some(begun.0);
+        self.operation = Some(*begun.0);
         self.after(begun.1);
     }
 
