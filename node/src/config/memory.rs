@@ -13,6 +13,10 @@ pub(super) const MIB_MIN: i64 = 64;
 const TABLES_IN_MEMORY: u64 = 5;
 /// Size to which the default memtable shrinks if the caches are set larger than their defaults.
 const CROWDED_MEMTABLE_BYTES: u64 = 32 << 20;
+/// Size of the row cache if `memory_mib` is not set.
+const ROW_CACHE_BYTES: u64 = 128 << 20;
+/// Memory that the default row cache leaves for the program itself.
+const PROGRAM_BYTES: u64 = 32 << 20;
 
 /// Limits of a node's queues and caches, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +65,7 @@ impl MemoryBounds {
         Self {
             limit: Some(limit),
             memtable: whole_mib(limit / 16 / TABLES_IN_MEMORY * 4).clamp(1 << 20, default.memtable),
-            block_cache: whole_mib(limit / 8).max(1 << 20),
+            block_cache: whole_mib(limit / 16).max(1 << 20),
             heads: whole_mib(limit / 32).clamp(1 << 20, default.heads),
             queued: share(32).min(default.queued),
             queued_total: share(16).min(default.queued_total),
@@ -75,6 +79,12 @@ impl MemoryBounds {
     pub(super) fn memtable_beside(&self, caches: u64) -> u64 {
         let room = self.limit.map_or(u64::MAX, |limit| (limit / 2).saturating_sub(caches));
         whole_mib(room / TABLES_IN_MEMORY).max(CROWDED_MEMTABLE_BYTES).min(self.memtable)
+    }
+
+    /// The default size of the row cache: what memtables and other caches of these sizes leave of half of the memory.
+    pub(super) fn row_cache_beside(&self, memtable: u64, caches: u64) -> u64 {
+        let others = TABLES_IN_MEMORY * memtable + caches + PROGRAM_BYTES;
+        self.limit.map_or(ROW_CACHE_BYTES, |limit| whole_mib((limit / 2).saturating_sub(others)))
     }
 
     /// Whether memtables and caches of these sizes leave half of the memory for the rest.
@@ -105,22 +115,33 @@ mod tests {
     }
 
     #[test]
+    fn the_default_row_cache_takes_what_the_others_leave() {
+        let row_cache_mib = |limit_mib: u64, caches_mib: u64| {
+            MemoryBounds::within(limit_mib << 20).row_cache_beside(128 << 20, caches_mib << 20)
+                >> 20
+        };
+        assert_eq!(row_cache_mib(8_192, 576), 2_848);
+        assert_eq!(row_cache_mib(2_048, 384), 0);
+        assert_eq!(MemoryBounds::defaults().row_cache_beside(1 << 30, 1 << 40), ROW_CACHE_BYTES);
+    }
+
+    #[test]
     fn the_sum_of_all_limits_is_within_the_setting() {
         for mib in [160, 256, 1_024, 65_536] {
             let bounds = MemoryBounds::within(mib << 20);
+            let others = bounds.block_cache + bounds.heads;
+            let caches = others + bounds.row_cache_beside(bounds.memtable, others);
             let all = TABLES_IN_MEMORY * bounds.memtable
-                + bounds.block_cache
-                + bounds.heads
+                + caches
                 + (bounds.queued_total + 2 * bounds.inbound + bounds.large + bounds.waiting_writes)
                     as u64;
             assert!(all <= mib << 20, "{mib} MiB: {bounds:?} are {} MiB", all >> 20);
-            let caches = bounds.block_cache + bounds.heads;
             assert!(bounds.has_room_for(bounds.memtable, caches), "{bounds:?}");
             assert!(!bounds.has_room_for(mib << 20, 0));
         }
         // With less than 160 MiB, the largest frames may exceed the limit.
         let least = MemoryBounds::within(64 << 20);
-        assert!(least.memtable >= 1 << 20 && least.block_cache == 8 << 20, "{least:?}");
+        assert!(least.memtable >= 1 << 20 && least.block_cache == 4 << 20, "{least:?}");
         assert!(MemoryBounds::defaults().has_room_for(u64::MAX, 0));
     }
 }

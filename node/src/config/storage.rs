@@ -19,6 +19,8 @@ pub struct StorageSettings {
     pub memtable_bytes: u64,
     /// `block_cache_mib`: size of the cache of table blocks. In bytes here.
     pub block_cache_bytes: u64,
+    /// `row_cache_mib`: size of the cache of small rows; 0 if it is off. In bytes here.
+    pub row_cache_bytes: u64,
     /// `head_cache_mib`: size of the cache of the dots that keys hold. With it most writes need no read. In bytes
     /// here.
     pub head_cache_bytes: u64,
@@ -72,11 +74,13 @@ pub(super) fn read(
     let caches = block_cache_bytes + head_cache_bytes;
     let memtable_bytes =
         positive(section, "memtable_mib", 1..=4_096, mib(memory.memtable_beside(caches))) << 20;
-    if !memory.has_room_for(memtable_bytes, caches) {
+    let rest = mib(memory.row_cache_beside(memtable_bytes, caches));
+    let row_cache_bytes = positive(section, "row_cache_mib", 0..=1_048_576, rest) << 20;
+    if !memory.has_room_for(memtable_bytes, caches + row_cache_bytes) {
         section.wrong(
             "block_cache_mib",
-            "with head_cache_mib and five times memtable_mib it is more than half of \
-             limits.memory_mib: leave all three out",
+            "with row_cache_mib, head_cache_mib and five times memtable_mib it is more than half \
+             of limits.memory_mib: leave all four out",
         );
     }
     let snapshots = section.text("snapshot_directory");
@@ -87,6 +91,7 @@ pub(super) fn read(
         periodic_interval_ms: positive(section, "periodic_interval_ms", 1..=60_000, 100),
         memtable_bytes,
         block_cache_bytes,
+        row_cache_bytes,
         head_cache_bytes,
         segment_bytes: positive(section, "segment_mib", 1..=1_024, 64) << 20,
         snapshot_directory: snapshots.map(|text| directory.join(text)),

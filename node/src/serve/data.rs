@@ -173,6 +173,7 @@ fn open_tables(
     let options = TablesOptions {
         expect_existing: has_served,
         block_cache_bytes: config.storage.block_cache_bytes,
+        row_cache_bytes: config.storage.row_cache_bytes,
         ..TablesOptions::default()
     };
     let (tables, report) = Tables::open(&config.node.data_directory.join("tables"), options)?;

@@ -125,7 +125,7 @@ fn add_entries(index: &IndexBlock, blocks: &mut Vec<BlockEntry>) {
 }
 
 /// The entries of a part of an index. [`BlockEntry::after`] is `None` in all of them.
-fn entries(index: &IndexBlock) -> Vec<BlockEntry> {
+pub(super) fn entries(index: &IndexBlock) -> Vec<BlockEntry> {
     let bytes = index.as_slice();
     let items = index.iter().map(|item| {
         let prefix = item.prefix.as_ref().map_or(&[][..], |prefix| &bytes[prefix.0..prefix.1]);
@@ -246,7 +246,7 @@ fn is_intact(
     }
 }
 
-fn read_block(
+pub(super) fn read_block(
     file: &File,
     handle: BlockHandle,
     kind: BlockType,

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use lsm_tree::AbstractTree;
+use lsm_tree::table::filter::standard_bloom::Builder;
 use quoit_storage::engine::{Change, Engine, EngineError, EngineSize, Pressure, Sequence};
 
 use super::failure::{caught, contained};
@@ -19,11 +20,29 @@ const SEALED_HALT: usize = 4;
 const RUNS_SLOW: usize = 20;
 /// Number of overlapping files in level 0 at which the writer must stop. With 256, lsm-tree cannot open the tree again.
 const RUNS_HALT: usize = 30;
+/// Maximum number of indexes that a flush pins: those of its own files, which are the newest.
+const PINNED_BY_FLUSH_MAX: usize = 4;
+/// Maximum number of indexes that are pinned before a compaction. After a start, the others follow in later rounds.
+const PINNED_BY_COMPACTION_MAX: usize = 64;
 
 impl Engine for Tables {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let generation = self.rows.generation();
         let view = self.views.current();
-        contained(|| view.get(key)).inspect_err(|error| self.note_damage(error, key))
+        if let Some(entry) = view.unflushed(key) {
+            return Ok(entry.owned_value());
+        }
+        let hash = Builder::get_hash(key);
+        if let Some(value) = self.rows.get(key, hash) {
+            return Ok(Some(value));
+        }
+        let found = contained(|| view.flushed(key, hash));
+        match &found {
+            Ok(Some(value)) => self.rows.keep(key, hash, value, generation),
+            Ok(None) => {}
+            Err(error) => self.note_damage(error, key),
+        }
+        found
     }
 
     fn scan(
@@ -88,11 +107,15 @@ impl Engine for Tables {
             }
             self.flush_oldest(oldest)?;
         }
-        self.note_flushed(&mut record, closed)
+        let persisted = self.note_flushed(&mut record, closed);
+        // The compaction thread may be busy for long.
+        self.views.pin_indexes(PINNED_BY_FLUSH_MAX);
+        persisted
     }
 
     fn compact(&self) -> Result<(), EngineError> {
         self.leftovers.sweep();
+        self.views.pin_indexes(PINNED_BY_COMPACTION_MAX);
         let version = self.views.version();
         if self.compacted.load(Ordering::Relaxed) == version {
             return Ok(());
@@ -149,6 +172,7 @@ impl Tables {
     pub(super) fn note_damage(&self, error: &EngineError, key: &[u8]) {
         if let EngineError::Damaged(_) = error {
             self.reported.note(key);
+            self.rows.clear();
         }
     }
 }

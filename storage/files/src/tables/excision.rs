@@ -111,6 +111,7 @@ impl Excision<'_> {
                 // Later readers open the new file. Current ones may use both: all other blocks have the same offsets.
                 open_files.remove_for_table(&(self.tables.tree.id, number).into());
             }
+            self.tables.rows.clear();
             self.tables.reported.forget(number);
         }
         Ok(())

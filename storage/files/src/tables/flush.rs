@@ -9,9 +9,10 @@ use quoit_storage::disk::is_full;
 use quoit_storage::engine::EngineError;
 
 use super::failure::{Failure, caught};
+use super::files::Flushed;
 use super::key_filter::KeyFilter;
 use super::memtable::{Entry, Merged};
-use super::view::{Closed, Flushed};
+use super::view::Closed;
 use super::{COLLECT_ALL, NUMBERS_START, Tables};
 
 /// Size of a memtable divided by that of the index and the filter in its table file.
@@ -27,13 +28,19 @@ impl Tables {
         let quiet = || self.quiet();
         let mut run = self.leftovers.begin_flush(&quiet);
         let _running = self.behind.watch(self.views.next_number());
+        // If the flush fails, the memtable stays in the view, and hides the rows that were updated.
+        let rows = self.rows.update();
         let tables = caught(|| {
             let entries: Vec<&Entry> = Merged::new(&sorted, &[], None).collect();
             let items = entries
                 .chunks(PREFETCHED_ENTRIES)
                 .inspect(|entries| Entry::prefetch(entries))
                 .flatten()
-                .inspect(|entry| keys.add(Builder::get_hash(entry.key())))
+                .inspect(|entry| {
+                    let hash = Builder::get_hash(entry.key());
+                    keys.add(hash);
+                    rows.set(entry.key(), hash, entry.value());
+                })
                 .map(|entry| Ok(item_of(entry, NUMBERS_START + last.0)));
             let (tables, _) = self.tree.flush_to_tables(items)?.unwrap_or_default();
             self.tree.register_tables(&tables, None, None, &[], COLLECT_ALL)?;

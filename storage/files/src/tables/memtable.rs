@@ -16,7 +16,7 @@ use hashbrown::HashTable;
 use quoit_storage::engine::Change;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(super) use sorted::{Merged, SortedRuns};
+pub(super) use sorted::{Merged, SortedRuns, prefix_of};
 
 /// Size of a block of memory for keys and values.
 const BLOCK_BYTES: usize = 1 << 20;
@@ -157,7 +157,7 @@ impl Memtable {
                 true => block.split_to(length_of(change)).freeze(),
                 false => parts_of(change).concat().into(),
             },
-            prefix: sorted::prefix_of(&change.key),
+            prefix: prefix_of(&change.key),
             hash: self.hash(&change.key),
             key_bytes: u16::try_from(change.key.len()).expect("keys are bounded by their layout"),
             is_removal: change.value.is_none(),

@@ -7,7 +7,8 @@
 //! | module | content |
 //! |---|---|
 //! | `engine`, `scan`, `flush` | the operations of a running store |
-//! | `memtable`, `view`, `key_filter` | unflushed changes, and the list of files with their filters |
+//! | `view`, `memtable`, `files` | what a get sees: unflushed changes, and the list of files |
+//! | `row_cache`, `key_filter`, `pinned` | what spares a get most of the files: rows, filters and indexes in memory |
 //! | `open`, `guard`, `record` | opening: verify the files, then let lsm-tree open them |
 //! | `reported`, `excision`, `blocks`, `excised` | damage: find it, cut out blocks, compute indexes anew |
 //! | `failure` | classify errors |
@@ -45,7 +46,7 @@
 //! # Damage
 //!
 //! Every block has a 128-bit checksum, which is verified at each read from disk. Indexes and filters are partitioned
-//! and not pinned, so a damaged one causes errors for its keys, not for the open. The parts that the open itself
+//! and not read by the open, so a damaged one causes errors for its keys, not for the open. The parts that the open itself
 //! reads (the version file, tables of contents, metadata, the tops of indexes) must be intact. Otherwise all tables
 //! are rebuilt: if only one table were left out, older versions below it would become visible again.
 //!
@@ -70,6 +71,7 @@ mod engine;
 mod excised;
 mod excision;
 mod failure;
+mod files;
 mod flush;
 mod guard;
 mod held;
@@ -78,8 +80,10 @@ mod leftovers;
 mod memtable;
 mod open;
 mod options;
+mod pinned;
 mod record;
 mod reported;
+mod row_cache;
 mod scan;
 #[cfg(test)]
 mod tests;
@@ -103,12 +107,14 @@ use quoit_storage::engine::{EngineError, Sequence};
 
 use self::{
     excised::Excised,
+    files::{Files, Flushed},
     guard::{CURRENT_FILE, TABLES_FOLDER},
     leftovers::{Leftovers, Quiet},
     open::TreePaths,
     record::Persisted,
     reported::Reported,
-    view::{Flushed, Views},
+    row_cache::RowCache,
+    view::Views,
     write_behind::WriteBehind,
 };
 pub use excision::Excision;
@@ -147,6 +153,8 @@ pub struct Tables {
     writer: Mutex<Writer>,
     /// The memtables and files that gets read, and the memtable for inserts.
     views: Views,
+    /// Copies of entries of the files, for gets.
+    rows: RowCache,
     /// Copy of [`Writer::active_bytes`], to read it without the lock.
     active_bytes: AtomicU64,
     /// Length of [`Writer::sealed`], to read it without the lock.
@@ -184,15 +192,21 @@ impl Tables {
         let opened = open::open(&paths, &options)?;
         let (record, _) = Persisted::read(directory).map_err(TablesError::io(directory))?;
         let report = opened.report.clone();
-        Ok((Self::new(paths, opened, record), report))
+        Ok((Self::new(paths, opened, record, &options), report))
     }
 
-    fn new(paths: TreePaths, opened: open::Opened, mut record: Persisted) -> Tables {
+    fn new(
+        paths: TreePaths,
+        opened: open::Opened,
+        mut record: Persisted,
+        options: &TablesOptions,
+    ) -> Tables {
         let highest = opened.tree.get_highest_persisted_seqno().unwrap_or(0);
         let in_tree = Sequence(highest.saturating_sub(NUMBERS_START));
         record.sequence = record.sequence.max(in_tree);
         Tables {
-            views: Views::new(&opened.tree),
+            views: Views::new(Files::of(&opened.tree, options.pinned_bytes())),
+            rows: RowCache::new(options.row_cache_bytes),
             tree: opened.tree,
             commits: opened.commits,
             excised: Mutex::new(Excised::read(paths.excised())),

@@ -173,7 +173,7 @@ pub(super) fn open_frozen(
         }
     };
     let report = OpenReport::Opened;
-    Ok(Tables::new(paths, Opened { tree, commits, report, lock }, Persisted::default()))
+    Ok(Tables::new(paths, Opened { tree, commits, report, lock }, Persisted::default(), options))
 }
 
 /// The state of the tree before an open, and so what the open has to do.
@@ -292,7 +292,9 @@ fn config(paths: &TreePaths, options: &TablesOptions, commits: &SequenceNumberCo
         ]),
     };
     Config::new(&paths.directory, commits.clone(), SequenceNumberCounter::default())
-        .use_cache(Arc::new(Cache::with_capacity_bytes(options.block_cache_bytes)))
+        .use_cache(Arc::new(Cache::with_capacity_bytes(
+            options.block_cache_bytes - options.pinned_bytes(),
+        )))
         .use_descriptor_table(Some(Arc::new(DescriptorTable::new(options.open_files_max))))
         .data_block_compression_policy(compression)
         .index_block_partitioning_policy(PinningPolicy::all(true))

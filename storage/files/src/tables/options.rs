@@ -9,8 +9,10 @@ pub struct TablesOptions {
     /// Whether the caller knows that there were tables here. If there are none now, they are
     /// reported as [`OpenReport::Rebuilt`] and not as created.
     pub expect_existing: bool,
-    /// Size of the cache for data, index and filter blocks.
+    /// Size of the cache for data, index and filter blocks. Half of it is for pinned indexes and filters.
     pub block_cache_bytes: u64,
+    /// Size of the cache for small entries. 0 turns it off.
+    pub row_cache_bytes: u64,
     /// Maximum number of open table files.
     pub open_files_max: usize,
     /// How blocks are compressed from level 2 on. May change between opens.
@@ -22,9 +24,17 @@ impl Default for TablesOptions {
         Self {
             expect_existing: false,
             block_cache_bytes: 64 << 20,
+            row_cache_bytes: 0,
             open_files_max: 512,
             compression: Compression::Lz4,
         }
+    }
+}
+
+impl TablesOptions {
+    /// Maximum size of all pinned indexes.
+    pub(super) fn pinned_bytes(&self) -> u64 {
+        self.block_cache_bytes / 2
     }
 }
 

@@ -22,10 +22,15 @@ use super::{Compression, LEVEL_0_FILES, OpenReport, Tables, TablesError, TablesO
 mod damage;
 mod excision;
 mod flush;
+mod gets;
 mod leftovers;
 
 fn options() -> TablesOptions {
-    TablesOptions { block_cache_bytes: 1 << 20, ..TablesOptions::default() }
+    TablesOptions {
+        block_cache_bytes: 1 << 20,
+        row_cache_bytes: 16 << 10,
+        ..TablesOptions::default()
+    }
 }
 
 fn open(directory: &Path) -> (Tables, OpenReport) {

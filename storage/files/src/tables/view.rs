@@ -1,19 +1,18 @@
 //! Views: the memtables and files of one moment. So gets and inserts need not wait for lsm-tree's lock.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 use std::{mem, thread};
 
 use bytes::Bytes;
-use lsm_tree::table::filter::standard_bloom::Builder;
-use lsm_tree::{AbstractTree, InternalValue, SeqNo, Slice, Table, Tree};
+use lsm_tree::{AbstractTree, Slice, Tree};
 use quoit_storage::engine::{EngineSize, Sequence};
 
-use super::key_filter::KeyFilter;
+use super::files::{Files, Flushed, TableFile};
 use super::leftovers::Reading;
-use super::memtable::{Memtable, SortedRuns};
+use super::memtable::{Entry, Memtable, SortedRuns};
 
 /// Pause between two checks whether a replaced view is still in use.
 const LAST_USE_PAUSE: Duration = Duration::from_millis(1);
@@ -21,13 +20,6 @@ const LAST_USE_PAUSE: Duration = Duration::from_millis(1);
 const LAST_USE_CHECKS_MAX: u32 = 1_000;
 /// Minimum length of a value that is returned without a copy. A shorter value would keep its whole block in memory.
 const SHARED_BYTES_MIN: usize = 4_096;
-
-/// Finds the newest version of a key in the files of one version of the tree. A closure, because lsm-tree does not
-/// export the type of the version that it holds.
-type Find = dyn Fn(&[u8], &Filters) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
-
-/// The filters of the files that were flushed since the tables were opened, by the number of the file.
-type Filters = BTreeMap<u64, Arc<KeyFilter>>;
 
 /// A memtable that takes no more inserts, and waits for its flush.
 #[derive(Clone)]
@@ -39,57 +31,6 @@ pub(super) struct Closed {
     pub(super) bytes: u64,
 }
 
-/// The files to which the oldest closed memtable was flushed.
-pub(super) struct Flushed {
-    /// The numbers of the new files.
-    pub(super) tables: Vec<u64>,
-    /// The keys of all these files.
-    pub(super) keys: KeyFilter,
-}
-
-/// The files of one version of the tree. While they are held, none of them is deleted.
-#[derive(Clone)]
-struct Files {
-    /// lsm-tree's number for the version.
-    version: u64,
-    /// Later files have this number or a greater one.
-    next_number: u64,
-    /// Number of runs in level 0.
-    runs: usize,
-    find: Arc<Find>,
-    filters: Filters,
-    size: EngineSize,
-}
-
-impl Files {
-    /// The current files, with those of `filters` that belong to one of them. Takes lsm-tree's lock.
-    fn of(tree: &Tree, mut filters: Filters) -> Self {
-        let version = tree.current_version();
-        let size = EngineSize {
-            disk_bytes: version.iter_levels().map(|level| level.size()).sum(),
-            keys_estimate: version.iter_tables().map(|table| table.metadata.item_count).sum(),
-        };
-        let next_number = version.iter_tables().map(|table| table.id() + 1).max().unwrap_or(0);
-        let runs = version.level(0).map_or(0, |level| level.run_count());
-        filters.retain(|number, _| version.iter_tables().any(|table| table.id() == *number));
-        let number = version.id();
-        let find = Arc::new(move |key: &[u8], filters: &Filters| {
-            let hash = Builder::get_hash(key);
-            let may_have =
-                |table: &Table| filters.get(&table.id()).is_none_or(|keys| keys.may_have(hash));
-            let runs = version.iter_levels().flat_map(|level| level.iter());
-            for table in runs.filter_map(|run| run.get_for_key(key)).filter(|it| may_have(it)) {
-                let found = table.get(key, SeqNo::MAX, hash)?;
-                if found.is_some() {
-                    return Ok(found);
-                }
-            }
-            Ok(None)
-        });
-        Self { version: number, next_number, runs, find, filters, size }
-    }
-}
-
 /// Memtables and files that together contain everything that was inserted.
 #[derive(Clone)]
 pub(super) struct View {
@@ -97,18 +38,21 @@ pub(super) struct View {
     active: Arc<Memtable>,
     /// Closed memtables, the newest last. The oldest may be in the files already.
     closed: Vec<Closed>,
-    files: Files,
+    files: Arc<Files>,
     /// Keeps the files from being deleted while the view is in use.
     reading: Reading,
 }
 
 impl View {
-    /// The value of a key; `None` if the key is absent or removed.
-    pub(super) fn get(&self, key: &[u8]) -> lsm_tree::Result<Option<Bytes>> {
-        if let Some(entry) = self.memtables().find_map(|memtable| memtable.get(key)) {
-            return Ok(entry.owned_value());
-        }
-        let found = (self.files.find)(key, &self.files.filters)?;
+    /// The newest change of a key that is in a memtable.
+    pub(super) fn unflushed(&self, key: &[u8]) -> Option<Entry> {
+        self.memtables().find_map(|memtable| memtable.get(key))
+    }
+
+    /// The value of a key in the files; `None` if the key is absent or removed there. `hash` is that of lsm-tree's
+    /// filters.
+    pub(super) fn flushed(&self, key: &[u8], hash: u64) -> lsm_tree::Result<Option<Bytes>> {
+        let found = self.files.find(key, hash)?;
         Ok(found.filter(|item| !item.key.is_tombstone()).map(|item| into_bytes(item.value)))
     }
 
@@ -130,6 +74,11 @@ impl View {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn files(&self) -> &Files {
+        &self.files
+    }
+
     /// The newest first.
     fn memtables(&self) -> impl Iterator<Item = &Memtable> {
         let closed = self.closed.iter().rev().map(|closed| &*closed.memtable);
@@ -143,14 +92,14 @@ pub(super) struct Views {
     current: RwLock<Arc<View>>,
     /// Locked while the list of files is read and replaced, so that an older list never replaces a newer one.
     committing: Mutex<()>,
-    /// [`Files::runs`] of the current files, to read it without the lock.
+    /// [`Files::level_0_runs`] of the current files, to read it without the lock.
     runs_count: AtomicUsize,
 }
 
 impl Views {
-    pub(super) fn new(tree: &Tree) -> Self {
-        let (active, files) = (Arc::new(Memtable::with_room(0)), Files::of(tree, Filters::new()));
-        let runs_count = AtomicUsize::new(files.runs);
+    pub(super) fn new(files: Files) -> Self {
+        let (active, files) = (Arc::new(Memtable::with_room(0)), Arc::new(files));
+        let runs_count = AtomicUsize::new(files.level_0_runs);
         let view = View { active, closed: Vec::new(), files, reading: Reading::default() };
         Self { current: RwLock::new(Arc::new(view)), committing: Mutex::default(), runs_count }
     }
@@ -191,6 +140,13 @@ impl Views {
         self.runs_count.load(Ordering::Relaxed)
     }
 
+    /// Pins the indexes of at most `count` files that lack one, the newest first. Slow: for a maintenance thread.
+    pub(super) fn pin_indexes(&self, count: usize) {
+        // Copied, because a commit waits for the last use of a view.
+        let files: Vec<TableFile> = self.current().files.to_pin().take(count).cloned().collect();
+        files.iter().for_each(TableFile::pin);
+    }
+
     /// Closes the memtable for inserts, which takes `bytes` and whose last insert was `last`, and begins a new one.
     pub(super) fn rotate(&self, last: Sequence, bytes: u64) {
         // The next memtable probably gets as many keys.
@@ -209,13 +165,8 @@ impl Views {
             return;
         }
         let flushed_count = usize::from(flushed.is_some());
-        let mut filters = self.current().files.filters.clone();
-        if let Some(Flushed { tables, keys }) = flushed {
-            let keys = Arc::new(keys);
-            filters.extend(tables.into_iter().map(|number| (number, keys.clone())));
-        }
-        let files = Files::of(tree, filters);
-        self.runs_count.store(files.runs, Ordering::Relaxed);
+        let files = Arc::new(self.current().files.renewed(tree, flushed));
+        self.runs_count.store(files.level_0_runs, Ordering::Relaxed);
         let before = self.change(|view| {
             view.closed.drain(..flushed_count);
             view.files = files;
@@ -234,9 +185,9 @@ impl Views {
     /// version, and the [`Reading`] of the earlier readers. Call this only while no flush and no compaction runs.
     pub(super) fn renew(&self, tree: &Tree) -> (BTreeSet<u64>, Weak<()>) {
         let _committing = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
-        let files = Files::of(tree, self.current().files.filters.clone());
+        let files = Arc::new(self.current().files.renewed(tree, None));
         let numbers = tree.current_version().iter_tables().map(|table| table.id()).collect();
-        self.runs_count.store(files.runs, Ordering::Relaxed);
+        self.runs_count.store(files.level_0_runs, Ordering::Relaxed);
         let before = self.change(|view| {
             view.files = files;
             view.reading = Reading::default();

@@ -75,7 +75,7 @@ impl<'a> Iterator for Merged<'a> {
 }
 
 /// The first eight bytes of a key, filled up with zeros. Keys with different prefixes have the order of their prefixes.
-pub(super) fn prefix_of(key: &[u8]) -> u64 {
+pub(in crate::tables) fn prefix_of(key: &[u8]) -> u64 {
     let mut bytes = [0; 8];
     let length = key.len().min(bytes.len());
     bytes[..length].copy_from_slice(&key[..length]);

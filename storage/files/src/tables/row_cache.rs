@@ -1,0 +1,162 @@
+//! The row cache: copies of small entries of the files, in memory.
+//!
+//! The files are ordered by a hash of the key, so the neighbours of an entry have nothing to do with it. A cache of
+//! blocks spends 4 KiB on a row of 100 bytes, and a hit still searches a filter, an index and the block. Here a row takes
+//! little more than its own size, and a hit looks at two places in memory.
+//!
+//! The cache lies between the memtables and the files, and a row is always the newest one that was flushed. So inserts
+//! do not touch the cache. A flush updates it, before its memtable leaves the view.
+
+mod shard;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use self::shard::Shard;
+
+/// Size of a shard. A cache has as many as fit, so that threads rarely need the same one.
+const SHARD_BYTES: u64 = 16 << 20;
+
+/// Rows by their keys, with a limit on their total size. Callers pass each key with a hash of it.
+pub(super) struct RowCache {
+    shards: Box<[Mutex<Shard>]>,
+    /// See [`Generation`].
+    generation: AtomicU64,
+}
+
+/// Counts the changes of what the files hold. A row that was read in an earlier generation may be outdated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Generation(u64);
+
+/// The changes of one flush.
+pub(super) struct Update<'a>(&'a RowCache);
+
+impl RowCache {
+    /// An empty cache, which takes memory as it fills. With 0 bytes it keeps nothing.
+    pub(super) fn new(bytes_max: u64) -> Self {
+        let count = bytes_max.div_ceil(SHARD_BYTES).max(1);
+        let shard = |_| Mutex::new(Shard::new((bytes_max / count) as usize));
+        Self { shards: (0..count).map(shard).collect(), generation: AtomicU64::new(0) }
+    }
+
+    /// The value of a key that no memtable has; `None` if the files must be read.
+    pub(super) fn get(&self, key: &[u8], hash: u64) -> Option<Bytes> {
+        self.shard(hash).get(key, hash).map(Bytes::copy_from_slice)
+    }
+
+    /// The present generation, for [`RowCache::keep`]. Take it before the view from which the row is read.
+    pub(super) fn generation(&self) -> Generation {
+        Generation(self.generation.load(Ordering::SeqCst))
+    }
+
+    /// Keeps a row that was read from the files, in the place of the oldest rows.
+    pub(super) fn keep(&self, key: &[u8], hash: u64, value: &[u8], read_in: Generation) {
+        let mut shard = self.shard(hash);
+        // Compared under the lock: a flush that begins later then finds the row, and updates it.
+        if read_in == self.generation() {
+            shard.put(key, hash, value);
+        }
+    }
+
+    /// Begins the update for a flush.
+    pub(super) fn update(&self) -> Update<'_> {
+        self.generation.fetch_add(1, Ordering::SeqCst);
+        Update(self)
+    }
+
+    /// Drops all rows, because the files may have lost some. Gets must then agree with scans about what is left.
+    pub(super) fn clear(&self) {
+        self.generation.fetch_add(1, Ordering::SeqCst);
+        self.shards.iter().for_each(|shard| lock(shard).clear());
+    }
+
+    fn shard(&self, hash: u64) -> MutexGuard<'_, Shard> {
+        // A shard uses the lower 48 bits.
+        lock(&self.shards[((hash >> 48) as usize * self.shards.len()) >> 16])
+    }
+}
+
+impl Update<'_> {
+    /// Notes a flushed entry; `None` is a removal. A new key is kept only while there is room, so that writes do not
+    /// push out the rows that are read.
+    pub(super) fn set(&self, key: &[u8], hash: u64, value: Option<&[u8]>) {
+        let mut shard = self.0.shard(hash);
+        match value {
+            Some(value) if shard.has_room(key, value) || shard.get(key, hash).is_some() => {
+                shard.put(key, hash, value);
+            }
+            Some(_) => {}
+            None => shard.remove(key, hash),
+        }
+    }
+}
+
+fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
+    shard.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use xxhash_rust::xxh3::xxh3_64;
+
+    use super::*;
+
+    fn flush(cache: &RowCache, keys: impl Iterator<Item = u32>, value: Option<&[u8]>) {
+        let update = cache.update();
+        keys.map(u32::to_be_bytes).for_each(|key| update.set(&key, xxh3_64(&key), value));
+    }
+
+    fn keep(cache: &RowCache, key: u32, value: &[u8], read_in: Generation) {
+        cache.keep(&key.to_be_bytes(), xxh3_64(&key.to_be_bytes()), value, read_in);
+    }
+
+    fn get(cache: &RowCache, key: u32) -> Option<Bytes> {
+        cache.get(&key.to_be_bytes(), xxh3_64(&key.to_be_bytes()))
+    }
+
+    #[test]
+    fn a_row_that_was_read_before_a_flush_or_a_loss_is_not_kept() {
+        let cache = RowCache::new(1 << 20);
+        let before = cache.generation();
+        flush(&cache, 1..2, None);
+        keep(&cache, 1, b"removed since", before);
+        assert_eq!(get(&cache, 1), None);
+
+        let before = cache.generation();
+        keep(&cache, 2, b"two", before);
+        assert_eq!(get(&cache, 2), Some("two".into()));
+        cache.clear();
+        keep(&cache, 3, b"lost since", before);
+        assert_eq!((get(&cache, 2), get(&cache, 3)), (None, None));
+    }
+
+    #[test]
+    fn flushes_fill_the_room_and_update_rows_but_push_out_none() {
+        let cache = RowCache::new(1 << 20);
+        keep(&cache, 0, &[1; 200], cache.generation());
+        flush(&cache, 1..20_000, Some(&[2; 200]));
+        assert_eq!(get(&cache, 0), Some(vec![1; 200].into()));
+        assert!(get(&cache, 1).is_some() && get(&cache, 19_999).is_none());
+        flush(&cache, 0..1, Some(&[3; 200]));
+        assert_eq!(get(&cache, 0), Some(vec![3; 200].into()));
+    }
+
+    #[test]
+    fn rows_of_200_bytes_fill_seven_eighths_of_the_memory() {
+        const BYTES: u64 = 3 * SHARD_BYTES - 1;
+        let (cache, count) = (RowCache::new(BYTES), (BYTES / 200) as u32);
+        flush(&cache, 0..count, Some(&[0; 196]));
+        let kept = (0..count).filter(|key| get(&cache, *key).is_some()).count();
+        assert!((count / 8 * 7..count).contains(&(kept as u32)), "{kept} of {count}");
+    }
+
+    #[test]
+    fn a_cache_without_room_keeps_nothing() {
+        let cache = RowCache::new(0);
+        keep(&cache, 1, b"", cache.generation());
+        flush(&cache, 1..2, Some(b""));
+        assert_eq!(get(&cache, 1), None);
+    }
+}

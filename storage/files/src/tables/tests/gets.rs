@@ -1,0 +1,117 @@
+//! Gets through the row cache and through pinned indexes.
+
+use std::collections::BTreeMap;
+
+use super::*;
+
+/// A key whose first eight bytes are shared by `items` keys, as those of a partition key are.
+fn key(number: u64, items: u64) -> Bytes {
+    let token = (number / items).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    [token.to_be_bytes(), number.to_be_bytes()].concat().into()
+}
+
+fn pinned(tables: &Tables) -> Vec<u64> {
+    tables.views.current().files().pinned()
+}
+
+#[test]
+fn gets_find_the_newest_values_with_and_without_pinned_indexes_and_rows() {
+    const KEYS: u64 = 9_000;
+    for (items, row_cache_bytes) in [(1, 0), (40, 0), (KEYS, 0), (1, 200_000)] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("tables");
+        let options = TablesOptions { row_cache_bytes, ..options() };
+        let (tables, _) = Tables::open(&path, options.clone()).unwrap();
+        let mut model = BTreeMap::new();
+        let check = |tables: &Tables, model: &BTreeMap<Bytes, Option<Bytes>>| {
+            for key in (0..KEYS + 100).map(|number| key(number, items)) {
+                assert_eq!(tables.get(&key).unwrap(), model.get(&key).cloned().flatten());
+            }
+        };
+        for round in 1..=3 {
+            let changes = (0..KEYS).step_by(round).map(|number| {
+                let length = if number % 1_000 == 0 { 20_000 } else { 50 + round };
+                let value = (number % 7 != round as u64).then(|| vec![round as u8; length].into());
+                Change { key: key(number, items), value }
+            });
+            let changes: Vec<Change> = changes.collect();
+            model.extend(changes.iter().map(|it| (it.key.clone(), it.value.clone())));
+            tables.insert(changes, Sequence(round as u64)).unwrap();
+            flush_all(&tables);
+            assert_eq!(pinned(&tables).len(), round);
+            check(&tables, &model);
+        }
+        drop(tables);
+        let (tables, _) = Tables::open(&path, options).unwrap();
+        assert_eq!(pinned(&tables), [0; 0], "an open does not wait for them");
+        check(&tables, &model);
+        compact_all(&tables);
+        tables.compact().unwrap();
+        assert_eq!(pinned(&tables).len(), 1);
+        check(&tables, &model);
+    }
+}
+
+#[test]
+fn the_newest_files_get_the_memory_for_pinned_indexes() {
+    let directory = tempfile::tempdir().unwrap();
+    // Each index takes 13 KB, and half of the cache is for them.
+    let options = TablesOptions { block_cache_bytes: 64_000, ..options() };
+    let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
+    for round in 1..=4 {
+        let changes = (0..9_000).map(|number| change(key(number, 1), Some("value"))).collect();
+        tables.insert(changes, Sequence(round)).unwrap();
+        flush_all(&tables);
+    }
+    assert_eq!(pinned(&tables), [3, 2]);
+}
+
+#[test]
+fn a_cached_row_needs_no_file_until_damage_is_found() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = TablesOptions { row_cache_bytes: 1 << 20, ..options() };
+    let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
+    put(&tables, "a", "value", 1);
+    flush_all(&tables);
+    let file = fs::OpenOptions::new().write(true).open(tables.table_path(0)).unwrap();
+    std::os::unix::fs::FileExt::write_all_at(&file, b"damage", 40).unwrap();
+    assert_eq!(tables.get(b"a").unwrap(), Some("value".into()));
+    tables.scan(b"", None, &mut |item| {
+        assert!(matches!(item, Err(EngineError::Damaged(_))));
+        true
+    });
+    assert!(matches!(tables.get(b"a"), Err(EngineError::Damaged(_))), "as the scan says");
+}
+
+#[test]
+fn no_get_leaves_an_outdated_row_while_flushes_go_on() {
+    let directory = tempfile::tempdir().unwrap();
+    // Room for a few rows, so that most gets read a file and keep the row.
+    let options = TablesOptions { row_cache_bytes: 150, ..options() };
+    let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
+    let keys: Vec<Bytes> = (0..8).map(|number| key(number, 1)).collect();
+    let flushed = std::sync::atomic::AtomicU64::new(0);
+    const ROUNDS: u64 = 60;
+    thread::scope(|scope| {
+        let read = || {
+            for key in keys.iter().cycle() {
+                let least = flushed.load(Ordering::SeqCst);
+                let value = tables.get(key).unwrap().unwrap_or_else(|| "0".into());
+                assert!(std::str::from_utf8(&value).unwrap().parse::<u64>().unwrap() >= least);
+                if least == ROUNDS {
+                    break;
+                }
+            }
+        };
+        scope.spawn(read);
+        scope.spawn(read);
+        for round in 1..=ROUNDS {
+            let value = round.to_string();
+            let changes = keys.iter().map(|key| change(key.clone(), Some(&value))).collect();
+            tables.insert(changes, Sequence(round)).unwrap();
+            flush_all(&tables);
+            flushed.store(round, Ordering::SeqCst);
+            tables.compact().unwrap();
+        }
+    });
+}
