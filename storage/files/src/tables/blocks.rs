@@ -32,6 +32,12 @@ pub(super) struct BlockEntry {
     pub(super) last_number: u64,
 }
 
+impl BlockEntry {
+    pub(super) fn handle(&self) -> BlockHandle {
+        BlockHandle::new(BlockOffset(self.offset), self.size)
+    }
+}
+
 /// A damaged block of a table's file.
 pub(super) enum DamagedBlock {
     /// A data block, whose keys are lost.
@@ -81,8 +87,7 @@ pub(super) fn damaged_blocks(table: &Table) -> Result<Vec<DamagedBlock>, EngineE
         let (blocks, mut damaged) = data_blocks(table, &file)?;
         let compression = table.metadata.data_block_compression;
         for block in blocks {
-            let handle = BlockHandle::new(BlockOffset(block.offset), block.size);
-            if !is_intact(&file, handle, BlockType::Data, compression)? {
+            if !is_intact(&file, block.handle(), BlockType::Data, compression)? {
                 damaged.push(DamagedBlock::Data(block));
             }
         }
@@ -104,8 +109,7 @@ fn data_blocks(table: &Table, file: &File) -> Result<(Vec<BlockEntry>, Vec<Damag
         return Ok((blocks, damaged));
     }
     for part in entries(&top) {
-        let handle = BlockHandle::new(BlockOffset(part.offset), part.size);
-        match read(handle) {
+        match read(part.handle()) {
             Ok(block) => add_entries(&IndexBlock::new(block), &mut blocks),
             Err(Unread::Damaged(_)) => {
                 let sound = rebuild_index(table, file, &part, &mut blocks)?;

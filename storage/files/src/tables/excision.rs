@@ -25,13 +25,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use lsm_tree::compaction::{Choice, CompactionStrategy};
-use lsm_tree::table::DataBlock;
 use lsm_tree::table::block::BlockType;
+use lsm_tree::table::{Block, BlockOffset, DataBlock};
 use lsm_tree::{AbstractTree, CompressionType, InternalValue, Table, Tree, ValueType};
 use quoit_storage::engine::EngineError;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::blocks::{BlockEntry, DamagedBlock, Unread, damaged_blocks, write_block};
+use super::blocks::{BlockEntry, DamagedBlock, Unread, damaged_blocks, read_block, write_block};
 use super::record::sync_parent;
 use super::{Tables, strategy};
 
@@ -59,6 +59,8 @@ struct Copy {
     table: Table,
     beside: PathBuf,
     checksum: u128,
+    /// The replacements of data blocks, each with its offset.
+    replacements: Vec<(BlockOffset, Block)>,
 }
 
 impl Tables {
@@ -106,12 +108,18 @@ impl Excision<'_> {
             // First, so that no restart takes the rewritten file for a damaged one.
             self.tables.note_checksum(&copy.table, copy.checksum)?;
             fs::rename(&copy.beside, &path)?;
-            sync_parent(&path)?;
+            let id = (self.tables.tree.id, number).into();
             if let Some(open_files) = &config.descriptor_table {
                 // Later readers open the new file. Current ones may use both: all other blocks have the same offsets.
-                open_files.remove_for_table(&(self.tables.tree.id, number).into());
+                open_files.remove_for_table(&id);
+            }
+            // The caches may have the blocks and rows from before the damage. Keys that still seem to be there would not
+            // be copied from other replicas.
+            for (offset, block) in copy.replacements {
+                config.cache.insert_block(id, offset, block);
             }
             self.tables.rows.clear();
+            sync_parent(&path)?;
             self.tables.reported.forget(number);
         }
         Ok(())
@@ -120,14 +128,32 @@ impl Excision<'_> {
     fn add(&mut self, table: &Table, damaged: &[DamagedBlock]) -> Result<(), EngineError> {
         let directory = &self.tables.paths.directory;
         let beside = directory.join(format!("{BESIDE}{}", table.id()));
-        self.copies.push(Copy { table: table.clone(), beside: beside.clone(), checksum: 0 });
+        let (checksum, replacements) = (0, Vec::new());
+        self.copies.push(Copy { table: table.clone(), beside, checksum, replacements });
+        let copy = self.copies.last_mut().expect("one was just added");
         let compression = table.metadata.data_block_compression;
-        let checksum = write_copy(&table.path, &beside, damaged, compression)
-            .map_err(|unread| unread.of_table(table))?;
-        self.copies.last_mut().expect("one was just added").checksum = checksum;
+        let unusable = |unread: Unread| unread.of_table(table);
+        copy.checksum =
+            write_copy(&table.path, &copy.beside, damaged, compression).map_err(unusable)?;
+        copy.replacements =
+            read_replacements(&copy.beside, damaged, compression).map_err(unusable)?;
         self.lost.extend(lost_ranges(table, damaged));
         Ok(())
     }
+}
+
+/// Reads the data blocks that have replaced damaged ones in the copy of a file.
+fn read_replacements(
+    copy: &Path,
+    damaged: &[DamagedBlock],
+    compression: CompressionType,
+) -> Result<Vec<(BlockOffset, Block)>, Unread> {
+    let file = File::open(copy).map_err(Unread::Failed)?;
+    let data = damaged.iter().filter_map(|block| match block {
+        DamagedBlock::Data(block) => Some(block.handle()),
+        DamagedBlock::Derived(..) => None,
+    });
+    data.map(|it| Ok((it.offset(), read_block(&file, it, BlockType::Data, compression)?))).collect()
 }
 
 /// The ranges of keys that may lose versions with these blocks of a table.

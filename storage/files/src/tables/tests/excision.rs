@@ -54,6 +54,28 @@ fn damage(path: &Path, from: u64, every: u64) {
 }
 
 #[test]
+fn no_cache_shows_what_was_cut_out() {
+    // A key that a cache still shows would not be copied from other replicas, and be lost when it leaves the cache.
+    let directory = tempfile::tempdir().unwrap();
+    let (block_cache_bytes, row_cache_bytes) = (64 << 20, 1 << 20);
+    let options = TablesOptions { block_cache_bytes, row_cache_bytes, ..options() };
+    let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
+    fill(&tables, 1);
+    assert_eq!(read_all(&tables).len() as u64, KEYS);
+    let table = tables.tree.current_version().iter_tables().next().unwrap().clone();
+    damage(&table.path, 9_000, 50_000);
+    tables.excision_of(vec![table]).unwrap().unwrap().commit().unwrap();
+    let got = |tables: &Tables| -> Vec<_> {
+        (0..KEYS).map(|number| tables.get(&key(number)).unwrap()).collect()
+    };
+    let cached = (read_all(&tables), got(&tables));
+    drop(tables);
+    let (tables, _) = open(directory.path());
+    assert!((read_all(&tables).len() as u64) < KEYS);
+    assert!(cached == (read_all(&tables), got(&tables)));
+}
+
+#[test]
 fn a_compaction_goes_on_once_damaged_blocks_are_cut_out() {
     for compression in [Compression::None, Compression::Lz4] {
         for (from, every) in [(100, u64::MAX >> 1), (9_000, 50_000), (0, 20_000)] {
