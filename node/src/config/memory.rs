@@ -81,7 +81,8 @@ impl MemoryBounds {
         whole_mib(room / TABLES_IN_MEMORY).max(CROWDED_MEMTABLE_BYTES).min(self.memtable)
     }
 
-    /// The default size of the row cache: what memtables and other caches of these sizes leave of half of the memory.
+    /// The default size of the row cache: half of the memory, less the memtables, the other caches and
+    /// [`PROGRAM_BYTES`].
     pub(super) fn row_cache_beside(&self, memtable: u64, caches: u64) -> u64 {
         let others = TABLES_IN_MEMORY * memtable + caches + PROGRAM_BYTES;
         self.limit.map_or(ROW_CACHE_BYTES, |limit| whole_mib((limit / 2).saturating_sub(others)))

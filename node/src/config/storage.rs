@@ -71,18 +71,23 @@ pub(super) fn read(
         positive(section, "block_cache_mib", 1..=1_048_576, mib(memory.block_cache)) << 20;
     let head_cache_bytes =
         positive(section, "head_cache_mib", 1..=1_048_576, mib(memory.heads)) << 20;
-    let caches = block_cache_bytes + head_cache_bytes;
+    // The default of the row cache depends on the memtable. If the size is set, the memtable's default depends on it.
+    let is_row_cache_set = section.has("row_cache_mib");
+    let row_cache_bytes = positive(section, "row_cache_mib", 0..=1_048_576, 0) << 20;
+    let caches = block_cache_bytes + head_cache_bytes + row_cache_bytes;
     let memtable_bytes =
         positive(section, "memtable_mib", 1..=4_096, mib(memory.memtable_beside(caches))) << 20;
-    let rest = mib(memory.row_cache_beside(memtable_bytes, caches));
-    let row_cache_bytes = positive(section, "row_cache_mib", 0..=1_048_576, rest) << 20;
-    if !memory.has_room_for(memtable_bytes, caches + row_cache_bytes) {
+    if !memory.has_room_for(memtable_bytes, caches) {
         section.wrong(
-            "block_cache_mib",
-            "with row_cache_mib, head_cache_mib and five times memtable_mib it is more than half \
-             of limits.memory_mib: leave all four out",
+            if is_row_cache_set { "row_cache_mib" } else { "block_cache_mib" },
+            "with the other caches and five times memtable_mib it is more than half of \
+             limits.memory_mib: leave out the sizes of caches and memtable",
         );
     }
+    let row_cache_bytes = match is_row_cache_set {
+        true => row_cache_bytes,
+        false => memory.row_cache_beside(memtable_bytes, caches),
+    };
     let snapshots = section.text("snapshot_directory");
     let snapshots = non_empty(section, "snapshot_directory", snapshots);
     let words = [("group", Durability::Group), ("periodic", Durability::Periodic)];

@@ -1,3 +1,4 @@
+mod caches;
 mod contacts;
 
 use quoit_core::access::{Grant, Role};

@@ -39,7 +39,7 @@ struct KeyQueue {
     rebuilds: usize,
 }
 
-/// What is left to do after a round.
+/// A round that has ended.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct EndedRound {
     /// Number of rebuilds among its requests.

@@ -20,7 +20,7 @@ const SEALED_HALT: usize = 4;
 const RUNS_SLOW: usize = 20;
 /// Number of overlapping files in level 0 at which the writer must stop. With 256, lsm-tree cannot open the tree again.
 const RUNS_HALT: usize = 30;
-/// Maximum number of indexes that a flush pins: those of its own files, which are the newest.
+/// Maximum number of indexes that are pinned after a flush. Its own files are the newest, so they come first.
 const PINNED_BY_FLUSH_MAX: usize = 4;
 /// Maximum number of indexes that are pinned before a compaction. After a start, the others follow in later rounds.
 const PINNED_BY_COMPACTION_MAX: usize = 64;

@@ -6,8 +6,9 @@ use std::sync::{Arc, OnceLock};
 use lsm_tree::{AbstractTree, InternalValue, SeqNo, Table, Tree};
 use quoit_storage::engine::EngineSize;
 
+use super::TablesOptions;
 use super::key_filter::KeyFilter;
-use super::pinned::{OpenFiles, PinnedIndex};
+use super::pinned::{BlockReader, PinnedIndex};
 
 /// The files to which the oldest closed memtable was flushed.
 pub(super) struct Flushed {
@@ -28,7 +29,7 @@ pub(super) struct Files {
     pub(super) size: EngineSize,
     /// The runs of all levels, the newest first. The files of a run have ascending ranges of keys.
     runs: Vec<Vec<TableFile>>,
-    open: OpenFiles,
+    reader: BlockReader,
     /// Maximum size of all pinned indexes.
     pinned_bytes_max: u64,
 }
@@ -45,18 +46,20 @@ pub(super) struct TableFile {
 
 impl Files {
     /// The current files of a tree that was just opened. Takes lsm-tree's lock.
-    pub(super) fn of(tree: &Tree, pinned_bytes_max: u64) -> Self {
-        Self::with(tree, pinned_bytes_max, &BTreeMap::new(), None)
+    pub(super) fn of(tree: &Tree, options: &TablesOptions) -> Self {
+        let reader = BlockReader::new(tree, options.row_bytes_max());
+        Self::with(tree, reader, options.pinned_bytes(), &BTreeMap::new(), None)
     }
 
     /// The current files, which keep what is in memory for these earlier ones. Takes lsm-tree's lock.
     pub(super) fn renewed(&self, tree: &Tree, flushed: Option<Flushed>) -> Self {
         let known = self.runs.iter().flatten().map(|file| (file.table.id(), file)).collect();
-        Self::with(tree, self.pinned_bytes_max, &known, flushed)
+        Self::with(tree, self.reader.clone(), self.pinned_bytes_max, &known, flushed)
     }
 
     fn with(
         tree: &Tree,
+        reader: BlockReader,
         pinned_bytes_max: u64,
         known: &BTreeMap<u64, &TableFile>,
         flushed: Option<Flushed>,
@@ -86,7 +89,7 @@ impl Files {
                 keys_estimate: version.iter_tables().map(|table| table.metadata.item_count).sum(),
             },
             runs: runs.map(|run| run.iter().map(&mut file_of).collect()).collect(),
-            open: OpenFiles { tree: tree.id, files: tree.tree_config().descriptor_table.clone() },
+            reader,
             pinned_bytes_max,
         }
     }
@@ -102,7 +105,7 @@ impl Files {
             let file = run.get(at).filter(|file| file.table.metadata.key_range.min() <= &key);
             let Some(TableFile { table, pinned, .. }) = file else { continue };
             let found = match pinned.as_deref().and_then(OnceLock::get) {
-                Some(Some(index)) => index.get(table, &self.open, key, hash)?,
+                Some(Some(index)) => index.get(table, &self.reader, key, hash)?,
                 Some(None) | None => table.get(key, SeqNo::MAX, hash)?,
             };
             if found.is_some() {

@@ -205,7 +205,7 @@ impl Tables {
         let in_tree = Sequence(highest.saturating_sub(NUMBERS_START));
         record.sequence = record.sequence.max(in_tree);
         Tables {
-            views: Views::new(Files::of(&opened.tree, options.pinned_bytes())),
+            views: Views::new(Files::of(&opened.tree, options)),
             rows: RowCache::new(options.row_cache_bytes),
             tree: opened.tree,
             commits: opened.commits,

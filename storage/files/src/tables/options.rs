@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::row_cache::ROW_BYTES_MAX;
+
 /// How to open [`Tables`].
 #[derive(Debug, Clone)]
 pub struct TablesOptions {
@@ -35,6 +37,11 @@ impl TablesOptions {
     /// Maximum size of all pinned indexes.
     pub(super) fn pinned_bytes(&self) -> u64 {
         self.block_cache_bytes / 2
+    }
+
+    /// Maximum size of a key and its value in the row cache.
+    pub(super) fn row_bytes_max(&self) -> usize {
+        if self.row_cache_bytes == 0 { 0 } else { ROW_BYTES_MAX }
     }
 }
 

@@ -12,8 +12,10 @@ use std::sync::Arc;
 
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::filter::block::FilterBlock;
-use lsm_tree::table::{Block, BlockHandle, BlockOffset, DataBlock, IndexBlock};
-use lsm_tree::{CompressionType, DescriptorTable, InternalValue, SeqNo, Table};
+use lsm_tree::table::{BlockHandle, DataBlock, IndexBlock};
+use lsm_tree::{
+    AbstractTree, Cache, CompressionType, DescriptorTable, InternalValue, SeqNo, Table, Tree,
+};
 
 use super::blocks::{BlockEntry, entries, read_block};
 use super::memtable::prefix_of;
@@ -21,8 +23,6 @@ use super::memtable::prefix_of;
 /// Maximum number of blocks, or parts of a filter, that a get tries. The items of a large partition key have the same
 /// prefix in more of them.
 const CANDIDATES_MAX: usize = 2;
-/// Maximum size of a block that is read without the cache of blocks. Its rows are small enough for the row cache.
-const UNCACHED_BYTES_MAX: u32 = 9 << 10;
 
 /// The filter and the index of one file.
 pub(super) struct PinnedIndex {
@@ -37,10 +37,14 @@ struct Parts<T> {
     parts: Box<[T]>,
 }
 
-/// The files that lsm-tree has open.
-pub(super) struct OpenFiles {
-    pub(super) tree: u64,
-    pub(super) files: Option<Arc<DescriptorTable>>,
+/// Reads data blocks, with the open files and the cache of lsm-tree.
+#[derive(Clone)]
+pub(super) struct BlockReader {
+    tree: u64,
+    files: Option<Arc<DescriptorTable>>,
+    cache: Arc<Cache>,
+    /// The row cache takes keys and values up to this size. Their blocks are not cached.
+    row_bytes_max: usize,
 }
 
 impl PinnedIndex {
@@ -61,15 +65,14 @@ impl PinnedIndex {
         let end_of = |part: &BlockEntry| prefix_of(&part.last_key);
         let mut filters = Vec::new();
         for part in list(table.regions.filter_tli?)? {
-            let block =
-                read_block(&file, handle_of(&part), BlockType::Filter, CompressionType::None);
+            let block = read_block(&file, part.handle(), BlockType::Filter, CompressionType::None);
             filters.push((end_of(&part), FilterBlock::new(block.ok()?)));
         }
         let mut blocks = Vec::new();
         // Without parts, the list would name the data blocks themselves.
         table.regions.index?;
         for part in list(table.regions.tli)? {
-            blocks.extend(list(handle_of(&part))?.iter().map(|it| (end_of(it), handle_of(it))));
+            blocks.extend(list(part.handle())?.iter().map(|it| (end_of(it), it.handle())));
         }
         Some(Self { filters: Parts::new(filters), blocks: Parts::new(blocks) })
     }
@@ -78,7 +81,7 @@ impl PinnedIndex {
     pub(super) fn get(
         &self,
         table: &Table,
-        open: &OpenFiles,
+        reader: &BlockReader,
         key: &[u8],
         hash: u64,
     ) -> lsm_tree::Result<Option<InternalValue>> {
@@ -87,23 +90,42 @@ impl PinnedIndex {
         if self.filters.candidates(prefix).is_some_and(|filters| filters.iter().all(lacks)) {
             return Ok(None);
         }
-        let are_small = |all: &&[BlockHandle]| all.iter().all(|it| it.size() <= UNCACHED_BYTES_MAX);
-        let handles = self.blocks.candidates(prefix).filter(are_small);
-        let id = (open.tree, table.id()).into();
-        let file = open.files.as_ref().and_then(|files| files.access_for_table(&id));
-        let Some((handles, file)) = handles.zip(file) else {
-            return table.get(key, SeqNo::MAX, hash);
+        let found = self.blocks.candidates(prefix).and_then(|it| reader.search(table, it, key));
+        // lsm-tree also reports the errors. It reads only the block of the key, which may be intact.
+        found.map_or_else(|| table.get(key, SeqNo::MAX, hash), Ok)
+    }
+}
+
+impl BlockReader {
+    pub(super) fn new(tree: &Tree, row_bytes_max: usize) -> Self {
+        let config = tree.tree_config();
+        let (files, cache) = (config.descriptor_table.clone(), config.cache.clone());
+        Self { tree: tree.id, files, cache, row_bytes_max }
+    }
+
+    /// Searches some blocks of a file for a key. `None` if the file is not open, or if a block cannot be read.
+    fn search(
+        &self,
+        table: &Table,
+        handles: &[BlockHandle],
+        key: &[u8],
+    ) -> Option<Option<InternalValue>> {
+        let id = (self.tree, table.id()).into();
+        let read = |handle: &BlockHandle| {
+            let file = self.files.as_ref()?.access_for_table(&id)?;
+            read_block(&file, *handle, BlockType::Data, table.metadata.data_block_compression).ok()
         };
         for handle in handles {
-            let block = Block::from_file(&file, *handle, table.metadata.data_block_compression)?;
-            if block.header.block_type != BlockType::Data {
-                return Err(lsm_tree::Error::InvalidHeader("Block"));
+            let cached = self.cache.get_block(id, handle.offset());
+            let is_cached = cached.is_some();
+            let block = DataBlock::new(cached.or_else(|| read(handle))?);
+            let Some(found) = block.point_read(key, SeqNo::MAX) else { continue };
+            if !is_cached && key.len() + found.value.len() > self.row_bytes_max {
+                self.cache.insert_block(id, handle.offset(), block.inner);
             }
-            if let Some(found) = DataBlock::new(block).point_read(key, SeqNo::MAX) {
-                return Ok(Some(found));
-            }
+            return Some(Some(found));
         }
-        Ok(None)
+        Some(None)
     }
 }
 
@@ -121,10 +143,6 @@ impl<T> Parts<T> {
         let range = first..(first + same.count() + 1).min(self.parts.len());
         (range.len() <= CANDIDATES_MAX).then(|| &self.parts[range])
     }
-}
-
-fn handle_of(entry: &BlockEntry) -> BlockHandle {
-    BlockHandle::new(BlockOffset(entry.offset), entry.size)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
+pub(super) use self::shard::ROW_BYTES_MAX;
 use self::shard::Shard;
 
 /// Size of a shard. A cache has as many as fit, so that threads rarely need the same one.

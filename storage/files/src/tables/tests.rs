@@ -26,11 +26,7 @@ mod gets;
 mod leftovers;
 
 fn options() -> TablesOptions {
-    TablesOptions {
-        block_cache_bytes: 1 << 20,
-        row_cache_bytes: 16 << 10,
-        ..TablesOptions::default()
-    }
+    TablesOptions { block_cache_bytes: 1 << 20, ..TablesOptions::default() }
 }
 
 fn open(directory: &Path) -> (Tables, OpenReport) {
@@ -48,7 +44,9 @@ fn reopen(directory: &Path) -> impl FnMut(Option<Box<dyn Engine>>) -> Box<dyn En
             }
             None => OpenReport::Created,
         };
-        let (tables, report) = open(&directory);
+        // A small row cache, so that some gets use it and others read the files.
+        let options = TablesOptions { row_cache_bytes: 16 << 10, ..options() };
+        let (tables, report) = Tables::open(&directory.join("tables"), options).unwrap();
         assert_eq!(report, expected);
         Box::new(tables)
     }

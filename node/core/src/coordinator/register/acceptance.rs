@@ -142,7 +142,8 @@ impl RegisterOperation {
         let reserved_until = self.reserve(&set, turn);
         let mut nodes = self.ask_replicas(turn);
         let (head, epoch, key) = (self.head(turn), self.epoch, self.key.clone());
-        // Here the checks of a replica cannot fail. So the own one gets the state as it is, and need not decode it.
+        // Under the attempt's own record, `replica::admit` cannot refuse. So this node's replica gets the state without
+        // decoding it.
         if epoch == turn.shared.consensus.epoch() && turn.shared.continuity.is_confirmed() {
             nodes.retain(|node| *node != turn.own());
             let request = self.own_acceptance(next, reserved_until);

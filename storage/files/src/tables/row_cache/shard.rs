@@ -12,7 +12,7 @@
 use std::ops::Range;
 
 /// Maximum size of a key and its value. A larger row fills a block of its file, so the cache of blocks suits it.
-const ROW_BYTES_MAX: usize = 4 << 10;
+pub(in crate::tables) const ROW_BYTES_MAX: usize = 4 << 10;
 /// Size of the two lengths before a row.
 const HEADER_BYTES: usize = 4;
 /// Number of slots in which a key may be: one line of the processor's cache.

@@ -1,6 +1,8 @@
 //! Gets through the row cache and through pinned indexes.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::AtomicU64;
 
 use super::*;
 
@@ -66,6 +68,43 @@ fn the_newest_files_get_the_memory_for_pinned_indexes() {
     assert_eq!(pinned(&tables), [3, 2]);
 }
 
+/// Overwrites some bytes in the first block of the first file.
+fn damage_first_block(tables: &Tables) {
+    let file = fs::OpenOptions::new().write(true).open(tables.table_path(0)).unwrap();
+    file.write_all_at(b"damage", 40).unwrap();
+}
+
+#[test]
+fn a_damaged_block_hides_no_item_of_its_partition_key_in_the_next_block() {
+    let directory = tempfile::tempdir().unwrap();
+    let (tables, _) = open(directory.path());
+    let value = "v".repeat(1_500);
+    let changes = (0..5).map(|number| change(key(number, 5), Some(&value))).collect();
+    tables.insert(changes, Sequence(1)).unwrap();
+    flush_all(&tables);
+    damage_first_block(&tables);
+    assert!(matches!(tables.get(&key(0, 5)), Err(EngineError::Damaged(_))));
+    assert_eq!(tables.get(&key(4, 5)).unwrap(), Some(value.into()));
+}
+
+#[test]
+fn a_row_that_the_row_cache_does_not_take_leaves_its_block_in_the_other_cache() {
+    for (row_cache_bytes, length) in [(0, 10), (1 << 20, 5_000)] {
+        let directory = tempfile::tempdir().unwrap();
+        let options = TablesOptions { row_cache_bytes, ..options() };
+        let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
+        let value = "v".repeat(length);
+        let changes = (0..500).map(|number| change(key(number, 1), Some(&value))).collect();
+        tables.insert(changes, Sequence(1)).unwrap();
+        flush_all(&tables);
+        // The first get opens the file, through lsm-tree.
+        assert!(tables.get(&key(1, 1)).unwrap().is_some());
+        assert!(tables.get(&key(0, 1)).unwrap().is_some());
+        damage_first_block(&tables);
+        assert_eq!(tables.get(&key(0, 1)).unwrap(), Some(value.into()));
+    }
+}
+
 #[test]
 fn a_cached_row_needs_no_file_until_damage_is_found() {
     let directory = tempfile::tempdir().unwrap();
@@ -73,8 +112,7 @@ fn a_cached_row_needs_no_file_until_damage_is_found() {
     let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
     put(&tables, "a", "value", 1);
     flush_all(&tables);
-    let file = fs::OpenOptions::new().write(true).open(tables.table_path(0)).unwrap();
-    std::os::unix::fs::FileExt::write_all_at(&file, b"damage", 40).unwrap();
+    damage_first_block(&tables);
     assert_eq!(tables.get(b"a").unwrap(), Some("value".into()));
     tables.scan(b"", None, &mut |item| {
         assert!(matches!(item, Err(EngineError::Damaged(_))));
@@ -90,7 +128,7 @@ fn no_get_leaves_an_outdated_row_while_flushes_go_on() {
     let options = TablesOptions { row_cache_bytes: 150, ..options() };
     let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
     let keys: Vec<Bytes> = (0..8).map(|number| key(number, 1)).collect();
-    let flushed = std::sync::atomic::AtomicU64::new(0);
+    let flushed = AtomicU64::new(0);
     const ROUNDS: u64 = 60;
     thread::scope(|scope| {
         let read = || {
