@@ -15,8 +15,9 @@ use quoit_session::{Instant, LinkId};
 const BUSY_REQUESTS_MIN: u32 = 16;
 /// Maximum number of requests that wait for one node. Larger groups save little more.
 const GROUP_REQUESTS_MAX: u32 = 64;
-/// How long a request waits at most. The runtime's timers may add another millisecond.
-const WAIT_US_MAX: u64 = 3_000;
+/// How long a request waits at most: longer than a busy node needs for a burst, so that answers end most waits. The
+/// runtime's timers may add another millisecond.
+const WAIT_US_MAX: u64 = 8_000;
 
 /// The requests that are queued for connections whose writing task has not been woken yet.
 #[derive(Debug, Default)]
@@ -114,9 +115,9 @@ mod tests {
             coalescing.next_deadline().is_none()
         };
         assert!(is_sent(1, 0, WAIT_US_MAX));
-        assert!(is_sent(1, 4_000, 4_000));
-        assert!(!is_sent(2, 5_000, 5_000) && is_sent(0, 0, 9_000));
-        assert!(!is_sent(1, 10_000, 10_000), "requests come together again");
+        assert!(is_sent(1, 10_000, 10_000));
+        assert!(!is_sent(2, 11_000, 11_000) && is_sent(0, 0, 11_000 + WAIT_US_MAX));
+        assert!(!is_sent(1, 20_000, 20_000), "requests come together again");
     }
 
     #[test]
