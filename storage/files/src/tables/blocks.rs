@@ -187,30 +187,28 @@ fn rebuild_index(
 
 /// The damaged parts of a table's filter.
 fn damaged_filters(table: &Table, file: &File) -> Result<Vec<DamagedBlock>, Unread> {
-    let parts: Vec<(u64, u32)> = match (table.regions.filter_tli, table.regions.filter) {
+    let parts: Vec<BlockHandle> = match (table.regions.filter_tli, table.regions.filter) {
         (Some(list), _) => {
             let compression = table.metadata.index_block_compression;
             match read_block(file, list, BlockType::Index, compression) {
                 Ok(list) => {
-                    let parts = entries(&IndexBlock::new(list)).into_iter();
-                    parts.map(|part| (part.offset, part.size)).collect()
+                    entries(&IndexBlock::new(list)).iter().map(BlockEntry::handle).collect()
                 }
                 // The list is in memory, so reads do without the one in the file.
                 Err(Unread::Damaged(_)) => Vec::new(),
                 Err(failed @ Unread::Failed(_)) => return Err(failed),
             }
         }
-        (None, Some(whole)) => vec![(*whole.offset(), whole.size())],
+        (None, Some(whole)) => vec![whole],
         (None, None) => Vec::new(),
     };
     let mut damaged = Vec::new();
-    for (offset, size) in parts {
-        let handle = BlockHandle::new(BlockOffset(offset), size);
+    for handle in parts {
         if !is_intact(file, handle, BlockType::Filter, CompressionType::None)? {
-            let sound = open_filter(size).ok_or_else(|| {
+            let sound = open_filter(handle.size()).ok_or_else(|| {
                 Unread::Damaged("a damaged part of the filter has an impossible length".to_owned())
             })?;
-            damaged.push(DamagedBlock::Derived(offset, sound));
+            damaged.push(DamagedBlock::Derived(*handle.offset(), sound));
         }
     }
     Ok(damaged)

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `engine`, `scan`, `flush` | the operations of a running store |
 //! | `view`, `memtable`, `files` | what a get sees: unflushed changes, and the list of files |
-//! | `row_cache`, `key_filter`, `pinned` | what spares a get most of the files: rows, filters and indexes in memory |
+//! | `row_cache`, `key_filter`, `pinned` | rows, filters and indexes in memory, so that a get reads few blocks or none |
 //! | `open`, `guard`, `record` | opening: verify the files, then let lsm-tree open them |
 //! | `reported`, `excision`, `blocks`, `excised` | damage: find it, cut out blocks, compute indexes anew |
 //! | `failure` | classify errors |
@@ -46,7 +46,7 @@
 //! # Damage
 //!
 //! Every block has a 128-bit checksum, which is verified at each read from disk. Indexes and filters are partitioned
-//! and not read by the open, so a damaged one causes errors for its keys, not for the open. The parts that the open itself
+//! and not read by the open, so a damaged one causes errors for its keys only. The parts that the open itself
 //! reads (the version file, tables of contents, metadata, the tops of indexes) must be intact. Otherwise all tables
 //! are rebuilt: if only one table were left out, older versions below it would become visible again.
 //!

@@ -17,7 +17,7 @@ use bytes::Bytes;
 pub(super) use self::shard::ROW_BYTES_MAX;
 use self::shard::Shard;
 
-/// Size of a shard. A cache has as many as fit, so that threads rarely need the same one.
+/// Maximum size of a shard. Each shard has its own lock, so that threads rarely wait for each other.
 const SHARD_BYTES: u64 = 16 << 20;
 
 /// Rows by their keys, with a limit on their total size. Callers pass each key with a hash of it.
@@ -52,7 +52,8 @@ impl RowCache {
         Generation(self.generation.load(Ordering::SeqCst))
     }
 
-    /// Keeps a row that was read from the files, in the place of the oldest rows.
+    /// Adds a row that a get has read from the files, unless the files may have changed since generation `read_in`. A
+    /// full cache drops its oldest rows to make room.
     pub(super) fn keep(&self, key: &[u8], hash: u64, value: &[u8], read_in: Generation) {
         let mut shard = self.shard(hash);
         // Compared under the lock: a flush that begins later then finds the row, and updates it.

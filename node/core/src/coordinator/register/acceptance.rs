@@ -16,6 +16,7 @@ use crate::event::{StorageRequest, Tag};
 use crate::operation::{Origin, Progress, not_done};
 use crate::peer::{PeerAccept, wire_values};
 use crate::replica::ReplicaRequest;
+use crate::time::Instant;
 use crate::turn::Turn;
 
 /// What the outcomes of the requests still depend on.
@@ -146,13 +147,8 @@ impl RegisterOperation {
         // decoding it.
         if epoch == turn.shared.consensus.epoch() && turn.shared.continuity.is_confirmed() {
             nodes.retain(|node| *node != turn.own());
-            let request = self.own_acceptance(next, reserved_until);
             let until = turn.instant().plus_ms(u64::from(head.deadline_ms));
-            turn.ask_storage(
-                Tag::Operation(self.id.request(self.slot(turn.own()))),
-                request,
-                until,
-            );
+            self.accept_locally(next, reserved_until, until, turn);
         }
         let asked: SmallVec<[_; 3]> =
             nodes.into_iter().map(|node| (node, self.id.request(self.slot(node)))).collect();
@@ -161,12 +157,14 @@ impl RegisterOperation {
         self.conclude(turn)
     }
 
-    /// The request with which this node's own replica accepts the next state.
-    fn own_acceptance(
+    /// Asks this node's own replica to accept the next state. The storage worker drops the request after `until`.
+    fn accept_locally(
         &self,
         next: NextState,
         reserved_until: Option<HybridTime>,
-    ) -> StorageRequest {
+        until: Instant,
+        turn: &mut Turn<'_>,
+    ) {
         let mutation = Box::new(Mutation {
             key: self.stored_key.clone(),
             replication: self.routing.replication,
@@ -175,7 +173,8 @@ impl RegisterOperation {
             values: next.value.into_iter().collect(),
         });
         // A coordinator is in the old list of a joint configuration, so it is no learner.
-        StorageRequest::Accept { mutation, reserved_until, learns: false }
+        let request = StorageRequest::Accept { mutation, reserved_until, learns: false };
+        turn.ask_storage(Tag::Operation(self.id.request(self.slot(turn.own()))), request, until);
     }
 
     /// Answers all requests: a majority holds the state from which the outcomes follow.
