@@ -68,32 +68,43 @@ impl ExactConditions {
         key: &Key,
         action: KeyAction,
     ) -> Result<Changed, Problem> {
-        let (condition, was_absent) = match self.preconditions.as_condition() {
-            Some(condition) => {
-                let was_absent = condition == KeyCondition::Absent;
-                (condition, was_absent)
-            }
-            None => self.condition_of_present_state(target, key).await?,
+        let Some(condition) = self.preconditions.as_condition() else {
+            return self.change_present_state(target, key, action).await;
         };
+        let was_absent = condition == KeyCondition::Absent;
         let change = KeyChange { condition, action, repeats: self.repeats };
         let done = change.make(&target.table_until_deadline(), key).await.map_err(problem_of)?;
         Ok(Changed { done, was_absent })
     }
 
-    /// Reads the key and checks the preconditions. The change then requires that the key has not changed since. Also
-    /// returns whether the key has no value.
-    async fn condition_of_present_state(
-        &self,
+    /// For preconditions that a coordinator cannot check: reads the key, checks them here, and changes the key if it is
+    /// still in this state. If another client was faster, its state is checked in the same way. The request's deadline
+    /// limits the attempts.
+    async fn change_present_state(
+        self,
         target: &Target,
         key: &Key,
-    ) -> Result<(KeyCondition, bool), Problem> {
+        action: KeyAction,
+    ) -> Result<Changed, Problem> {
         if self.repeats.is_some() {
             // The change itself may have altered the key, so a read cannot tell whether the conditions were true.
             let detail = "a request with Quoit-Repeats may have one condition: send *, or a single tag in If-Match";
             return Err(Problem::new(Kind::CannotBeHad, detail).with_outcome(WriteOutcome::Unknown));
         }
-        let reading = read_if_met(target, key, &self.preconditions).await?;
-        Ok((tag::unchanged(&reading.context), reading.is_absent()))
+        let mut reading = read_if_met(target, key, &self.preconditions).await?;
+        loop {
+            let condition = tag::unchanged(&reading.context);
+            let change = KeyChange { condition, action: action.clone(), repeats: None };
+            reading = match change.make(&target.table_until_deadline(), key).await {
+                Ok(done) => return Ok(Changed { done, was_absent: reading.is_absent() }),
+                Err(ConditionError::NotMet(present)) => if_met(*present, &self.preconditions)?,
+                // The request cannot be repeated, so the id would be of no use.
+                Err(ConditionError::Unknown { error, .. }) => {
+                    return Err(Problem::from(error).with_outcome(WriteOutcome::Unknown));
+                }
+                Err(error) => return Err(problem_of(error)),
+            };
+        }
     }
 }
 
@@ -107,6 +118,11 @@ pub(super) async fn read_if_met(
         .read(key, Some(Level::Quorum))
         .await
         .map_err(|problem| problem.with_outcome(WriteOutcome::NotDone))?;
+    if_met(reading, preconditions)
+}
+
+/// Returns the reading if it meets the preconditions, and refuses the write otherwise.
+fn if_met(reading: Reading, preconditions: &Preconditions) -> Result<Reading, Problem> {
     if preconditions.check(Tag::of(&reading).as_ref()).is_err() {
         return Err(tag::precondition_failed(&reading).with_outcome(WriteOutcome::NotDone));
     }

@@ -39,6 +39,25 @@ async fn one_of_several_writers_with_the_same_condition_succeeds() {
 }
 
 #[tokio::test]
+async fn other_writers_do_not_make_a_true_condition_false() {
+    let nodes = Nodes::start().await;
+    nodes.table("locks", r#"{"policy": "register"}"#).await;
+    let add = format!("{KEY}/add");
+    let old = nodes.ask("POST", &add, &[JSON], b"1").await.header("etag").to_owned();
+    assert_eq!(nodes.ask("POST", &add, &[JSON], b"1").await.body, "2");
+    let headers = [JSON, ("if-match", "*"), ("if-none-match", &old)];
+    let add_ten = async |node| {
+        for _ in 0..10 {
+            let added = nodes.ask_node(node, "POST", &add, &headers, b"1").await;
+            assert_eq!(added.status, 200, "{added:?}");
+        }
+    };
+    tokio::join!(add_ten(0), add_ten(1), add_ten(2));
+    assert_eq!(nodes.ask("GET", KEY, &[], b"").await.body, "32");
+    nodes.stop().await;
+}
+
+#[tokio::test]
 async fn an_addition_returns_the_sum_and_counts_once_when_it_is_repeated() {
     let nodes = Nodes::start().await;
     nodes.table("locks", r#"{"policy": "register"}"#).await;
