@@ -174,15 +174,19 @@ impl Liveness {
         [now.wall_ahead_ms()].into_iter().chain(theirs).collect()
     }
 
-    /// The median of all wall clocks, this node's among them, minus this node's, in milliseconds. With an even
-    /// number of clocks, the middle one that is nearer to this node's.
-    pub fn median_offset_ms(&self, now: Now) -> i64 {
-        let fresh = self.peers.values().filter(|peer| peer.connected).filter_map(|peer| {
+    /// The wall clock of each connected peer that has told it lately, minus this node's, in milliseconds.
+    pub(crate) fn offsets_ms(&self, now: Now) -> impl Iterator<Item = i64> {
+        self.peers.values().filter(|peer| peer.connected).filter_map(move |peer| {
             let (ahead, read) = peer.ahead?;
             let offset = ahead.saturating_sub(now.wall_ahead_ms());
             (now.instant.ms_since(read) <= OFFSET_VALID_MS).then_some(offset)
-        });
-        let mut offsets: Vec<i64> = fresh.chain([0]).collect();
+        })
+    }
+
+    /// The median of all wall clocks, this node's among them, minus this node's, in milliseconds. With an even
+    /// number of clocks, the middle one that is nearer to this node's.
+    pub fn median_offset_ms(&self, now: Now) -> i64 {
+        let mut offsets: Vec<i64> = self.offsets_ms(now).chain([0]).collect();
         offsets.sort_unstable();
         let (low, high) = (offsets[(offsets.len() - 1) / 2], offsets[offsets.len() / 2]);
         if low.unsigned_abs() <= high.unsigned_abs() { low } else { high }

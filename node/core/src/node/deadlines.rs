@@ -1,6 +1,6 @@
 //! What the node does when a deadline has passed, and what it does at the end of every event.
 
-use quoit_ring::NodeId;
+use quoit_ring::{HybridTime, NodeId};
 
 use super::NodeCore;
 use crate::event::{CoreTask, Effects, StorageRequest};
@@ -8,6 +8,10 @@ use crate::time::Now;
 
 /// Interval of the pings to all connected peers.
 const PING_EVERY_MS: u64 = 1_000;
+/// How long after its start a node waits for the clocks of its peers, if its own clock may be wrong.
+const CLOCKS_WAIT_MS: u64 = 5_000;
+/// Number of peers whose clocks outvote that of this node.
+const OUTVOTING_PEERS: usize = 2;
 
 impl NodeCore {
     /// Does everything that is due.
@@ -85,6 +89,17 @@ impl NodeCore {
         });
     }
 
+    /// Whether the node has just started with a wall clock far beyond its last lease, and has not compared this clock
+    /// yet. Either the node was down for long, or the clock is wrong.
+    fn waits_for_clocks(&self, now: Now) -> bool {
+        let (shared, lease) = (&self.shared, self.shared.clock.lease());
+        now.instant.ms_since(self.started) < CLOCKS_WAIT_MS
+            && lease > HybridTime::ZERO
+            && HybridTime::at(now.wall) > lease.plus_ms(shared.config.clock_offset_ms_max)
+            && shared.consensus.members().count() > OUTVOTING_PEERS
+            && shared.liveness.offsets_ms(now).count() < OUTVOTING_PEERS
+    }
+
     /// Completes an event: passes on the refusals of this node's own replica, starts queued rebuilds of keys, and asks
     /// for a longer lease of hybrid time if the present one runs out.
     pub(super) fn finish_event(&mut self, now: Now, effects: &mut Effects) {
@@ -110,6 +125,7 @@ impl NodeCore {
             && is_clock_right
             && !self.lease_asked
             && self.lease_not_before <= now.instant
+            && !self.waits_for_clocks(now)
         {
             self.lease_asked = true;
             self.shared.lease_wanted = lease;

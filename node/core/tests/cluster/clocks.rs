@@ -136,6 +136,38 @@ fn a_clock_that_jumps_ahead_for_a_while_has_no_lasting_effect() {
     world.end();
 }
 
+/// With a lease that is hours ahead, the node would take no part in `register` tables for hours.
+#[test]
+fn a_start_with_a_clock_that_is_ahead_has_no_lasting_effect() {
+    let (mut world, table) = World::with_table(10, 3, options(ConflictPolicy::Register));
+    for skew_ms in [7_200_000, 0] {
+        world.crash(node(1), false);
+        world.skew(node(1), skew_ms);
+        world.start(node(1));
+        world.run_ms(10_000);
+    }
+    world.crash(node(3), false);
+    world.run_ms(3_000);
+    let written = world.put(node(1), table, put("k", "v")).expect("two replicas take part");
+    assert!(written.dot.1 < HybridTime::at(WallTime(1_700_000_000_000 + 600_000)), "{written:?}");
+    world.start(node(3));
+    world.end();
+}
+
+#[test]
+fn two_nodes_that_start_after_a_long_time_trust_their_clocks_in_the_end() {
+    let (mut world, table) = World::with_table(10, 3, options(ConflictPolicy::Latest));
+    for id in [1, 2, 3].map(node) {
+        world.crash(id, false);
+        world.skew(id, 7_200_000);
+    }
+    [1, 2].map(node).into_iter().for_each(|id| world.start(id));
+    world.run_ms(10_000);
+    world.put(node(1), table, put("k", "v")).expect("both have leases");
+    world.start(node(3));
+    world.end();
+}
+
 /// Otherwise one wrong clock would expire values on all nodes.
 #[test]
 fn one_wrong_clock_does_not_move_the_hybrid_time_of_other_nodes() {
