@@ -30,6 +30,7 @@ mod retry;
 mod routing;
 mod session;
 mod trail;
+mod unanswered;
 mod window;
 
 pub use datacenter::DatacenterError;

@@ -15,6 +15,11 @@ const PATIENT_ATTEMPTS_MAX: u32 = 64;
 const HEDGE_AFTER_US_MAX: u64 = 1_000_000;
 /// By default, a second node is asked after the operation's time divided by this number.
 const HEDGE_AFTER_DIVISOR: u64 = 3;
+/// A write that is not hedged but may be repeated goes to another node after its time divided by this number. That is
+/// later than a hedge: the nodes must notice the failure first, and a busy key may forget whether a change was made.
+const SILENCE_DIVISOR: u64 = 2;
+/// Minimum time for which such a write waits for one node.
+const SILENCE_US_MIN: u64 = 1_000_000;
 /// An operation may wait for overloaded nodes for its time divided by this number. Writes that may be done twice wait
 /// until their deadline.
 const OVERLOAD_WAIT_DIVISOR: u64 = 10;
@@ -175,6 +180,9 @@ impl Pending {
     pub(crate) fn hedge_at(&self, now: Instant) -> Instant {
         if self.operation.request.is_hedged() && self.may_retry_now() {
             now.plus_us(self.hedge_after_us())
+        } else if self.is_repeatable_write() && self.may_retry_now() {
+            let whole = self.operation.deadline.since_us(self.submitted);
+            now.plus_us((whole / SILENCE_DIVISOR).max(SILENCE_US_MIN))
         } else {
             self.operation.deadline
         }

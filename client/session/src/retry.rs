@@ -20,8 +20,6 @@ const PAUSE_US_MAX: u64 = 500_000;
 const REFUSAL_US_MIN: u64 = 10_000;
 /// Minimum time for which a node is put last after it has answered that it cannot serve requests.
 const NOT_SERVING_US: u64 = 250_000;
-/// Age at which an unanswered attempt counts as the node's timeout.
-const TIMEOUT_AGE_US_MIN: u64 = 250_000;
 
 impl Session {
     /// Handles a node's refusal. The attempt is closed already.
@@ -276,44 +274,6 @@ impl Session {
             _ => OperationError::Timeout { trail },
         };
         self.fail(id, error, effects);
-    }
-
-    /// Sends a hedge, because an attempt has been unanswered for long. The first node may still answer.
-    pub(crate) fn on_hedge_due(
-        &mut self,
-        now: Instant,
-        id: OperationId,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let Some(&request) = self.operations[&id].open.last() {
-            self.note_unanswered(now, request);
-        }
-        let open = self.operations[&id].open.len();
-        self.dispatch(now, id, effects);
-        // No other node could be asked: keep waiting for the open attempts.
-        if let Some(pending) = self.operations.get_mut(&id)
-            && pending.open.len() == open
-            && open > 0
-        {
-            pending.phase = Phase::InFlight;
-            let timer = pending.hedge_at(now);
-            self.set_operation_timer(id, timer);
-        }
-    }
-
-    fn note_unanswered(&mut self, now: Instant, request: u64) {
-        let attempt = self.attempts[&request];
-        let age_us = now.since_us(attempt.sent);
-        let pending =
-            self.operations.get_mut(&attempt.operation).expect("attempts end with their operation");
-        pending.trail.note_unanswered(attempt.node, age_us / 1_000);
-        if age_us >= TIMEOUT_AGE_US_MIN
-            && !attempt.is_penalised
-            && let Some(peer) = self.peers.node_mut(attempt.node)
-        {
-            peer.on_timeout(now);
-            self.attempts.get_mut(&request).expect("it was looked up above").is_penalised = true;
-        }
     }
 
     /// Closes the attempts that were sent over a lost connection. Their operations are sent elsewhere if they may

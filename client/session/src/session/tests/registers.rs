@@ -53,6 +53,28 @@ fn a_change_whose_connection_is_lost_is_repeated_at_the_next_coordinator() {
 }
 
 #[test]
+fn a_change_without_an_answer_is_repeated_at_the_next_coordinator_after_half_its_time() {
+    let mut world = World::connected(3);
+    let (began, (id, effects)) = (world.now, world.submit(change(KeyCondition::Absent, None)));
+    let first = sent(effects);
+    let second = sent(world.next());
+    assert_eq!((second.link, world.now), (coordinators()[1], began.plus_us(3 * SECOND)));
+    assert!(change_in(&second).is_repeated && change_in(&second).id == change_in(&first).id);
+    assert_eq!(world.answer(&first, changed(false)), [], "the second node may still make it");
+    assert_eq!(ended(world.answer(&second, changed(true)), id), Ok(Answer::Changed(changed(true))));
+}
+
+#[test]
+fn the_creation_of_a_table_leaves_a_silent_node_in_the_same_way() {
+    let mut world = World::connected(3);
+    let (name, options) = ("new".to_owned(), quoit_ring::TableOptions::default());
+    let create = quoit_protocol::TableChange::Create { name, options };
+    let first = sent(world.submit(Request::ChangeTables(create)).1);
+    let second = sent(world.next());
+    assert!(second.link != first.link && matches!(second.message, ClientRequest::ChangeTables(_)));
+}
+
+#[test]
 fn a_change_after_a_pause_begins_at_the_present_time_of_the_nodes() {
     let mut world = World::connected(3);
     let (_, effects) = world.submit(get());

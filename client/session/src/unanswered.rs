@@ -1,0 +1,72 @@
+//! Attempts that stay without an answer. A node that was killed is silent until its connection times out, which takes
+//! as long as most operations may.
+
+use crate::pending::Phase;
+use crate::{Effect, Instant, OperationId, Session};
+
+/// Age at which an unanswered attempt counts as the node's timeout.
+const TIMEOUT_AGE_US_MIN: u64 = 250_000;
+
+impl Session {
+    /// Sends a hedge, because an attempt has been unanswered for long. The first node may still answer.
+    pub(crate) fn on_hedge_due(
+        &mut self,
+        now: Instant,
+        id: OperationId,
+        effects: &mut Vec<Effect>,
+    ) {
+        if !self.operations[&id].operation.request.is_hedged() {
+            return self.leave_silent_node(now, id, effects);
+        }
+        if let Some(&request) = self.operations[&id].open.last() {
+            self.note_unanswered(now, request);
+        }
+        let open = self.operations[&id].open.len();
+        self.dispatch(now, id, effects);
+        // No other node could be asked: keep waiting for the open attempts.
+        if let Some(pending) = self.operations.get_mut(&id)
+            && pending.open.len() == open
+            && open > 0
+        {
+            pending.phase = Phase::InFlight;
+            let timer = pending.hedge_at(now);
+            self.set_operation_timer(id, timer);
+        }
+    }
+
+    /// Notes in the trail that an attempt has no answer, and puts its node last if the attempt is old.
+    pub(crate) fn note_unanswered(&mut self, now: Instant, request: u64) {
+        let attempt = self.attempts[&request];
+        let age_us = now.since_us(attempt.sent);
+        let pending =
+            self.operations.get_mut(&attempt.operation).expect("attempts end with their operation");
+        pending.trail.note_unanswered(attempt.node, age_us / 1_000);
+        if age_us >= TIMEOUT_AGE_US_MIN
+            && !attempt.is_penalised
+            && let Some(peer) = self.peers.node_mut(attempt.node)
+        {
+            peer.on_timeout(now);
+            self.attempts.get_mut(&request).expect("it was looked up above").is_penalised = true;
+        }
+    }
+
+    /// Repeats a change of a key or the creation of a table at another node, as if the connection to the silent one were
+    /// lost. Unlike after a hedge, the first answer no longer counts: it might say that a condition is false, and the
+    /// second node might make the change afterwards.
+    fn leave_silent_node(&mut self, now: Instant, id: OperationId, effects: &mut Vec<Effect>) {
+        let pending = &self.operations[&id];
+        let mut up = self.peers.nodes.iter().filter(|(_, peer)| peer.up().is_some());
+        let has_other = match pending.routing {
+            Some(_) => self.has_untried_primary(now, id),
+            None => up.any(|(node, _)| !pending.tried.contains(node)),
+        };
+        if !has_other {
+            return self.set_operation_timer(id, pending.operation.deadline);
+        }
+        for request in self.operations[&id].open.clone() {
+            self.note_unanswered(now, request);
+            self.close_attempt(request);
+        }
+        self.dispatch(now, id, effects);
+    }
+}
