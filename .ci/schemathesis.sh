@@ -21,38 +21,7 @@ if [ -z "$program" ]; then
     program="$target/debug/quoit"
 fi
 
-scratch="$(mktemp -d)"
-up=
-finish() {
-    if [ -n "$up" ]; then
-        kill -INT "$up" 2>/dev/null || true
-        wait "$up" || true
-    fi
-    rm -rf "$scratch"
-}
-trap finish EXIT
-
-# The first of three consecutive UDP ports that are free, like the TCP ports a hundred above them.
-port="$(python3 - <<'PYTHON'
-import random, socket
-def is_free(port):
-    for kind, at in [(socket.SOCK_DGRAM, port), (socket.SOCK_STREAM, port + 100)]:
-        with socket.socket(socket.AF_INET, kind) as probe:
-            try:
-                probe.bind(("127.0.0.1", at))
-            except OSError:
-                return False
-    return True
-print(next(p for p in iter(lambda: random.randrange(10_000, 30_000), None) if all(is_free(p + i) for i in range(3))))
-PYTHON
-)"
-"$program" up --dir "$scratch/data" --base-port "$port" --vnodes 64 >"$scratch/up.txt" 2>&1 &
-up=$!
-for _ in $(seq 600); do
-    grep -q 'Ctrl-C stops' "$scratch/up.txt" && break
-    kill -0 "$up" || { cat "$scratch/up.txt"; exit 1; }
-    sleep 0.1
-done
+source .ci/cluster.sh
 address="http://127.0.0.1:$((port + 100))"
 # The settings of the tool, and why they differ from its defaults:
 # - After a key was deleted under one sort key, it may still have values under others (`use_after_free`).

@@ -5,16 +5,10 @@
 //! $ cargo run --release -p quoit-client --example counter quoit-data/client
 //! ```
 
-use std::error::Error;
-use std::time::Duration;
+use std::{error::Error, time::Duration};
 
 use quoit_client::{ClientBuilder, ConditionError, ConflictPolicy, Table, TableOptions};
 use tokio::task::JoinSet;
-
-const VISITS: usize = 20;
-/// Timeout of the first request of each visit. It is short so that some answers come too late. Real programs use the
-/// default.
-const IMPATIENT: Duration = Duration::from_millis(5);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -25,35 +19,28 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let counters = client.table("counters").await?;
 
     let before = counters.add("visits", 0).await?;
-    let mut visits = JoinSet::new();
-    for _ in 0..VISITS {
-        visits.spawn(count_visit(counters.clone()));
-    }
-    let mut repeated = 0;
-    for was_repeated in visits.join_all().await {
-        repeated += usize::from(was_repeated?);
-    }
-    println!("{VISITS} visits; {repeated} were sent again, because no answer came in time");
-    println!("the counter was {before}, and is {}", counters.add("visits", 0).await?);
+    let visits: JoinSet<_> = (0..20).map(|_| count_visit(counters.clone())).collect();
+    visits.join_all().await.into_iter().collect::<Result<(), _>>()?;
+    println!("20 visits: the counter was {before}, and is {}", counters.add("visits", 0).await?);
     client.close().await;
     Ok(())
 }
 
-/// Counts a visit once. Returns whether the request was sent again.
-async fn count_visit(counters: Table) -> Result<bool, ConditionError> {
-    let first = counters.clone().with_timeout(IMPATIENT).add("visits", 1).await;
-    let again = match first {
-        // `Contended`: the visit is counted, but others have been counted since, so its own number is not known.
-        Ok(_) | Err(ConditionError::Contended(_)) => return Ok(false),
+/// Counts a visit once.
+async fn count_visit(counters: Table) -> Result<(), ConditionError> {
+    // The timeout is short so that some answers come too late. Real programs use the default.
+    let impatient = counters.clone().with_timeout(Duration::from_millis(5));
+    let outcome = match impatient.add("visits", 1).await {
         // The visit may have been counted, or may still be counted later. Send the request again with the same id: the
         // nodes recognise the id, and do not count the visit twice.
-        Err(ConditionError::Unknown { id, .. }) => counters.repeating(id),
+        Err(ConditionError::Unknown { id, .. }) => counters.repeating(id).add("visits", 1).await,
         // The visit is certainly not counted.
-        Err(error) if !error.is_unknown() => counters,
-        Err(error) => return Err(error),
+        Err(error) if !error.is_unknown() => counters.add("visits", 1).await,
+        outcome => outcome,
     };
-    match again.add("visits", 1).await {
-        Ok(_) | Err(ConditionError::Contended(_)) => Ok(true),
+    match outcome {
+        // `Contended`: the visit is counted, but others have been counted since, so its own number is not known.
+        Ok(_) | Err(ConditionError::Contended(_)) => Ok(()),
         Err(error) => Err(error),
     }
 }

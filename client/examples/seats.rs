@@ -7,12 +7,8 @@
 
 use std::error::Error;
 
-use quoit_client::{
-    ClientBuilder, ConditionError, ConflictPolicy, Table, TableOptions, new_trace_id,
-};
+use quoit_client::{ClientBuilder, ConditionError, ConflictPolicy, Table, TableOptions};
 use tokio::task::JoinSet;
-
-const SEATS: [&str; 3] = ["1A", "1B", "1C"];
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -23,35 +19,26 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let seats = client.table("seats").await?;
 
     // Each run sells the seats of another concert.
-    let concert = new_trace_id().to_string();
-    let mut buyers = JoinSet::new();
-    for buyer in ["ann", "ben", "cleo", "dan", "eve"] {
-        buyers.spawn(buy(seats.clone(), concert.clone(), buyer));
-    }
-    for outcome in buyers.join_all().await {
-        match outcome? {
-            (buyer, Some(seat)) => println!("{buyer} has the seat {seat}"),
-            (buyer, None) => println!("{buyer} is too late: all seats are sold"),
-        }
+    let concert = quoit_client::new_trace_id().to_string();
+    let buyers = ["ann", "ben", "cleo", "dan", "eve"];
+    let sales = JoinSet::from_iter(buyers.map(|name| buy(seats.clone(), concert.clone(), name)));
+    for sale in sales.join_all().await {
+        println!("{}", sale?);
     }
     client.close().await;
     Ok(())
 }
 
-/// Buys the first seat that is free. Returns the buyer and the seat.
-async fn buy(
-    seats: Table,
-    concert: String,
-    buyer: &'static str,
-) -> Result<(&'static str, Option<&'static str>), ConditionError> {
-    for seat in SEATS {
+/// Buys the first seat that is free, and says how that went.
+async fn buy(seats: Table, concert: String, buyer: &'static str) -> Result<String, ConditionError> {
+    for seat in ["1A", "1B", "1C"] {
         match seats.put_if_absent((concert.as_str(), seat), buyer).await {
-            Ok(_) => return Ok((buyer, Some(seat))),
+            Ok(_) => return Ok(format!("{buyer} has the seat {seat}")),
             // Another buyer has this seat. Try the next one.
             Err(ConditionError::NotMet(_)) => {}
             // If the outcome is unknown, the buyer may have the seat. The example `counter` shows how to find out.
             Err(error) => return Err(error),
         }
     }
-    Ok((buyer, None))
+    Ok(format!("{buyer} is too late: all seats are sold"))
 }

@@ -1,0 +1,53 @@
+#!/usr/bin/env bash
+# Runs the examples for `register` tables while each node in turn is killed, and checks that their counts are exact.
+#
+# Usage: .ci/examples.sh [FOLDER]. FOLDER has the program `quoit` and the folder `examples`. Without it, they are built.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+built="${1:-}"
+if [ -z "$built" ]; then
+    cargo build -p quoit-node -p quoit-client --bins --examples
+    built="${CARGO_TARGET_DIR:-target}/debug"
+fi
+program="$built/quoit"
+source .ci/cluster.sh
+export QUOIT_CLIENT="$scratch/data/client"
+
+# Runs an example, and adds its output to a file with the example's name.
+example() {
+    "$built/examples/$1" "$QUOIT_CLIENT" >>"$scratch/$1"
+}
+
+# Runs an example ten times, one after the other.
+ten_times() {
+    for _ in $(seq 10); do example "$1"; done
+}
+
+# Ends the script unless a result is as expected.
+expect() {
+    echo "$1: $3"
+    [ "$2" = "$3" ] || { echo "but it should be $2"; exit 1; }
+}
+
+# The first runs create the tables.
+example counter
+example seats
+example leader
+for node in n1 n2 n3; do
+    ten_times counter & running=($!)
+    ten_times seats & running+=($!)
+    example leader & running+=($!)
+    example leader & running+=($!)
+    sleep 0.3
+    kill -9 "$(grep -oP "$node is process \K[0-9]+" "$scratch/up.txt")"
+    for process in "${running[@]}"; do wait "$process"; done
+    "$program" serve --config "$scratch/data/$node/quoit.toml" >"$scratch/$node.txt" 2>&1 &
+    curl -sS --fail --retry 60 --retry-delay 1 --retry-all-errors -o /dev/null \
+        "http://127.0.0.1:$((port + 99 + ${node#n}))/readyz" 2>/dev/null
+done
+
+expect "visits of 31 runs" 620 "$("$program" get counters visits)"
+expect "buyers with a seat" 93 "$(grep -c 'has the seat' "$scratch/seats")"
+expect "seats that are sold" 93 "$("$program" export --table seats 2>/dev/null | wc -l)"
+expect "tokens of the leaders" "1 2 3 4 5 6 7" "$(grep -oP 'with token \K[0-9]+' "$scratch/leader" | sort -n | xargs)"
