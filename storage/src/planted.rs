@@ -157,6 +157,10 @@ pub enum PlantedBug {
     PromiseOfOldList,
     /// Time is settled although a round with an earlier ballot is in progress.
     SettleOverBallots,
+    /// A replica with a later state of a key counts as if it held an earlier one too.
+    CountLaterBallot,
+    /// A value of a `register` table is reported as expired, but stays on the replicas.
+    ExpireWithoutRound,
     /// At a local level, answers from other datacenters count.
     LocalCountsAll,
     /// At the level each-quorum, only the number of answers counts, and not their datacenters.
@@ -242,10 +246,9 @@ impl PlantedBug {
         Self::RecoverKeepsNumbers,
     ];
 
-    /// The planted bugs in `register` tables. Only runs with such tables can find them. The simulator's tests look for
-    /// those that few runs are enough to find. Each of the others has a short scenario in the tests of `quoit-storage`
-    /// or `quoit-core` (see `check_finds`).
-    pub const OF_REGISTERS: [Self; 17] = [
+    /// The planted bugs in `register` tables. Only runs with such tables can find them. The simulator must find each
+    /// of them but `PromiseOfOldList`, which has a short scenario in the tests of `quoit-core` (see `check_finds`).
+    pub const OF_REGISTERS: [Self; 19] = [
         Self::ForgetPromises,
         Self::AcceptBelowPromise,
         Self::PromiseOverBatch,
@@ -263,6 +266,8 @@ impl PlantedBug {
         Self::CountPartlyRefilled,
         Self::PromiseOfOldList,
         Self::SettleOverBallots,
+        Self::CountLaterBallot,
+        Self::ExpireWithoutRound,
     ];
 
     /// The planted bugs in clusters whose datacenters count separately. The simulator's tests look for those that few runs

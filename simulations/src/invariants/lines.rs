@@ -14,7 +14,7 @@
 //! 4. A key without a value was deleted after every value that had certainly been written.
 //!
 //! A write with an unknown outcome counts only if somebody has met its value, and then it has no end.
-//! Keys with values that expire are not judged.
+//! The expiry of a value counts as a deletion with an unknown outcome.
 //!
 //! To some keys clients only add 1. There every sum includes all additions that had ended, and no more
 //! than those that had begun. No two additions result in the same sum.

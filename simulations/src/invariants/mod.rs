@@ -26,6 +26,7 @@ pub(crate) mod merges;
 pub(crate) mod monotonic;
 pub(crate) mod moves;
 pub(crate) mod owners;
+pub(crate) mod promises;
 pub(crate) mod reads;
 pub(crate) mod records;
 pub(crate) mod refused;
@@ -110,6 +111,7 @@ pub(crate) struct Checks {
     pub(crate) lists: Verdict,
     pub(crate) register_lines: Verdict,
     pub(crate) cuts: Verdict,
+    pub(crate) promises: promises::Promises,
 }
 
 impl Checks {
@@ -141,11 +143,12 @@ impl Checks {
             lists: Verdict::default(),
             register_lines: Verdict::default(),
             cuts: Verdict::default(),
+            promises: promises::Promises::new(schedule),
         }
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 25] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 26] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -172,6 +175,7 @@ impl Checks {
             (24, "changes of members end, and leave nothing behind", &self.moves),
             (25, "the changes of a key in a register table form one line", &self.register_lines),
             (26, "local levels go on while datacenters cannot reach each other", &self.cuts),
+            (27, "nodes keep their promises in register tables", &self.promises.verdict),
         ]
     }
 

@@ -161,16 +161,25 @@ impl Ledger {
                 continue;
             }
             let after = if write.deletes() { Held::Nothing } else { Held::Value(*id) };
-            lines.entry(write.table_key).or_default().push(Step {
+            let step = Step {
                 operation: Some(*id),
                 began_us: write.began,
                 ended_us: write.acknowledged.unwrap_or(NEVER_US),
                 before: self.lines.required.get(id).copied(),
                 after: Some(after),
-            });
+            };
+            // Invariants 5 and 21 judge the time of an expiry.
+            let expiry = Step {
+                ended_us: NEVER_US,
+                before: Some(after),
+                after: Some(Held::Nothing),
+                ..step
+            };
+            let expiry = Some(expiry).filter(|_| write.ttl_ms.is_some() && !write.deletes());
+            lines.entry(write.table_key).or_default().extend([step].into_iter().chain(expiry));
         }
         for (table_key, steps) in lines {
-            if is_dropped(table_key.0) || !self.keys[&table_key].expiring.is_empty() {
+            if is_dropped(table_key.0) {
                 continue;
             }
             let fault = find_fault(&steps);

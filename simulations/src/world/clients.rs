@@ -7,14 +7,14 @@ use bytes::BytesMut;
 use quoit_core::{ConnectionId, Event as CoreEvent};
 use quoit_protocol::members::ANNOUNCED_RECORD;
 use quoit_protocol::{ClientRequest, ClientResponse, RecordAnswer};
-use quoit_ring::{ClusterId, ClusterRecord, HybridTime, WallTime, Zone};
+use quoit_ring::{ClusterId, ClusterRecord, ConflictPolicy, HybridTime, WallTime, Zone};
 use quoit_session::{
     Configuration, Effect, Event as SessionEvent, Instant, LinkFailure, LinkId, Seed, Session,
 };
 
 use super::{Event, World, read_frame};
 use crate::invariants::reads;
-use crate::plan::{Datacenters, Schedule, stream};
+use crate::plan::{Datacenters, Schedule, Table, stream};
 use quoit_core::random::Random;
 
 /// Maximum number of operations that a client has in progress.
@@ -209,6 +209,11 @@ impl World {
     /// Checks that a node returns no value that has expired by its own corrected clock.
     fn judge_expiry(&mut self, node: usize, message: &ClientResponse) {
         let ClientResponse::Got(got) = message else { return };
+        // A round judges expiry before it waits for the replicas. Invariants 21 and 25 cover its answers.
+        let is_register = |table: &Table| table.policy == ConflictPolicy::Register;
+        if got.repaired && self.schedule.tables.iter().any(is_register) {
+            return;
+        }
         let machine = &self.machines[node];
         let Some(process) = &machine.process else { return };
         let corrected = process.core.corrected_wall(machine.now(self.time_us));

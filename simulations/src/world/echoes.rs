@@ -1,9 +1,9 @@
 //! Remembers merges that their receivers have applied, so that [`crate::plan::Fault::Echo`] can
-//! deliver them again.
+//! deliver them again. In `register` tables, the acceptance of a state counts as a merge.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quoit_core::peer::PeerMerge;
+use quoit_core::peer::PeerMessage;
 
 /// Maximum number of merges that are kept for each pair of nodes.
 const KEPT: usize = 32;
@@ -18,8 +18,8 @@ pub(super) struct Echoes {
     /// Whether the run contains such faults. Otherwise nothing is stored.
     are_wanted: bool,
     /// Delivered merges without an answer yet.
-    delivered: BTreeMap<(Route, u64), PeerMerge>,
-    taken_in: BTreeMap<Route, VecDeque<PeerMerge>>,
+    delivered: BTreeMap<(Route, u64), PeerMessage>,
+    taken_in: BTreeMap<Route, VecDeque<PeerMessage>>,
 }
 
 impl Echoes {
@@ -27,9 +27,13 @@ impl Echoes {
         Self { are_wanted, delivered: BTreeMap::new(), taken_in: BTreeMap::new() }
     }
 
-    pub(super) fn on_delivered(&mut self, route: Route, request: u64, merge: &PeerMerge) {
-        if self.are_wanted {
-            self.delivered.insert((route, request), merge.clone());
+    pub(super) fn on_delivered(&mut self, route: Route, request: u64, message: &PeerMessage) {
+        let is_merge = match message {
+            PeerMessage::Merge(merge) => !merge.rebuild,
+            other => matches!(other, PeerMessage::AcceptKey(_)),
+        };
+        if self.are_wanted && is_merge {
+            self.delivered.insert((route, request), message.clone());
             if self.delivered.len() > UNANSWERED_MAX {
                 self.delivered.pop_first();
             }
@@ -46,7 +50,7 @@ impl Echoes {
         }
     }
 
-    pub(super) fn of(&self, route: Route) -> Vec<PeerMerge> {
+    pub(super) fn of(&self, route: Route) -> Vec<PeerMessage> {
         self.taken_in.get(&route).into_iter().flatten().cloned().collect()
     }
 }

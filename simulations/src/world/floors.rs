@@ -1,4 +1,4 @@
-//! Observes replicas for the checkers of invariants 14 and 18: when a floor is raised, and when a
+//! Observes replicas for the checkers of invariants 14, 18 and 27: when a floor is raised, and when a
 //! replica that had lost data counts again.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use quoit_storage::codec;
 use quoit_storage::store::Found;
 use quoit_storage::version::{Content, SiblingSet, Version};
 
-use super::World;
+use super::{World, index_of};
 
 impl World {
     /// Checks the floors that a node has just raised.
@@ -55,6 +55,9 @@ impl World {
         for held in self.replica_sets_of(node, |it| it == vnode) {
             // The refill is separate for each N, so tables with another N may not count yet.
             let Some(own) = held.own else { continue };
+            if held.policy == ConflictPolicy::Register {
+                self.check_followers(node, held.table_key);
+            }
             let was_required = |version: &Version| {
                 let value = value_of(version);
                 value.is_some_and(|it| {
@@ -66,6 +69,17 @@ impl World {
             for other in &held.all {
                 let sets = (&own, other);
                 self.checks.losses.on_trusted(node, held.policy, floor, sets, was_required);
+            }
+        }
+    }
+
+    /// Checks the versions of the record that the other replicas of a key follow, when `node` counts for it again.
+    fn check_followers(&mut self, node: usize, (table, key): (u32, u32)) {
+        for (other, found) in self.found(table, key) {
+            let other = index_of(other);
+            let process = self.machines[other].process.as_ref().expect("it has returned its set");
+            if other != node && found != Found::Unreadable && process.core.record().is_some() {
+                self.checks.promises.on_trusted(node, other, process.core.epoch());
             }
         }
     }

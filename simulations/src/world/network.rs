@@ -142,6 +142,9 @@ impl World {
         message: &PeerMessage,
     ) {
         assert_ne!(from, to, "a node sends no messages to itself");
+        if let Some(process) = &self.machines[from].process {
+            self.checks.promises.on_sent((from, to, request), process.core.epoch(), message);
+        }
         let (dialler, acceptor, direction) =
             if message.is_answer() { (to, from, 1) } else { (from, to, 0) };
         if !self.network.dial(dialler, acceptor).alive {
@@ -210,19 +213,16 @@ impl World {
         self.trace.line(time_us, || {
             format!("n{} -> n{} #{:x} {message:?}", from + 1, to + 1, frame.request)
         });
-        if let PeerMessage::Merge(merge) = &message
-            && !merge.rebuild
-        {
-            self.network.echoes.on_delivered((from, to), frame.request, merge);
-        }
+        self.network.echoes.on_delivered((from, to), frame.request, &message);
+        self.checks.promises.on_delivered((to, from, frame.request), &message);
         let event = CoreEvent::Peer { from: node_id(from), request: frame.request, message };
         self.handle(to, event);
     }
 
-    /// Delivers merges again that `to` has already applied ([`crate::plan::Fault::Echo`]).
+    /// Delivers merges and accepted states again that `to` has already applied ([`crate::plan::Fault::Echo`]).
     pub(super) fn echo(&mut self, from: usize, to: usize) {
-        for merge in self.network.echoes.of((from, to)) {
-            let event = CoreEvent::Peer { from: node_id(from), request: 0, message: merge.into() };
+        for message in self.network.echoes.of((from, to)) {
+            let event = CoreEvent::Peer { from: node_id(from), request: 0, message };
             self.notify(to, event);
         }
     }

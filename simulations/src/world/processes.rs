@@ -111,6 +111,7 @@ impl World {
         } else {
             machine.durable.clear();
             machine.floors.clear();
+            self.checks.promises.on_disk_lost(node);
         }
         let may_go_back = self.schedule.expects_loss || is_disk_replaced;
         self.checks.records.on_start(node, process.core.epoch(), may_go_back);
@@ -137,6 +138,7 @@ impl World {
         } else {
             machine.disk.kill()
         }
+        self.checks.promises.on_ended(node);
         self.hang_up(node, if power { 3_000_000 } else { 50_000 });
         self.break_clients(node);
     }

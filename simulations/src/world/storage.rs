@@ -9,7 +9,9 @@ use quoit_core::event::{CoreTask, StorageAnswer, StorageRequest, Tag};
 use quoit_core::record::{RECORD_FILE, RecordState, VOTE_FILE};
 use quoit_core::{Event as CoreEvent, Instant, Recovered, SCRUB_FILE, ScrubState};
 use quoit_ring::{VnodeCount, VnodeIndex};
+use quoit_storage::codec;
 use quoit_storage::disk::Disk;
+use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
 use quoit_storage::store::{
     self, BootId, CommitError, Durability, Maintainer, MutationOutcome, Reader, StoreOptions,
@@ -17,7 +19,9 @@ use quoit_storage::store::{
 };
 use quoit_storage::twin::disk::TwinDisk;
 use quoit_storage::twin::engine::TwinTables;
+use quoit_storage::version::Dot;
 
+use super::floors::set_of;
 use super::{Task, World};
 use crate::plan::Schedule;
 
@@ -30,14 +34,42 @@ const MAINTENANCE_US: u64 = 50_000;
 /// Pause after a failed flush.
 const FAILURE_PAUSE_US: u64 = 1_000_000;
 
+/// What the checkers need to know of a request when it is answered.
+enum Subject {
+    /// A mutation of this key.
+    Mutation(bytes::Bytes),
+    /// A promise of a replica that counts.
+    Promise(StoredKey, Dot),
+    /// The store distrusts some or all of its data.
+    Distrust,
+    Other,
+}
+
+impl Subject {
+    fn of(request: &StorageRequest) -> Self {
+        match request {
+            StorageRequest::Apply { mutation, .. }
+            | StorageRequest::Learn { mutation }
+            | StorageRequest::Accept { mutation, .. } => {
+                Self::Mutation(mutation.key.bytes().clone())
+            }
+            StorageRequest::Promise { key, ballot, learns: false, .. } => {
+                Self::Promise(key.clone(), *ballot)
+            }
+            StorageRequest::BeginEra | StorageRequest::Distrust { .. } => Self::Distrust,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// The store of a process and the queue of its storage thread.
 pub(crate) struct Worker {
     pub(crate) writer: Writer,
     pub(crate) reader: Reader,
     pub(crate) maintainer: Maintainer,
     waiting: Vec<(Tag, StorageRequest, Option<Instant>)>,
-    /// The answers for the batch that is being committed. For a mutation also the key.
-    batch: Vec<(Tag, StorageAnswer, Option<bytes::Bytes>)>,
+    /// The answers for the batch that is being committed.
+    batch: Vec<(Tag, StorageAnswer, Subject)>,
     /// Whether a batch is scheduled or being committed.
     busy: bool,
     /// Whether maintenance is scheduled.
@@ -127,12 +159,7 @@ impl Worker {
         let mut prepared = Vec::new();
         let count = self.waiting.len().min(requests_max);
         for (tag, request, until) in self.waiting.drain(..count) {
-            let key = match &request {
-                StorageRequest::Apply { mutation, .. }
-                | StorageRequest::Learn { mutation }
-                | StorageRequest::Accept { mutation, .. } => Some(mutation.key.bytes().clone()),
-                _ => None,
-            };
+            let subject = Subject::of(&request);
             let answer = if until.is_some_and(|until| now > until) {
                 request.too_late()
             } else {
@@ -140,14 +167,14 @@ impl Worker {
                 prepared.extend(at_once.map(|answer| (tag, answer)));
                 answer
             };
-            self.batch.push((tag, answer, key));
+            self.batch.push((tag, answer, subject));
         }
         prepared
     }
 
     /// Commits the batch and returns its answers. If the commit fails, each answer becomes a
     /// failure.
-    fn commit(&mut self) -> Vec<(Tag, StorageAnswer, Option<bytes::Bytes>)> {
+    fn commit(&mut self) -> Vec<(Tag, StorageAnswer, Subject)> {
         let mut answers = std::mem::take(&mut self.batch);
         let Err(error) = self.writer.commit() else { return answers };
         self.poisoned |= matches!(error, CommitError::Poisoned(_));
@@ -274,12 +301,13 @@ impl World {
             self.schedule_task(self.schedule.periodic_ms * 1_000, node, Task::Sync);
         }
         self.maintain_later(node, 1_000 + self.disks[node].clone().below(MAINTENANCE_US));
-        for (tag, answer, key) in answers {
+        self.check_promises(node, &answers);
+        for (tag, answer, subject) in answers {
             self.checks.actors.on_answer(life, &answer);
             match &answer {
                 StorageAnswer::Applied(MutationOutcome::Merged(set)) => {
                     self.checks.fsyncs.on_acknowledged(node, was_poisoned);
-                    if let Some(key) = key {
+                    if let Subject::Mutation(key) = subject {
                         self.machines[node].durable.insert(key, set.clone());
                     }
                 }
@@ -298,6 +326,28 @@ impl World {
                 _ => {}
             }
             self.handle(node, CoreEvent::Storage { tag, answer });
+        }
+    }
+
+    /// Shows the checker of promises a batch that has just been committed.
+    fn check_promises(&mut self, node: usize, answers: &[(Tag, StorageAnswer, Subject)]) {
+        let (machine, promises) = (&self.machines[node], &mut self.checks.promises);
+        let worker = &machine.process.as_ref().expect("the process runs").worker;
+        let held = |key: &StoredKey| set_of(&worker.reader.read(key))?.ballot();
+        let is_distrusted = answers.iter().any(|(.., it)| matches!(it, Subject::Distrust));
+        if is_distrusted || machine.is_damaged {
+            return promises.on_distrusted(node);
+        }
+        // A promise of this batch may follow a state of this batch, so only earlier promises count here.
+        promises.on_committed(node, held);
+        for (_, answer, subject) in answers {
+            if let (StorageAnswer::Promised(Ok(promised)), Subject::Promise(key, ballot)) =
+                (answer, subject)
+            {
+                let state = codec::decode(&promised.set).ok();
+                let ballots = (*ballot, state.and_then(|state| state.ballot()));
+                promises.on_promised(node, key.clone(), ballots, worker.writer.lease());
+            }
         }
     }
 

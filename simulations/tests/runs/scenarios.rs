@@ -80,7 +80,12 @@ const SEEDS: [(u64, &str); 13] = [
 ];
 
 /// Seeds of a special kind that once failed, and what each one found.
-const SEEDS_OF_KINDS: [(Kind, u64, &str); 7] = [
+const SEEDS_OF_KINDS: [(Kind, u64, &str); 8] = [
+    (
+        Kind::Registers,
+        549,
+        "a read of an expired value got a context with the time of the expiry, which was later than the next write",
+    ),
     (
         Kind::Registers,
         202_612_212_109_490,

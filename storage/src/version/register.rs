@@ -236,6 +236,19 @@ mod tests {
     }
 
     #[test]
+    fn a_busy_key_lists_its_last_eight_rounds_in_two_kib() {
+        let names = |round: u64| (0..16).map(|at| name(16 * round + at)).collect::<Vec<_>>();
+        let mut state = SiblingSet::blind(version(1, 1), &names(1));
+        for round in 2..=20 {
+            state = state.after(version(round, 1), &names(round));
+        }
+        let is_listed =
+            |round: &u64| state.fate(name(16 * round), HybridTime(0)) != ChangeFate::Unknown;
+        assert_eq!((1..=20).filter(is_listed).count(), 8);
+        assert_eq!(codec::encode(&state).len() / 1_024, 2);
+    }
+
+    #[test]
     fn the_state_with_the_greater_ballot_stays_unless_it_was_deleted() {
         let zero = HybridTime::ZERO;
         let first = SiblingSet::blind(version(10, 1), &[name(1)]);

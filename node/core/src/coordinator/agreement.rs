@@ -24,6 +24,10 @@ pub(crate) fn agreed(answers: &[Answer], tally: &Tally) -> Option<SiblingSet> {
         return Some(merged(answers.iter()));
     }
     let ballots = ballots(answers);
+    if is_planted(PlantedBug::CountLaterBallot) {
+        let least = answers.iter().zip(&ballots).min_by_key(|(_, ballot)| *ballot);
+        return least.map(|((.., set), _)| set.clone());
+    }
     // Two majorities have a replica in common, so at most one state is found.
     ballots.iter().find_map(|ballot| {
         let holders = answers.iter().zip(&ballots).filter(|(_, other)| *other == ballot);

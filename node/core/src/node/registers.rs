@@ -91,7 +91,7 @@ impl NodeCore {
     }
 
     /// Coordinates the round that answers a read, or forwards the read. For reads that have found no state on a
-    /// majority of the replicas.
+    /// majority of the replicas, or an expired value.
     pub(super) fn coordinate_or_forward_read(
         &mut self,
         asked: KeyRequest,

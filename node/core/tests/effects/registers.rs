@@ -2,6 +2,7 @@
 //! the cluster record means for them.
 
 mod planted;
+mod reads;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -342,68 +343,6 @@ fn no_time_is_settled_that_a_round_in_progress_has_not_reached() {
         let effects = bench.peer(2, 7, AskPromise { epoch, time, until, is_clear: false });
         let asks_storage = effects.iter().any(|it| matches!(it, Effect::ToStorage { .. }));
         assert_eq!(asks_storage, is_promised, "{effects:?}");
-    }
-}
-
-/// Begins a read of a key of which each replica holds another state. Returns the id of the request that is forwarded to
-/// node 2.
-fn forwarded_read(bench: &mut Bench) -> u64 {
-    let state_of = |node: u64| {
-        let dot = Dot { time: HybridTime(node), actor: Actor(node) };
-        SiblingSet::blind(Version { dot, content: Content::Tombstone, expires: None }, &[])
-    };
-    let key = key_of(bench, 2);
-    let get = Get { head: head_of(bench, &key), key, at_least: Seen::default() };
-    let mut open = VecDeque::from(ask(bench, 9, get));
-    loop {
-        let more = match open.pop_front().expect("the read goes on") {
-            Effect::ToStorage { tag, request: StorageRequest::Read { .. }, .. } => {
-                bench.storage(tag, found_here(&state_of(1)))
-            }
-            Effect::ToPeer { to, request, message: PeerMessage::Read(_) } => {
-                bench.peer(to.0, request, found(&state_of(to.0)))
-            }
-            Effect::ToPeer {
-                to: NodeId(2),
-                request,
-                message: PeerMessage::ForwardChange(forward),
-            } => {
-                assert_eq!(forward.change.condition, KeyCondition::Any);
-                assert_eq!(forward.change.action, KeyAction::Keep);
-                return request;
-            }
-            other => panic!("{other:?}"),
-        };
-        open.extend(more);
-    }
-}
-
-#[test]
-fn a_read_without_a_majority_for_one_state_is_answered_by_the_coordinator_of_its_key() {
-    let mut bench = Bench::new(ConflictPolicy::Register);
-    let request = forwarded_read(&mut bench);
-    let value = Sibling { value: VALUE, checksum: 7, expires: None, written: HybridTime(3) };
-    let answers = answers(&bench.peer(2, request, changed(Some(value.clone()))));
-    let [(9, ClientResponse::Got(got))] = &answers[..] else { panic!("{answers:?}") };
-    assert_eq!((&got.siblings[..], got.answered), (&[value][..], 2));
-}
-
-#[test]
-fn the_outcome_of_a_read_is_never_unknown() {
-    let mut bench = Bench::new(ConflictPolicy::Register);
-    forwarded_read(&mut bench);
-    let answers = answers(&bench.handle(Event::PeerDisconnected { node: NodeId(2) }));
-    let [(9, ClientResponse::Failure(failure))] = &answers[..] else { panic!("{answers:?}") };
-    assert!(!failure.unknown && failure.code == FailureCode::Unavailable, "{failure:?}");
-}
-
-#[test]
-fn reads_ask_a_majority_whatever_level_they_name() {
-    for level in [Level::One, Level::Quorum, Level::All] {
-        let mut bench = Bench::new(ConflictPolicy::Register);
-        let head = Head { level: Some(level), ..bench.head() };
-        let asked = ask(&mut bench, 9, Get { head, key: key(), at_least: Seen::default() });
-        assert_eq!(asked.len(), 2, "{asked:?}");
     }
 }
 

@@ -1,14 +1,14 @@
 //! Effects of requests that peers send to this replica.
 
 use bytes::Bytes;
-use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
-use quoit_core::peer::{PeerHead, PeerMessage, PeerRead, ReadAnswer, Refusal};
+use quoit_core::event::{CoreTask, StorageAnswer, StorageRequest, Tag};
+use quoit_core::peer::{Decided, PeerHead, PeerMessage, PeerRead, ReadAnswer, Refusal};
 use quoit_core::{Effect, Event};
 use quoit_protocol::{ClientResponse, FailureCode, Get, Seen};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableId};
 use quoit_storage::store::{Found, ReadResult};
 
-use crate::bench::{Bench, TIME, UNTIL, key, read_of};
+use crate::bench::{Bench, TIME, UNTIL, found_here, key, read_of};
 
 #[test]
 fn a_replica_drops_requests_after_their_deadline() {
@@ -21,6 +21,25 @@ fn a_replica_drops_requests_after_their_deadline() {
     let tag = Tag::Peer { from: NodeId(2), request: 77, takes_floor: true, fence };
     assert_eq!(bench.storage(tag, StorageAnswer::TooLate), []);
     assert_eq!(bench.core.counters().too_late, 2);
+}
+
+/// Such a version ends all rounds of `register` tables.
+#[test]
+fn a_version_of_the_record_that_keeps_the_owners_does_not_disturb_other_tables() {
+    let mut bench = Bench::new(ConflictPolicy::Latest);
+    let asked = bench.peer(2, 77, read_of(bench.peer_head(TIME)));
+    let [Effect::ToStorage { tag, .. }] = &asked[..] else { panic!("{asked:?}") };
+    let mut record = bench.core.record().expect("it has a record").clone();
+    record.epoch.0 += 1;
+    let epoch = record.epoch;
+    bench.peer(2, 0, Box::new(Decided { record }));
+    bench.storage(Tag::Core(CoreTask::Record), StorageAnswer::Saved(Ok(())));
+    assert_eq!(bench.core.epoch(), epoch);
+    let answered = bench.storage(*tag, found_here(&bench.set(TIME)));
+    let [Effect::ToPeer { message: PeerMessage::ReadAnswer(answer), .. }] = &answered[..] else {
+        panic!("{answered:?}")
+    };
+    assert!(answer.found.is_ok(), "{answer:?}");
 }
 
 #[test]

@@ -11,13 +11,17 @@ use super::members::{draw_move_fault, plan_machines};
 use super::{narrow, raise_floors_soon, synchronise_clocks};
 use crate::plan::cluster::draw_machine;
 use crate::plan::fault_mix::draw_faults;
-use crate::plan::{Command, Fault, Schedule, Table, stream};
+use crate::plan::{Action, Command, Fault, Schedule, Table, stream};
 use crate::workloads::changes;
 
 const LENGTH_MS: u64 = 20_000;
 /// Maximum length of a lease. A restarted replica refuses everything up to the end of its last lease,
 /// which moves hybrid time ahead. With leases of 10 s, the restarts of a run would move it by minutes.
 const LEASE_MS_MAX: u64 = 2_000;
+/// Maximum error of an expiry while all clocks are nearly right. Expiry follows hybrid time by up to 250 ms.
+const EXPIRY_ERROR_MS: u64 = 400;
+/// A key that only [`delay_states`] uses.
+const DELETED_KEY: u64 = 11;
 
 /// What a run concentrates on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,14 +34,20 @@ enum Focus {
     Members,
     /// Keys are deleted while messages are late, and floors rise.
     Deletions,
+    /// Other nodes take over the keys of a coordinator that still runs, and it continues later.
+    Rivals,
+    /// Values expire, while the clocks differ a little.
+    Expiry,
 }
 
 impl Focus {
     fn of(seed: u64) -> Self {
-        match seed % 4 {
+        match seed % 8 {
             0 => Self::Restarts,
             1 => Self::Losses,
-            2 => Self::Members,
+            2 | 6 => Self::Members,
+            4 => Self::Rivals,
+            5 => Self::Expiry,
             _ => Self::Deletions,
         }
     }
@@ -46,7 +56,10 @@ impl Focus {
 pub(super) fn plan_run(schedule: &mut Schedule) {
     let mut random = stream(schedule.seed, "registers", 0);
     let focus = Focus::of(schedule.seed);
-    let replication: u8 = if focus == Focus::Losses && random.below(4) > 0 { 5 } else { 3 };
+    let replication: u8 = match focus {
+        Focus::Losses | Focus::Expiry if random.below(4) > 0 => 5,
+        _ => 3,
+    };
     while schedule.machines.len() < usize::from(replication) {
         schedule.machines.push(draw_machine(false, &mut random));
     }
@@ -56,7 +69,7 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
         replication,
         read: majority,
         write: majority,
-        ttl_ms: None,
+        ttl_ms: (focus == Focus::Expiry).then(|| 50 + random.below(1_000)),
         sloppy: false,
     }];
     if focus == Focus::Members {
@@ -81,8 +94,12 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
         schedule.faults.retain(|planned| !planned.fault.lasts_on_disk());
     }
     interrupt_changes(schedule, focus, &mut random);
-    if focus == Focus::Losses {
-        wipe_disks(schedule, &mut random);
+    match focus {
+        Focus::Losses => wipe_disks(schedule, &mut random),
+        Focus::Deletions => delay_states(schedule, &mut random),
+        Focus::Rivals => take_over_keys(schedule, &mut random),
+        Focus::Expiry if random.below(2) == 0 => keep_clocks_right(schedule),
+        Focus::Restarts | Focus::Members | Focus::Expiry => {}
     }
 }
 
@@ -95,10 +112,16 @@ fn plan_operations(schedule: &mut Schedule, focus: Focus, random: &mut Random) {
         // Deletions need keys that clients delete: locks, and those with all actions.
         let key = match focus {
             Focus::Deletions if random.below(2) == 0 => 1 + 2 * random.below(2),
+            // Counters do not expire.
+            Focus::Expiry => 1 + random.below(3),
             _ => random.below(keys),
         };
         for _ in 0..=random.below(3) {
-            let action = changes::action(key, random);
+            let action = match focus {
+                // Many clients watch a value, so some of them read it while it expires.
+                Focus::Expiry if random.below(4) > 0 => Action::Get,
+                _ => changes::action(key, random),
+            };
             schedule.plan(at_ms + random.below(10), random.below(clients), (0, key), action);
         }
     }
@@ -172,6 +195,59 @@ fn wipe_disks(schedule: &mut Schedule, random: &mut Random) {
     }
 }
 
+/// Lets states be late for the rising floors. A key is written and deleted early, and the replicas get its old states
+/// again after the floors have risen. And most disks are slow when the bucket ends, so rounds are in progress for long.
+fn delay_states(schedule: &mut Schedule, random: &mut Random) {
+    let (count, ends_ms) = (schedule.machines.len() as u64, schedule.bucket_ends_ms);
+    schedule.plan(0, 0, (0, DELETED_KEY), Action::Put);
+    schedule.plan(1_000, 0, (0, DELETED_KEY), Action::Delete);
+    for at_ms in [ends_ms + 4_000, LENGTH_MS] {
+        for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
+            schedule.plan_fault(at_ms, Fault::Echo { from: narrow(from), to: narrow(to) });
+        }
+        schedule.plan(at_ms + 100, 0, (0, DELETED_KEY), Action::Get);
+    }
+    if random.below(2) == 0 {
+        // A clock that is ahead would move all ballots into the next bucket.
+        keep_clocks_right(schedule);
+        let (fast, more_us) = (random.below(count), 500_000 + random.below(1_000_000));
+        for node in (0..count).filter(|node| *node != fast).map(narrow) {
+            // Faults count from the start of the load, which is some seconds later than that of the world.
+            schedule.plan_fault(ends_ms - 5_000, Fault::SlowDisk { node, more_us, for_ms: 5_000 });
+        }
+    }
+}
+
+/// Makes all other nodes believe that a node is dead, while it pauses or its clients are cut off. The node then
+/// continues with the states that it remembers, and with requests that the clients have sent to others since.
+fn take_over_keys(schedule: &mut Schedule, random: &mut Random) {
+    let count = schedule.machines.len() as u64;
+    schedule.rarities.lease_ms = LEASE_MS_MAX;
+    let mut at_ms = 500 + random.below(2_000);
+    while at_ms < LENGTH_MS {
+        let about = narrow(random.below(count));
+        let fault = match random.below(2) {
+            0 => Fault::Pause { node: about, for_ms: 1_000 + random.below(2_500) },
+            _ => Fault::CutClients { node: about, for_ms: 50 + random.below(500) },
+        };
+        let ends_ms = at_ms + fault.for_ms();
+        schedule.plan_fault(at_ms, fault);
+        for node in (0..narrow(count)).filter(|node| *node != about) {
+            schedule.plan_fault(at_ms, Fault::Rumour { node, about, alive: false });
+            schedule.plan_fault(ends_ms, Fault::Rumour { node, about, alive: true });
+        }
+        at_ms = ends_ms + 500 + random.below(2_000);
+    }
+}
+
+/// Removes the faults of clocks, so that the time of each expiry can be judged.
+fn keep_clocks_right(schedule: &mut Schedule) {
+    let is_of_clock =
+        |it: &Fault| matches!(it, Fault::JumpClock { .. } | Fault::StrobeClock { .. });
+    schedule.faults.retain(|planned| !is_of_clock(&planned.fault));
+    schedule.bounds.expiry_error_ms = Some(EXPIRY_ERROR_MS);
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -192,7 +268,7 @@ mod tests {
                 operations.any(|it| it.action == Action::AddOne)
             };
             let counters: BTreeSet<u32> = (0..8).filter(|key| adds(*key)).collect();
-            assert!(!counters.is_empty(), "seed {seed}");
+            assert_eq!(counters.is_empty(), table.ttl_ms.is_some(), "seed {seed}");
             for operation in schedule.operations.iter().filter(|it| counters.contains(&it.key)) {
                 assert!(matches!(operation.action, Action::Get | Action::AddOne), "seed {seed}");
             }

@@ -4,6 +4,7 @@
 //!
 //! If replicas differ, all of them are asked. If no state has a majority even then, the read ends without an answer. A
 //! round of the key's coordinator takes its place: it brings the replicas into one state, and answers the client.
+//! A read that finds an expired value ends in the same way, and the round deletes the value.
 
 use quoit_protocol::Key;
 use quoit_ring::ConflictPolicy;
@@ -11,7 +12,7 @@ use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 
 use super::super::agreement::agreed;
-use super::super::register::{RegisterRequest, RegisterTask};
+use super::super::register::{RegisterRequest, RegisterTask, has_expired};
 use super::{Phase, ReadOperation};
 use crate::operation::{Progress, Routing};
 use crate::time::Instant;
@@ -44,6 +45,11 @@ impl ReadOperation {
         let Some(state) = agreed(&answers, &self.tally) else {
             return self.wait_for_others(turn);
         };
+        let judged_at = turn.judging_time();
+        if state.versions().iter().any(|it| has_expired(it, judged_at)) {
+            // A majority has answered, so a round takes the place of the read.
+            return self.give_up(turn);
+        }
         // The agreed state is one of the answers, unless only some replicas have garbage-collected a deletion.
         let same = answers.iter().position(|(.., set)| set.has_same_pairs(&state));
         let state = match same {
@@ -92,8 +98,8 @@ impl ReadOperation {
         ends
     }
 
-    /// Whether the read has ended without an answer, because no majority of the replicas holds one state. Then a round
-    /// must answer the client (see [`ReadOperation::into_round`]).
+    /// Whether the read has ended without an answer, because no majority of the replicas holds one state, or because
+    /// the value has expired. Then a round must answer the client (see [`ReadOperation::into_round`]).
     pub(crate) fn needs_round(&self) -> bool {
         self.dissent == Dissent::Round
     }

@@ -4,6 +4,9 @@
 //! **Search.** A change may be a part of the latest state already, because it was tried before, here or by another node.
 //! Then it is not made again. States list the names of their latest changes for this purpose (see
 //! `quoit_storage::version`).
+//!
+//! **Expiry.** A round that finds an expired value deletes it. The clocks of the nodes differ a little, so another node
+//! might otherwise return the value after this one has reported it as absent.
 
 use bytes::Bytes;
 use quoit_protocol::{Sibling, value_checksum};
@@ -75,7 +78,8 @@ pub(super) struct Computed {
     value: Option<Bytes>,
     /// The names of the requests that have changed the key, and of the refusals that the next state has to list.
     names: PerRequest<ChangeName>,
-    is_rebuild: bool,
+    /// Whether the next state is needed even if no request changes the key: for a rebuild, or after an expiry.
+    is_due: bool,
     /// One for each request.
     pub(super) outcomes: PerRequest<Outcome>,
 }
@@ -93,11 +97,13 @@ impl Basis<'_> {
     /// # Errors
     /// [`ValueMissing`] if a condition or an answer depends on an out-of-line value that is not known.
     pub(super) fn compute(&self, requests: &[WaitingRequest]) -> Result<Computed, ValueMissing> {
+        let held = self.latest.and_then(|latest| latest.versions().last());
+        let expiry = held.filter(|it| has_expired(it, self.judged_at)).map(deletion_of);
         let mut computed = Computed {
-            version: self.latest.and_then(|latest| latest.versions().last().cloned()),
+            is_due: expiry.is_some(),
+            version: expiry.or_else(|| held.cloned()),
             value: self.value.clone(),
             names: PerRequest::new(),
-            is_rebuild: false,
             outcomes: PerRequest::with_capacity(requests.len()),
         };
         for (place, waiting) in requests.iter().enumerate() {
@@ -188,7 +194,7 @@ impl Computed {
     /// changed anything.
     pub(super) fn must_be_written(&self, ballot: Dot) -> bool {
         let is_new = |outcome: &Outcome| outcome.made_at == Some(ballot.time);
-        self.is_rebuild || self.outcomes.iter().any(is_new)
+        self.is_due || self.outcomes.iter().any(is_new)
     }
 
     /// The next state. Outcomes that refer to the version that the key holds now refer to the new ballot afterwards.
@@ -250,7 +256,7 @@ impl Computed {
             }
             RegisterTask::Read => self.report(Verdict::Done, basis),
             RegisterTask::Rebuild => {
-                self.is_rebuild = true;
+                self.is_due = true;
                 Ok(Outcome::of(Verdict::Done))
             }
         }
@@ -332,6 +338,19 @@ impl Computed {
         let (version, made_at) = (Some(waiting.dot), Some(basis.ballot.time));
         Outcome { version, made_at, ..Outcome::of(Verdict::Done) }
     }
+}
+
+/// Whether a version is a value that has expired at the time `judged_at`, so that a round must delete it.
+pub(crate) fn has_expired(version: &Version, judged_at: HybridTime) -> bool {
+    version.expires.is_some_and(|end| end <= judged_at)
+        && !is_planted(PlantedBug::ExpireWithoutRound)
+}
+
+/// What a key holds between the expiry of a value and the next state. No node has drawn this dot, so no earlier
+/// context fits it.
+fn deletion_of(value: &Version) -> Version {
+    let dot = Dot { actor: Actor(u64::MAX), ..value.dot };
+    Version { dot, content: Content::Tombstone, expires: None }
 }
 
 /// The decimal number that a value holds as text.

@@ -48,6 +48,7 @@ use quoit_storage::version::{Actor, ChangeName, Content, Dot, OutOfLineValue, Si
 use smallvec::SmallVec;
 
 use self::compute::Outcome;
+pub(crate) use self::compute::has_expired;
 use super::describe_refusal;
 use crate::event::Fence;
 use crate::expiry::ValueExpiry;
@@ -114,7 +115,8 @@ pub(crate) enum RegisterTask {
     Write(NewValue),
     /// Change the key if the condition is true. Answered by `Changed`.
     Change { condition: Condition, action: Action },
-    /// Return what the key holds. For reads that have found no state on a majority. Answered by `Got`.
+    /// Return what the key holds. For reads that have found no state on a majority, or an expired value.
+    /// Answered by `Got`.
     Read,
     /// Bring the key into one state on a majority: a replica has lost it, or could not accept it. No one waits.
     Rebuild,

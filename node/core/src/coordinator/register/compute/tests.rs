@@ -109,8 +109,27 @@ fn a_condition_is_judged_by_what_the_key_holds() {
         assert_eq!(fits(set, Condition::Value(bytes("a"))), is_present);
         assert!(!fits(set, Condition::Value(bytes("b"))));
         assert_eq!(fits(set, Condition::Version(None)), set.ballot().is_none());
-        assert_eq!(fits(set, Condition::Version(Some(dot(10, 1)))), set.ballot().is_some());
+        let is_unchanged = set.ballot().is_some() && *set != expired;
+        assert_eq!(fits(set, Condition::Version(Some(dot(10, 1)))), is_unchanged);
         assert!(!fits(set, Condition::Version(Some(dot(10, 2)))));
+    }
+}
+
+#[test]
+fn a_round_that_finds_an_expired_value_deletes_it() {
+    let lasting = |until: u64| {
+        let value = Version { expires: Some(HybridTime(until)), ..version(dot(10, 1), "a") };
+        SiblingSet::blind(value, &[])
+    };
+    let (ballot, requests) = (dot(20, 2), [waiting(20, None, RegisterTask::Read)]);
+    for (latest, text) in [(lasting(JUDGED_AT.0), None), (lasting(JUDGED_AT.0 + 1), Some("a"))] {
+        let (latest, judged_at) = (Some(&latest), JUDGED_AT);
+        let basis =
+            Basis { latest, value: None, ballot, token: TOKEN, judged_at, expires: &|_| None };
+        let mut computed = basis.compute(&requests).expect("known");
+        assert_eq!(computed.must_be_written(ballot), text.is_none());
+        assert_eq!(text_of(&computed.next_state(&basis).expect("known").set).as_deref(), text);
+        assert_eq!(computed.outcomes[0].version, Some(ballot), "the context fits the next state");
     }
 }
 

@@ -1,0 +1,161 @@
+//! Invariant 27: in `register` tables, nodes keep their promises, and no round relies on a promise that was lost.
+//!
+//! A broken promise becomes a wrong result (invariant 25) only if several rare events follow. Checked here is the
+//! cause:
+//! - A replica's durable lease is later than each ballot that it has promised.
+//! - A replica stores no state below a ballot that it has promised, also after a restart. A replica whose data is lost,
+//!   damaged or distrusted is not judged.
+//! - A replica serves the steps of a round under its own version of the cluster record only.
+//! - A replica that has lost its disk counts only after the others have left the version under which it last served.
+//! - A coordinator sends no state at or before a time that it has promised for settling. Not judged with several
+//!   datacenters: there a state is sent again after its round if a relay has failed.
+
+use std::collections::BTreeMap;
+
+use quoit_core::peer::PeerMessage;
+use quoit_ring::{Epoch, HybridTime};
+use quoit_storage::codec;
+use quoit_storage::layout::StoredKey;
+use quoit_storage::version::Dot;
+
+use super::Verdict;
+use crate::plan::Schedule;
+
+/// The receiver of a request, its sender, and its number.
+type Request = (usize, usize, u64);
+
+/// What a request asks of its receiver.
+#[derive(Clone, Copy)]
+enum Asked {
+    /// A step of a round, under this version of the record.
+    Step(Epoch),
+    /// To create no dots up to this time any more.
+    Settle(HybridTime),
+}
+
+/// A promise for a key whose state has not reached the promised ballot.
+struct Open {
+    ballot: Dot,
+    /// The ballot of the state that the replica held then.
+    held: Option<Dot>,
+}
+
+/// What a node has promised.
+#[derive(Default)]
+struct Node {
+    open: BTreeMap<StoredKey, Open>,
+    /// The latest version of the record under which the node has served a step of another node.
+    served: Epoch,
+    /// The same for the disk that the node has lost last.
+    served_by_lost_disk: Epoch,
+    settled: HybridTime,
+}
+
+#[derive(Default)]
+pub(crate) struct Promises {
+    pub(crate) verdict: Verdict,
+    has_relays: bool,
+    nodes: BTreeMap<usize, Node>,
+    unanswered: BTreeMap<Request, Asked>,
+}
+
+impl Promises {
+    pub(crate) fn new(schedule: &Schedule) -> Self {
+        Self { has_relays: schedule.datacenters.is_some(), ..Self::default() }
+    }
+
+    /// Notes a message that has arrived.
+    pub(crate) fn on_delivered(&mut self, request: Request, message: &PeerMessage) {
+        let asked = match message {
+            PeerMessage::PromiseKey(promise) => Asked::Step(promise.epoch),
+            PeerMessage::AcceptKey(accept) => Asked::Step(accept.epoch),
+            PeerMessage::AskPromise(ask) if !ask.is_clear => Asked::Settle(ask.until),
+            _ => return,
+        };
+        self.unanswered.insert(request, asked);
+    }
+
+    /// Checks a message that a node sends while it follows the version `epoch` of the record. For an answer,
+    /// `request` is that of [`Promises::on_delivered`].
+    pub(crate) fn on_sent(&mut self, request: Request, epoch: Epoch, message: &PeerMessage) {
+        let (sender, number) = (self.nodes.entry(request.0).or_default(), request.0 + 1);
+        let is_granted = match message {
+            PeerMessage::ReadAnswer(answer) => answer.found.is_ok(),
+            PeerMessage::MergeAnswer(answer) => answer.merged.is_ok(),
+            PeerMessage::Promised(answer) => answer.result.is_ok(),
+            PeerMessage::AcceptKey(accept) if !self.has_relays => {
+                let ballot = codec::decode(&accept.set).ok().and_then(|state| state.ballot());
+                let settled = sender.settled;
+                return self.verdict.expect(ballot.is_some_and(|it| it.time > settled), || {
+                    format!("n{number} sends {ballot:?} after its promise to settle {settled}")
+                });
+            }
+            _ => return,
+        };
+        match self.unanswered.remove(&request).filter(|_| is_granted) {
+            Some(Asked::Step(asked)) => {
+                sender.served = epoch;
+                self.verdict.expect(asked == epoch, || {
+                    format!(
+                        "n{number} follows version {epoch}, and serves a round of version {asked}"
+                    )
+                });
+            }
+            Some(Asked::Settle(until)) => sender.settled = sender.settled.max(until),
+            None => {}
+        }
+    }
+
+    /// Forgets the requests from and to a process that has ended. The next process uses their numbers again.
+    pub(crate) fn on_ended(&mut self, node: usize) {
+        self.unanswered.retain(|(to, from, _), _| node != *to && node != *from);
+    }
+
+    /// Checks a promise whose batch is committed. `held` is the ballot of the state that the replica has returned.
+    pub(crate) fn on_promised(
+        &mut self,
+        node: usize,
+        key: StoredKey,
+        (ballot, held): (Dot, Option<Dot>),
+        lease: HybridTime,
+    ) {
+        self.verdict.expect(ballot.time < lease, || {
+            format!("n{} promises {ballot:?}, but a restart would find the lease {lease}", node + 1)
+        });
+        self.nodes.entry(node).or_default().open.insert(key, Open { ballot, held });
+    }
+
+    /// Checks the keys with open promises after a commit. `held` is the ballot of a key's present state.
+    pub(crate) fn on_committed(&mut self, node: usize, held: impl Fn(&StoredKey) -> Option<Dot>) {
+        self.nodes.entry(node).or_default().open.retain(|key, open| {
+            let (now, promised) = (held(key), open.ballot);
+            self.verdict.expect(now <= open.held || now >= Some(promised), || {
+                format!("n{} has promised {promised:?} for {key:?}, and stores {now:?}", node + 1)
+            });
+            now < Some(promised)
+        });
+    }
+
+    /// Releases a replica from its promises for keys, because it has to copy their states from the others.
+    pub(crate) fn on_distrusted(&mut self, node: usize) {
+        self.nodes.entry(node).or_default().open.clear();
+    }
+
+    /// Notes that a node has lost its disk, and with it all promises.
+    pub(crate) fn on_disk_lost(&mut self, node: usize) {
+        let node = self.nodes.entry(node).or_default();
+        *node = Node { served_by_lost_disk: node.served, served: node.served, ..Node::default() };
+    }
+
+    /// Checks another replica of a key, which follows the version `epoch`, when `node` counts for the key again.
+    pub(crate) fn on_trusted(&mut self, node: usize, other: usize, epoch: Epoch) {
+        let lost = self.nodes.entry(node).or_default().served_by_lost_disk;
+        self.verdict.expect(epoch > lost, || {
+            format!(
+                "n{} counts again, but n{} still follows version {epoch}, under which the lost disk made promises",
+                node + 1,
+                other + 1
+            )
+        });
+    }
+}
