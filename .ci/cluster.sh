@@ -1,10 +1,10 @@
-# Starts three nodes of `$program` on loopback, and stops them when the script ends that has read this file with
-# `source`. Sets `port`, the port of the first node, and `scratch`, a folder with the cluster's `data` and with the
-# output of `quoit up` in `up.txt`.
+# For other scripts, which read this file with `source`. Starts three nodes of `$program` on loopback, and stops them
+# and all other background jobs at the end. Sets `port`, the port of the first node, and `scratch`, a folder with the
+# cluster's `data` and with the output of `quoit up` in `up.txt`.
 
 scratch="$(mktemp -d)"
 finish() {
-    kill -INT $(jobs -p) 2>/dev/null || true
+    kill $(jobs -p) 2>/dev/null || true
     wait
     rm -rf "$scratch"
 }

@@ -189,8 +189,8 @@ impl RetryPolicy {
     ///
     /// - Up to 6 attempts, with growing pauses; up to 64 for an idempotent write.
     /// - A second node is asked if the first has not answered within a third of the timeout, or within one second.
-    ///   A change in a `register` table and the creation of a table go to another node after half of the timeout, but not
-    ///   before one second.
+    ///   A change in a `register` table and the creation of a table go to another node after half of the timeout, but
+    ///   not before one second.
     /// - If the nodes are overloaded, the request waits for up to a tenth of the timeout; an idempotent write waits
     ///   until its timeout.
     pub fn new() -> Self {

@@ -50,9 +50,9 @@ impl Session {
         }
     }
 
-    /// Repeats a change of a key or the creation of a table at another node, as if the connection to the silent one were
-    /// lost. Unlike after a hedge, the first answer no longer counts: it might say that a condition is false, and the
-    /// second node might make the change afterwards.
+    /// Repeats a change of a key or the creation of a table at another node, as if the connection to the silent one
+    /// were lost. Unlike after a hedge, the first answer no longer counts: it might say that a condition is false, and
+    /// the second node might make the change afterwards.
     fn leave_silent_node(&mut self, now: Instant, id: OperationId, effects: &mut Vec<Effect>) {
         let pending = &self.operations[&id];
         let mut up = self.peers.nodes.iter().filter(|(_, peer)| peer.up().is_some());

@@ -1,6 +1,6 @@
 //! What the node does when a deadline has passed, and what it does at the end of every event.
 
-use quoit_ring::{HybridTime, NodeId};
+use quoit_ring::NodeId;
 
 use super::NodeCore;
 use crate::event::{CoreTask, Effects, StorageRequest};
@@ -89,15 +89,12 @@ impl NodeCore {
         });
     }
 
-    /// Whether the node has just started with a wall clock far beyond its last lease, and has not compared this clock
-    /// yet. Either the node was down for long, or the clock is wrong.
+    /// Whether the node has just started with a wall clock that may be wrong, and has not compared this clock yet.
     fn waits_for_clocks(&self, now: Now) -> bool {
-        let (shared, lease) = (&self.shared, self.shared.clock.lease());
-        now.instant.ms_since(self.started) < CLOCKS_WAIT_MS
-            && lease > HybridTime::ZERO
-            && HybridTime::at(now.wall) > lease.plus_ms(shared.config.clock_offset_ms_max)
-            && shared.consensus.members().count() > OUTVOTING_PEERS
-            && shared.liveness.offsets_ms(now).count() < OUTVOTING_PEERS
+        self.has_started_late
+            && now.instant.ms_since(self.started) < CLOCKS_WAIT_MS
+            && self.shared.consensus.members().count() > OUTVOTING_PEERS
+            && self.shared.liveness.offsets_ms(now).count() < OUTVOTING_PEERS
     }
 
     /// Completes an event: passes on the refusals of this node's own replica, starts queued rebuilds of keys, and asks

@@ -156,6 +156,9 @@ pub struct NodeCore {
     next_ping: Instant,
     /// Wall clock minus monotonic clock when the wall clock was last compared with the peers'.
     checked_ahead_ms: i64,
+    /// Whether the wall clock was far beyond the last lease at the start. Either the node was down for long, or the
+    /// clock is wrong.
+    has_started_late: bool,
     /// Whether a longer lease of hybrid time is being saved.
     lease_asked: bool,
     /// Earliest time of the next request for a lease, after one could not be saved.
@@ -197,6 +200,8 @@ impl NodeCore {
         if recovered.lost_power {
             recovery.on_power_failure(now.instant);
         }
+        let has_started_late = recovered.lease > HybridTime::ZERO
+            && HybridTime::at(now.wall) > recovered.lease.plus_ms(config.clock_offset_ms_max);
         let mut core = Self {
             operations: Operations::new(random.draw()),
             anti_entropy: AntiEntropy::new(&config, Random::new(repair.draw()), now.instant),
@@ -224,6 +229,7 @@ impl NodeCore {
             refill_at: now.instant.plus_ms(FIRST_REFILL_MS),
             next_ping: now.instant,
             checked_ahead_ms: now.wall_ahead_ms(),
+            has_started_late,
             lease_asked: false,
             lease_not_before: now.instant,
             was_ready: false,
