@@ -147,7 +147,8 @@ fn results_of_an_open_loop_with_two_processes_can_be_compared() {
     let b = directory("b");
     let common = "--keys 300 --value-bytes 64 --in-flight 8 --warm-up 1 --seconds 1";
     let open = "--rate 400 --arrivals uniform --processes 2 --interval-ms 250 --repeat 2";
-    let text = up.run(&format!("--workload b {common} {open} --output {b}"));
+    // Half of the operations are puts, so even a run on a busy machine has some.
+    let text = up.run(&format!("--workload a {common} {open} --output {b}"));
     assert_eq!(text.matches("from the intended to the actual start").count(), 2, "{text}");
 
     let result: Value = serde_json::from_slice(
@@ -160,7 +161,8 @@ fn results_of_an_open_loop_with_two_processes_can_be_compared() {
         let results = &run["results"];
         let open = &results["open_loop"];
         let number = |value: &Value| value.as_u64().unwrap_or(0);
-        let started = done(results, "all")
+        let started = done(results, "get")
+            + done(results, "put")
             + number(&open["not_started_backlog_full"])
             + number(&open["not_started_at_end"]);
         // One second at 400 starts per second, without the warm-up. Each start must be counted somewhere.
