@@ -32,6 +32,7 @@
 mod checkpoint;
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 use std::ops::Range;
 
 use quoit_ring::{HybridTime, TableId, Token, VnodeCount, VnodeIndex};
@@ -276,6 +277,13 @@ impl Digests {
         figures.tombstones = figures.tombstones.saturating_add_signed(i64::from(delta.tombstones));
         figures.bytes = figures.bytes.saturating_add_signed(delta.bytes);
         self.bound_buckets();
+    }
+
+    /// Loads the leaves of tokens into the processor's cache, so that [`Digests::apply`] need not wait for each in turn.
+    pub(crate) fn prefetch(&self, tokens: impl Iterator<Item = Token> + Clone) {
+        for leaves in self.leaves.values() {
+            black_box(tokens.clone().fold(0, |all, token| all ^ leaves.permanent[leaf_of(token)]));
+        }
     }
 
     /// Merges buckets while there are too many of them, by rounding up their ends.

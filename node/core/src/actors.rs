@@ -20,8 +20,8 @@ use crate::random::Random;
 /// The actors of this node.
 #[derive(Debug, Default)]
 pub(crate) struct Actors {
-    /// For writes that this node coordinates as a replica.
-    replicas: BTreeMap<VnodeIndex, Actor>,
+    /// For writes that this node coordinates as a replica, by the index of the virtual node.
+    replicas: Vec<Option<Actor>>,
     /// For writes that this node coordinates as a fallback, by the primary that it stands in for. The
     /// writes for each primary are stored, handed over and forgotten separately.
     stand_ins: BTreeMap<NodeId, Actor>,
@@ -40,7 +40,11 @@ impl Actors {
             true => kept,
             false => Actor(random.draw()),
         };
-        *self.replicas.entry(vnode).or_insert_with(draw)
+        let index = vnode.0 as usize;
+        if index >= self.replicas.len() {
+            self.replicas.resize(index + 1, None);
+        }
+        *self.replicas[index].get_or_insert_with(draw)
     }
 
     /// The actor for writes that this node takes as the fallback for `primary`.
@@ -58,7 +62,9 @@ impl Actors {
 
     /// Replaces the actor of a virtual node. Call this if this node has lost data of one of its keys.
     pub(crate) fn remove(&mut self, vnode: VnodeIndex) {
-        self.replicas.remove(&vnode);
+        if let Some(actor) = self.replicas.get_mut(vnode.0 as usize) {
+            *actor = None;
+        }
     }
 
     /// Replaces the actor for writes that this node stores in place of `primary`. Call this if such a write was

@@ -3,7 +3,6 @@
 use quoit_core::Spent;
 use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
 use quoit_storage::codec;
-use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{Change, Mutation};
 use quoit_storage::version::{Content, Version};
 
@@ -54,11 +53,11 @@ pub(super) fn is_mutation(request: &StorageRequest) -> bool {
     )
 }
 
-/// The key of a request that changes one key of this replica.
-pub(super) fn changed_key(request: &Request) -> Option<&StoredKey> {
+/// The mutation of a request that changes one key of this replica.
+pub(super) fn mutation_of(request: &Request) -> Option<&Mutation> {
     match &request.request {
         StorageRequest::Apply { mutation, .. } | StorageRequest::Accept { mutation, .. } => {
-            Some(&mutation.key)
+            Some(mutation)
         }
         _ => None,
     }

@@ -13,7 +13,7 @@ use quoit_storage::engine::{Pressure, Sequence};
 use quoit_storage::store::{CommitError, Durability, Writer};
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::requests::{Answered, Answers, Request, Requests, changed_key, is_mutation, us_between};
+use super::requests::{Answered, Answers, Request, Requests, is_mutation, mutation_of, us_between};
 use super::throttle::Throttle;
 use crate::clock::Clock;
 use crate::metrics::Metrics;
@@ -196,7 +196,7 @@ impl WriterThread {
         let mut prepared = Vec::new();
         let mut final_answers = Vec::with_capacity(count);
         let began_at = self.clock.instant();
-        self.writer.prefetch(batch.iter().filter_map(changed_key));
+        self.writer.prefetch(&batch.iter().filter_map(mutation_of).collect::<Vec<_>>());
         for Request { tag, request, until, sent_at } in batch {
             let waited_us = us_between(sent_at, began_at);
             let (merged_us, committed_us) = (0, 0);

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
+use bytes::BytesMut;
+
 use super::heads::Heads;
 use super::log_space::flush_bytes;
 use super::promises::Promises;
@@ -90,6 +92,7 @@ pub fn open(
         trees: Trees::default(),
         recount_due: false,
         batch: Batch::default(),
+        record_block: BytesMut::new(),
         heads,
         promises: Promises::recovered(checkpoint.lease, found.is_lease_lost),
         has_unconfirmed_loss: false,

@@ -6,6 +6,7 @@
 mod forgetting;
 mod learning;
 mod merging;
+mod prefetching;
 
 use std::sync::atomic::Ordering;
 
@@ -75,11 +76,6 @@ impl Writer {
             Ok(new_state) => self.stage(&mutation, &held, new_state),
             Err(outcome) => outcome,
         }
-    }
-
-    /// Announces the keys of the next mutations, which are then prepared faster. Changes nothing.
-    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a StoredKey>) {
-        self.heads.prefetch(keys);
     }
 
     /// Returns the reason why the store accepts no changes now, if it accepts none.
@@ -441,7 +437,7 @@ impl Writer {
             && (!completes
                 || self.pending_vnodes().trusted_from(&key, Some(replication)) == Era(0));
         let standing = Standing { incomplete: is_marked, replication, era };
-        let record = KeyRecord::new(&key, &change, standing, &set, is_gone);
+        let record = KeyRecord::new(&key, &change, standing, &set, is_gone, &mut self.record_block);
         let encoded = record.set();
         self.batch.entries.push(BatchEntry {
             key: key.clone(),

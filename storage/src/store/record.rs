@@ -63,6 +63,10 @@ const FLOOR_BYTES: usize = 17;
 const DISTRUST_BYTES: usize = 17;
 /// Size of the flags and of the change of the digests, without its buckets.
 const DELTA_BYTES: usize = 23;
+/// Size of a block of memory that records share. Each slice of a record keeps the whole block in memory.
+const BLOCK_BYTES: usize = 32 << 10;
+/// Maximum size of a record in a shared block.
+const SHARED_RECORD_BYTES_MAX: usize = 4 << 10;
 
 /// An intact record.
 #[derive(Debug, PartialEq, Eq)]
@@ -123,26 +127,34 @@ pub(super) struct KeyRecord {
 }
 
 impl KeyRecord {
-    /// Encodes the record in one buffer.
+    /// Encodes the record. A small one is split off `block`, so that the records of a batch lie together in memory, and
+    /// need no allocations of their own.
     pub(super) fn new(
         key: &StoredKey,
         change: &DigestChange,
         standing: Standing,
         set: &SiblingSet,
         is_gone: bool,
+        block: &mut BytesMut,
     ) -> Self {
         let key = key.bytes();
         let DigestChange { delta, over_damage } = change;
         let delta_bytes = DELTA_BYTES + delta.buckets.len() * BUCKET_BYTES;
         let envelope_at = 3 + key.len() + 1 + 4 + delta_bytes;
         let bytes = envelope_at + ENVELOPE_BYTES + codec::encoded_bytes(set);
-        let mut out = BytesMut::with_capacity(bytes);
-        put_head(KIND_KEY, key, standing.replication, &mut out);
+        let out = match bytes <= SHARED_RECORD_BYTES_MAX {
+            true => block,
+            false => &mut BytesMut::with_capacity(bytes),
+        };
+        if out.capacity() < bytes {
+            *out = BytesMut::with_capacity(BLOCK_BYTES);
+        }
+        put_head(KIND_KEY, key, standing.replication, out);
         out.put_u8(if *over_damage { OVER_DAMAGE } else { 0 } | if is_gone { GONE } else { 0 });
-        put_delta(delta, &mut out);
+        put_delta(delta, out);
         assert_eq!(out.len(), envelope_at, "the record is laid out as it was counted");
-        standing.seal_into(key, set, &mut out);
-        Self { bytes: out.freeze(), envelope_at, is_gone }
+        standing.seal_into(key, set, out);
+        Self { bytes: out.split().freeze(), envelope_at, is_gone }
     }
 
     /// The envelope for the tables; `None` if the key is gone.

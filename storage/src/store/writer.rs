@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quoit_ring::{HybridTime, NodeId, VnodeIndex};
 
 use super::distrust::ReplicationSet;
@@ -97,6 +97,8 @@ pub struct Writer {
     pub(super) lease: HybridTime,
     pub(super) vnodes: Vnodes,
     pub(super) batch: Batch,
+    /// The unused rest of the block of memory from which the next records are split off.
+    pub(super) record_block: BytesMut,
     pub(super) heads: Heads,
     pub(super) promises: Promises,
     /// See [`Writer::has_unconfirmed_loss`].
@@ -393,6 +395,7 @@ impl Writer {
         if let Err(error) = self.engine.insert(changes.collect(), last) {
             return Err(self.poison(&error));
         }
+        self.digests.prefetch(batch.entries.iter().map(|entry| entry.key.token()));
         for entry in &batch.entries {
             if let Some((replication, change)) = &entry.digest_change
                 && !is_planted(PlantedBug::SkipDigest)

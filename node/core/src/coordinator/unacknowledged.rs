@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::NodeId;
 use quoit_storage::layout::StoredKey;
+use smallvec::SmallVec;
 
 use crate::operation::OperationId;
 use crate::peer::Refusal;
@@ -27,7 +28,7 @@ pub(crate) struct UnacknowledgedWrite {
     /// copy.
     pub(crate) is_durable: bool,
     /// Replicas that may still acknowledge the write; may include this node.
-    pub(crate) waiting: Vec<NodeId>,
+    pub(crate) waiting: SmallVec<[NodeId; 2]>,
     /// Primaries that will not acknowledge the write, and have no hint yet.
     pub(crate) missed: Vec<NodeId>,
 }

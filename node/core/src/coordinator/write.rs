@@ -29,6 +29,7 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::MutationOutcome;
 use quoit_storage::version::{Content, Dot, OutOfLineValue, SiblingSet, VersionVector};
+use smallvec::{SmallVec, smallvec};
 
 use super::unacknowledged::UnacknowledgedWrite;
 use super::{SET_BYTES_MAX, describe_refusal};
@@ -53,7 +54,7 @@ const ORIGINS_MAX: usize = 16;
 pub(crate) struct WriteOperation {
     id: OperationId,
     /// The requests that wait for this write.
-    origins: Vec<Origin>,
+    origins: SmallVec<[Origin; 1]>,
     pub(crate) write_id: Option<WriteId>,
     began: Instant,
     deadline: Instant,
@@ -131,7 +132,7 @@ impl WriteOperation {
     pub(crate) fn begin(parts: WriteParts, turn: &mut Turn<'_>) -> Result<Self, Failure> {
         let mut write = Self {
             id: parts.id,
-            origins: vec![parts.origin],
+            origins: smallvec![parts.origin],
             write_id: parts.write_id,
             began: turn.instant(),
             deadline: parts.deadline,
@@ -188,7 +189,7 @@ impl WriteOperation {
         let missed = |node: &NodeId| !waiting(node) && !self.tally.has_counted(*node);
         let missed: Vec<NodeId> = others().filter(missed).collect();
         let waiting_own = [own].into_iter().filter(waiting);
-        let waiting: Vec<NodeId> = waiting_own.chain(others().filter(waiting)).collect();
+        let waiting: SmallVec<_> = waiting_own.chain(others().filter(waiting)).collect();
         let is_durable = self.tally.has_counted(own);
         let has_copy = is_durable || waiting.contains(&own);
         let have_all = missed.is_empty() && waiting.is_empty();

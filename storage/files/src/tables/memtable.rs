@@ -108,6 +108,7 @@ impl Memtable {
         let mut entries = Vec::with_capacity(changes.len());
         changes.chunks(GROUP_ENTRIES).for_each(|group| self.copy(group, &mut entries));
         let bytes = entries.iter().map(|entry| entry.bytes.len() + OVERHEAD_BYTES).sum::<usize>();
+        self.prefetch_replaced(&entries);
         let mut contents = self.contents_mut();
         contents.unsorted.extend_from_slice(&entries);
         for entry in entries {
@@ -137,6 +138,16 @@ impl Memtable {
         let unsorted = mem::take(&mut self.contents_mut().unsorted);
         sorted.add(unsorted);
         sorted.clone()
+    }
+
+    /// Loads the entries that `new` will probably replace into the processor's cache, and their keys. See
+    /// [`Entry::prefetch`].
+    fn prefetch_replaced(&self, new: &[Entry]) {
+        let contents = self.contents();
+        let find = |hash| contents.newest.find(widened(hash), |other| other.hash == hash);
+        let replaced: Vec<&Entry> = new.iter().filter_map(|entry| find(entry.hash)).collect();
+        let ends = replaced.iter().flat_map(|entry| [entry.key().first(), entry.key().last()]);
+        black_box(ends.flatten().fold(0, |all, byte| all ^ byte));
     }
 
     /// Copies changes, and adds their entries to `entries`.

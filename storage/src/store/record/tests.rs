@@ -12,7 +12,7 @@ fn record(change: &DigestChange) -> KeyRecord {
 
 fn record_of(change: &DigestChange, is_gone: bool) -> KeyRecord {
     let standing = Standing { incomplete: false, replication: 3, era: Era(1) };
-    KeyRecord::new(&key(), change, standing, &SiblingSet::default(), is_gone)
+    KeyRecord::new(&key(), change, standing, &SiblingSet::default(), is_gone, &mut BytesMut::new())
 }
 
 #[test]

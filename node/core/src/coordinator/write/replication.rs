@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quoit_ring::NodeId;
+use smallvec::SmallVec;
 
 use super::WriteOperation;
 use crate::peer::{PeerMerge, WireValue, wire_values};
@@ -13,9 +14,10 @@ impl WriteOperation {
     /// replicas usually have the earlier ones. A replica that does not answers `Lacks` (see `lacking_values`).
     pub(super) fn replicate(&mut self, set: &Bytes, turn: &mut Turn<'_>) {
         let own = turn.own();
-        let others: Vec<NodeId> = self.tally.primaries().filter(|node| *node != own).collect();
+        let others: SmallVec<[NodeId; 4]> =
+            self.tally.primaries().filter(|node| *node != own).collect();
         self.sent_set = Some(set.clone());
-        let mut asked = Vec::with_capacity(others.len());
+        let mut asked = SmallVec::<[_; 4]>::new();
         for node in others {
             if !turn.is_reachable(node) {
                 self.tally.refuse(node);
