@@ -59,6 +59,11 @@ pub trait DiskFile: Send {
         self.write_all_at(bytes, offset)
     }
 
+    /// As [`DiskFile::append_at`], with `length` zeros.
+    fn append_zeros(&mut self, length: usize, offset: u64) -> io::Result<()> {
+        self.append_at(&vec![0; length], offset)
+    }
+
     /// Extends the file to `length` with zeros, and reserves the space. Later writes inside it then need no space,
     /// and change no metadata. After an error the file has its old length, and takes no more space than before.
     fn allocate(&mut self, length: u64) -> io::Result<()>;

@@ -226,6 +226,10 @@ impl DiskFile for OpenFile {
         self.direct.append(&self.file, bytes, offset)
     }
 
+    fn append_zeros(&mut self, length: usize, offset: u64) -> io::Result<()> {
+        self.direct.append_zeros(&self.file, length, offset)
+    }
+
     /// If the file system cannot reserve space, this only sets the file's length. A later write may then find the
     /// disk full, as on a copy-on-write file system.
     fn allocate(&mut self, length: u64) -> io::Result<()> {

@@ -398,10 +398,9 @@ impl SpareKeeper {
             Some(end) => (self.disk.open(FILLING)?, end),
             None => (self.take_file()?, 0),
         };
-        let zeros = vec![0; FILL_BYTES.min(self.segment_bytes) as usize];
         for _ in 0..FILLS_MAX {
             let size = FILL_BYTES.min(self.segment_bytes - at);
-            file.append_at(&zeros[..size as usize], at)?;
+            file.append_zeros(size as usize, at)?;
             // Sync in small portions, so that the log's own syncs do not wait for one large one.
             file.sync_data()?;
             at += size;

@@ -10,11 +10,15 @@ use std::cell::Cell;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
 
 /// Alignment of the offset, the length and the memory of a direct write. A multiple of all usual sector sizes.
 const BLOCK_BYTES: usize = 4_096;
 /// Maximum size of one write. It bounds the buffer.
 const WRITE_BYTES_MAX: usize = 2 << 20;
+
+/// The source of all writes of zeros. A new buffer for each write would push everything else out of the processor's cache.
+static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; WRITE_BYTES_MAX + BLOCK_BYTES]);
 
 /// The direct writes to one file.
 #[derive(Default)]
@@ -59,6 +63,27 @@ impl DirectWrites {
         Ok(())
     }
 
+    /// See [`DiskFile::append_zeros`](quoit_storage::disk::DiskFile::append_zeros).
+    pub(super) fn append_zeros(
+        &mut self,
+        file: &File,
+        length: usize,
+        offset: u64,
+    ) -> io::Result<()> {
+        let is_one_write = length <= WRITE_BYTES_MAX
+            && length.is_multiple_of(BLOCK_BYTES)
+            && offset.is_multiple_of(BLOCK_BYTES as u64);
+        if is_one_write && !self.is_refused {
+            self.last.set(None);
+            if write_directly(file, &self.is_on, &ZEROS[alignment_of(&ZEROS)..][..length], offset)?
+            {
+                return Ok(());
+            }
+            self.is_refused = true;
+        }
+        self.append(file, &vec![0; length], offset)
+    }
+
     /// Returns `false` if these bytes cannot be written directly.
     fn try_append(&mut self, file: &File, bytes: &[u8], offset: u64) -> io::Result<bool> {
         let LastWrite { file_bytes, mut tail, .. } = match self.last.take() {
@@ -75,16 +100,9 @@ impl DirectWrites {
         blocks[..tail.len()].copy_from_slice(&tail);
         blocks[tail.len()..filled].copy_from_slice(bytes);
         blocks[filled..].fill(0);
-        let switched = if self.is_on.get() { Ok(()) } else { set_direct(file, true) };
-        self.is_on.set(switched.is_ok());
-        match switched.and_then(|()| file.write_all_at(blocks, start)) {
-            Ok(()) => {}
-            // The file system has no direct writes, or needs another alignment.
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-                self.is_refused = true;
-                return Ok(false);
-            }
-            Err(error) => return Err(error),
+        if !write_directly(file, &self.is_on, blocks, start)? {
+            self.is_refused = true;
+            return Ok(false);
         }
         tail.clear();
         tail.extend_from_slice(&blocks[filled - filled % BLOCK_BYTES..filled]);
@@ -105,6 +123,18 @@ impl DirectWrites {
     }
 }
 
+/// Writes aligned blocks. `is_on` is [`DirectWrites::is_on`]. Returns `false` if the file system has no direct writes, or
+/// needs another alignment.
+fn write_directly(file: &File, is_on: &Cell<bool>, blocks: &[u8], offset: u64) -> io::Result<bool> {
+    let switched = if is_on.get() { Ok(()) } else { set_direct(file, true) };
+    is_on.set(switched.is_ok());
+    match switched.and_then(|()| file.write_all_at(blocks, offset)) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 /// Splits an append into writes, each with its offset. Every write but the last ends at the end of a block: after a crash
 /// between two writes, the log recognises a torn record only by a sector that is entirely unwritten.
 fn parts(bytes: &[u8], offset: u64) -> impl Iterator<Item = (u64, &[u8])> {
@@ -119,8 +149,14 @@ fn aligned(buffer: &mut Vec<u8>, length: usize) -> &mut [u8] {
     if buffer.len() < length + BLOCK_BYTES {
         *buffer = vec![0; length.next_power_of_two() + BLOCK_BYTES];
     }
+    let start = alignment_of(buffer);
+    &mut buffer[start..][..length]
+}
+
+/// Number of bytes before the first one whose address is a multiple of [`BLOCK_BYTES`].
+fn alignment_of(buffer: &[u8]) -> usize {
     let address = buffer.as_ptr().addr();
-    &mut buffer[address.next_multiple_of(BLOCK_BYTES) - address..][..length]
+    address.next_multiple_of(BLOCK_BYTES) - address
 }
 
 #[cfg(target_os = "linux")]
@@ -158,6 +194,23 @@ mod tests {
         let ends = parts(&bytes, 56).map(|(offset, part)| offset as usize + part.len());
         let expected = [WRITE_BYTES_MAX, 2 * WRITE_BYTES_MAX, 2 * WRITE_BYTES_MAX + 56];
         assert_eq!(ends.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn zeros_replace_old_bytes_and_later_appends_do_not_bring_them_back() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut file = FileDisk::open(directory.path()).unwrap().create("file").unwrap();
+        file.write_all_at(&vec![1; 3 * WRITE_BYTES_MAX], 0).unwrap();
+        let mut end = 0;
+        for length in [BLOCK_BYTES, WRITE_BYTES_MAX, WRITE_BYTES_MAX + BLOCK_BYTES, 7, BLOCK_BYTES]
+        {
+            file.append_zeros(length, end as u64).unwrap();
+            end += length;
+        }
+        file.append_at(&[2], end as u64).unwrap();
+        let bytes = std::fs::read(directory.path().join("file")).unwrap();
+        assert_eq!(bytes.iter().position(|byte| *byte != 0), Some(end));
+        assert_eq!((bytes[end], bytes.len()), (2, 3 * WRITE_BYTES_MAX));
     }
 
     proptest! {
