@@ -15,6 +15,9 @@ const TABLES_IN_MEMORY: u64 = 5;
 const CROWDED_MEMTABLE_BYTES: u64 = 32 << 20;
 /// Size of the row cache if `memory_mib` is not set.
 const ROW_CACHE_BYTES: u64 = 128 << 20;
+/// The memory that `memory_mib` leaves for the row cache, divided by the part of it that goes to the cache of heads. Both
+/// caches then hold about the same number of keys if the values have 100 bytes.
+const HEADS_DIVISOR: u64 = 4;
 /// Memory that the default row cache leaves for the program itself.
 const PROGRAM_BYTES: u64 = 32 << 20;
 
@@ -86,6 +89,11 @@ impl MemoryBounds {
     pub(super) fn row_cache_beside(&self, memtable: u64, caches: u64) -> u64 {
         let others = TABLES_IN_MEMORY * memtable + caches + PROGRAM_BYTES;
         self.limit.map_or(ROW_CACHE_BYTES, |limit| whole_mib((limit / 2).saturating_sub(others)))
+    }
+
+    /// The part of a default row cache that goes to the cache of heads, if that has its default size too.
+    pub(super) fn heads_within(&self, row_cache: u64) -> u64 {
+        self.limit.map_or(0, |_| whole_mib(row_cache / HEADS_DIVISOR))
     }
 
     /// Whether memtables and caches of these sizes leave half of the memory for the rest.

@@ -69,6 +69,7 @@ pub(super) fn read(
     let mib = |bytes: u64| i64::try_from(bytes >> 20).unwrap_or(i64::MAX);
     let block_cache_bytes =
         positive(section, "block_cache_mib", 1..=1_048_576, mib(memory.block_cache)) << 20;
+    let is_head_cache_set = section.has("head_cache_mib");
     let head_cache_bytes =
         positive(section, "head_cache_mib", 1..=1_048_576, mib(memory.heads)) << 20;
     // The default of the row cache depends on the memtable. If the size is set, the memtable's default depends on it.
@@ -88,6 +89,10 @@ pub(super) fn read(
         true => row_cache_bytes,
         false => memory.row_cache_beside(memtable_bytes, caches),
     };
+    let more_heads = match is_head_cache_set || is_row_cache_set {
+        true => 0,
+        false => memory.heads_within(row_cache_bytes),
+    };
     let snapshots = section.text("snapshot_directory");
     let snapshots = non_empty(section, "snapshot_directory", snapshots);
     let words = [("group", Durability::Group), ("periodic", Durability::Periodic)];
@@ -96,8 +101,8 @@ pub(super) fn read(
         periodic_interval_ms: positive(section, "periodic_interval_ms", 1..=60_000, 100),
         memtable_bytes,
         block_cache_bytes,
-        row_cache_bytes,
-        head_cache_bytes,
+        row_cache_bytes: row_cache_bytes - more_heads,
+        head_cache_bytes: head_cache_bytes + more_heads,
         segment_bytes: positive(section, "segment_mib", 1..=1_024, 64) << 20,
         snapshot_directory: snapshots.map(|text| directory.join(text)),
     }

@@ -14,10 +14,22 @@ fn sizes(environment: &[(&str, &str)]) -> (u64, u64) {
 #[test]
 fn the_row_cache_takes_the_rest_and_the_memtable_yields_to_one_that_is_set() {
     assert_eq!(sizes(&[]), (128, 128));
-    assert_eq!(sizes(&[MEMORY]), (290, 102));
+    assert_eq!(sizes(&[MEMORY]), (218, 102));
     assert_eq!(sizes(&[MEMORY, ("QUOIT_STORAGE_BLOCK_CACHE_MIB", "800")]), (0, 32));
     assert_eq!(sizes(&[MEMORY, (ROW_CACHE, "0")]), (0, 102));
     assert_eq!(sizes(&[MEMORY, (ROW_CACHE, "632")]), (632, 40));
+}
+
+#[test]
+fn heads_get_a_quarter_of_the_rest_unless_one_of_the_two_caches_is_set() {
+    let heads_and_rows = |environment: &[(&str, &str)]| {
+        let storage = with(environment).unwrap().storage;
+        (storage.head_cache_bytes >> 20, storage.row_cache_bytes >> 20)
+    };
+    assert_eq!(heads_and_rows(&[]), (64, 128));
+    assert_eq!(heads_and_rows(&[MEMORY]), (64 + 72, 290 - 72));
+    assert_eq!(heads_and_rows(&[MEMORY, (ROW_CACHE, "200")]), (64, 200));
+    assert_eq!(heads_and_rows(&[MEMORY, ("QUOIT_STORAGE_HEAD_CACHE_MIB", "32")]), (32, 322));
 }
 
 #[test]
