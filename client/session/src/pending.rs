@@ -175,9 +175,9 @@ impl Pending {
         self.phase == Phase::InFlight && !self.open.is_empty()
     }
 
-    /// When to ask a second node as well, if the first one is asked at `now` and does not answer. The deadline if no
-    /// second node may be asked.
-    pub(crate) fn hedge_at(&self, now: Instant) -> Instant {
+    /// When to ask a second node, with a hedge or a repetition, if the first one is asked at `now` and does not answer.
+    /// The deadline if no second node may be asked.
+    pub(crate) fn second_node_at(&self, now: Instant) -> Instant {
         if self.operation.request.is_hedged() && self.may_retry_now() {
             now.plus_us(self.hedge_after_us())
         } else if self.is_repeatable_write() && self.may_retry_now() {

@@ -220,7 +220,7 @@ impl Session {
             // this attempt was not sent.
             pending.uncertain += 1;
         }
-        let timer = pending.hedge_at(now);
+        let timer = pending.second_node_at(now);
         self.set_operation_timer(id, timer);
         self.attempts
             .insert(request, Attempt { operation: id, node, link, sent: now, is_penalised: false });

@@ -317,7 +317,7 @@ impl Session {
                 unreachable!("an operation that waits for a node has no timer but its deadline")
             }
             Phase::BackingOff { .. } | Phase::Queued => self.dispatch(now, id, effects),
-            Phase::InFlight => self.on_hedge_due(now, id, effects),
+            Phase::InFlight => self.on_second_node_due(now, id, effects),
         }
     }
 

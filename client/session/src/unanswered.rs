@@ -8,8 +8,9 @@ use crate::{Effect, Instant, OperationId, Session};
 const TIMEOUT_AGE_US_MIN: u64 = 250_000;
 
 impl Session {
-    /// Sends a hedge, because an attempt has been unanswered for long. The first node may still answer.
-    pub(crate) fn on_hedge_due(
+    /// Asks a second node, because an attempt has been unanswered for long. If the operation is hedged, the first node
+    /// may still answer.
+    pub(crate) fn on_second_node_due(
         &mut self,
         now: Instant,
         id: OperationId,
@@ -29,7 +30,7 @@ impl Session {
             && open > 0
         {
             pending.phase = Phase::InFlight;
-            let timer = pending.hedge_at(now);
+            let timer = pending.second_node_at(now);
             self.set_operation_timer(id, timer);
         }
     }
@@ -51,8 +52,8 @@ impl Session {
     }
 
     /// Repeats a change of a key or the creation of a table at another node, as if the connection to the silent one
-    /// were lost. Unlike after a hedge, the first answer no longer counts: it might say that a condition is false, and
-    /// the second node might make the change afterwards.
+    /// were lost. The first node's answer is ignored. Otherwise the client might report a false condition, and the
+    /// second node might still make the change.
     fn leave_silent_node(&mut self, now: Instant, id: OperationId, effects: &mut Vec<Effect>) {
         let pending = &self.operations[&id];
         let mut up = self.peers.nodes.iter().filter(|(_, peer)| peer.up().is_some());
