@@ -12,13 +12,14 @@ use super::failure::{Failure, caught};
 use super::files::Flushed;
 use super::key_filter::KeyFilter;
 use super::memtable::{Entry, Merged};
+use super::row_cache::FlushedRow;
 use super::view::Closed;
 use super::{COLLECT_ALL, NUMBERS_START, Tables};
 
 /// Size of a memtable divided by that of the index and the filter in its table file.
 const OVERHEAD_DIVISOR: u64 = 8;
-/// Number of entries that a flush loads from memory together.
-const PREFETCHED_ENTRIES: usize = 32;
+/// Size of the entries that a flush loads from memory together. They fit into the processor's cache.
+const GROUP_BYTES: usize = 256 << 10;
 
 impl Tables {
     /// Writes the oldest closed memtable to new files, which take its place in the view.
@@ -32,15 +33,14 @@ impl Tables {
         let rows = self.rows.update();
         let tables = caught(|| {
             let entries: Vec<&Entry> = Merged::new(&sorted, &[], None).collect();
-            let items = entries
-                .chunks(PREFETCHED_ENTRIES)
-                .inspect(|entries| Entry::prefetch(entries))
-                .flatten()
-                .inspect(|entry| {
-                    let hash = Builder::get_hash(entry.key());
-                    keys.add(hash);
-                    rows.set(entry.key(), hash, entry.value());
+            let items = groups(&entries)
+                .inspect(|group| {
+                    Entry::prefetch(group);
+                    let flushed: Vec<FlushedRow<'_>> = group.iter().copied().map(row_of).collect();
+                    flushed.iter().for_each(|row| keys.add(row.hash));
+                    rows.set(flushed);
                 })
+                .flatten()
                 .map(|entry| Ok(item_of(entry, NUMBERS_START + last.0)));
             let (tables, _) = self.tree.flush_to_tables(items)?.unwrap_or_default();
             self.tree.register_tables(&tables, None, None, &[], COLLECT_ALL)?;
@@ -51,6 +51,23 @@ impl Tables {
         run.succeed();
         Ok(())
     }
+}
+
+/// Splits entries into groups of about [`GROUP_BYTES`].
+fn groups<'a>(entries: &'a [&'a Entry]) -> impl Iterator<Item = &'a [&'a Entry]> {
+    let mut bytes = 0;
+    entries.chunk_by(move |entry, _| {
+        bytes += entry.memory_bytes();
+        let has_room = bytes < GROUP_BYTES;
+        if !has_room {
+            bytes = 0;
+        }
+        has_room
+    })
+}
+
+fn row_of(entry: &Entry) -> FlushedRow<'_> {
+    FlushedRow { key: entry.key(), hash: Builder::get_hash(entry.key()), value: entry.value() }
 }
 
 /// An entry as lsm-tree stores it.

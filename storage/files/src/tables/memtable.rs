@@ -53,6 +53,11 @@ impl Entry {
         (!self.is_removal).then(|| &self.bytes[usize::from(self.key_bytes)..])
     }
 
+    /// The memory that the entry takes in a memtable.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes.len() + OVERHEAD_BYTES
+    }
+
     /// Loads the bytes of entries into the processor's cache. The processor waits for all of them at once here. With
     /// other work in between, it would wait for each entry in turn.
     pub(super) fn prefetch(entries: &[&Entry]) {
@@ -107,7 +112,7 @@ impl Memtable {
         // Copy before locking the contents: readers then wait for the hash table only.
         let mut entries = Vec::with_capacity(changes.len());
         changes.chunks(GROUP_ENTRIES).for_each(|group| self.copy(group, &mut entries));
-        let bytes = entries.iter().map(|entry| entry.bytes.len() + OVERHEAD_BYTES).sum::<usize>();
+        let bytes = entries.iter().map(Entry::memory_bytes).sum::<usize>();
         self.prefetch_replaced(&entries);
         let mut contents = self.contents_mut();
         contents.unsorted.extend_from_slice(&entries);

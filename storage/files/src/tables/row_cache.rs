@@ -19,6 +19,8 @@ use self::shard::Shard;
 
 /// Maximum size of a shard. Each shard has its own lock, so that threads rarely wait for each other.
 const SHARD_BYTES: u64 = 16 << 20;
+/// Maximum number of rows that a flush updates under one lock. Gets of the same shard wait meanwhile.
+const LOCKED_ROWS_MAX: usize = 16;
 
 /// Rows by their keys, with a limit on their total size. Callers pass each key with a hash of it.
 pub(super) struct RowCache {
@@ -33,6 +35,14 @@ pub(super) struct Generation(u64);
 
 /// The changes of one flush.
 pub(super) struct Update<'a>(&'a RowCache);
+
+/// An entry that a flush writes.
+pub(super) struct FlushedRow<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) hash: u64,
+    /// `None` for a removal.
+    pub(super) value: Option<&'a [u8]>,
+}
 
 impl RowCache {
     /// An empty cache, which takes memory as it fills. With 0 bytes it keeps nothing.
@@ -75,22 +85,36 @@ impl RowCache {
     }
 
     fn shard(&self, hash: u64) -> MutexGuard<'_, Shard> {
-        // A shard uses the lower 48 bits.
-        lock(&self.shards[((hash >> 48) as usize * self.shards.len()) >> 16])
+        lock(&self.shards[self.shard_index(hash)])
+    }
+
+    /// The index of a key's shard ascends with the key's hash. A shard uses the lower 48 bits.
+    fn shard_index(&self, hash: u64) -> usize {
+        ((hash >> 48) as usize * self.shards.len()) >> 16
     }
 }
 
 impl Update<'_> {
-    /// Notes a flushed entry; `None` is a removal. A new key is kept only while there is room, so that writes do not
+    /// Notes flushed entries, whose keys all differ. A new key is kept only while there is room, so that writes do not
     /// push out the rows that are read.
-    pub(super) fn set(&self, key: &[u8], hash: u64, value: Option<&[u8]>) {
-        let mut shard = self.0.shard(hash);
-        match value {
-            Some(value) if shard.has_room(key, value) || shard.get(key, hash).is_some() => {
-                shard.put(key, hash, value);
+    ///
+    /// The rows are scattered over the whole cache. So those of one shard are loaded from memory together.
+    pub(super) fn set(&self, mut rows: Vec<FlushedRow<'_>>) {
+        let shard_of = |row: &FlushedRow<'_>| self.0.shard_index(row.hash);
+        rows.sort_unstable_by_key(|row| row.hash);
+        let of_shards = rows.chunk_by(|one, other| shard_of(one) == shard_of(other));
+        for group in of_shards.flat_map(|rows| rows.chunks(LOCKED_ROWS_MAX)) {
+            let mut shard = self.0.shard(group[0].hash);
+            shard.prefetch(group.iter().map(|row| row.hash));
+            for &FlushedRow { key, hash, value } in group {
+                match value {
+                    Some(value) if shard.has_room(key, value) || shard.get(key, hash).is_some() => {
+                        shard.put(key, hash, value);
+                    }
+                    Some(_) => {}
+                    None => shard.remove(key, hash),
+                }
             }
-            Some(_) => {}
-            None => shard.remove(key, hash),
         }
     }
 }
@@ -107,7 +131,12 @@ mod tests {
 
     fn flush(cache: &RowCache, keys: impl Iterator<Item = u32>, value: Option<&[u8]>) {
         let update = cache.update();
-        keys.map(u32::to_be_bytes).for_each(|key| update.set(&key, xxh3_64(&key), value));
+        let keys: Vec<_> = keys.map(u32::to_be_bytes).collect();
+        for keys in keys.chunks(100) {
+            update.set(
+                keys.iter().map(|key| FlushedRow { key, hash: xxh3_64(key), value }).collect(),
+            );
+        }
     }
 
     fn keep(cache: &RowCache, key: u32, value: &[u8], read_in: Generation) {
@@ -143,6 +172,18 @@ mod tests {
         assert!(get(&cache, 1).is_some() && get(&cache, 19_999).is_none());
         flush(&cache, 0..1, Some(&[3; 200]));
         assert_eq!(get(&cache, 0), Some(vec![3; 200].into()));
+    }
+
+    #[test]
+    fn one_flush_updates_and_removes_rows_in_all_shards() {
+        let cache = RowCache::new(3 * SHARD_BYTES);
+        flush(&cache, 0..1_000, Some(b"old"));
+        flush(&cache, 0..400, Some(b"newer"));
+        flush(&cache, 400..800, None);
+        for key in 0..1_000 {
+            let expected = [Some("newer"), None, Some("old")][key as usize / 400];
+            assert_eq!(get(&cache, key), expected.map(Bytes::from), "{key}");
+        }
     }
 
     #[test]

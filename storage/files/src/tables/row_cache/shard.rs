@@ -9,6 +9,7 @@
 //! a slot: 16 bits of the key's hash | 48 bits of the row's position
 //! ```
 
+use std::hint::black_box;
 use std::ops::Range;
 
 /// Maximum size of a key and its value. A larger row fills a block of its file, so the cache of blocks suits it.
@@ -59,6 +60,15 @@ impl Shard {
         self.find(key, hash).map(|found| &self.buffer[found.value])
     }
 
+    /// Loads the buckets of keys, and then the beginnings of their rows, into the processor's cache. The processor waits
+    /// for all of them at once here.
+    pub(super) fn prefetch(&self, hashes: impl Iterator<Item = u64> + Clone) {
+        let slots = hashes.clone().filter_map(|hash| self.bucket(hash).next());
+        black_box(slots.fold(0, |all, slot| all ^ self.slots[slot]));
+        let rows = hashes.filter_map(|hash| self.candidates(hash).next());
+        black_box(rows.fold(0, |all, (_, row)| all ^ self.buffer[row]));
+    }
+
     /// Whether a new row would overwrite no other one.
     pub(super) fn has_room(&self, key: &[u8], value: &[u8]) -> bool {
         let length = (HEADER_BYTES + key.len() + value.len()) as u64;
@@ -91,16 +101,20 @@ impl Shard {
     }
 
     fn find(&self, key: &[u8], hash: u64) -> Option<Found> {
-        self.bucket(hash).find_map(|slot| {
-            let (tag, position) = (self.slots[slot] >> POSITION_BITS, self.position_in(slot));
-            if tag != tag_of(hash) || position < self.start {
-                return None;
-            }
-            let row = (position % self.capacity) as usize;
+        self.candidates(hash).find_map(|(slot, row)| {
             let length = |at| u16::from_le_bytes([self.buffer[at], self.buffer[at + 1]]);
             let value = row + HEADER_BYTES + usize::from(length(row));
             (self.buffer[row + HEADER_BYTES..value] == *key)
                 .then(|| Found { slot, value: value..value + usize::from(length(row + 2)) })
+        })
+    }
+
+    /// The slots that may belong to a key, each with the offset of its row in [`Shard::buffer`].
+    fn candidates(&self, hash: u64) -> impl Iterator<Item = (usize, usize)> {
+        self.bucket(hash).filter_map(move |slot| {
+            let (tag, position) = (self.slots[slot] >> POSITION_BITS, self.position_in(slot));
+            (tag == tag_of(hash) && position >= self.start)
+                .then(|| (slot, (position % self.capacity) as usize))
         })
     }
 
