@@ -1,20 +1,20 @@
 //! Clients: the sessions of the client library on simulated connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use quoit_core::{ConnectionId, Event as CoreEvent};
 use quoit_protocol::members::ANNOUNCED_RECORD;
 use quoit_protocol::{ClientRequest, ClientResponse, RecordAnswer};
-use quoit_ring::{ClusterId, ClusterRecord, ConflictPolicy, HybridTime, WallTime, Zone};
+use quoit_ring::{ClusterId, ClusterRecord, ConflictPolicy, HybridTime, TableId, WallTime, Zone};
 use quoit_session::{
     Configuration, Effect, Event as SessionEvent, Instant, LinkFailure, LinkId, Seed, Session,
 };
 
 use super::{Event, World, read_frame};
 use crate::invariants::reads;
-use crate::plan::{Datacenters, Schedule, Table, stream};
+use crate::plan::{Datacenters, Schedule, stream};
 use quoit_core::random::Random;
 
 /// Maximum number of operations that a client has in progress.
@@ -30,6 +30,8 @@ struct Link {
     /// Arrival time of the last message to the node, and of the last answer: later ones arrive no
     /// earlier.
     arrived_us: [u64; 2],
+    /// The unanswered reads of `register` tables, by their request ids.
+    register_reads: BTreeSet<u64>,
 }
 
 pub(crate) struct Client {
@@ -117,7 +119,8 @@ impl World {
     fn connect(&mut self, client: usize, link: LinkId, node: usize) {
         self.next_connection += 1;
         let connection = ConnectionId(self.next_connection);
-        let entry = Link { node, connection, open: false, arrived_us: [0; 2] };
+        let register_reads = BTreeSet::new();
+        let entry = Link { node, connection, open: false, arrived_us: [0; 2], register_reads };
         self.clients[client].links.insert(link, entry);
         let at_us = self.time_us + 2 * self.hop_us(client, node);
         self.queue.push(at_us, Event::ClientOpened { client: client as u16, link });
@@ -169,8 +172,22 @@ impl World {
         if let ClientRequest::ChangeTables(asked) = &message {
             self.note_change(node, &asked.change);
         }
+        if let ClientRequest::Get(get) = &message
+            && self.is_register(node, get.head.table)
+        {
+            let entry =
+                self.clients[client].links.get_mut(&link).expect("a connection has its link");
+            entry.register_reads.insert(frame.request);
+        }
         let (request, rights) = (frame.request, Arc::clone(&self.rights));
         self.handle(node, CoreEvent::Client { connection, request, message, rights });
+    }
+
+    /// Whether a table has the policy `register`, according to the record of a node.
+    fn is_register(&self, node: usize, table: TableId) -> bool {
+        let record = self.machines[node].process.as_ref().and_then(|it| it.core.record());
+        let table = record.and_then(|record| record.table_by_id(table));
+        table.is_some_and(|table| table.options.policy == ConflictPolicy::Register)
     }
 
     pub(super) fn send_response(
@@ -182,10 +199,12 @@ impl World {
         let Some(&(client, link)) = self.connections.get(&connection) else { return };
         let node = self.clients[client].node_of(link);
         let mut at_us = self.time_us + self.hop_us(client, node);
-        self.judge_expiry(node, message);
         let entry = self.clients[client].links.get_mut(&link).expect("a connection has its link");
+        let is_register_read =
+            !matches!(message, ClientResponse::Traced(_)) && entry.register_reads.remove(&request);
         at_us = at_us.max(entry.arrived_us[1]);
         entry.arrived_us[1] = at_us;
+        self.judge_expiry(node, message, is_register_read);
         let mut frame = BytesMut::new();
         message.put(request, &mut frame);
         self.queue.push(at_us, Event::ToClient { connection, frame });
@@ -207,11 +226,10 @@ impl World {
     }
 
     /// Checks that a node returns no value that has expired by its own corrected clock.
-    fn judge_expiry(&mut self, node: usize, message: &ClientResponse) {
+    fn judge_expiry(&mut self, node: usize, message: &ClientResponse, is_register_read: bool) {
         let ClientResponse::Got(got) = message else { return };
         // A round judges expiry before it waits for the replicas. Invariants 21 and 25 cover its answers.
-        let is_register = |table: &Table| table.policy == ConflictPolicy::Register;
-        if got.repaired && self.schedule.tables.iter().any(is_register) {
+        if got.repaired && is_register_read {
             return;
         }
         let machine = &self.machines[node];
