@@ -15,8 +15,8 @@ const TABLES_IN_MEMORY: u64 = 5;
 const CROWDED_MEMTABLE_BYTES: u64 = 32 << 20;
 /// Size of the row cache if `memory_mib` is not set.
 const ROW_CACHE_BYTES: u64 = 128 << 20;
-/// The memory that `memory_mib` leaves for the row cache, divided by the part of it that goes to the cache of heads. Both
-/// caches then hold about the same number of keys if the values have 100 bytes.
+/// The head cache gets the size of the default row cache divided by this number. Both caches then hold about the same
+/// number of keys if the values have 100 bytes.
 const HEADS_DIVISOR: u64 = 4;
 /// Memory that the default row cache leaves for the program itself.
 const PROGRAM_BYTES: u64 = 32 << 20;
@@ -91,7 +91,7 @@ impl MemoryBounds {
         self.limit.map_or(ROW_CACHE_BYTES, |limit| whole_mib((limit / 2).saturating_sub(others)))
     }
 
-    /// The part of a default row cache that goes to the cache of heads, if that has its default size too.
+    /// The part of a default row cache of this size that goes to the head cache.
     pub(super) fn heads_within(&self, row_cache: u64) -> u64 {
         self.limit.map_or(0, |_| whole_mib(row_cache / HEADS_DIVISOR))
     }
