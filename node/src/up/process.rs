@@ -21,7 +21,7 @@ const LAST_LINES_MAX: usize = 12;
 /// For how many milliseconds a node keeps freed memory before it returns it to the operating system. Under load, it needs
 /// the memory of a flushed table again within seconds. The allocator reads this before the program begins, so it can only
 /// be in the environment. The systemd units set it too.
-const PURGE_DELAY: (&str, &str) = ("MIMALLOC_PURGE_DELAY", "60000");
+const PURGE_DELAY: (&str, &str) = ("MIMALLOC_PURGE_DELAY", "10000");
 
 /// An order to all processes that this program has started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
