@@ -315,7 +315,8 @@ fn an_old_copy_of_a_disk_is_recognised_and_refilled() {
 fn damaged_tables_are_found_and_rebuilt_and_never_read() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let directory = scratch.path().join("data");
-    let settings = [("QUOIT_STORAGE_MEMTABLE_MIB", "1"), ("QUOIT_STORAGE_BLOCK_CACHE_MIB", "1")];
+    // The import fills several memtables, but too few for a compaction, which might meet the damage before the scrub.
+    let settings = [("QUOIT_STORAGE_MEMTABLE_MIB", "2"), ("QUOIT_STORAGE_BLOCK_CACHE_MIB", "1")];
     let up = Up::start_with(&directory, free_base_port(), &settings);
     let file = unicode_data(scratch.path());
     let file_name = file.to_str().expect("text");
@@ -324,7 +325,7 @@ fn damaged_tables_are_found_and_rebuilt_and_never_read() {
     let (struck, process) = up.nodes[1].clone();
     signal("-KILL", process);
     up.wait_for(&format!("{struck} died"));
-    let table = largest_table(&directory.join(&struck).join("data"));
+    let table = oldest_table(&directory.join(&struck).join("data"));
     let mut bytes = fs::read(&table).expect("readable");
     // Do not damage the end of the file: opening the tables would notice that, and rebuild all of them.
     let end = bytes.len().saturating_sub(bytes.len() / 4);
@@ -381,18 +382,10 @@ fn copy_directory(from: &Path, to: &Path) {
     }
 }
 
-/// The largest file of a node's sorted tables.
-fn largest_table(data: &Path) -> PathBuf {
-    let mut found: Vec<(u64, PathBuf)> = Vec::new();
-    let mut directories = vec![data.join("tables")];
-    while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(directory).expect("it is there").map(|it| it.expect("an entry")) {
-            let metadata = entry.metadata().expect("its size");
-            match metadata.is_dir() {
-                true => directories.push(entry.path()),
-                false => found.push((metadata.len(), entry.path())),
-            }
-        }
-    }
-    found.into_iter().max().expect("there are tables").1
+/// The oldest file of a node's sorted tables. The newest one may be unfinished, and the node then deletes it at its start.
+fn oldest_table(data: &Path) -> PathBuf {
+    let folder = data.join("tables/tables");
+    let entries = fs::read_dir(&folder).expect("it is there").map(|it| it.expect("an entry"));
+    let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u64>().ok());
+    folder.join(numbers.min().expect("there are tables").to_string())
 }
