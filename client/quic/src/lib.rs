@@ -29,16 +29,25 @@ pub const LOOPBACK_PACKET_BYTES_MAX: u16 = 6_400;
 pub const RECEIVED_PACKET_BYTES_MAX: u16 = 6_500;
 /// Maximum size of a packet elsewhere, in an Ethernet frame.
 const PACKET_BYTES_MAX: u16 = 1_452;
-/// Bytes that a new connection on loopback may send before the first acknowledgement: ten packets (RFC 9002,
-/// section 7.2).
-const LOOPBACK_INITIAL_WINDOW_BYTES: u64 = 10 * LOOPBACK_PACKET_BYTES_MAX as u64;
-/// Number of packets that the other side may leave unacknowledged while it has nothing to send. Acknowledgements that
-/// travel with messages cost nothing, but one that is alone costs as much as a small message. Must be well below the
-/// number of packets in the initial congestion window (10), because a sender with a full window waits.
-const UNACKNOWLEDGED_PACKETS_MAX: u32 = 4;
-/// How long the other side may leave packets unacknowledged. This bounds how long a sender with a small congestion
-/// window waits, and how late the loss of a last packet is noticed.
-const ACKNOWLEDGEMENT_DELAY_MAX: Duration = Duration::from_millis(5);
+/// Number of packets that a new connection on loopback may send before the first acknowledgement. Elsewhere it is ten
+/// (RFC 9002, section 7.2).
+const LOOPBACK_INITIAL_WINDOW_PACKETS: u64 = 24;
+
+/// How long the other side may leave packets unacknowledged while it has nothing to send. Acknowledgements that travel
+/// with messages cost nothing, but one that is alone costs as much as a small message.
+struct Unacknowledged {
+    /// Must be well below the number of packets in the initial congestion window, because a sender with a full window
+    /// waits.
+    packets_max: u32,
+    /// Bounds how long a sender with a small congestion window waits, and how late the loss of a last packet is noticed.
+    delay_max: Duration,
+}
+
+impl Unacknowledged {
+    const ON_NETWORKS: Self = Self { packets_max: 4, delay_max: Duration::from_millis(5) };
+    /// Loopback hardly loses packets. So the acknowledgement of a burst of requests waits for their answers.
+    const ON_LOOPBACK: Self = Self { packets_max: 16, delay_max: Duration::from_millis(15) };
+}
 
 /// Creates an endpoint that sends and receives through a UDP socket. `server` has the settings for accepted
 /// connections; `None` accepts none.
@@ -77,21 +86,24 @@ pub fn distant_endpoint(
 pub fn transport(remote: IpAddr) -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport.datagram_receive_buffer_size(None);
-    let mut acknowledgements = AckFrequencyConfig::default();
-    acknowledgements.ack_eliciting_threshold(UNACKNOWLEDGED_PACKETS_MAX.into());
-    acknowledgements.max_ack_delay(Some(ACKNOWLEDGEMENT_DELAY_MAX));
-    transport.ack_frequency_config(Some(acknowledgements));
     let mut packets = MtuDiscoveryConfig::default();
-    if remote.to_canonical().is_loopback() {
+    let unacknowledged = if remote.to_canonical().is_loopback() {
         packets.upper_bound(LOOPBACK_PACKET_BYTES_MAX);
         transport.initial_mtu(LOOPBACK_PACKET_BYTES_MAX);
         let mut congestion = CubicConfig::default();
-        congestion.initial_window(LOOPBACK_INITIAL_WINDOW_BYTES);
+        congestion
+            .initial_window(LOOPBACK_INITIAL_WINDOW_PACKETS * u64::from(LOOPBACK_PACKET_BYTES_MAX));
         transport.congestion_controller_factory(Arc::new(congestion));
+        Unacknowledged::ON_LOOPBACK
     } else {
         packets.upper_bound(PACKET_BYTES_MAX);
-    }
+        Unacknowledged::ON_NETWORKS
+    };
     transport.mtu_discovery_config(Some(packets));
+    let mut acknowledgements = AckFrequencyConfig::default();
+    acknowledgements.ack_eliciting_threshold(unacknowledged.packets_max.into());
+    acknowledgements.max_ack_delay(Some(unacknowledged.delay_max));
+    transport.ack_frequency_config(Some(acknowledgements));
     transport
 }
 
