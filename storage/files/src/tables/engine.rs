@@ -9,8 +9,9 @@ use lsm_tree::table::filter::standard_bloom::Builder;
 use quoit_storage::engine::{Change, Engine, EngineError, EngineSize, Pressure, Sequence};
 
 use super::failure::{caught, contained};
+use super::strategy::strategy;
 use super::view::Closed;
-use super::{COLLECT_ALL, Tables, excision, strategy};
+use super::{COLLECT_ALL, Tables, excision};
 
 /// Number of closed memtables that wait for a flush at which the writer should slow down.
 const SEALED_SLOW: usize = 3;
@@ -124,12 +125,10 @@ impl Engine for Tables {
         let mut run = self.leftovers.begin_compaction(&quiet);
         let running = self.behind.watch(self.views.next_number());
         // A full disk must not be taken for damage, so after an error look whether the tables can be read.
-        let compacted =
-            caught(|| self.tree.compact(Arc::new(strategy()), COLLECT_ALL)).map_err(|failure| {
-                match failure.may_be_damage() && excision::is_due(&self.tree) {
-                    true => failure.of_read(),
-                    false => failure.of_write(),
-                }
+        let compacted = caught(|| self.tree.compact(Arc::new(strategy(&self.tree)), COLLECT_ALL))
+            .map_err(|failure| match failure.may_be_damage() && excision::is_due(&self.tree) {
+                true => failure.of_read(),
+                false => failure.of_write(),
             });
         drop(running);
         if !matches!(compacted, Err(EngineError::Damaged(_))) {

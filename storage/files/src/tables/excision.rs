@@ -31,9 +31,10 @@ use lsm_tree::{AbstractTree, CompressionType, InternalValue, Table, Tree, ValueT
 use quoit_storage::engine::EngineError;
 use xxhash_rust::xxh3::Xxh3Default;
 
+use super::Tables;
 use super::blocks::{BlockEntry, DamagedBlock, Unread, damaged_blocks, read_block, write_block};
 use super::record::sync_parent;
-use super::{Tables, strategy};
+use super::strategy::strategy;
 
 /// Prefix of the rewritten files before they replace the originals. The next open removes files with this name.
 const BESIDE: &str = ".tmp-excised-";
@@ -196,7 +197,7 @@ pub(super) fn is_due(tree: &Tree) -> bool {
 /// The tables that the next compaction reads.
 fn next_inputs(tree: &Tree) -> Vec<Table> {
     let version = tree.current_version();
-    let chosen = strategy().choose(&version, tree.tree_config(), &Default::default());
+    let chosen = strategy(tree).choose(&version, tree.tree_config(), &Default::default());
     let Choice::Merge(input) = chosen else { return Vec::new() };
     version.iter_tables().filter(|table| input.table_ids.contains(&table.id())).cloned().collect()
 }

@@ -12,7 +12,7 @@
 //! | `open`, `guard`, `record` | opening: verify the files, then let lsm-tree open them |
 //! | `reported`, `excision`, `blocks`, `excised` | damage: find it, cut out blocks, compute indexes anew |
 //! | `failure` | classify errors |
-//! | `leftovers`, `write_behind` | help for flushes and compactions |
+//! | `strategy`, `leftovers`, `write_behind` | help for flushes and compactions |
 //! | `held` | the files of one moment, for snapshots |
 //!
 //! # Sequence numbers
@@ -85,6 +85,7 @@ mod record;
 mod reported;
 mod row_cache;
 mod scan;
+mod strategy;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -102,7 +103,7 @@ use std::{
     },
 };
 
-use lsm_tree::{AbstractTree, SeqNo, SequenceNumberCounter, Table, Tree, compaction::Leveled};
+use lsm_tree::{AbstractTree, SeqNo, SequenceNumberCounter, Table, Tree};
 use quoit_storage::engine::{EngineError, Sequence};
 
 use self::{
@@ -128,14 +129,6 @@ const NUMBERS_START: SeqNo = 1 << 32;
 const COLLECT_ALL: SeqNo = SeqNo::MAX;
 /// A number that no version of the tree has.
 const NO_VERSION: u64 = u64::MAX;
-/// Number of files in level 0 that a compaction merges into level 1. Each flush has keys from the whole range, so a
-/// compaction rewrites all of level 1. With more files this happens less often, but a scan looks into all of them.
-const LEVEL_0_FILES: u8 = 12;
-
-/// Chooses the tables of each compaction.
-fn strategy() -> Leveled {
-    Leveled::default().with_l0_threshold(LEVEL_0_FILES)
-}
 
 /// Sorted tables in a directory. Flush and compact them from maintenance threads. The trait
 /// [`Engine`](quoit_storage::engine::Engine) says which thread may call which function.

@@ -17,7 +17,8 @@ use quoit_storage::{
     twin::contract::{self, Step},
 };
 
-use super::{Compression, LEVEL_0_FILES, OpenReport, Tables, TablesError, TablesOptions};
+use super::strategy::{LEVEL_0_FILES_MAX, LEVEL_0_RUNS};
+use super::{Compression, OpenReport, Tables, TablesError, TablesOptions};
 
 mod damage;
 mod excision;
@@ -359,18 +360,34 @@ fn after_a_round_without_work_the_next_compaction_waits_for_a_flush() {
     let (tables, _) = open(directory.path());
     let mut sequence = 0;
     for _ in 0..3 {
-        for _ in 0..LEVEL_0_FILES {
+        for _ in 0..LEVEL_0_RUNS {
             sequence += 1;
             put(&tables, "a", "1", sequence);
             put(&tables, "z", "1", sequence + 1);
             sequence += 1;
             flush_all(&tables);
         }
-        assert_eq!(tables.views.runs_count(), usize::from(LEVEL_0_FILES));
+        assert_eq!(tables.views.runs_count(), usize::from(LEVEL_0_RUNS));
         while tables.compacted.load(Ordering::Relaxed) != tables.views.version() {
             tables.compact().unwrap();
         }
         assert_eq!(tables.views.runs_count(), 0);
+    }
+}
+
+#[test]
+fn files_of_level_0_that_form_few_runs_wait_until_they_are_many() {
+    let directory = tempfile::tempdir().unwrap();
+    let (tables, _) = open(directory.path());
+    tables.insert(vec![change("a", Some("1")), change("z", Some("1"))], Sequence(1)).unwrap();
+    flush_all(&tables);
+    compact_all(&tables);
+    for files in 1..=LEVEL_0_FILES_MAX {
+        let changes = vec![change(vec![b'k', files], Some("1"))];
+        tables.insert(changes, Sequence(1 + u64::from(files))).unwrap();
+        flush_all(&tables);
+        compact_all(&tables);
+        assert_eq!(tables.views.runs_count(), usize::from(files < LEVEL_0_FILES_MAX), "{files}");
     }
 }
 

@@ -181,7 +181,7 @@ fn a_compaction_reports_damage_and_leaves_the_rest_readable() {
     bytes[100] ^= 1;
     fs::write(&path, bytes).unwrap();
     let (tables, _) = open(sample.directory.path());
-    let last = 8 + u64::from(LEVEL_0_FILES);
+    let last = 8 + u64::from(LEVEL_0_RUNS);
     for sequence in 9..=last {
         let changes = vec![change("key", Some("1")), change("kez", Some("1"))];
         tables.insert(changes, Sequence(sequence)).unwrap();

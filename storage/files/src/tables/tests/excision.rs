@@ -37,7 +37,7 @@ fn fill(tables: &Tables, flushes: u64) -> BTreeMap<Bytes, Bytes> {
 fn sample(directory: &Path, compression: Compression) -> (Tables, BTreeMap<Bytes, Bytes>) {
     let options = TablesOptions { compression, ..options() };
     let (tables, _) = Tables::open(&directory.join("tables"), options).unwrap();
-    let expected = fill(&tables, 1 + u64::from(LEVEL_0_FILES));
+    let expected = fill(&tables, 1 + u64::from(LEVEL_0_RUNS));
     (tables, expected)
 }
 
@@ -222,7 +222,7 @@ fn tables_without_damage_have_nothing_to_cut_out() {
 fn a_snapshot_of_rewritten_tables_has_the_right_checksums() {
     let directory = tempfile::tempdir().unwrap();
     let (tables, _) = sample(directory.path(), Compression::Lz4);
-    let newest = directory.path().join(format!("tables/tables/{}", 1 + LEVEL_0_FILES));
+    let newest = directory.path().join(format!("tables/tables/{}", 1 + LEVEL_0_RUNS));
     damage(&newest, 100, u64::MAX >> 1);
     tables.prepare_excision().unwrap().unwrap().commit().unwrap();
     let check = |tables: &Tables| {

@@ -9,7 +9,7 @@ use super::*;
 use crate::tables::{leftovers::list, remove_leftovers};
 
 /// Number of flushes after which a compaction is due.
-const ROUNDS: u64 = LEVEL_0_FILES as u64;
+const ROUNDS: u64 = LEVEL_0_RUNS as u64;
 
 /// While this exists, flushes and compactions write their files, but cannot commit them: there is a folder with the
 /// name of the tree's next version file.
