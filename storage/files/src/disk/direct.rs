@@ -23,13 +23,18 @@ static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; WRITE_BYTES_MAX + BLO
 /// The direct writes to one file.
 #[derive(Default)]
 pub(super) struct DirectWrites {
-    /// Whether the file's descriptor has the flag `O_DIRECT`.
-    is_on: Cell<bool>,
-    /// The file system has refused direct writes.
-    is_refused: bool,
+    flag: DirectFlag,
     /// `None` unless the last access to the file was a direct write.
     last: Cell<Option<LastWrite>>,
     buffer: Vec<u8>,
+}
+
+/// The flag `O_DIRECT` of a file's descriptor.
+#[derive(Default)]
+struct DirectFlag {
+    is_on: Cell<bool>,
+    /// The file system has no direct writes, or needs another alignment.
+    is_refused: bool,
 }
 
 /// The file's length and its last partial block after a direct write. With them, the next one need not read the file.
@@ -45,17 +50,13 @@ impl DirectWrites {
     /// Prepares the file for a read or a write through the page cache.
     pub(super) fn switch_off(&self, file: &File) -> io::Result<()> {
         self.last.set(None);
-        if self.is_on.get() {
-            set_direct(file, false)?;
-            self.is_on.set(false);
-        }
-        Ok(())
+        self.flag.switch_off(file)
     }
 
     /// See [`DiskFile::append_at`](quoit_storage::disk::DiskFile::append_at).
     pub(super) fn append(&mut self, file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
         for (offset, part) in parts(bytes, offset) {
-            if self.is_refused || !self.try_append(file, part, offset)? {
+            if self.flag.is_refused || !self.try_append(file, part, offset)? {
                 self.switch_off(file)?;
                 file.write_all_at(part, offset)?;
             }
@@ -73,13 +74,11 @@ impl DirectWrites {
         let is_one_write = length <= WRITE_BYTES_MAX
             && length.is_multiple_of(BLOCK_BYTES)
             && offset.is_multiple_of(BLOCK_BYTES as u64);
-        if is_one_write && !self.is_refused {
-            self.last.set(None);
-            if write_directly(file, &self.is_on, &ZEROS[alignment_of(&ZEROS)..][..length], offset)?
-            {
-                return Ok(());
-            }
-            self.is_refused = true;
+        self.last.set(None);
+        if is_one_write
+            && self.flag.write(file, &ZEROS[alignment_of(&ZEROS)..][..length], offset)?
+        {
+            return Ok(());
         }
         self.append(file, &vec![0; length], offset)
     }
@@ -100,8 +99,7 @@ impl DirectWrites {
         blocks[..tail.len()].copy_from_slice(&tail);
         blocks[tail.len()..filled].copy_from_slice(bytes);
         blocks[filled..].fill(0);
-        if !write_directly(file, &self.is_on, blocks, start)? {
-            self.is_refused = true;
+        if !self.flag.write(file, blocks, start)? {
             return Ok(false);
         }
         tail.clear();
@@ -123,15 +121,26 @@ impl DirectWrites {
     }
 }
 
-/// Writes aligned blocks. `is_on` is [`DirectWrites::is_on`]. Returns `false` if the file system has no direct writes, or
-/// needs another alignment.
-fn write_directly(file: &File, is_on: &Cell<bool>, blocks: &[u8], offset: u64) -> io::Result<bool> {
-    let switched = if is_on.get() { Ok(()) } else { set_direct(file, true) };
-    is_on.set(switched.is_ok());
-    match switched.and_then(|()| file.write_all_at(blocks, offset)) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(false),
-        Err(error) => Err(error),
+impl DirectFlag {
+    fn switch_off(&self, file: &File) -> io::Result<()> {
+        if self.is_on.get() {
+            set_direct(file, false)?;
+            self.is_on.set(false);
+        }
+        Ok(())
+    }
+
+    /// Writes aligned blocks directly. Returns `false` if the file system refuses that, now or earlier.
+    fn write(&mut self, file: &File, blocks: &[u8], offset: u64) -> io::Result<bool> {
+        if !self.is_refused {
+            let switched = if self.is_on.get() { Ok(()) } else { set_direct(file, true) };
+            self.is_on.set(switched.is_ok());
+            match switched.and_then(|()| file.write_all_at(blocks, offset)) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.is_refused = true,
+                written => written?,
+            }
+        }
+        Ok(!self.is_refused)
     }
 }
 
