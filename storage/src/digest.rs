@@ -279,11 +279,13 @@ impl Digests {
         self.bound_buckets();
     }
 
-    /// Loads the leaves of tokens into the processor's cache, so that [`Digests::apply`] need not wait for each in turn.
-    pub(crate) fn prefetch(&self, tokens: impl Iterator<Item = Token> + Clone) {
-        for leaves in self.leaves.values() {
-            black_box(tokens.clone().fold(0, |all, token| all ^ leaves.permanent[leaf_of(token)]));
-        }
+    /// Loads leaves into the processor's cache, so that [`Digests::apply`] need not wait for each in turn. Each token
+    /// comes with the replication factor of its table.
+    pub(crate) fn prefetch(&self, tokens: impl Iterator<Item = (Token, u8)>) {
+        let digests = tokens.filter_map(|(token, replication)| {
+            Some(self.leaves.get(&replication)?.permanent[leaf_of(token)])
+        });
+        black_box(digests.fold(0, |all, digest| all ^ digest));
     }
 
     /// Merges buckets while there are too many of them, by rounding up their ends.

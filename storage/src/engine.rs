@@ -36,6 +36,9 @@ pub trait Engine: Send + Sync {
     /// The value of a key; `None` if it is absent.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
+    /// Announces the next gets of this thread, which are then faster. Changes nothing, and never waits for the disk.
+    fn prefetch(&self, _keys: &[&[u8]]) {}
+
     /// Calls `visit` for the keys from `from` (included) to `to` (excluded; `None`: the end), ascending, until it
     /// returns `false`. The whole scan sees the state of one moment at its start. If an entry cannot be read, `visit` gets an
     /// error, and the scan ends.

@@ -18,6 +18,7 @@ pub mod engine;
 pub mod layout;
 pub mod log;
 pub mod planted;
+pub mod prefetch;
 pub mod small_file;
 pub mod store;
 pub mod stored;

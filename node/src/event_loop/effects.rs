@@ -7,6 +7,7 @@ use quoit_core::{Now, Spent};
 use quoit_protocol::members::ANNOUNCED_RECORD;
 use quoit_protocol::{ClientResponse, RecordAnswer};
 use quoit_ring::{ClusterRecord, HybridTime};
+use quoit_storage::layout::StoredKey;
 
 use super::EventLoop;
 use crate::storage_worker::{Request, Requests};
@@ -30,6 +31,7 @@ impl EventLoop {
         while !effects.is_empty() {
             let mut current = std::mem::take(&mut self.spare_effects);
             std::mem::swap(&mut current, effects);
+            self.storage.reader().prefetch(current.iter().filter_map(key_to_read));
             for effect in current.drain(..) {
                 self.carry_out_one(now, effect, &mut batch, effects).await;
             }
@@ -132,5 +134,13 @@ impl EventLoop {
                 self.snapshots.ask(connection, request, action, self.core.record());
             }
         }
+    }
+}
+
+/// The key of an effect that reads a single one.
+fn key_to_read(effect: &Effect) -> Option<&StoredKey> {
+    match effect {
+        Effect::ToStorage { request: StorageRequest::Read { key, .. }, .. } => Some(key),
+        _ => None,
     }
 }

@@ -121,6 +121,15 @@ impl Reader {
         self.shared.coordinators_max.store(count, Ordering::Relaxed);
     }
 
+    /// Announces the keys that this thread reads next: see [`Engine::prefetch`].
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a StoredKey>) {
+        let keys: Vec<&[u8]> = keys.map(|key| &key.bytes()[..]).collect();
+        // A single read has nothing to share its wait with.
+        if keys.len() > 1 {
+            self.engine.prefetch(&keys);
+        }
+    }
+
     /// Reads one key without its out-of-line values.
     pub fn read(&self, key: &StoredKey) -> Found {
         let found = match self.engine.get(key.bytes()) {

@@ -395,7 +395,8 @@ impl Writer {
         if let Err(error) = self.engine.insert(changes.collect(), last) {
             return Err(self.poison(&error));
         }
-        self.digests.prefetch(batch.entries.iter().map(|entry| entry.key.token()));
+        let leaf = |entry: &BatchEntry| Some((entry.key.token(), entry.digest_change.as_ref()?.0));
+        self.digests.prefetch(batch.entries.iter().filter_map(leaf));
         for entry in &batch.entries {
             if let Some((replication, change)) = &entry.digest_change
                 && !is_planted(PlantedBug::SkipDigest)

@@ -46,6 +46,11 @@ impl Engine for Tables {
         found
     }
 
+    fn prefetch(&self, keys: &[&[u8]]) {
+        let flushed = self.views.current().prefetch(keys);
+        self.rows.prefetch(flushed.into_iter().map(Builder::get_hash).collect());
+    }
+
     fn scan(
         &self,
         from: &[u8],

@@ -7,6 +7,7 @@ use lsm_tree::table::filter::standard_bloom::Builder;
 use lsm_tree::{AbstractTree, InternalValue, SeqNo, ValueType};
 use quoit_storage::disk::is_full;
 use quoit_storage::engine::EngineError;
+use quoit_storage::prefetch;
 
 use super::failure::{Failure, caught};
 use super::files::Flushed;
@@ -35,7 +36,7 @@ impl Tables {
             let entries: Vec<&Entry> = Merged::new(&sorted, &[], None).collect();
             let items = groups(&entries)
                 .inspect(|group| {
-                    Entry::prefetch(group);
+                    prefetch::slices(group.iter().map(|entry| entry.bytes()));
                     let flushed: Vec<FlushedRow<'_>> = group.iter().copied().map(row_of).collect();
                     flushed.iter().for_each(|row| keys.add(row.hash));
                     rows.set(flushed);

@@ -4,29 +4,27 @@
 //! there, and most of them miss the processor's caches. Here an insert appends key and value to a large block of memory,
 //! and puts the entry into a hash table. Only scans and the flush need the keys in order, so they sort them (`sorted`).
 
+mod blocks;
 mod sorted;
 
 use std::hash::{BuildHasher, RandomState};
-use std::hint::black_box;
 use std::mem;
-use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use hashbrown::HashTable;
 use quoit_storage::engine::Change;
+use quoit_storage::prefetch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use blocks::Blocks;
 pub(super) use sorted::{Merged, SortedRuns, prefix_of};
 
-/// Size of a block of memory for keys and values.
-const BLOCK_BYTES: usize = 1 << 20;
 /// Maximum size of a key and its value in a shared block. A larger entry gets memory of its own.
 const SHARED_BYTES_MAX: usize = 4 << 10;
 /// Number of entries that are copied into one block together. With [`SHARED_BYTES_MAX`], it bounds the unused end of a
 /// block.
 const GROUP_ENTRIES: usize = 16;
-/// Size of a line of the processor's cache.
-const CACHE_LINE_BYTES: usize = 64;
 /// Memory of an entry besides its key and value: in a sorted run, and in a hash table that is half full.
 const OVERHEAD_BYTES: usize = 3 * size_of::<Entry>();
 
@@ -58,11 +56,9 @@ impl Entry {
         self.bytes.len() + OVERHEAD_BYTES
     }
 
-    /// Loads the bytes of entries into the processor's cache. The processor waits for all of them at once here. With
-    /// other work in between, it would wait for each entry in turn.
-    pub(super) fn prefetch(entries: &[&Entry]) {
-        let lines = entries.iter().flat_map(|entry| entry.bytes.iter().step_by(CACHE_LINE_BYTES));
-        black_box(lines.fold(0, |all, byte| all ^ byte));
+    /// The key, then the value.
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
     }
 
     /// As [`Entry::value`], for callers that keep the value. A value in a shared block is copied, because it would keep
@@ -80,8 +76,8 @@ pub(super) struct Memtable {
     contents: RwLock<Contents>,
     /// The entries that have left [`Contents::unsorted`]. Locked while entries move here, so that no scan misses them.
     sorted: Mutex<SortedRuns>,
-    /// The unused rest of the newest block.
-    block: Mutex<BytesMut>,
+    /// After the fields with entries, so that the blocks are unused when they become spares.
+    blocks: Mutex<Blocks>,
     /// The secret seed of the hashes, so that no client can choose keys with the same hash.
     seed: u64,
 }
@@ -93,16 +89,33 @@ struct Contents {
     unsorted: Vec<Entry>,
 }
 
+impl Contents {
+    /// An entry whose key has this hash. Reads no key.
+    fn with_hash(&self, hash: u32) -> Option<&Entry> {
+        self.newest.find(widened(hash), |entry| entry.hash == hash)
+    }
+}
+
 impl Memtable {
+    /// The first memtable of the tables.
+    pub(super) fn first() -> Self {
+        Self::with_room(0, Blocks::default())
+    }
+
+    /// An empty memtable that follows this one. It probably gets as many keys.
+    pub(super) fn next(&self) -> Self {
+        Self::with_room(self.len(), self.blocks().next())
+    }
+
     /// An empty memtable with room for `keys` keys. Readers wait while the hash table grows beyond that.
-    pub(super) fn with_room(keys: usize) -> Self {
+    fn with_room(keys: usize, blocks: Blocks) -> Self {
         Self {
             contents: RwLock::new(Contents {
                 newest: HashTable::with_capacity(keys),
                 unsorted: Vec::with_capacity(keys),
             }),
             sorted: Mutex::default(),
-            block: Mutex::default(),
+            blocks: Mutex::new(blocks),
             seed: RandomState::new().hash_one(()),
         }
     }
@@ -131,6 +144,15 @@ impl Memtable {
         self.contents().newest.find(widened(hash), is_same).cloned()
     }
 
+    /// Loads the entries of keys into the processor's cache. Returns the keys that have none.
+    pub(super) fn prefetch<'a>(&self, keys: Vec<&'a [u8]>) -> Vec<&'a [u8]> {
+        let hashes: Vec<u32> = keys.iter().map(|key| self.hash(key)).collect();
+        let contents = self.contents();
+        let found: Vec<_> = hashes.into_iter().map(|hash| contents.with_hash(hash)).collect();
+        prefetch::beginnings(found.iter().flatten().map(|entry| entry.bytes()));
+        keys.into_iter().zip(found).filter_map(|(key, it)| it.is_none().then_some(key)).collect()
+    }
+
     /// Number of different keys.
     pub(super) fn len(&self) -> usize {
         self.contents().newest.len()
@@ -145,24 +167,19 @@ impl Memtable {
         sorted.clone()
     }
 
-    /// Loads the entries that `new` will probably replace into the processor's cache, and their keys. See
-    /// [`Entry::prefetch`].
+    /// Loads the entries that `new` will probably replace into the processor's cache, and their keys.
     fn prefetch_replaced(&self, new: &[Entry]) {
         let contents = self.contents();
-        let find = |hash| contents.newest.find(widened(hash), |other| other.hash == hash);
-        let replaced: Vec<&Entry> = new.iter().filter_map(|entry| find(entry.hash)).collect();
-        let ends = replaced.iter().flat_map(|entry| [entry.key().first(), entry.key().last()]);
-        black_box(ends.flatten().fold(0, |all, byte| all ^ byte));
+        let replaced: Vec<_> = new.iter().filter_map(|it| contents.with_hash(it.hash)).collect();
+        prefetch::slices(replaced.into_iter().map(Entry::key));
     }
 
     /// Copies changes, and adds their entries to `entries`.
     fn copy(&self, changes: &[Change], entries: &mut Vec<Entry>) {
         let length_of = |change: &Change| parts_of(change).map(<[u8]>::len).iter().sum::<usize>();
         let is_shared = |change: &&Change| length_of(change) <= SHARED_BYTES_MAX;
-        let mut block = self.block.lock().unwrap_or_else(PoisonError::into_inner);
-        if block.capacity() < changes.iter().filter(is_shared).map(length_of).sum() {
-            *block = BytesMut::with_capacity(BLOCK_BYTES);
-        }
+        let mut blocks = self.blocks();
+        let block = blocks.with_room(changes.iter().filter(is_shared).map(length_of).sum());
         // Copy all changes before splitting the block. A split is an atomic operation, which waits until all earlier copies
         // have reached the cache.
         for part in changes.iter().filter(is_shared).flat_map(parts_of) {
@@ -182,6 +199,10 @@ impl Memtable {
 
     fn hash(&self, key: &[u8]) -> u32 {
         xxh3_64_with_seed(key, self.seed) as u32
+    }
+
+    fn blocks(&self) -> MutexGuard<'_, Blocks> {
+        self.blocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn contents(&self) -> RwLockReadGuard<'_, Contents> {
@@ -237,7 +258,7 @@ mod tests {
             from in key(),
             to in proptest::option::of(key()),
         ) {
-            let (memtable, mut model) = (Memtable::with_room(0), Model::new());
+            let (memtable, mut model) = (Memtable::first(), Model::new());
             let mut scans = Vec::new();
             for (changes, is_scanned) in batches {
                 memtable.insert(&changes);
@@ -259,8 +280,16 @@ mod tests {
     }
 
     #[test]
+    fn a_prefetch_names_the_keys_that_must_be_looked_for_elsewhere() {
+        let memtable = Memtable::first();
+        let change = |key: &'static str, value| Change { key: key.into(), value };
+        memtable.insert(&[change("stored", Some("value".into())), change("removed", None)]);
+        assert_eq!(memtable.prefetch(vec![b"stored", b"absent", b"removed"]), [b"absent"]);
+    }
+
+    #[test]
     fn replaced_values_count_because_their_memory_stays_in_use() {
-        let memtable = Memtable::with_room(0);
+        let memtable = Memtable::first();
         let change = [Change { key: "key".into(), value: Some(vec![0; 1_000].into()) }];
         let sizes = [memtable.insert(&change), memtable.insert(&change)];
         assert_eq!(sizes, [1_003 + OVERHEAD_BYTES as u64; 2]);

@@ -57,6 +57,18 @@ impl RowCache {
         self.shard(hash).get(key, hash).map(Bytes::copy_from_slice)
     }
 
+    /// Loads the rows of keys into the processor's cache. Skips the shards that other threads are using.
+    pub(super) fn prefetch(&self, mut hashes: Vec<u64>) {
+        hashes.sort_unstable();
+        // Lock all shards first: taking a lock waits for all earlier loads.
+        let locked: Vec<(MutexGuard<'_, Shard>, &[u64])> = hashes
+            .chunk_by(|one, other| self.shard_index(*one) == self.shard_index(*other))
+            .filter_map(|of| Some((self.shards[self.shard_index(of[0])].try_lock().ok()?, of)))
+            .collect();
+        let wanted = locked.iter().flat_map(|(shard, of)| of.iter().map(|hash| (&**shard, *hash)));
+        Shard::prefetch(wanted);
+    }
+
     /// The present generation, for [`RowCache::keep`]. Take it before the view from which the row is read.
     pub(super) fn generation(&self) -> Generation {
         Generation(self.generation.load(Ordering::SeqCst))
@@ -105,7 +117,7 @@ impl Update<'_> {
         let of_shards = rows.chunk_by(|one, other| shard_of(one) == shard_of(other));
         for group in of_shards.flat_map(|rows| rows.chunks(LOCKED_ROWS_MAX)) {
             let mut shard = self.0.shard(group[0].hash);
-            shard.prefetch(group.iter().map(|row| row.hash));
+            Shard::prefetch(group.iter().map(|row| (&*shard, row.hash)));
             for &FlushedRow { key, hash, value } in group {
                 match value {
                     Some(value) if shard.has_room(key, value) || shard.get(key, hash).is_some() => {

@@ -49,6 +49,11 @@ impl View {
         self.memtables().find_map(|memtable| memtable.get(key))
     }
 
+    /// Loads the entries of keys into the processor's cache. Returns the keys that are in no memtable.
+    pub(super) fn prefetch<'a>(&self, keys: &[&'a [u8]]) -> Vec<&'a [u8]> {
+        self.memtables().fold(keys.to_vec(), |keys, memtable| memtable.prefetch(keys))
+    }
+
     /// The value of a key in the files; `None` if the key is absent or removed there. `hash` is that of lsm-tree's
     /// filters.
     pub(super) fn flushed(&self, key: &[u8], hash: u64) -> lsm_tree::Result<Option<Bytes>> {
@@ -98,7 +103,7 @@ pub(super) struct Views {
 
 impl Views {
     pub(super) fn new(files: Files) -> Self {
-        let (active, files) = (Arc::new(Memtable::with_room(0)), Arc::new(files));
+        let (active, files) = (Arc::new(Memtable::first()), Arc::new(files));
         let runs_count = AtomicUsize::new(files.level_0_runs);
         let view = View { active, closed: Vec::new(), files, reading: Reading::default() };
         Self { current: RwLock::new(Arc::new(view)), committing: Mutex::default(), runs_count }
@@ -149,8 +154,7 @@ impl Views {
 
     /// Closes the memtable for inserts, which takes `bytes` and whose last insert was `last`, and begins a new one.
     pub(super) fn rotate(&self, last: Sequence, bytes: u64) {
-        // The next memtable probably gets as many keys.
-        let next = Arc::new(Memtable::with_room(self.active().len()));
+        let next = Arc::new(self.active().next());
         drop(self.change(|view| {
             let memtable = mem::replace(&mut view.active, next);
             view.closed.push(Closed { memtable, last, bytes });

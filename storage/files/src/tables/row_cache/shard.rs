@@ -12,12 +12,17 @@
 use std::hint::black_box;
 use std::ops::Range;
 
+use quoit_storage::prefetch;
+
 /// Maximum size of a key and its value. A larger row fills a block of its file, so the cache of blocks suits it.
 pub(in crate::tables) const ROW_BYTES_MAX: usize = 4 << 10;
 /// Size of the two lengths before a row.
 const HEADER_BYTES: usize = 4;
-/// Number of slots in which a key may be: one line of the processor's cache.
-const BUCKET_SLOTS: usize = 8;
+/// Number of slots in which a key may be: two lines of the processor's cache. With one line, full buckets would forget a
+/// row in a thousand, and each of those costs a get the read of a file.
+const BUCKET_SLOTS: usize = 16;
+/// Number of bytes that are loaded ahead of a row, whose length is not known yet.
+const PREFETCHED_BYTES: usize = 192;
 /// Size of a shard divided by that of its index. Rows of 200 bytes then fill less than half of the slots, and few
 /// buckets are full.
 const INDEX_DIVISOR: usize = 12;
@@ -60,13 +65,17 @@ impl Shard {
         self.find(key, hash).map(|found| &self.buffer[found.value])
     }
 
-    /// Loads the buckets of keys, and then the beginnings of their rows, into the processor's cache. The processor waits
-    /// for all of them at once here.
-    pub(super) fn prefetch(&self, hashes: impl Iterator<Item = u64> + Clone) {
-        let slots = hashes.clone().filter_map(|hash| self.bucket(hash).next());
-        black_box(slots.fold(0, |all, slot| all ^ self.slots[slot]));
-        let rows = hashes.filter_map(|hash| self.candidates(hash).next());
-        black_box(rows.fold(0, |all, (_, row)| all ^ self.buffer[row]));
+    /// Loads the buckets of keys, and then the beginnings of their rows, into the processor's cache. Each hash comes with
+    /// its shard.
+    pub(super) fn prefetch<'a>(wanted: impl Iterator<Item = (&'a Shard, u64)> + Clone) {
+        let buckets = wanted.clone().map(|(shard, hash)| &shard.slots[shard.bucket(hash)]);
+        let ends = buckets.filter_map(|slots| Some(slots.first()? ^ slots.last()?));
+        black_box(ends.fold(0, |all, slots| all ^ slots));
+        let beginning = |(shard, hash): (&'a Shard, u64)| {
+            let (_, row) = shard.candidates(hash).next()?;
+            Some(&shard.buffer[row..shard.buffer.len().min(row + PREFETCHED_BYTES)])
+        };
+        prefetch::slices(wanted.filter_map(beginning).collect::<Vec<_>>());
     }
 
     /// Whether a new row would overwrite no other one.
@@ -171,6 +180,7 @@ mod tests {
 
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use xxhash_rust::xxh3::xxh3_64;
 
     use super::*;
 
@@ -214,6 +224,7 @@ mod tests {
                 match step {
                     Step::Put(key, value) => {
                         shard.put(&key, hash(&key), &value);
+                        Shard::prefetch([(&shard, hash(&key))].into_iter());
                         let length = key.len() + value.len();
                         let fits = length <= ROW_BYTES_MAX
                             && (HEADER_BYTES + length) as u64 <= shard.capacity;
@@ -235,6 +246,16 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn the_index_forgets_hardly_any_row_of_a_shard_that_is_two_thirds_full() {
+        const ROWS: u32 = 50_000;
+        let mut shard = Shard::new(16 << 20);
+        let keys = || (0..ROWS).map(u32::to_be_bytes);
+        keys().for_each(|key| shard.put(&key, xxh3_64(&key), &[0; 196]));
+        let forgotten = keys().filter(|key| shard.get(key, xxh3_64(key)).is_none()).count();
+        assert!(forgotten <= 1, "{forgotten}");
     }
 
     #[test]

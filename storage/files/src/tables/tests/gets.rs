@@ -26,8 +26,12 @@ fn gets_find_the_newest_values_with_and_without_pinned_indexes_and_rows() {
         let (tables, _) = Tables::open(&path, options.clone()).unwrap();
         let mut model = BTreeMap::new();
         let check = |tables: &Tables, model: &BTreeMap<Bytes, Option<Bytes>>| {
-            for key in (0..KEYS + 100).map(|number| key(number, items)) {
-                assert_eq!(tables.get(&key).unwrap(), model.get(&key).cloned().flatten());
+            let keys: Vec<Bytes> = (0..KEYS + 100).map(|number| key(number, items)).collect();
+            for group in keys.chunks(64) {
+                tables.prefetch(&group.iter().map(|key| &key[..]).collect::<Vec<_>>());
+                for key in group {
+                    assert_eq!(tables.get(key).unwrap(), model.get(key).cloned().flatten());
+                }
             }
         };
         for round in 1..=3 {
