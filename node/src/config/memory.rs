@@ -91,9 +91,12 @@ impl MemoryBounds {
         self.limit.map_or(ROW_CACHE_BYTES, |limit| whole_mib((limit / 2).saturating_sub(others)))
     }
 
-    /// The part of a default row cache of this size that goes to the head cache.
-    pub(super) fn heads_within(&self, row_cache: u64) -> u64 {
-        self.limit.map_or(0, |_| whole_mib(row_cache / HEADS_DIVISOR))
+    /// The default sizes of the row cache and of the head cache, if neither is set. The head cache gets a part of
+    /// [`MemoryBounds::row_cache_beside`].
+    pub(super) fn rows_and_heads_beside(&self, memtable: u64, block_cache: u64) -> (u64, u64) {
+        let rest = self.row_cache_beside(memtable, block_cache + self.heads);
+        let more_heads = self.limit.map_or(0, |_| whole_mib(rest / HEADS_DIVISOR));
+        (rest - more_heads, self.heads + more_heads)
     }
 
     /// Whether memtables and caches of these sizes leave half of the memory for the rest.

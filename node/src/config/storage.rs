@@ -85,13 +85,10 @@ pub(super) fn read(
              limits.memory_mib: leave out the sizes of caches and memtable",
         );
     }
-    let row_cache_bytes = match is_row_cache_set {
-        true => row_cache_bytes,
-        false => memory.row_cache_beside(memtable_bytes, caches),
-    };
-    let more_heads = match is_head_cache_set || is_row_cache_set {
-        true => 0,
-        false => memory.heads_within(row_cache_bytes),
+    let (row_cache_bytes, head_cache_bytes) = match (is_row_cache_set, is_head_cache_set) {
+        (true, _) => (row_cache_bytes, head_cache_bytes),
+        (false, true) => (memory.row_cache_beside(memtable_bytes, caches), head_cache_bytes),
+        (false, false) => memory.rows_and_heads_beside(memtable_bytes, block_cache_bytes),
     };
     let snapshots = section.text("snapshot_directory");
     let snapshots = non_empty(section, "snapshot_directory", snapshots);
@@ -101,8 +98,8 @@ pub(super) fn read(
         periodic_interval_ms: positive(section, "periodic_interval_ms", 1..=60_000, 100),
         memtable_bytes,
         block_cache_bytes,
-        row_cache_bytes: row_cache_bytes - more_heads,
-        head_cache_bytes: head_cache_bytes + more_heads,
+        row_cache_bytes,
+        head_cache_bytes,
         segment_bytes: positive(section, "segment_mib", 1..=1_024, 64) << 20,
         snapshot_directory: snapshots.map(|text| directory.join(text)),
     }
