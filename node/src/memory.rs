@@ -1,5 +1,19 @@
 //! The memory of this process, as the system counts it.
 
+/// Minimum of `limits.memory_mib` with which a node uses huge pages, in bytes.
+const HUGE_PAGES_LIMIT_MIN: u64 = 1 << 30;
+
+/// Turns transparent huge pages off for this process if its limit is small. A huge page counts with all of its 2 MiB while
+/// any part of it is in use. Under load, the unused parts add up to about 70 MiB.
+pub(crate) fn fit_pages_to(limit_bytes: Option<u64>) {
+    if limit_bytes.is_some_and(|bytes| bytes < HUGE_PAGES_LIMIT_MIN) {
+        #[cfg(target_os = "linux")]
+        if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+            tracing::warn!(%error, "cannot turn huge pages off; the node may exceed limits.memory_mib");
+        }
+    }
+}
+
 /// Resident memory in bytes; `None` if the system does not report it (Linux does).
 pub(crate) fn resident_bytes() -> Option<u64> {
     resident_in(&std::fs::read_to_string("/proc/self/status").ok()?)

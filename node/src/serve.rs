@@ -170,6 +170,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         StopSignals::listen(options.stop_on_stdin_close).map_err(ServeError::System)?;
     let service = ServiceManager::new();
     service.status("starting");
+    crate::memory::fit_pages_to(config.limits.memory.limit);
     let clock = Clock::new(config.clock.offset_ms);
     if let Some(path) = &config.clock.offset_file {
         let followed = clock.follow(path.clone());

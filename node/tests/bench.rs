@@ -204,6 +204,7 @@ fn a_node_keeps_to_its_memory_limit() {
         let peak_mib: u64 = peak.unwrap_or(u64::MAX) >> 10;
         println!("{peak_mib} MiB at most with {keys} keys of 1 KiB");
         assert!(peak_mib <= mib, "{peak_mib} MiB, and {mib} are set");
+        assert!(mib >= 1_024 || !status.contains("THP_enabled:\t1"), "huge pages are in use");
     }
 }
 
