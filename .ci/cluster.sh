@@ -31,3 +31,16 @@ for _ in $(seq 600); do
     kill -0 "$up" || { cat "$scratch/up.txt"; exit 1; }
     sleep 0.1
 done
+
+# Prints the id of the process that `quoit up` has started for a node, such as n1.
+process_of() {
+    grep -oP "$1 is process \K[0-9]+" "$scratch/up.txt"
+}
+
+# Starts a node whose process has ended, and waits until it is ready. `$!` is its new process.
+start_again() {
+    "$program" serve --config "$scratch/data/$1/quoit.toml" >"$scratch/$1.txt" 2>&1 &
+    curl -sS --fail --noproxy '*' --retry 60 --retry-delay 1 --retry-all-errors -o /dev/null \
+        "http://127.0.0.1:$((port + 99 + ${1#n}))/readyz" 2>/dev/null \
+        || { echo "$1 has not started again:"; cat "$scratch/$1.txt"; exit 1; } >&2
+}

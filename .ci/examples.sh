@@ -40,11 +40,9 @@ for node in n1 n2 n3; do
     example leader & running+=($!)
     example leader & running+=($!)
     sleep 0.3
-    kill -9 "$(grep -oP "$node is process \K[0-9]+" "$scratch/up.txt")"
+    kill -9 "$(process_of "$node")"
     for process in "${running[@]}"; do wait "$process"; done
-    "$program" serve --config "$scratch/data/$node/quoit.toml" >"$scratch/$node.txt" 2>&1 &
-    curl -sS --fail --retry 60 --retry-delay 1 --retry-all-errors -o /dev/null \
-        "http://127.0.0.1:$((port + 99 + ${node#n}))/readyz" 2>/dev/null
+    start_again "$node"
 done
 
 expect "visits of 31 runs" 620 "$("$program" get counters visits)"
