@@ -174,6 +174,7 @@ fn open_tables(
         expect_existing: has_served,
         block_cache_bytes: config.storage.block_cache_bytes,
         row_cache_bytes: config.storage.row_cache_bytes,
+        memtable_bytes: config.storage.memtable_bytes,
         ..TablesOptions::default()
     };
     let (tables, report) = Tables::open(&config.node.data_directory.join("tables"), options)?;

@@ -9,7 +9,6 @@ use lsm_tree::table::filter::standard_bloom::Builder;
 use quoit_storage::engine::{Change, Engine, EngineError, EngineSize, Pressure, Sequence};
 
 use super::failure::{caught, contained};
-use super::strategy::strategy;
 use super::view::Closed;
 use super::{COLLECT_ALL, Tables, excision};
 
@@ -130,11 +129,12 @@ impl Engine for Tables {
         let mut run = self.leftovers.begin_compaction(&quiet);
         let running = self.behind.watch(self.views.next_number());
         // A full disk must not be taken for damage, so after an error look whether the tables can be read.
-        let compacted = caught(|| self.tree.compact(Arc::new(strategy(&self.tree)), COLLECT_ALL))
-            .map_err(|failure| match failure.may_be_damage() && excision::is_due(&self.tree) {
-                true => failure.of_read(),
-                false => failure.of_write(),
-            });
+        let compacted =
+            caught(|| self.tree.compact(Arc::new(self.strategy.leveled(&self.tree)), COLLECT_ALL))
+                .map_err(|failure| match failure.may_be_damage() && excision::is_due(self) {
+                    true => failure.of_read(),
+                    false => failure.of_write(),
+                });
         drop(running);
         if !matches!(compacted, Err(EngineError::Damaged(_))) {
             // Also after an error: the compaction may have failed after its commit.

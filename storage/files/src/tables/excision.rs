@@ -27,14 +27,13 @@ use bytes::Bytes;
 use lsm_tree::compaction::{Choice, CompactionStrategy};
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, BlockOffset, DataBlock};
-use lsm_tree::{AbstractTree, CompressionType, InternalValue, Table, Tree, ValueType};
+use lsm_tree::{AbstractTree, CompressionType, InternalValue, Table, ValueType};
 use quoit_storage::engine::EngineError;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Tables;
 use super::blocks::{BlockEntry, DamagedBlock, Unread, damaged_blocks, read_block, write_block};
 use super::record::sync_parent;
-use super::strategy::strategy;
 
 /// Prefix of the rewritten files before they replace the originals. The next open removes files with this name.
 const BESIDE: &str = ".tmp-excised-";
@@ -72,7 +71,7 @@ impl Tables {
     /// After [`EngineError::Damaged`], the damage cannot be cut out: rebuild all tables ([`Tables::condemn`]). After
     /// [`EngineError::Io`], the copies cannot be written now.
     pub fn prepare_excision(&self) -> Result<Option<Excision<'_>>, EngineError> {
-        self.excision_of(next_inputs(&self.tree))
+        self.excision_of(next_inputs(self))
     }
 
     /// Prepares to cut the damaged blocks out of some tables; `None` if there are none.
@@ -184,20 +183,20 @@ fn next_key(key: &Bytes) -> Bytes {
 }
 
 /// Whether the tables that the next compaction reads have damage.
-pub(super) fn is_due(tree: &Tree) -> bool {
+pub(super) fn is_due(tables: &Tables) -> bool {
     let is_damaged = |table: &Table| match damaged_blocks(table) {
         Ok(blocks) => !blocks.is_empty(),
         Err(error) => matches!(error, EngineError::Damaged(_)),
     };
     // A panic of lsm-tree may have poisoned its locks, and then every call panics.
-    let looked = catch_unwind(AssertUnwindSafe(|| next_inputs(tree).iter().any(is_damaged)));
+    let looked = catch_unwind(AssertUnwindSafe(|| next_inputs(tables).iter().any(is_damaged)));
     looked.unwrap_or(true)
 }
 
 /// The tables that the next compaction reads.
-fn next_inputs(tree: &Tree) -> Vec<Table> {
+fn next_inputs(Tables { tree, strategy, .. }: &Tables) -> Vec<Table> {
     let version = tree.current_version();
-    let chosen = strategy(tree).choose(&version, tree.tree_config(), &Default::default());
+    let chosen = strategy.leveled(tree).choose(&version, tree.tree_config(), &Default::default());
     let Choice::Merge(input) = chosen else { return Vec::new() };
     version.iter_tables().filter(|table| input.table_ids.contains(&table.id())).cloned().collect()
 }

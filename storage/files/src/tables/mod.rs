@@ -29,7 +29,7 @@
 //! of the memtables and files, and inserts go to the view's memtable. Replacing the view takes only a moment. Scans,
 //! which have their own threads, still take the lock.
 //!
-//! lsm-tree syncs a file of up to 64 MiB only when it is complete, and the log's syncs then have to wait. So a thread
+//! lsm-tree syncs a file of up to 128 MiB only when it is complete, and the log's syncs then have to wait. So a thread
 //! makes the system write each new MiB early (`write_behind`).
 //!
 //! Use one thread for flushes and another one for compactions. With a single thread, flushes wait for compactions, and
@@ -115,6 +115,7 @@ use self::{
     record::Persisted,
     reported::Reported,
     row_cache::RowCache,
+    strategy::Strategy,
     view::Views,
     write_behind::WriteBehind,
 };
@@ -154,6 +155,7 @@ pub struct Tables {
     sealed_count: AtomicUsize,
     /// The durable record of the persisted sequence. Locked throughout a flush, so that flushes do not overlap.
     record: Mutex<Persisted>,
+    strategy: Strategy,
     /// The version of the tree that needs no compaction.
     compacted: AtomicU64,
     leftovers: Leftovers,
@@ -214,6 +216,7 @@ impl Tables {
             active_bytes: AtomicU64::new(0),
             sealed_count: AtomicUsize::new(0),
             record: Mutex::new(record),
+            strategy: Strategy::new(options.memtable_bytes),
             compacted: AtomicU64::new(NO_VERSION),
             _lock: opened.lock,
         }

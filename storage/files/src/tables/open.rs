@@ -284,7 +284,7 @@ fn create(
 fn config(paths: &TreePaths, options: &TablesOptions, commits: &SequenceNumberCounter) -> Config {
     let compression = match options.compression {
         Compression::None => CompressionPolicy::disabled(),
-        // Do not compress levels 0 and 1: compactions soon rewrite them, and level 1 has at most 1.5 GiB.
+        // Do not compress levels 0 and 1: compactions soon rewrite them, and level 1 is small (see `strategy`).
         Compression::Lz4 => CompressionPolicy::new([
             CompressionType::None,
             CompressionType::None,

@@ -15,6 +15,8 @@ pub struct TablesOptions {
     pub block_cache_bytes: u64,
     /// Size of the cache for small entries. 0 turns it off.
     pub row_cache_bytes: u64,
+    /// Size at which the caller closes a memtable. The sizes of the levels depend on it.
+    pub memtable_bytes: u64,
     /// Maximum number of open table files.
     pub open_files_max: usize,
     /// How blocks are compressed from level 2 on. May change between opens.
@@ -27,6 +29,7 @@ impl Default for TablesOptions {
             expect_existing: false,
             block_cache_bytes: 64 << 20,
             row_cache_bytes: 0,
+            memtable_bytes: 64 << 20,
             open_files_max: 512,
             compression: Compression::Lz4,
         }

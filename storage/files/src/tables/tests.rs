@@ -17,7 +17,7 @@ use quoit_storage::{
     twin::contract::{self, Step},
 };
 
-use super::strategy::{LEVEL_0_FILES_MAX, LEVEL_0_RUNS};
+use super::strategy::LEVEL_0_RUNS;
 use super::{Compression, OpenReport, Tables, TablesError, TablesOptions};
 
 mod damage;
@@ -376,18 +376,22 @@ fn after_a_round_without_work_the_next_compaction_waits_for_a_flush() {
 }
 
 #[test]
-fn files_of_level_0_that_form_few_runs_wait_until_they_are_many() {
-    let directory = tempfile::tempdir().unwrap();
-    let (tables, _) = open(directory.path());
-    tables.insert(vec![change("a", Some("1")), change("z", Some("1"))], Sequence(1)).unwrap();
-    flush_all(&tables);
-    compact_all(&tables);
-    for files in 1..=LEVEL_0_FILES_MAX {
-        let changes = vec![change(vec![b'k', files], Some("1"))];
-        tables.insert(changes, Sequence(1 + u64::from(files))).unwrap();
+fn level_0_takes_twice_as_many_files_of_large_memtables_but_not_more_runs() {
+    for (memtable_mib, files_per_run, files_max) in [(64, 2, 12), (128, 3, 24), (128, 1, 12)] {
+        let directory = tempfile::tempdir().unwrap();
+        let options = TablesOptions { memtable_bytes: memtable_mib << 20, ..options() };
+        let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
+        tables.insert(vec![change("a", Some("1")), change("z", Some("1"))], Sequence(1)).unwrap();
         flush_all(&tables);
         compact_all(&tables);
-        assert_eq!(tables.views.runs_count(), usize::from(files < LEVEL_0_FILES_MAX), "{files}");
+        for files in 1..=files_max {
+            // Files with different keys form one run.
+            put(&tables, ["k", "l", "m"][files % files_per_run], "1", 1 + files as u64);
+            flush_all(&tables);
+            tables.compact().unwrap();
+            let is_merged = tables.views.runs_count() == 0;
+            assert_eq!(is_merged, files == files_max, "{files} of {memtable_mib} MiB");
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Write-behind: makes the system write the output of flushes and compactions to the disk while they run.
 //!
-//! lsm-tree syncs a file only when it is complete. Then up to 64 MiB go to the disk at once, and the syncs of the
+//! lsm-tree syncs a file only when it is complete. Then up to 128 MiB go to the disk at once, and the syncs of the
 //! commit log have to wait. So a thread watches the growing files, and calls `posix_fadvise` for each new MiB. This
 //! starts the write of dirty pages, and lets the page cache drop them first. Durability does not depend on it:
 //! lsm-tree syncs the files as before.

@@ -17,6 +17,21 @@ fn pinned(tables: &Tables) -> Vec<u64> {
 }
 
 #[test]
+fn a_memtable_takes_the_memory_of_one_that_was_flushed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (tables, _) = open(directory.path());
+    let address = || tables.views.current().unflushed(b"key").unwrap().bytes().as_ptr();
+    put(&tables, "key", "first", 1);
+    let first = address();
+    flush_all(&tables);
+    // The allocator would return a block here that was freed.
+    let _other = Vec::<u8>::with_capacity(1 << 20);
+    put(&tables, "key", "second", 2);
+    assert_eq!(address(), first);
+    assert_eq!(tables.get(b"key").unwrap().unwrap(), "second");
+}
+
+#[test]
 fn gets_find_the_newest_values_with_and_without_pinned_indexes_and_rows() {
     const KEYS: u64 = 9_000;
     for (items, row_cache_bytes) in [(1, 0), (40, 0), (KEYS, 0), (1, 200_000)] {
