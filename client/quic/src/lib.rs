@@ -31,22 +31,22 @@ pub const RECEIVED_PACKET_BYTES_MAX: u16 = 6_500;
 const PACKET_BYTES_MAX: u16 = 1_452;
 /// Number of packets that a new connection on loopback may send before the first acknowledgement. Elsewhere it is ten
 /// (RFC 9002, section 7.2).
-const LOOPBACK_INITIAL_WINDOW_PACKETS: u64 = 24;
+const LOOPBACK_INITIAL_WINDOW_PACKETS: u64 = 26;
 
-/// How long the other side may leave packets unacknowledged while it has nothing to send. Acknowledgements that travel
-/// with messages cost nothing, but one that is alone costs as much as a small message.
+/// What the other side may leave unacknowledged while it has nothing to send. Acknowledgements that travel with messages
+/// cost nothing, but one that is alone costs as much as a small message.
 struct Unacknowledged {
-    /// Must be well below the number of packets in the initial congestion window, because a sender with a full window
-    /// waits.
+    /// Number of packets. A sender with a full congestion window waits, so this is less than half of the initial window,
+    /// which two losses leave.
     packets_max: u32,
-    /// Bounds how long a sender with a small congestion window waits, and how late the loss of a last packet is noticed.
+    /// The delay bounds how long a sender with a small window waits, and how late the loss of a last packet is noticed.
     delay_max: Duration,
 }
 
 impl Unacknowledged {
     const ON_NETWORKS: Self = Self { packets_max: 4, delay_max: Duration::from_millis(5) };
     /// Loopback hardly loses packets. So the acknowledgement of a burst of requests waits for their answers.
-    const ON_LOOPBACK: Self = Self { packets_max: 16, delay_max: Duration::from_millis(15) };
+    const ON_LOOPBACK: Self = Self { packets_max: 11, delay_max: Duration::from_millis(15) };
 }
 
 /// Creates an endpoint that sends and receives through a UDP socket. `server` has the settings for accepted
