@@ -31,7 +31,9 @@ impl EventLoop {
         while !effects.is_empty() {
             let mut current = std::mem::take(&mut self.spare_effects);
             std::mem::swap(&mut current, effects);
-            self.storage.reader().prefetch(current.iter().filter_map(key_to_read));
+            if self.inline_reads.are_inline() {
+                self.storage.reader().prefetch(current.iter().filter_map(key_to_read));
+            }
             for effect in current.drain(..) {
                 self.carry_out_one(now, effect, &mut batch, effects).await;
             }

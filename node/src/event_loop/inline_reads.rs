@@ -19,6 +19,11 @@ impl InlineReads {
     /// Whether the next read should run on the event loop's thread.
     pub(super) fn next_is_inline(&mut self) -> bool {
         self.reads_until_retry = self.reads_until_retry.saturating_sub(1);
+        self.are_inline()
+    }
+
+    /// Whether reads run on the event loop's thread at present.
+    pub(super) fn are_inline(&self) -> bool {
         self.reads_until_retry == 0
     }
 
