@@ -3,8 +3,8 @@
 /// Minimum of `limits.memory_mib` with which a node uses huge pages, in bytes.
 const HUGE_PAGES_LIMIT_MIN: u64 = 1 << 30;
 
-/// Turns transparent huge pages off for this process if its limit is small. A huge page counts with all of its 2 MiB while
-/// any part of it is in use. Under load, the unused parts add up to about 70 MiB.
+/// Turns transparent huge pages off for this process if its limit is small. A huge page counts with all of its 2 MiB
+/// while any part of it is in use. Under load, the unused parts add up to about 70 MiB.
 pub(crate) fn fit_pages_to(limit_bytes: Option<u64>) {
     if limit_bytes.is_some_and(|bytes| bytes < HUGE_PAGES_LIMIT_MIN) {
         #[cfg(target_os = "linux")]

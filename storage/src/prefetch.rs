@@ -1,13 +1,14 @@
 //! Loading memory into the processor's cache before it is needed.
 //!
-//! The processor waits for many lines of memory at once if a loop does nothing but read them. With other work in between,
-//! it waits for each line in turn.
+//! The processor waits for many lines of memory at once if a loop does nothing but read them. With other work in
+//! between, it waits for each line in turn.
 
 use std::hint::black_box;
 
 /// Size of a line of the processor's cache.
 const CACHE_LINE_BYTES: usize = 64;
-/// Number of bytes that [`beginnings`] loads of each slice. The processor loads the rest of a longer one ahead by itself.
+/// Number of bytes that [`beginnings`] loads of each slice. The processor loads the rest of a longer one ahead by
+/// itself.
 const BEGINNING_BYTES: usize = 1 << 10;
 
 /// Loads whole slices.

@@ -33,11 +33,11 @@ const PACKET_BYTES_MAX: u16 = 1_452;
 /// (RFC 9002, section 7.2).
 const LOOPBACK_INITIAL_WINDOW_PACKETS: u64 = 26;
 
-/// What the other side may leave unacknowledged while it has nothing to send. Acknowledgements that travel with messages
-/// cost nothing, but one that is alone costs as much as a small message.
+/// What the other side may leave unacknowledged while it has nothing to send. Acknowledgements that travel with
+/// messages cost nothing, but one that is alone costs as much as a small message.
 struct Unacknowledged {
-    /// Number of packets. A sender with a full congestion window waits, so this is less than half of the initial window,
-    /// which two losses leave.
+    /// Number of packets. A sender with a full congestion window waits, so this is less than half of the initial
+    /// window, which two losses leave.
     packets_max: u32,
     /// The delay bounds how long a sender with a small window waits, and how late the loss of a last packet is noticed.
     delay_max: Duration,

@@ -1,8 +1,8 @@
 //! When a compaction is due, and of which files: lsm-tree's leveled strategy, with settings for the current level 0.
 //!
-//! Each flush has keys from the whole range, so a compaction of level 0 rewrites all of level 1. With more runs in level 0
-//! this happens less often, but a scan looks into all of them. lsm-tree counts files instead of runs, and the flush of a
-//! default memtable makes two.
+//! Each flush has keys from the whole range, so a compaction of level 0 rewrites all of level 1. With more runs in
+//! level 0 this happens less often, but a scan looks into all of them. lsm-tree counts files instead of runs, and the
+//! flush of a default memtable makes two.
 
 use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, Tree};

@@ -1,8 +1,8 @@
 //! The blocks of memory that hold the keys and values of memtables, and their reuse.
 //!
 //! A flush frees a whole memtable at once, and the next memtable needs as much again. An allocator either returns this
-//! memory to the operating system, which must clear it again, or keeps it beside the memory that is in use. So the blocks
-//! of a flushed memtable wait here for the next one.
+//! memory to the operating system, which must clear it again, or keeps it beside the memory that is in use. So the
+//! blocks of a flushed memtable wait here for the next one.
 
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -18,8 +18,8 @@ use quoit_storage::prefetch;
 pub(in crate::tables) const ROW_BYTES_MAX: usize = 4 << 10;
 /// Size of the two lengths before a row.
 const HEADER_BYTES: usize = 4;
-/// Number of slots in which a key may be: two lines of the processor's cache. With one line, full buckets would forget a
-/// row in a thousand, and each of those costs a get the read of a file.
+/// Number of slots in which a key may be: two lines of the processor's cache. With one line, full buckets would forget
+/// a row in a thousand, and each of those costs a get the read of a file.
 const BUCKET_SLOTS: usize = 16;
 /// Number of bytes that are loaded ahead of a row, whose length is not known yet.
 const PREFETCHED_BYTES: usize = 192;
@@ -65,8 +65,8 @@ impl Shard {
         self.find(key, hash).map(|found| &self.buffer[found.value])
     }
 
-    /// Loads the buckets of keys, and then the beginnings of their rows, into the processor's cache. Each hash comes with
-    /// its shard.
+    /// Loads the buckets of keys, and then the beginnings of their rows, into the processor's cache. Each hash comes
+    /// with its shard.
     pub(super) fn prefetch<'a>(wanted: impl Iterator<Item = (&'a Shard, u64)> + Clone) {
         let buckets = wanted.clone().map(|(shard, hash)| &shard.slots[shard.bucket(hash)]);
         let ends = buckets.filter_map(|slots| Some(slots.first()? ^ slots.last()?));
