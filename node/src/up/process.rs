@@ -18,9 +18,9 @@ const LOG_BYTES_MAX: u64 = 64 << 20;
 /// Maximum size of the end of a log that an error shows, in bytes and in lines.
 const LAST_BYTES_MAX: u64 = 16 << 10;
 const LAST_LINES_MAX: usize = 12;
-/// For how many milliseconds a node keeps freed memory before it returns it to the operating system. Under load, it needs
-/// the memory of a flushed table again within seconds. The allocator reads this before the program begins, so it can only
-/// be in the environment. The systemd units set it too.
+/// For how many milliseconds a node keeps freed memory before it returns it to the operating system. Under load, it
+/// needs the memory again within seconds. The allocator reads this before the program begins, so it can only be in the
+/// environment. The systemd units set it too.
 const PURGE_DELAY: (&str, &str) = ("MIMALLOC_PURGE_DELAY", "10000");
 
 /// An order to all processes that this program has started.

@@ -130,7 +130,8 @@ impl DirectFlag {
         Ok(())
     }
 
-    /// Writes aligned blocks directly. Returns `false` if the file system refuses that, now or earlier.
+    /// Writes aligned blocks with `O_DIRECT`. Returns `false` if the file system does not support such a write. All
+    /// later calls then return `false` without trying.
     fn write(&mut self, file: &File, blocks: &[u8], offset: u64) -> io::Result<bool> {
         if !self.is_refused {
             let switched = if self.is_on.get() { Ok(()) } else { set_direct(file, true) };

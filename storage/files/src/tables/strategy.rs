@@ -15,8 +15,8 @@ const FLUSHED_FILE_BYTES: u64 = 64 << 20;
 /// The settings of compactions that follow from the size of the memtables.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Strategy {
-    /// Number of files in level 0 that are merged even if they are fewer runs. Level 1 is as large as so many flushed
-    /// files, and each further level ten times as large.
+    /// Level 0 is compacted when it has this many files, or [`LEVEL_0_RUNS`] runs. The size of level 1 is this number
+    /// times [`FLUSHED_FILE_BYTES`]. Each further level is ten times as large as the one before.
     files_max: u8,
 }
 

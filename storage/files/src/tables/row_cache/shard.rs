@@ -21,7 +21,7 @@ const HEADER_BYTES: usize = 4;
 /// Number of slots in which a key may be: two lines of the processor's cache. With one line, full buckets would forget
 /// a row in a thousand, and each of those costs a get the read of a file.
 const BUCKET_SLOTS: usize = 16;
-/// Number of bytes that are loaded ahead of a row, whose length is not known yet.
+/// Number of bytes that a prefetch loads from the beginning of a row. The row's length is not known at that time.
 const PREFETCHED_BYTES: usize = 192;
 /// Size of a shard divided by that of its index. Rows of 200 bytes then fill less than half of the slots, and few
 /// buckets are full.
