@@ -200,13 +200,30 @@ impl EventLoop {
 
     /// Waits for the first event, and then collects all others that are ready.
     async fn wait(&mut self, batch: &mut EventBatch, draining: bool) {
+        // While too many writes wait for the disk, no messages are taken. The inbox then fills up, and QUIC's
+        // flow control stops the senders. Storage answers are still handled, so operations in progress go on.
+        let has_room = self.storage.has_room();
+        self.storage.polling().wait_for(self.first_event(batch, has_room, draining)).await;
+        if batch.count() == 1 && !self.was_crowded {
+            // A single event on an idle node: do not yield, there is nothing to batch it with.
+            return;
+        }
+        tokio::task::yield_now().await;
+        let room = BATCH_EVENTS_MAX.saturating_sub(batch.count());
+        if has_room {
+            self.inbound.take_ready(&mut batch.messages, room);
+        }
+        while let Ok(answers) = self.answers.try_recv() {
+            batch.answers.push(answers);
+        }
+    }
+
+    /// Waits for an event or for the core's next deadline. Takes messages only if the writer `has_room`.
+    async fn first_event(&mut self, batch: &mut EventBatch, has_room: bool, draining: bool) {
         let now = self.clock.now().instant;
         let until_deadline = self.core.next_deadline().map_or(IDLE_WAIT_MAX, |deadline| {
             Duration::from_micros(deadline.0.saturating_sub(now.0)).min(IDLE_WAIT_MAX)
         });
-        // While too many writes wait for the disk, no messages are taken. The inbox then fills up, and QUIC's
-        // flow control stops the senders. Storage answers are still handled, so operations in progress go on.
-        let has_room = self.storage.has_room();
         tokio::select! {
             _ = self.inbound.recv_many(&mut batch.messages, BATCH_EVENTS_MAX), if has_room => {}
             _ = self.answers.recv_many(&mut batch.answers, BATCH_EVENTS_MAX) => {}
@@ -226,18 +243,6 @@ impl EventLoop {
                 self.core.set_reload_refusal(reason);
             }
             () = tokio::time::sleep(until_deadline) => {}
-        }
-        if batch.count() == 1 && !self.was_crowded {
-            // A single event on an idle node: do not yield, there is nothing to batch it with.
-            return;
-        }
-        tokio::task::yield_now().await;
-        let room = BATCH_EVENTS_MAX.saturating_sub(batch.count());
-        if has_room {
-            self.inbound.take_ready(&mut batch.messages, room);
-        }
-        while let Ok(answers) = self.answers.try_recv() {
-            batch.answers.push(answers);
         }
     }
 

@@ -224,6 +224,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         tables: data.tables,
         durability: config.storage.durability,
         periodic_interval: Duration::from_millis(config.storage.periodic_interval_ms.max(1)),
+        poll_us: config.storage.poll_us,
         reader_count: READER_COUNT,
         waiting_bytes_max: config.limits.memory.waiting_writes,
         metrics: metrics.clone(),

@@ -10,6 +10,7 @@
 //! - The **readers** never wait for an fsync. Their queue has priorities (`reads`).
 //! - The flushing and the compacting thread work in the background (`maintenance`). If they fall behind, the
 //!   writer slows down (`throttle`).
+//! - While single writes follow each other closely, the writer and the event loop stay awake (`polling`).
 //! - Snapshots need the whole store at one moment. They have the writer close the tables' memory between two
 //!   batches (`freezer`).
 //!
@@ -19,6 +20,7 @@
 mod documents;
 mod freezer;
 mod maintenance;
+mod polling;
 mod reads;
 mod removal;
 mod requests;
@@ -42,6 +44,7 @@ use crate::metrics::Metrics;
 use documents::save_loop;
 pub use freezer::{FreezeError, Freezer, FrozenStore};
 use maintenance::{compact_loop, flush_loop};
+pub use polling::Polling;
 use reads::{Reads, read_loop};
 use removal::Removal;
 pub use requests::{Answered, Answers, Request, Requests};
@@ -63,6 +66,8 @@ pub struct Parts {
     pub durability: Durability,
     /// How often the log is synced if the durability is periodic.
     pub periodic_interval: Duration,
+    /// The limit of [`Polling`], in microseconds.
+    pub poll_us: u64,
     /// The number of reading threads.
     pub reader_count: usize,
     /// Number of bytes of values waiting for the writer from which on the event loop takes no more messages.
@@ -82,6 +87,7 @@ pub struct StorageWorker {
     reader: Reader,
     freezer: Freezer,
     removal: Arc<Removal>,
+    polling: Arc<Polling>,
     /// Number of bytes of values that wait for the writer.
     waiting_bytes: Arc<AtomicUsize>,
     waiting_bytes_max: usize,
@@ -123,6 +129,7 @@ impl StorageWorker {
         let work = move || save_loop(&disk, &clock, &incoming, &answered_documents);
         threads.push(spawn("quoit-documents", Box::new(work))?);
         let (writes, incoming) = channel();
+        let polling = Arc::new(Polling::new(parts.poll_us, parts.clock.clone()));
         let writing = WriterThread {
             writer: parts.writer,
             incoming,
@@ -135,6 +142,7 @@ impl StorageWorker {
             waiting_bytes: waiting_bytes.clone(),
             clock: parts.clock,
             throttle: Throttle::default(),
+            polling: polling.clone(),
             stopping: stopping.clone(),
         };
         threads.push(spawn("quoit-write", Box::new(move || writing.run()))?);
@@ -151,6 +159,7 @@ impl StorageWorker {
             documents: Some(documents),
             freezer,
             removal,
+            polling,
             reads,
             reader: parts.reader,
             waiting_bytes,
@@ -171,9 +180,10 @@ impl StorageWorker {
             // Cannot fail: the thread ends only after this sender was dropped.
             let _ = sender.send(documents);
         }
-        if !writes.is_empty()
+        if let Some(first) = writes.first()
             && let Some(sender) = &*lock_channel(&self.writes)
         {
+            self.polling.on_submit(first.sent_at);
             let bytes = value_bytes(&writes);
             self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
             // Cannot fail: the writer ends only after this sender was dropped.
@@ -193,6 +203,11 @@ impl StorageWorker {
     /// Number of bytes of values that wait for the writer.
     pub fn waiting_bytes(&self) -> u64 {
         self.waiting_bytes.load(Ordering::Relaxed) as u64
+    }
+
+    /// The polling for commits, in which the event loop takes part.
+    pub fn polling(&self) -> Arc<Polling> {
+        self.polling.clone()
     }
 
     /// A reader for the caller's own thread.

@@ -68,6 +68,7 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     };
     writeln!(text, "durability = \"{durability}\"")?;
     writeln!(text, "periodic_interval_ms = {}", storage.periodic_interval_ms)?;
+    writeln!(text, "poll_us = {}", storage.poll_us)?;
     writeln!(text, "memtable_mib = {}", storage.memtable_bytes / MIB)?;
     writeln!(text, "block_cache_mib = {}", storage.block_cache_bytes / MIB)?;
     writeln!(text, "row_cache_mib = {}", storage.row_cache_bytes / MIB)?;

@@ -15,6 +15,9 @@ pub struct StorageSettings {
     pub durability: Durability,
     /// `periodic_interval_ms`: time between two syncs with `periodic` durability.
     pub periodic_interval_ms: u64,
+    /// `poll_us`: while single writes follow each other within this time, threads stay awake for them, each time
+    /// for this long at most. 0 turns that off.
+    pub poll_us: u64,
     /// `memtable_mib`: size at which a memtable is flushed. In bytes here.
     pub memtable_bytes: u64,
     /// `block_cache_mib`: size of the cache of table blocks. In bytes here.
@@ -96,6 +99,7 @@ pub(super) fn read(
     StorageSettings {
         durability: section.word("durability", &words, Durability::Group),
         periodic_interval_ms: positive(section, "periodic_interval_ms", 1..=60_000, 100),
+        poll_us: positive(section, "poll_us", 0..=10_000, 1_000),
         memtable_bytes,
         block_cache_bytes,
         row_cache_bytes,

@@ -1,5 +1,6 @@
 mod caches;
 mod contacts;
+mod polling;
 
 use quoit_core::access::{Grant, Role};
 use quoit_protocol::Limits;

@@ -53,6 +53,17 @@ pub(super) fn is_mutation(request: &StorageRequest) -> bool {
     )
 }
 
+/// When a batch was sent, if it consists of one step of a write of one key. A client probably waits for such a step.
+pub(super) fn single_write_sent_at(batch: &[Request]) -> Option<quoit_core::Instant> {
+    use StorageRequest::{Accept, Apply, FallbackWrite, Learn, Promise};
+    let [Request { request, sent_at, .. }] = batch else { return None };
+    matches!(
+        request,
+        Apply { .. } | Learn { .. } | Promise { .. } | Accept { .. } | FallbackWrite { .. }
+    )
+    .then_some(*sent_at)
+}
+
 /// The mutation of a request that changes one key of this replica.
 pub(super) fn mutation_of(request: &Request) -> Option<&Mutation> {
     match &request.request {

@@ -13,7 +13,11 @@ use quoit_storage::engine::{Pressure, Sequence};
 use quoit_storage::store::{CommitError, Durability, Writer};
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::requests::{Answered, Answers, Request, Requests, is_mutation, mutation_of, us_between};
+use super::polling::Polling;
+use super::requests::{
+    Answered, Answers, Request, Requests, is_mutation, mutation_of, single_write_sent_at,
+    us_between,
+};
 use super::throttle::Throttle;
 use crate::clock::Clock;
 use crate::metrics::Metrics;
@@ -96,15 +100,17 @@ pub(super) struct WriterThread {
     pub(super) waiting_bytes: Arc<AtomicUsize>,
     pub(super) clock: Clock,
     pub(super) throttle: Throttle,
+    pub(super) polling: Arc<Polling>,
     pub(super) stopping: Arc<AtomicBool>,
 }
 
 impl WriterThread {
     /// Runs until the last sender of the channel is dropped.
     pub(super) fn run(mut self) {
-        let mut synced_at = Instant::now();
+        let mut interval_ends_at = Instant::now() + self.periodic_interval;
         loop {
-            let (batch, bytes) = match self.incoming.recv_timeout(self.periodic_interval) {
+            let until = self.clock.instant_of(interval_ends_at);
+            let (batch, bytes) = match self.polling.receive(&self.incoming, until) {
                 Ok(work) => self.gather(work),
                 Err(RecvTimeoutError::Timeout) => {
                     // Otherwise a full disk would get back the log's space only with the next write.
@@ -120,11 +126,11 @@ impl WriterThread {
             for command in std::mem::take(&mut self.commands) {
                 command.execute(&mut self.writer);
             }
-            if self.durability == Durability::Periodic
-                && synced_at.elapsed() >= self.periodic_interval
-            {
-                synced_at = Instant::now();
-                self.sync_periodically();
+            if self.clock.instant() >= until {
+                interval_ends_at = Instant::now() + self.periodic_interval;
+                if self.durability == Durability::Periodic {
+                    self.sync_periodically();
+                }
             }
         }
         if let Err(error) = self.writer.end_run() {
@@ -196,6 +202,7 @@ impl WriterThread {
         let mut prepared = Vec::new();
         let mut final_answers = Vec::with_capacity(count);
         let began_at = self.clock.instant();
+        let single_sent_at = single_write_sent_at(&batch);
         self.writer.prefetch(&batch.iter().filter_map(mutation_of).collect::<Vec<_>>());
         for Request { tag, request, until, sent_at } in batch {
             let waited_us = us_between(sent_at, began_at);
@@ -229,7 +236,8 @@ impl WriterThread {
             }
         }
         let merged = us_between(began_at, merged_at);
-        let committed = us_between(merged_at, self.clock.instant());
+        let committed_at = self.clock.instant();
+        let committed = us_between(merged_at, committed_at);
         for spent in final_answers.iter_mut().filter_map(|answered| answered.spent.as_mut()) {
             if let Spent::Write { merged_us, committed_us, .. } = spent {
                 (*merged_us, *committed_us) = (merged, committed);
@@ -238,5 +246,7 @@ impl WriterThread {
         // Subtracted only here, so that the limit also covers the batch that is being synced.
         self.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let _ = self.answers.send(final_answers);
+        // After the answers, so that the event loop polls until it has them.
+        self.polling.on_commit(single_sent_at, committed_at);
     }
 }
