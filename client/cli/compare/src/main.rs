@@ -2,9 +2,9 @@
 //! stopped, one after the other, with the same closed loop of the same operations on the same keys. The figures
 //! and their meaning are in `node/docs/performance.md`.
 //!
-//! Every store runs each mix of operations for the same time before it is measured. The default of 30 s is meant for
-//! the slowest cycles: Quoit compacts after eight flushes, and etcd writes a snapshot after 100,000 writes. The output
-//! says whether it was long enough.
+//! Every store runs each mix of operations for the same time before it is measured. The default times are meant for
+//! the slowest cycle: etcd's heap grows until its snapshot after 100,000 writes, which takes about a minute on two
+//! cores. The output says whether the warm-up was long enough.
 //!
 //! ```console
 //! $ apt-get install etcd-server redis-server
@@ -41,10 +41,10 @@ struct Arguments {
     #[arg(long, value_name = "FILE", default_value = "target/release/quoit")]
     quoit: PathBuf,
     /// How long each mix is measured in a round.
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=600))]
+    #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
     /// How long each mix runs before it is measured, in every store.
-    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(0..=600))]
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(0..=600))]
     warm_up: u64,
     /// How many times all stores are measured, in turn.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
