@@ -3,8 +3,8 @@
 //! and their meaning are in `node/docs/performance.md`.
 //!
 //! Every store runs each mix of operations for the same time before it is measured. The default times are meant for
-//! the slowest cycle: etcd's heap grows until its snapshot after 100,000 writes, which takes about a minute on two
-//! cores. The output says whether the warm-up was long enough.
+//! the slowest cycle: etcd's heap grows until its snapshot after 100,000 writes, which takes about 70 s on two cores.
+//! The measured time is one such cycle. The output says whether the warm-up was long enough.
 //!
 //! ```console
 //! $ apt-get install etcd-server redis-server
@@ -41,13 +41,13 @@ struct Arguments {
     #[arg(long, value_name = "FILE", default_value = "target/release/quoit")]
     quoit: PathBuf,
     /// How long each mix is measured in a round.
-    #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u64).range(1..=600))]
+    #[arg(long, default_value_t = 70, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
     /// How long each mix runs before it is measured, in every store.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(0..=600))]
     warm_up: u64,
     /// How many times all stores are measured, in turn.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: u16,
     /// The number of keys, at least that of the operations in flight. All are used equally often.
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
