@@ -3,8 +3,8 @@
 //! and their meaning are in `node/docs/performance.md`.
 //!
 //! Every store runs each mix of operations for the same time before it is measured. The default times are meant for
-//! the slowest cycle: etcd's heap grows until its snapshot after 100,000 writes, which takes about 70 s on two cores.
-//! The measured time is one such cycle. The output says whether the warm-up was long enough.
+//! etcd's cycle: its heap grows until its snapshot after 100,000 writes, which takes about a minute on two cores. The
+//! output says whether a rate still changed within the measured time, which is a sign of too short a warm-up.
 //!
 //! ```console
 //! $ apt-get install etcd-server redis-server
