@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use tokio::task::LocalSet;
 
+use crate::minutes::Minutes;
 use crate::store::{KeyVersion, Store, StoreError};
 
 /// Maximum latency that the histograms distinguish, in microseconds: a minute.
@@ -53,11 +54,13 @@ pub(crate) struct Load {
 }
 
 /// The results of a measurement.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Figures {
     pub(crate) per_second: f64,
     /// Operations that ended in the second half of the measured time, divided by those of the first half.
     pub(crate) later_ratio: f64,
+    /// Operations per second in each whole minute, from the beginning of the warm-up.
+    pub(crate) by_minute: Vec<f64>,
     /// p50 and p99 of the reads, in microseconds.
     pub(crate) read_us: [u64; 2],
     /// p50 and p99 of the writes, in microseconds.
@@ -68,6 +71,7 @@ pub(crate) struct Figures {
 /// The times at which the parts of a run begin.
 #[derive(Debug, Clone, Copy)]
 struct Schedule {
+    started: Instant,
     measured_from: Instant,
     second_half_from: Instant,
     ends_at: Instant,
@@ -77,7 +81,7 @@ impl Schedule {
     fn new(load: &Load, started: Instant) -> Self {
         let measured_from = started + load.warm_up;
         let second_half_from = measured_from + load.measured / 2;
-        Self { measured_from, second_half_from, ends_at: measured_from + load.measured }
+        Self { started, measured_from, second_half_from, ends_at: measured_from + load.measured }
     }
 
     /// Returns the half of the measured time, 0 or 1, to which this time belongs.
@@ -93,17 +97,24 @@ struct Shared {
     writes: RefCell<Histogram<u64>>,
     /// Number of operations that ended in each half of the measured time.
     halves: [Cell<u64>; 2],
+    minutes: RefCell<Minutes>,
     errors: Cell<u64>,
 }
 
 impl Shared {
-    fn new() -> Self {
+    fn new(schedule: Schedule) -> Self {
         let histogram = || {
             let empty = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3);
             RefCell::new(empty.expect("the bounds are in range"))
         };
-        let halves = [Cell::new(0), Cell::new(0)];
-        Self { reads: histogram(), writes: histogram(), halves, errors: Cell::new(0) }
+        let minutes = Minutes::new(schedule.started, schedule.ends_at - schedule.started);
+        Self {
+            reads: histogram(),
+            writes: histogram(),
+            halves: [Cell::new(0), Cell::new(0)],
+            minutes: RefCell::new(minutes),
+            errors: Cell::new(0),
+        }
     }
 
     /// Records an operation. The rates and latencies are of operations that began in the measured time. The halves
@@ -116,8 +127,11 @@ impl Shared {
         is_read: bool,
         is_done: bool,
     ) {
-        if let Some(half) = schedule.half(ended).filter(|_| is_done) {
-            self.halves[half].set(self.halves[half].get() + 1);
+        if is_done {
+            self.minutes.borrow_mut().count(ended);
+            if let Some(half) = schedule.half(ended) {
+                self.halves[half].set(self.halves[half].get() + 1);
+            }
         }
         if begun < schedule.measured_from {
             return;
@@ -154,8 +168,8 @@ impl Load {
             Mix::Half | Mix::Reads => vec![Vec::new(); self.in_flight],
             Mix::CompareAndSet => self.versions(store).await?,
         };
-        let shared = Rc::new(Shared::new());
         let schedule = Schedule::new(self, Instant::now());
+        let shared = Rc::new(Shared::new(schedule));
         let ended = self.in_each_slot(|number| {
             let slot = Slot {
                 load: *self,
@@ -175,6 +189,7 @@ impl Load {
         Ok(Figures {
             per_second: (reads.len() + writes.len()) as f64 / seconds,
             later_ratio: second as f64 / first.max(1) as f64,
+            by_minute: shared.minutes.borrow().rates(),
             read_us: percentiles(&reads),
             write_us: percentiles(&writes),
             errors: shared.errors.get(),
@@ -335,12 +350,27 @@ mod tests {
         let at = |seconds| started + Duration::from_secs(seconds);
         let halves = [29, 30, 39, 40, 49, 50].map(|seconds| schedule.half(at(seconds)));
         assert_eq!(halves, [None, Some(0), Some(0), Some(1), Some(1), None]);
-        let shared = Shared::new();
+        let shared = Shared::new(schedule);
         shared.record(schedule, at(29), at(31), true, true);
         assert_eq!((shared.reads.borrow().len(), shared.halves[0].get()), (0, 1));
         shared.record(schedule, at(31), at(41), true, true);
         assert_eq!((shared.reads.borrow().len(), shared.halves[1].get()), (1, 1));
         shared.record(schedule, at(31), at(32), false, false);
         assert_eq!((shared.writes.borrow().len(), shared.errors.get()), (0, 1));
+    }
+
+    #[test]
+    fn the_minutes_include_the_warm_up_and_no_failed_operation() {
+        let started = Instant::now();
+        let schedule = Schedule::new(&Load { warm_up: Duration::from_secs(100), ..LOAD }, started);
+        let at = |seconds| started + Duration::from_secs(seconds);
+        let shared = Shared::new(schedule);
+        for _ in 0..60 {
+            shared.record(schedule, at(1), at(2), true, true);
+            shared.record(schedule, at(59), at(61), false, true);
+            shared.record(schedule, at(110), at(111), true, true);
+            shared.record(schedule, at(110), at(111), true, false);
+        }
+        assert_eq!(shared.minutes.borrow().rates(), [1.0, 2.0]);
     }
 }

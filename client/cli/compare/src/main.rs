@@ -2,8 +2,9 @@
 //! stopped, one after the other, with the same closed loop of the same operations on the same keys. The figures
 //! and their meaning are in `node/docs/performance.md`.
 //!
-//! Every store runs each mix of operations for the same time before it is measured. The default times are meant for
-//! etcd's cycle: its heap grows until its snapshot after 100,000 writes, which takes about a minute on two cores. The
+//! Every store runs each mix of operations for the same time before it is measured. The default warm-up is that long
+//! because Garage with `metadata_fsync` writes fewer pages for an operation in its first minutes than later. Each half
+//! of the measured time is about one cycle of etcd, whose heap grows until its snapshot after 100,000 writes. The
 //! output says whether a rate still changed within the measured time, which is a sign of too short a warm-up.
 //!
 //! ```console
@@ -16,6 +17,7 @@
 
 mod garage;
 mod load;
+mod minutes;
 mod report;
 mod servers;
 mod setup;
@@ -41,13 +43,13 @@ struct Arguments {
     #[arg(long, value_name = "FILE", default_value = "target/release/quoit")]
     quoit: PathBuf,
     /// How long each mix is measured in a round.
-    #[arg(long, default_value_t = 70, value_parser = clap::value_parser!(u64).range(1..=600))]
+    #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
     /// How long each mix runs before it is measured, in every store.
-    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(0..=600))]
+    #[arg(long, default_value_t = 180, value_parser = clap::value_parser!(u64).range(0..=600))]
     warm_up: u64,
     /// How many times all stores are measured, in turn.
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=100))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: u16,
     /// The number of keys, at least that of the operations in flight. All are used equally often.
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]

@@ -2,7 +2,8 @@
 //!
 //! A rate means little without its promise, so each rate has beside it where an acknowledged write is. The tables also
 //! show whether the warm-up was long enough. The second half of the measured time is what a longer warm-up would have
-//! measured, so its rate must not differ from that of the first half.
+//! measured, so its rate must not differ from that of the first half. A second table has the rate in each minute, in
+//! which the reader sees slower changes.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -13,6 +14,8 @@ use crate::setup::Setup;
 /// How much the rate may change within the measured time, as a part of the rate. A greater change counts only if all
 /// rounds agree on its direction, because flushes, compactions and other processes change single rounds by more.
 const CHANGE_MAX: f64 = 0.05;
+/// Minimum number of minutes whose rates are shown. A single one shows no change.
+const MINUTES_MIN: usize = 2;
 
 /// The results of all rounds of a store.
 pub(crate) struct Row {
@@ -38,6 +41,11 @@ impl Row {
         for (mix, rounds) in &self.mixes {
             if let Some(figures) = rounds.last() {
                 let _ = write!(line, "; {mix}: {:.0}/s", figures.per_second);
+                if figures.by_minute.len() >= MINUTES_MIN {
+                    let rates: Vec<_> =
+                        figures.by_minute.iter().map(|rate| format!("{rate:.0}")).collect();
+                    let _ = write!(line, " (by minute: {})", rates.join(", "));
+                }
             }
         }
         line
@@ -57,6 +65,7 @@ pub(crate) fn render(rows: &[Row], warm_up: Duration, measured: Duration) -> Str
             rows.iter().filter_map(|row| Some((row.setup, row.rounds(mix)?))).collect();
         if !rows.is_empty() {
             let _ = write!(text, "\n**{mix}**\n\n{}", table(mix, &rows));
+            text.push_str(&minutes_table(&rows));
         }
     }
     text.push('\n');
@@ -91,6 +100,28 @@ fn table(mix: Mix, rows: &[(Setup, &[Figures])]) -> String {
         }
         cells.push(percent(change(rounds)));
         cells.push(rounds.iter().map(|figures| figures.errors).sum::<u64>().to_string());
+        text.push_str(&line(&cells));
+    }
+    text
+}
+
+/// Returns the table with the median rate of each minute, or nothing if the runs were too short for it.
+fn minutes_table(rows: &[(Setup, &[Figures])]) -> String {
+    let runs = rows.iter().flat_map(|(_, rounds)| rounds.iter());
+    let minutes = runs.map(|figures| figures.by_minute.len()).min().unwrap_or(0);
+    if minutes < MINUTES_MIN {
+        return String::new();
+    }
+    let mut text =
+        "\nOperations/s in each minute, from the beginning of the warm-up:\n\n".to_owned();
+    let mut headings = vec!["store".to_owned()];
+    headings.extend((1..=minutes).map(|minute| minute.to_string()));
+    text.push_str(&line(&headings));
+    text.push_str(&line(&vec!["---"; headings.len()]));
+    for (setup, rounds) in rows {
+        let rate = |minute: usize| median(rounds.iter().map(|figures| figures.by_minute[minute]));
+        let mut cells = vec![setup.to_string()];
+        cells.extend((0..minutes).map(|minute| format!("{:.0}", rate(minute))));
         text.push_str(&line(&cells));
     }
     text
@@ -171,6 +202,7 @@ mod tests {
         let figures = |(per_second, later_ratio): &(f64, f64)| Figures {
             per_second: *per_second,
             later_ratio: *later_ratio,
+            by_minute: Vec::new(),
             read_us: [1_400, 6_100],
             write_us: [2_000, 7_700],
             errors: 1,
@@ -221,6 +253,26 @@ The warm-up was long enough: within the measured time, no rate rose by more than
 by as much.
 ";
         assert_eq!(render(&rows, WARM_UP, MEASURED), expected);
+    }
+
+    #[test]
+    fn the_rate_of_each_minute_is_the_median_of_the_rounds() {
+        let mut row = row(Setup::Garage, &[(100.0, 1.0); 3]);
+        row.mixes.truncate(1);
+        let rates = [[900.0, 500.0], [700.0, 600.0], [800.0, 400.0]];
+        for (figures, rates) in row.mixes[0].1.iter_mut().zip(rates) {
+            figures.by_minute = rates.into();
+        }
+        assert!(row.last_round().ends_with("100/s (by minute: 800, 400)"), "{}", row.last_round());
+        let expected = "\
+Operations/s in each minute, from the beginning of the warm-up:
+
+| store | 1 | 2 |
+| --- | --- | --- |
+| Garage's K2V, 3 nodes, `metadata_fsync` | 800 | 500 |
+";
+        let text = render(&[row], WARM_UP, MEASURED);
+        assert!(text.contains(expected), "{text}");
     }
 
     #[test]
