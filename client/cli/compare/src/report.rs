@@ -87,8 +87,7 @@ fn table(mix: Mix, rows: &[(Setup, &[Figures])]) -> String {
     headings.extend(has_reads.then_some("reads, p50 / p99 ms"));
     headings.extend(has_writes.then_some("writes, p50 / p99 ms"));
     headings.extend(["change within the measured time", "errors"]);
-    let mut text = line(&headings);
-    text.push_str(&line(&vec!["---"; headings.len()]));
+    let mut text = table_head(&headings);
     for (setup, rounds) in rows {
         let mut cells = vec![setup.to_string(), rate(rounds), setup.acknowledgement().to_string()];
         if has_reads {
@@ -116,8 +115,7 @@ fn minutes_table(rows: &[(Setup, &[Figures])]) -> String {
         "\nOperations/s in each minute, from the beginning of the warm-up:\n\n".to_owned();
     let mut headings = vec!["store".to_owned()];
     headings.extend((1..=minutes).map(|minute| minute.to_string()));
-    text.push_str(&line(&headings));
-    text.push_str(&line(&vec!["---"; headings.len()]));
+    text.push_str(&table_head(&headings));
     for (setup, rounds) in rows {
         let rate = |minute: usize| median(rounds.iter().map(|figures| figures.by_minute[minute]));
         let mut cells = vec![setup.to_string()];
@@ -125,6 +123,11 @@ fn minutes_table(rows: &[(Setup, &[Figures])]) -> String {
         text.push_str(&line(&cells));
     }
     text
+}
+
+/// Returns the first two lines of a table.
+fn table_head<T: AsRef<str>>(headings: &[T]) -> String {
+    line(headings) + &line(&vec!["---"; headings.len()])
 }
 
 fn line<T: AsRef<str>>(cells: &[T]) -> String {
