@@ -18,12 +18,20 @@ async fn main() -> Result<(), Box<dyn Error>> {
     client.create_table("counters", options).await?;
     let counters = client.table("counters").await?;
 
-    let before = counters.add("visits", 0).await?;
+    let before = read_visits(&counters).await?;
     let visits: JoinSet<_> = (0..20).map(|_| count_visit(counters.clone())).collect();
     visits.join_all().await.into_iter().collect::<Result<(), _>>()?;
-    println!("20 visits: the counter was {before}, and is {}", counters.add("visits", 0).await?);
+    println!("20 visits: the counter was {before}, and is {}", read_visits(&counters).await?);
     client.close().await;
     Ok(())
+}
+
+/// Reads the counter. Its value is a whole number as text.
+async fn read_visits(counters: &Table) -> Result<i64, Box<dyn Error>> {
+    match counters.get("visits").await?.single() {
+        Some(value) => Ok(std::str::from_utf8(&value.bytes)?.parse()?),
+        None => Ok(0),
+    }
 }
 
 /// Counts a visit once.
