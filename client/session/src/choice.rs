@@ -5,7 +5,7 @@ use quoit_protocol::FailureCode;
 use quoit_ring::{ClusterRecord, NodeId, Table};
 
 use crate::peer::Peer;
-use crate::pending::Pending;
+use crate::pending::{Pending, Routing};
 use crate::{Instant, LinkId, OperationId, Session};
 
 /// Penalty of a node that was already sent this operation. A node's penalties are added up.
@@ -100,17 +100,30 @@ impl Session {
         }
     }
 
+    /// The first connected coordinator of a change's key. A node that reaches the same nodes as the client forwards the
+    /// change to this one. `None` for requests that are not for a key.
+    pub(crate) fn first_connected_coordinator(&self, id: OperationId) -> Option<NodeId> {
+        let (record, routing, replication) = self.placement(&self.operations[&id])?;
+        let mut nodes = record.register_coordinators(routing.vnode, replication, routing.token?);
+        nodes.find(|node| self.peers.nodes.get(node).and_then(Peer::up).is_some())
+    }
+
     /// Whether a primary of the operation's key is connected and responsive, and was not asked yet.
     pub(crate) fn has_untried_primary(&self, now: Instant, id: OperationId) -> bool {
         let pending = &self.operations[&id];
-        let (Some(record), Some(routing)) = (&self.record, pending.routing) else { return false };
-        let table = pending.operation.request.table().and_then(|id| record.table_by_id(id));
-        let Some(table) = table else { return false };
-        record.primaries(routing.vnode, table.options.replication).into_iter().any(|node| {
+        let Some((record, routing, replication)) = self.placement(pending) else { return false };
+        record.primaries(routing.vnode, replication).into_iter().any(|node| {
             let peer = self.peers.nodes.get(&node);
             let rank = peer.and_then(|peer| self.rank(now, pending, node, peer, record));
             rank.is_some_and(|rank| rank.penalty == 0)
         })
+    }
+
+    /// What determines the primaries of an operation: the cluster record, the routing and the table's N.
+    fn placement(&self, pending: &Pending) -> Option<(&ClusterRecord, Routing, u8)> {
+        let record = self.record.as_deref()?;
+        let table = record.table_by_id(pending.operation.request.table()?)?;
+        Some((record, pending.routing?, table.options.replication))
     }
 
     /// The best node for the next attempt of an operation. Nodes with an unanswered attempt are left out.
@@ -199,7 +212,8 @@ impl Session {
         if !self.is_within(pending, node, record) {
             return None;
         }
-        let avoided = if now < peer.avoid_until { AVOIDED } else { 0 };
+        let is_avoided = now < peer.avoid_until || pending.suspects(now, node);
+        let avoided = if is_avoided { AVOIDED } else { 0 };
         let tried = if pending.tried.contains(&node) { TRIED } else { 0 };
         let penalty = avoided + tried;
         Some(Rank { penalty, distance: self.distance(node, record), load: peer.in_flight })

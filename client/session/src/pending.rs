@@ -76,6 +76,9 @@ pub(crate) struct Pending {
     pub(crate) open: Vec<u64>,
     /// Nodes to which the operation was sent.
     pub(crate) tried: Vec<NodeId>,
+    /// The coordinator to which a silent node may have forwarded a change, and until when this change avoids it. Other
+    /// operations do not: if the silent node is the one that has failed, they would soon avoid all that work.
+    pub(crate) suspect: Option<(NodeId, Instant)>,
     /// Nodes in whose queues the operation is.
     pub(crate) queued_for: Vec<NodeId>,
     /// Whether only nodes in the client's datacenter may be asked (see [`crate::datacenter`]).
@@ -114,6 +117,7 @@ impl Pending {
             is_forgotten: false,
             open: Vec::new(),
             tried: Vec::new(),
+            suspect: None,
             queued_for: Vec::new(),
             is_confined: false,
             prefer: None,
@@ -126,6 +130,11 @@ impl Pending {
             stages: Vec::new(),
             trail: Trail::default(),
         }
+    }
+
+    /// Whether a node is the [`Pending::suspect`] at this time.
+    pub(crate) fn suspects(&self, now: Instant, node: NodeId) -> bool {
+        self.suspect.is_some_and(|(suspect, until)| suspect == node && now < until)
     }
 
     /// How long a node may leave an attempt unanswered before a second node is asked as well.

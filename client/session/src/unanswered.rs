@@ -6,6 +6,9 @@ use crate::{Effect, Instant, OperationId, Session};
 
 /// Age at which an unanswered attempt counts as the node's timeout.
 const TIMEOUT_AGE_US_MIN: u64 = 250_000;
+/// A change avoids a suspected coordinator for its remaining time divided by this number. Later the coordinator can be
+/// asked, because the other nodes may be the ones that fail.
+const SUSPICION_DIVISOR: u64 = 2;
 
 impl Session {
     /// Asks a second node, because an attempt has been unanswered for long. If the operation is hedged, the first node
@@ -64,10 +67,20 @@ impl Session {
         if !has_other {
             return self.set_operation_timer(id, pending.operation.deadline);
         }
+        self.suspect_coordinator(now, id);
         for request in self.operations[&id].open.clone() {
             self.note_unanswered(now, request);
             self.close_attempt(request);
         }
         self.dispatch(now, id, effects);
+    }
+
+    /// Puts the key's coordinator last for a change whose node is silent. That node may have forwarded the change, so
+    /// the coordinator may be the one that has failed. An attempt there would use up all the time that is left.
+    fn suspect_coordinator(&mut self, now: Instant, id: OperationId) {
+        let coordinator = self.first_connected_coordinator(id);
+        let pending = self.operations.get_mut(&id).expect("the operation is under way");
+        let until = now.plus_us(pending.operation.deadline.since_us(now) / SUSPICION_DIVISOR);
+        pending.suspect = coordinator.map(|node| (node, until));
     }
 }

@@ -65,6 +65,48 @@ fn a_change_without_an_answer_is_repeated_at_the_next_coordinator_after_half_its
 }
 
 #[test]
+fn a_change_is_not_repeated_at_the_coordinator_to_which_a_silent_node_has_forwarded_it() {
+    let [preferred, second, third] = coordinators()[..] else { panic!("N is 3") };
+    for (asked, other) in [(second, third), (third, second)] {
+        let mut world = World::connected(3);
+        // The preferred coordinator is not asked first if it is connected only later, or is put last for a moment.
+        for link in [preferred, other] {
+            world.session.peers.node_mut(NodeId(link.0)).unwrap().avoid(world.now, SECOND);
+        }
+        let first = sent(world.submit(change(KeyCondition::Absent, None)).1);
+        let repeated = sent(world.next());
+        assert_eq!([first.link, repeated.link], [asked, other]);
+        // The other node has forwarded the change as well, and has then lost its connection to the coordinator.
+        assert_eq!(world.answer(&repeated, failure(FailureCode::Unavailable, true)), []);
+        let again = sent(world.next());
+        assert_eq!(again.link, other);
+        // The coordinator gets its turn if the others keep failing.
+        world.now = world.now.plus_us(2 * SECOND);
+        assert_eq!(world.answer(&again, failure(FailureCode::Unavailable, true)), []);
+        assert_eq!(sent(world.next()).link, preferred);
+    }
+}
+
+#[test]
+fn changes_of_many_keys_all_leave_the_same_silent_node() {
+    const CHANGES: usize = 20;
+    let mut world = World::connected(3);
+    world.session.configuration.in_flight_max = CHANGES;
+    for node in [2, 3] {
+        world.session.peers.node_mut(NodeId(node)).unwrap().avoid(world.now, SECOND);
+    }
+    for number in 0..CHANGES {
+        let mut request = change(KeyCondition::Absent, None);
+        let Request::ChangeKey { key, .. } = &mut request else { panic!("{request:?}") };
+        key.partition = number.to_string().into();
+        assert_eq!(sent(world.submit(request).1).link, LinkId(1));
+    }
+    let links: Vec<_> = world.next().into_iter().map(|effect| sent(vec![effect]).link).collect();
+    assert_eq!(links.len(), CHANGES);
+    assert_eq!(BTreeSet::from_iter(links), [LinkId(2), LinkId(3)].into());
+}
+
+#[test]
 fn the_creation_of_a_table_leaves_a_silent_node_in_the_same_way() {
     let mut world = World::connected(3);
     let (name, options) = ("new".to_owned(), quoit_ring::TableOptions::default());
