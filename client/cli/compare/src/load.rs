@@ -57,8 +57,6 @@ pub(crate) struct Load {
 #[derive(Debug, Clone)]
 pub(crate) struct Figures {
     pub(crate) per_second: f64,
-    /// Operations that ended in the second half of the measured time, divided by those of the first half.
-    pub(crate) later_ratio: f64,
     /// Operations per second in each whole minute, from the beginning of the warm-up.
     pub(crate) by_minute: Vec<f64>,
     /// p50 and p99 of the reads, in microseconds.
@@ -73,21 +71,13 @@ pub(crate) struct Figures {
 struct Schedule {
     started: Instant,
     measured_from: Instant,
-    second_half_from: Instant,
     ends_at: Instant,
 }
 
 impl Schedule {
-    fn new(load: &Load, started: Instant) -> Self {
-        let measured_from = started + load.warm_up;
-        let second_half_from = measured_from + load.measured / 2;
-        Self { started, measured_from, second_half_from, ends_at: measured_from + load.measured }
-    }
-
-    /// Returns the half of the measured time, 0 or 1, to which this time belongs.
-    fn half(&self, time: Instant) -> Option<usize> {
-        let is_measured = (self.measured_from..self.ends_at).contains(&time);
-        is_measured.then(|| usize::from(time >= self.second_half_from))
+    fn new(started: Instant, warm_up: Duration, measured: Duration) -> Self {
+        let measured_from = started + warm_up;
+        Self { started, measured_from, ends_at: measured_from + measured }
     }
 }
 
@@ -95,8 +85,6 @@ impl Schedule {
 struct Shared {
     reads: RefCell<Histogram<u64>>,
     writes: RefCell<Histogram<u64>>,
-    /// Number of operations that ended in each half of the measured time.
-    halves: [Cell<u64>; 2],
     minutes: RefCell<Minutes>,
     errors: Cell<u64>,
 }
@@ -111,14 +99,12 @@ impl Shared {
         Self {
             reads: histogram(),
             writes: histogram(),
-            halves: [Cell::new(0), Cell::new(0)],
             minutes: RefCell::new(minutes),
             errors: Cell::new(0),
         }
     }
 
-    /// Records an operation. The rates and latencies are of operations that began in the measured time. The halves
-    /// count operations that ended in them: otherwise the second half would have all that were in flight at the end.
+    /// Records an operation. The rate and the latencies are of operations that began in the measured time.
     fn record(
         &self,
         schedule: Schedule,
@@ -129,9 +115,6 @@ impl Shared {
     ) {
         if is_done {
             self.minutes.borrow_mut().count(ended);
-            if let Some(half) = schedule.half(ended) {
-                self.halves[half].set(self.halves[half].get() + 1);
-            }
         }
         if begun < schedule.measured_from {
             return;
@@ -149,7 +132,7 @@ impl Load {
     /// Writes every key once.
     pub(crate) async fn fill(&self, store: &Store) -> Result<(), StoreError> {
         let load = *self;
-        let filled = self.in_each_slot(|slot| {
+        let filled = concurrently((0..self.in_flight).map(|slot| {
             let mut store = store.clone();
             async move {
                 let mut random = Random(slot as u64);
@@ -158,48 +141,31 @@ impl Load {
                 }
                 Ok::<_, StoreError>(())
             }
-        });
+        }));
         filled.await.into_iter().collect()
     }
 
-    /// Runs the load during the warm-up, then measures.
-    pub(crate) async fn run(&self, store: &Store, mix: Mix) -> Result<Figures, StoreError> {
-        let mut versions = match mix {
+    /// Returns the slots that put a filled store under this load.
+    pub(crate) async fn slots(&self, store: &Store, mix: Mix) -> Result<Slots, StoreError> {
+        let versions = match mix {
             Mix::Half | Mix::Reads => vec![Vec::new(); self.in_flight],
             Mix::CompareAndSet => self.versions(store).await?,
         };
-        let schedule = Schedule::new(self, Instant::now());
-        let shared = Rc::new(Shared::new(schedule));
-        let ended = self.in_each_slot(|number| {
-            let slot = Slot {
-                load: *self,
-                mix,
-                store: store.clone(),
-                number,
-                random: Random(1_000 + number as u64),
-                versions: std::mem::take(&mut versions[number]),
-            };
-            slot.run(schedule, Rc::clone(&shared))
+        let slots = versions.into_iter().enumerate().map(|(number, versions)| Slot {
+            load: *self,
+            mix,
+            store: store.clone(),
+            number,
+            random: Random(1_000 + number as u64),
+            versions,
         });
-        ended.await;
-        let seconds = schedule.measured_from.elapsed().as_secs_f64();
-        let (reads, writes) = (shared.reads.borrow(), shared.writes.borrow());
-        let percentiles = |it: &Histogram<u64>| [0.5, 0.99].map(|at| it.value_at_quantile(at));
-        let [first, second] = [0, 1].map(|half: usize| shared.halves[half].get());
-        Ok(Figures {
-            per_second: (reads.len() + writes.len()) as f64 / seconds,
-            later_ratio: second as f64 / first.max(1) as f64,
-            by_minute: shared.minutes.borrow().rates(),
-            read_us: percentiles(&reads),
-            write_us: percentiles(&writes),
-            errors: shared.errors.get(),
-        })
+        Ok(Slots(slots.collect()))
     }
 
     /// Reads the versions of all keys, by slot, in the order of [`Load::own_keys`].
     async fn versions(&self, store: &Store) -> Result<Vec<Vec<KeyVersion>>, StoreError> {
         let load = *self;
-        let read = self.in_each_slot(|slot| {
+        let read = concurrently((0..self.in_flight).map(|slot| {
             let mut store = store.clone();
             async move {
                 let mut versions = Vec::new();
@@ -208,30 +174,51 @@ impl Load {
                 }
                 Ok::<_, StoreError>(versions)
             }
-        });
+        }));
         read.await.into_iter().collect()
-    }
-
-    /// Runs a task in each slot, and returns their results.
-    async fn in_each_slot<T: 'static, F: Future<Output = T> + 'static>(
-        &self,
-        task: impl FnMut(usize) -> F,
-    ) -> Vec<T> {
-        let slots = LocalSet::new();
-        let tasks: Vec<_> =
-            (0..self.in_flight).map(task).map(|task| slots.spawn_local(task)).collect();
-        slots.await;
-        let mut results = Vec::with_capacity(tasks.len());
-        for task in tasks {
-            results.push(task.await.expect("a slot does not panic"));
-        }
-        results
     }
 
     /// Returns the numbers of a slot's own keys. Each key belongs to one slot.
     fn own_keys(&self, slot: usize) -> impl Iterator<Item = u64> + use<> {
         (slot as u64..self.keys).step_by(self.in_flight)
     }
+}
+
+/// All slots of a store. Each run continues the sequence of operations of the run before.
+pub(crate) struct Slots(Vec<Slot>);
+
+impl Slots {
+    /// Runs the load during the warm-up, then measures.
+    pub(crate) async fn run(&mut self, warm_up: Duration, measured: Duration) -> Figures {
+        let schedule = Schedule::new(Instant::now(), warm_up, measured);
+        let shared = Rc::new(Shared::new(schedule));
+        let tasks = self.0.drain(..).map(|slot| slot.run(schedule, Rc::clone(&shared)));
+        self.0 = concurrently(tasks).await;
+        let seconds = schedule.measured_from.elapsed().as_secs_f64();
+        let (reads, writes) = (shared.reads.borrow(), shared.writes.borrow());
+        let percentiles = |it: &Histogram<u64>| [0.5, 0.99].map(|at| it.value_at_quantile(at));
+        Figures {
+            per_second: (reads.len() + writes.len()) as f64 / seconds,
+            by_minute: shared.minutes.borrow().rates(),
+            read_us: percentiles(&reads),
+            write_us: percentiles(&writes),
+            errors: shared.errors.get(),
+        }
+    }
+}
+
+/// Runs the tasks at the same time, and returns their results in the order of the tasks.
+async fn concurrently<T: 'static>(
+    tasks: impl Iterator<Item = impl Future<Output = T> + 'static>,
+) -> Vec<T> {
+    let set = LocalSet::new();
+    let tasks: Vec<_> = tasks.map(|task| set.spawn_local(task)).collect();
+    set.await;
+    let mut results = Vec::with_capacity(tasks.len());
+    for task in tasks {
+        results.push(task.await.expect("a slot does not panic"));
+    }
+    results
 }
 
 /// A task that carries out one operation after the other.
@@ -253,12 +240,12 @@ enum Operation {
 }
 
 impl Slot {
-    async fn run(mut self, schedule: Schedule, shared: Rc<Shared>) {
+    async fn run(mut self, schedule: Schedule, shared: Rc<Shared>) -> Self {
         loop {
             let operation = self.draw();
             let begun = Instant::now();
             if begun >= schedule.ends_at {
-                return;
+                return self;
             }
             let is_read = matches!(operation, Operation::Get { .. });
             let is_done = self.perform(operation).await.is_ok();
@@ -346,15 +333,13 @@ mod tests {
     #[test]
     fn only_what_begins_after_the_warm_up_is_measured() {
         let started = Instant::now();
-        let schedule = Schedule::new(&LOAD, started);
+        let schedule = Schedule::new(started, LOAD.warm_up, LOAD.measured);
         let at = |seconds| started + Duration::from_secs(seconds);
-        let halves = [29, 30, 39, 40, 49, 50].map(|seconds| schedule.half(at(seconds)));
-        assert_eq!(halves, [None, Some(0), Some(0), Some(1), Some(1), None]);
         let shared = Shared::new(schedule);
         shared.record(schedule, at(29), at(31), true, true);
-        assert_eq!((shared.reads.borrow().len(), shared.halves[0].get()), (0, 1));
+        assert_eq!(shared.reads.borrow().len(), 0);
         shared.record(schedule, at(31), at(41), true, true);
-        assert_eq!((shared.reads.borrow().len(), shared.halves[1].get()), (1, 1));
+        assert_eq!(shared.reads.borrow().len(), 1);
         shared.record(schedule, at(31), at(32), false, false);
         assert_eq!((shared.writes.borrow().len(), shared.errors.get()), (0, 1));
     }
@@ -362,7 +347,7 @@ mod tests {
     #[test]
     fn the_minutes_include_the_warm_up_and_no_failed_operation() {
         let started = Instant::now();
-        let schedule = Schedule::new(&Load { warm_up: Duration::from_secs(100), ..LOAD }, started);
+        let schedule = Schedule::new(started, Duration::from_secs(100), LOAD.measured);
         let at = |seconds| started + Duration::from_secs(seconds);
         let shared = Shared::new(schedule);
         for _ in 0..60 {

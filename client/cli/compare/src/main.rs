@@ -3,9 +3,8 @@
 //! and their meaning are in `node/docs/performance.md`.
 //!
 //! Every store runs each mix of operations for the same time before it is measured. The default warm-up is that long
-//! because Garage with `metadata_fsync` writes fewer pages for an operation in its first minutes than later. Each half
-//! of the measured time is about one cycle of etcd, whose heap grows until its snapshot after 100,000 writes. The
-//! output says whether a rate still changed within the measured time, which is a sign of too short a warm-up.
+//! because Garage with `metadata_fsync` writes fewer pages for an operation in its first minutes than later. The
+//! default measured time is twice as long, so that the warm-up is checked against one of three times its length.
 //!
 //! ```console
 //! $ apt-get install etcd-server redis-server
@@ -19,10 +18,13 @@ mod garage;
 mod load;
 mod minutes;
 mod report;
+mod round;
 mod servers;
 mod setup;
 mod store;
+mod turns;
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -32,9 +34,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use load::{Load, Mix};
 use report::{Row, render};
-use servers::{Servers, StartError};
+use round::{Round, RoundError};
 use setup::Setup;
-use store::{Store, StoreError};
 
 /// Measure Quoit beside etcd, Garage and Redis, and print tables in Markdown.
 #[derive(Debug, Parser)]
@@ -42,14 +43,14 @@ struct Arguments {
     /// The quoit program, a release build.
     #[arg(long, value_name = "FILE", default_value = "target/release/quoit")]
     quoit: PathBuf,
-    /// How long each mix is measured in a round.
-    #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=600))]
+    /// How long each mix is measured in a round. The warm-up is checked against one that is longer by this time.
+    #[arg(long, default_value_t = 360, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
     /// How long each mix runs before it is measured, in every store.
     #[arg(long, default_value_t = 180, value_parser = clap::value_parser!(u64).range(0..=600))]
     warm_up: u64,
     /// How many times all stores are measured, in turn.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: u16,
     /// The number of keys, at least that of the operations in flight. All are used equally often.
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
@@ -60,7 +61,7 @@ struct Arguments {
     /// The number of operations in flight.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     in_flight: u16,
-    /// Measure only this store. May be repeated.
+    /// Measure only this store. May be repeated, in the order of the measurements.
     #[arg(long)]
     only: Vec<Setup>,
     /// Measure only this mix of operations. May be repeated.
@@ -74,19 +75,12 @@ enum CompareError {
     /// There are fewer keys than operations in flight, which need a key each. Nothing was started.
     #[error("--keys {keys} is fewer than --in-flight {in_flight}")]
     FewKeys { keys: u64, in_flight: u16 },
-    /// A store could not be started.
-    #[error("{setup} cannot be started: {source}")]
-    Start {
+    /// A store could not be started or used.
+    #[error("{setup} {source}")]
+    Round {
         setup: Setup,
         #[source]
-        source: StartError,
-    },
-    /// A store could not be reached or loaded.
-    #[error("{setup} cannot be used: {source}")]
-    Store {
-        setup: Setup,
-        #[source]
-        source: StoreError,
+        source: RoundError,
     },
     /// The runtime could not be created.
     #[error("no runtime could be made: {0}")]
@@ -118,6 +112,14 @@ impl Arguments {
     fn measured(&self) -> Duration {
         Duration::from_secs(self.seconds)
     }
+
+    /// Returns the stores to measure, each once.
+    fn setups(&self) -> Vec<Setup> {
+        let mut setups = if self.only.is_empty() { Setup::ALL.into() } else { self.only.clone() };
+        let mut seen = HashSet::new();
+        setups.retain(|setup| seen.insert(*setup));
+        setups
+    }
 }
 
 fn compare(arguments: &Arguments) -> Result<Vec<Row>, CompareError> {
@@ -130,8 +132,7 @@ fn compare(arguments: &Arguments) -> Result<Vec<Row>, CompareError> {
         .enable_all()
         .build()
         .map_err(CompareError::Runtime)?;
-    let is_selected = |setup: &Setup| arguments.only.is_empty() || arguments.only.contains(setup);
-    let rows = Setup::ALL.into_iter().filter(is_selected);
+    let rows = arguments.setups().into_iter();
     let mut rows: Vec<Row> = rows.map(|setup| Row::new(setup, &arguments.mix)).collect();
     rows.retain(|row| !row.mixes.is_empty());
     for round in 0..arguments.rounds {
@@ -164,13 +165,9 @@ async fn interrupted() -> CompareError {
     CompareError::Interrupted
 }
 
-/// Starts a store, loads it, measures all its mixes and stops it.
+/// Adds a round to each mix of a store.
 async fn measure(row: &mut Row, arguments: &Arguments) -> Result<(), CompareError> {
     let setup = row.setup;
-    let failed = |source| CompareError::Store { setup, source };
-    let servers = Servers::start(setup, &arguments.quoit)
-        .map_err(|source| CompareError::Start { setup, source })?;
-    let store = Store::connect(setup, &servers).await.map_err(failed)?;
     let load = Load {
         keys: arguments.keys,
         value_bytes: arguments.value_bytes as usize,
@@ -178,11 +175,9 @@ async fn measure(row: &mut Row, arguments: &Arguments) -> Result<(), CompareErro
         warm_up: arguments.warm_up(),
         measured: arguments.measured(),
     };
-    load.fill(&store).await.map_err(failed)?;
     for (mix, rounds) in &mut row.mixes {
-        rounds.push(load.run(&store, *mix).await.map_err(failed)?);
+        let round = Round::run(setup, *mix, load, &arguments.quoit).await;
+        rounds.push(round.map_err(|source| CompareError::Round { setup, source })?);
     }
-    store.close().await;
-    servers.stop();
     Ok(())
 }

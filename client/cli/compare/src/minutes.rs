@@ -1,5 +1,5 @@
-//! The rate in each minute of a run, with its warm-up. These rates show when a store has settled, and a change that is
-//! too slow to show within the measured time.
+//! The rate in each minute of a run, with its warm-up. These rates show when a store has settled, and how noisy the
+//! host was.
 
 use std::time::{Duration, Instant};
 

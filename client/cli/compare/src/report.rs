@@ -1,19 +1,16 @@
 //! The results, as Markdown: a table for each mix of operations.
 //!
 //! A rate means little without its promise, so each rate has beside it where an acknowledged write is. The tables also
-//! show whether the warm-up was long enough. The second half of the measured time is what a longer warm-up would have
-//! measured, so its rate must not differ from that of the first half. A second table has the rate in each minute, in
-//! which the reader sees slower changes.
+//! show what a longer warm-up changes, and the rate in each minute.
 
 use std::fmt::Write;
 use std::time::Duration;
 
 use crate::load::{Figures, Mix};
+use crate::round::Round;
 use crate::setup::Setup;
+use crate::turns::{CHANGE_MAX, Change, Cycle, Verdict};
 
-/// How much the rate may change within the measured time, as a part of the rate. A greater change counts only if all
-/// rounds agree on its direction, because flushes, compactions and other processes change single rounds by more.
-const CHANGE_MAX: f64 = 0.05;
 /// Minimum number of minutes whose rates are shown. A single one shows no change.
 const MINUTES_MIN: usize = 2;
 
@@ -21,7 +18,7 @@ const MINUTES_MIN: usize = 2;
 pub(crate) struct Row {
     pub(crate) setup: Setup,
     /// The results of each mix that the store supports.
-    pub(crate) mixes: Vec<(Mix, Vec<Figures>)>,
+    pub(crate) mixes: Vec<(Mix, Vec<Round>)>,
 }
 
 impl Row {
@@ -39,13 +36,17 @@ impl Row {
     pub(crate) fn last_round(&self) -> String {
         let mut line = format!("{} (a write is {})", self.setup, self.setup.acknowledgement());
         for (mix, rounds) in &self.mixes {
-            if let Some(figures) = rounds.last() {
+            if let Some(Round { figures, cycles }) = rounds.last() {
                 let _ = write!(line, "; {mix}: {:.0}/s", figures.per_second);
                 if figures.by_minute.len() >= MINUTES_MIN {
                     let rates: Vec<_> =
                         figures.by_minute.iter().map(|rate| format!("{rate:.0}")).collect();
                     let _ = write!(line, " (by minute: {})", rates.join(", "));
                 }
+                let _ = write!(line, ", {} after a longer warm-up", percent(Change::of(cycles)));
+                let rates = |cycle: &Cycle| format!("{:.0}/{:.0}", cycle.older, cycle.younger);
+                let rates: Vec<_> = cycles.iter().map(rates).collect();
+                let _ = write!(line, " (older/younger by cycle: {})", rates.join(", "));
             }
         }
         line
@@ -55,8 +56,8 @@ impl Row {
 /// Returns the results of all stores. Each store has at least one round.
 pub(crate) fn render(rows: &[Row], warm_up: Duration, measured: Duration) -> String {
     let mut text = format!(
-        "Every store was warmed up for {} s before each measurement of {} s. The rates are medians of all rounds, with \
-         the least and the greatest. Compare them only between stores that promise the same for a write.\n",
+        "Every store was warmed up for {} s before each measurement of {} s. Rates of several rounds are medians, with \
+         the least and the greatest. Compare rates only between stores that promise the same for a write.\n",
         warm_up.as_secs(),
         measured.as_secs()
     );
@@ -69,24 +70,24 @@ pub(crate) fn render(rows: &[Row], warm_up: Duration, measured: Duration) -> Str
         }
     }
     text.push('\n');
-    text.push_str(&verdict(rows, warm_up));
+    text.push_str(&verdict(rows, warm_up, measured));
     text
 }
 
 impl Row {
-    fn rounds(&self, mix: Mix) -> Option<&[Figures]> {
+    fn rounds(&self, mix: Mix) -> Option<&[Round]> {
         let found = self.mixes.iter().find(|(other, _)| *other == mix);
         found.map(|(_, rounds)| rounds.as_slice())
     }
 }
 
-fn table(mix: Mix, rows: &[(Setup, &[Figures])]) -> String {
+fn table(mix: Mix, rows: &[(Setup, &[Round])]) -> String {
     let (has_reads, has_writes) = (mix != Mix::CompareAndSet, mix != Mix::Reads);
     let mut headings = vec!["store", "operations/s", "a write is acknowledged when it is"];
     headings.extend(has_reads.then_some("a read"));
     headings.extend(has_reads.then_some("reads, p50 / p99 ms"));
     headings.extend(has_writes.then_some("writes, p50 / p99 ms"));
-    headings.extend(["change within the measured time", "errors"]);
+    headings.extend(["after a longer warm-up", "errors"]);
     let mut text = table_head(&headings);
     for (setup, rounds) in rows {
         let mut cells = vec![setup.to_string(), rate(rounds), setup.acknowledgement().to_string()];
@@ -98,16 +99,16 @@ fn table(mix: Mix, rows: &[(Setup, &[Figures])]) -> String {
             cells.push(latency(rounds, |figures| figures.write_us));
         }
         cells.push(percent(change(rounds)));
-        cells.push(rounds.iter().map(|figures| figures.errors).sum::<u64>().to_string());
+        cells.push(rounds.iter().map(|round| round.figures.errors).sum::<u64>().to_string());
         text.push_str(&line(&cells));
     }
     text
 }
 
 /// Returns the table with the median rate of each minute, or nothing if the runs were too short for it.
-fn minutes_table(rows: &[(Setup, &[Figures])]) -> String {
+fn minutes_table(rows: &[(Setup, &[Round])]) -> String {
     let runs = rows.iter().flat_map(|(_, rounds)| rounds.iter());
-    let minutes = runs.map(|figures| figures.by_minute.len()).min().unwrap_or(0);
+    let minutes = runs.map(|round| round.figures.by_minute.len()).min().unwrap_or(0);
     if minutes < MINUTES_MIN {
         return String::new();
     }
@@ -117,7 +118,8 @@ fn minutes_table(rows: &[(Setup, &[Figures])]) -> String {
     headings.extend((1..=minutes).map(|minute| minute.to_string()));
     text.push_str(&table_head(&headings));
     for (setup, rounds) in rows {
-        let rate = |minute: usize| median(rounds.iter().map(|figures| figures.by_minute[minute]));
+        let rate =
+            |minute: usize| median(rounds.iter().map(|round| round.figures.by_minute[minute]));
         let mut cells = vec![setup.to_string()];
         cells.extend((0..minutes).map(|minute| format!("{:.0}", rate(minute))));
         text.push_str(&line(&cells));
@@ -136,53 +138,73 @@ fn line<T: AsRef<str>>(cells: &[T]) -> String {
 }
 
 /// Says whether a longer warm-up would change the rates, and of which stores.
-fn verdict(rows: &[Row], warm_up: Duration) -> String {
-    let mut text = String::new();
-    for row in rows {
-        for (mix, rounds) in row.mixes.iter().filter(|(_, rounds)| still_changes(rounds)) {
-            let change = percent(change(rounds));
-            let _ = writeln!(text, "- {}, {mix}: {change} within the measured time", row.setup);
-        }
+fn verdict(rows: &[Row], warm_up: Duration, measured: Duration) -> String {
+    let (short, long) = (warm_up.as_secs(), (warm_up + measured).as_secs());
+    let mut text = format!(
+        "\"After a longer warm-up\" is how much faster a cluster with {long} s of load behind it was than another one \
+         with {short} s, in the alternating turns that followed, with the standard error.\n"
+    );
+    let (too_short, unknown) = (list(rows, Verdict::TooShort), list(rows, Verdict::Unknown));
+    if !too_short.is_empty() {
+        let advice = format!("Measure again with more than `--warm-up {short}`");
+        let _ = write!(text, "\nTHE WARM-UP WAS TOO SHORT. {advice}:\n\n{too_short}");
     }
-    let most = CHANGE_MAX * 100.0;
-    if text.is_empty() {
-        return format!(
-            "The warm-up was long enough: within the measured time, no rate rose by more than {most:.0} % in all \
-             rounds, and none fell by as much.\n"
+    if !unknown.is_empty() {
+        let advice = "Measure again with more `--rounds`, or on a quieter host";
+        let _ = write!(
+            text,
+            "\nTHE TURNS DIFFERED TOO MUCH TO JUDGE THE WARM-UP. {advice}:\n\n{unknown}"
         );
     }
-    format!(
-        "THE WARM-UP WAS TOO SHORT. Measure again with more than `--warm-up {}`:\n\n{text}",
-        warm_up.as_secs()
-    )
+    if too_short.is_empty() && unknown.is_empty() {
+        let most = CHANGE_MAX * 100.0;
+        let _ = writeln!(
+            text,
+            "\nThe warm-up was long enough: no rate changed by more than {most:.0} %."
+        );
+    }
+    text
 }
 
-/// Whether the rate rose in all rounds by more than [`CHANGE_MAX`], or fell in all rounds by as much.
-fn still_changes(rounds: &[Figures]) -> bool {
-    rounds.iter().all(|figures| figures.later_ratio > 1.0 + CHANGE_MAX)
-        || rounds.iter().all(|figures| figures.later_ratio < 1.0 - CHANGE_MAX)
+/// Returns a list of the measurements with this verdict.
+fn list(rows: &[Row], verdict: Verdict) -> String {
+    let mut text = String::new();
+    for row in rows {
+        for (mix, rounds) in &row.mixes {
+            let change = change(rounds);
+            if change.verdict() == verdict {
+                let _ = writeln!(text, "- {}, {mix}: {}", row.setup, percent(change));
+            }
+        }
+    }
+    text
 }
 
-/// Returns the median change from the first to the second half of the measured time, as a part of the first.
-fn change(rounds: &[Figures]) -> f64 {
-    median(rounds.iter().map(|figures| figures.later_ratio)) - 1.0
+/// Returns what a longer warm-up changes, by the cycles of all rounds.
+fn change(rounds: &[Round]) -> Change {
+    let cycles: Vec<_> = rounds.iter().flat_map(|round| &round.cycles).copied().collect();
+    Change::of(&cycles)
 }
 
-fn percent(part: f64) -> String {
-    format!("{:+.0} %", part * 100.0)
+fn percent(change: Change) -> String {
+    format!("{:+.1} ± {:.1} %", change.part * 100.0, change.standard_error * 100.0)
 }
 
-fn rate(rounds: &[Figures]) -> String {
-    let rates = rounds.iter().map(|figures| figures.per_second);
+fn rate(rounds: &[Round]) -> String {
+    let rates = rounds.iter().map(|round| round.figures.per_second);
     let (least, most) =
         (rates.clone().fold(f64::INFINITY, f64::min), rates.clone().fold(0.0, f64::max));
+    if rounds.len() == 1 {
+        return format!("{least:.0}");
+    }
     format!("{:.0} ({least:.0} to {most:.0})", median(rates))
 }
 
 /// Returns the medians of p50 and p99, in milliseconds.
-fn latency(rounds: &[Figures], of: impl Fn(&Figures) -> [u64; 2]) -> String {
-    let [p50, p99] = [0, 1]
-        .map(|place: usize| median(rounds.iter().map(|figures| of(figures)[place] as f64 / 1e3)));
+fn latency(rounds: &[Round], of: impl Fn(&Figures) -> [u64; 2]) -> String {
+    let [p50, p99] = [0, 1].map(|place: usize| {
+        median(rounds.iter().map(|round| of(&round.figures)[place] as f64 / 1e3))
+    });
     format!("{p50:.2} / {p99:.2}")
 }
 
@@ -200,60 +222,65 @@ mod tests {
     const WARM_UP: Duration = Duration::from_secs(30);
     const MEASURED: Duration = Duration::from_secs(20);
 
-    /// Returns the results of a store with these rates and later ratios in each mix.
+    /// Returns the results of a store with these rounds in each mix: the rate, and the older cluster's rate in the
+    /// cycles, in which the younger one's is 1.
     fn row(setup: Setup, rounds: &[(f64, f64)]) -> Row {
-        let figures = |(per_second, later_ratio): &(f64, f64)| Figures {
-            per_second: *per_second,
-            later_ratio: *later_ratio,
-            by_minute: Vec::new(),
-            read_us: [1_400, 6_100],
-            write_us: [2_000, 7_700],
-            errors: 1,
+        let round = |&(per_second, older): &(f64, f64)| Round {
+            figures: Figures {
+                per_second,
+                by_minute: Vec::new(),
+                read_us: [1_400, 6_100],
+                write_us: [2_000, 7_700],
+                errors: 1,
+            },
+            cycles: vec![Cycle { older, younger: 1.0 }; 2],
         };
         let mut row = Row::new(setup, &[]);
         for (_, results) in &mut row.mixes {
-            results.extend(rounds.iter().map(figures));
+            results.extend(rounds.iter().map(round));
         }
         row
     }
 
     #[test]
     fn the_text_is_golden() {
-        let rounds = [(300.0, 1.0), (100.0, 0.98), (200.0, 1.3)];
+        let rounds = [(300.0, 1.0), (100.0, 0.98), (200.0, 1.05)];
         let rows = [row(Setup::Etcd, &rounds), row(Setup::RedisAlways, &rounds[..1])];
         let expected = "\
-Every store was warmed up for 30 s before each measurement of 20 s. The rates are medians of all rounds, with the \
-least and the greatest. Compare them only between stores that promise the same for a write.
+Every store was warmed up for 30 s before each measurement of 20 s. Rates of several rounds are medians, with the \
+least and the greatest. Compare rates only between stores that promise the same for a write.
 
 **half reads, half writes**
 
 | store | operations/s | a write is acknowledged when it is | a read | reads, p50 / p99 ms | writes, p50 / p99 ms | \
-change within the measured time | errors |
+after a longer warm-up | errors |
 | --- | --- | --- | --- | --- | --- | --- | --- |
 | etcd, 3 nodes | 200 (100 to 300) | written to 2 of 3 logs, synced | is linearizable, in one order for all keys | \
-1.40 / 6.10 | 2.00 / 7.70 | +0 % | 3 |
-| Redis, 1 node, `appendfsync always` | 300 (300 to 300) | written to 1 of 1 logs, synced | asks the only node | \
-1.40 / 6.10 | 2.00 / 7.70 | +0 % | 1 |
+1.40 / 6.10 | 2.00 / 7.70 | +1.0 ± 1.3 % | 3 |
+| Redis, 1 node, `appendfsync always` | 300 | written to 1 of 1 logs, synced | asks the only node | \
+1.40 / 6.10 | 2.00 / 7.70 | +0.0 ± 0.0 % | 1 |
 
 **reads only**
 
 | store | operations/s | a write is acknowledged when it is | a read | reads, p50 / p99 ms | \
-change within the measured time | errors |
+after a longer warm-up | errors |
 | --- | --- | --- | --- | --- | --- | --- |
 | etcd, 3 nodes | 200 (100 to 300) | written to 2 of 3 logs, synced | is linearizable, in one order for all keys | \
-1.40 / 6.10 | +0 % | 3 |
-| Redis, 1 node, `appendfsync always` | 300 (300 to 300) | written to 1 of 1 logs, synced | asks the only node | \
-1.40 / 6.10 | +0 % | 1 |
+1.40 / 6.10 | +1.0 ± 1.3 % | 3 |
+| Redis, 1 node, `appendfsync always` | 300 | written to 1 of 1 logs, synced | asks the only node | \
+1.40 / 6.10 | +0.0 ± 0.0 % | 1 |
 
 **compare-and-set**
 
 | store | operations/s | a write is acknowledged when it is | writes, p50 / p99 ms | \
-change within the measured time | errors |
+after a longer warm-up | errors |
 | --- | --- | --- | --- | --- | --- |
-| etcd, 3 nodes | 200 (100 to 300) | written to 2 of 3 logs, synced | 2.00 / 7.70 | +0 % | 3 |
+| etcd, 3 nodes | 200 (100 to 300) | written to 2 of 3 logs, synced | 2.00 / 7.70 | +1.0 ± 1.3 % | 3 |
 
-The warm-up was long enough: within the measured time, no rate rose by more than 5 % in all rounds, and none fell \
-by as much.
+\"After a longer warm-up\" is how much faster a cluster with 50 s of load behind it was than another one with 30 s, \
+in the alternating turns that followed, with the standard error.
+
+The warm-up was long enough: no rate changed by more than 5 %.
 ";
         assert_eq!(render(&rows, WARM_UP, MEASURED), expected);
     }
@@ -263,10 +290,12 @@ by as much.
         let mut row = row(Setup::Garage, &[(100.0, 1.0); 3]);
         row.mixes.truncate(1);
         let rates = [[900.0, 500.0], [700.0, 600.0], [800.0, 400.0]];
-        for (figures, rates) in row.mixes[0].1.iter_mut().zip(rates) {
-            figures.by_minute = rates.into();
+        for (round, rates) in row.mixes[0].1.iter_mut().zip(rates) {
+            round.figures.by_minute = rates.into();
         }
-        assert!(row.last_round().ends_with("100/s (by minute: 800, 400)"), "{}", row.last_round());
+        let last = "100/s (by minute: 800, 400), +0.0 ± 0.0 % after a longer warm-up \
+                    (older/younger by cycle: 1/1, 1/1)";
+        assert!(row.last_round().ends_with(last), "{}", row.last_round());
         let expected = "\
 Operations/s in each minute, from the beginning of the warm-up:
 
@@ -288,31 +317,23 @@ Operations/s in each minute, from the beginning of the warm-up:
             let text = render(&[row], WARM_UP, MEASURED);
             let mut rates = text.lines().filter(|line| line.contains("1234")).peekable();
             assert!(rates.peek().is_some(), "{text}");
-            assert!(
-                rates.all(|line| line.contains(&format!("(1234 to 1234) | {promise} |"))),
-                "{text}"
-            );
+            assert!(rates.all(|line| line.contains(&format!("| 1234 | {promise} |"))), "{text}");
         }
     }
 
     #[test]
-    fn a_warm_up_was_too_short_if_the_rate_changes_in_the_same_direction_in_all_rounds() {
-        for (ratios, is_too_short) in [
-            ([1.06, 1.2, 1.07], true),
-            ([0.94, 0.8, 0.9], true),
-            ([1.3, 1.2, 1.04], false),
-            ([1.3, 1.2, 0.8], false),
-            ([1.0, 1.0, 1.0], false),
+    fn the_verdict_names_the_stores_that_have_not_settled_or_cannot_be_judged() {
+        for (ratios, verdict) in [
+            ([1.06, 1.08, 1.04], "more than `--warm-up 30`:\n\n- Garage"),
+            ([0.94, 0.92, 0.9], "more than `--warm-up 30`:\n\n- Garage"),
+            ([1.3, 1.0, 0.7], "on a quieter host:\n\n- Garage"),
+            ([1.06, 1.0, 1.03], "was long enough"),
         ] {
             let rounds = ratios.map(|ratio| (100.0, ratio));
             let rows = [row(Setup::Quoit, &[(100.0, 1.0)]), row(Setup::Garage, &rounds)];
             let text = render(&rows, WARM_UP, MEASURED);
-            assert_eq!(text.contains("more than `--warm-up 30`"), is_too_short, "{text}");
-            assert_eq!(
-                text.contains("- Garage's K2V, 3 nodes, `metadata_fsync`, reads only"),
-                is_too_short
-            );
-            assert!(!text.contains("- Quoit"), "{text}");
+            assert!(text.contains(verdict) && !text.contains("- Quoit"), "{text}");
+            assert_eq!(text.contains("was long enough"), verdict == "was long enough", "{text}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// A store in one of its configurations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, clap::ValueEnum)]
 pub(crate) enum Setup {
     /// Three nodes, a table with the policy `latest`, W=2 and R=2.
     Quoit,
@@ -73,7 +73,7 @@ impl fmt::Display for Acknowledgement {
 }
 
 impl Setup {
-    /// All setups, in the order of measurements and reports. Those with the same [`Acknowledgement`] are neighbours.
+    /// All setups, in the default order of measurements and reports. Those with the same [`Acknowledgement`] are neighbours.
     pub(crate) const ALL: [Self; 10] = [
         Self::Quoit,
         Self::QuoitRegister,
