@@ -73,7 +73,8 @@ impl fmt::Display for Acknowledgement {
 }
 
 impl Setup {
-    /// All setups, in the default order of measurements and reports. Those with the same [`Acknowledgement`] are neighbours.
+    /// All setups, in the default order of measurements and reports. Those with the same [`Acknowledgement`] are
+    /// neighbours.
     pub(crate) const ALL: [Self; 10] = [
         Self::Quoit,
         Self::QuoitRegister,

@@ -74,7 +74,7 @@ pub(crate) async fn take_turns(mut turn: impl AsyncFnMut(Age) -> f64) -> Vec<Cyc
 }
 
 impl Change {
-    /// The ratio estimator and its standard error (Cochran, Sampling Techniques, chapter 6).
+    /// The ratio of the sums of the rates. Its standard error comes from how far each cycle is from this ratio.
     pub(crate) fn of(cycles: &[Cycle]) -> Self {
         let count = cycles.len() as f64;
         let older: f64 = cycles.iter().map(|cycle| cycle.older).sum();
