@@ -16,7 +16,7 @@
 /// [`ChangeMembers`]: crate::members::ChangeMembers
 /// [`ChangeKey`]: crate::change::ChangeKey
 /// [`Write`]: crate::Write
-pub const PROTOCOL_VERSION: u16 = 6;
+pub const PROTOCOL_VERSION: u16 = 7;
 /// The oldest client protocol that this program speaks.
 pub const PROTOCOL_VERSION_MIN: u16 = 5;
 /// ALPN name of client connections.
