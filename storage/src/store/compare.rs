@@ -7,8 +7,10 @@
 use bytes::Bytes;
 use quoit_ring::{HybridTime, VnodeIndex};
 
+use super::reader::READ_ATTEMPTS_MAX;
 use super::scan::after_damage;
-use super::{Reader, Writer, lock};
+use super::trust::Trust;
+use super::{Reader, Writer};
 use crate::codec;
 use crate::digest::{item_digest, mark_digest};
 use crate::layout::StoredKey;
@@ -168,9 +170,13 @@ impl Writer {
 impl Reader {
     /// Lists up to `items_max` keys of a range, from its beginning.
     pub fn survey(&self, range: &Range, items_max: usize) -> Survey {
+        self.with_trust(|trust| self.survey_with(range, items_max, trust))
+    }
+
+    fn survey_with(&self, range: &Range, items_max: usize, trust: &Trust) -> Survey {
         let mut survey = Survey {
             floor: self.floor(range.vnode),
-            is_trusted: self.is_trusted(range),
+            is_trusted: trust.covers_vnode(range.vnode, range.replication),
             ..Survey::default()
         };
         let (until, hides_keys) = self.visit_keys(range, |entry| {
@@ -204,6 +210,20 @@ impl Reader {
         rows_max: usize,
         bytes_max: usize,
     ) -> Reconciliation {
+        self.with_trust(|trust| self.reconcile_with(range, items, rows_max, bytes_max, trust))
+    }
+
+    fn reconcile_with(
+        &self,
+        range: &Range,
+        items: &[u64],
+        rows_max: usize,
+        bytes_max: usize,
+        trust: &Trust,
+    ) -> Reconciliation {
+        // The peer takes a pair up to this floor for deleted if the scan does not find it. A floor that was raised after
+        // the scan may cover pairs that have arrived after the scan too.
+        let floor = self.floor(range.vnode);
         let mut theirs: Vec<(u64, u32)> = items.iter().copied().zip(0..).collect();
         theirs.sort_unstable();
         let mut is_matched = vec![false; theirs.len()];
@@ -237,15 +257,30 @@ impl Reader {
         let unmatched = theirs.iter().zip(is_matched).filter(|(_, is_matched)| !is_matched);
         let mut unmatched: Vec<u32> = unmatched.map(|((_, position), _)| *position).collect();
         unmatched.sort_unstable();
-        let rows = rows.into_iter().filter_map(|(key, set)| self.whole_row(key, set, &mut unknown));
-        Reconciliation {
-            rows: rows.collect(),
-            unmatched,
-            until,
-            unknown,
-            floor: self.floor(range.vnode),
-            is_trusted: self.is_trusted(range),
+        let (rows, cut_at) = self.whole_rows(rows, bytes_max, &mut unknown);
+        let is_trusted = trust.covers_vnode(range.vnode, range.replication);
+        Reconciliation { rows, unmatched, until: cut_at.or(until), unknown, floor, is_trusted }
+    }
+
+    /// Adds the out-of-line values to the sets of a scan. A writer may have replaced the values by larger ones since.
+    /// Then the rows end before `bytes_max` is exceeded, and the second result is the first key that was left out.
+    fn whole_rows(
+        &self,
+        sets: Vec<(StoredKey, Bytes)>,
+        bytes_max: usize,
+        unknown: &mut Unknown,
+    ) -> (Vec<Row>, Option<Bytes>) {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for (key, set) in sets {
+            let Some(row) = self.whole_row(key, set, unknown) else { continue };
+            bytes += row.bytes();
+            if bytes > bytes_max && !rows.is_empty() {
+                unknown.keys.retain(|key| *key < row.key);
+                return (rows, Some(row.key.bytes().clone()));
+            }
+            rows.push(row);
         }
+        (rows, None)
     }
 
     /// Reads some keys with all values, up to about `bytes_max` bytes. Returns the number of keys that were read (at
@@ -266,10 +301,6 @@ impl Reader {
             rows.extend(row);
         }
         (keys_read, rows)
-    }
-
-    fn is_trusted(&self, range: &Range) -> bool {
-        !lock(&self.shared.vnodes).is_distrusted(range.vnode, Some(range.replication))
     }
 
     /// Calls `visit` for each key of the range whose table has the range's replication factor, until it returns
@@ -303,23 +334,30 @@ impl Reader {
         (until, false)
     }
 
-    /// Adds the out-of-line values to a set. If one is missing, adds the key to `unknown` and returns `None`.
+    /// Adds the out-of-line values to a set. If a writer has replaced the set since it was read, returns the new one, or
+    /// `None` if the key is gone. If a value is lost, adds the key to `unknown` and returns `None`.
     pub(super) fn whole_row(
         &self,
         key: StoredKey,
-        set: Bytes,
+        mut set: Bytes,
         unknown: &mut Unknown,
     ) -> Option<Row> {
-        if let Some(values) = self.gather(&key, &set) {
-            return Some(Row { key, set, values });
-        }
-        // A writer may have replaced the set and its values since the scan.
-        let again = self.engine.get(key.bytes()).ok().flatten();
-        let stored = again.and_then(|sealed| Stored::open(key.bytes(), &sealed).ok());
-        if let Some(Stored { set, .. }) = stored
-            && let Some(values) = self.gather(&key, &set)
-        {
-            return Some(Row { key, set, values });
+        let mut is_marked = false;
+        for _ in 0..READ_ATTEMPTS_MAX {
+            if let Some(values) = self.gather(&key, &set) {
+                // The caller has judged the key by the set that it has read, not by this one.
+                if is_marked {
+                    unknown.keys.push(key.clone());
+                }
+                return Some(Row { key, set, values });
+            }
+            let Ok(again) = self.engine.get(key.bytes()) else { break };
+            match Stored::open(key.bytes(), &again?) {
+                Ok(again) if again.set != set => {
+                    (set, is_marked) = (again.set, again.standing.incomplete);
+                }
+                Ok(_) | Err(_) => break,
+            }
         }
         unknown.keys.push(key);
         None

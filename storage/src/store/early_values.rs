@@ -75,6 +75,8 @@ impl Reader {
             Ok(Some(sealed)) => Held::open(&key, &sealed).map(|held| held.set),
             Err(_) => None,
         };
+        // A write that has replaced the value since the caller saw it has removed the value too.
         set.is_some_and(|set| is_stray(&set, dot, floor))
+            && !matches!(self.engine.get(at.bytes()), Ok(None))
     }
 }

@@ -67,6 +67,7 @@ impl Writer {
         self.promises.on_part_lost(lease);
         self.recount_due = true;
         self.has_unconfirmed_loss = true;
+        self.is_losing = true;
     }
 
     /// Whether data was lost and the core has not confirmed yet that it knows. Until then, its requests to trust a
@@ -75,9 +76,10 @@ impl Writer {
         self.has_unconfirmed_loss
     }
 
-    /// Notes that the core knows of the last loss.
+    /// Notes that the core knows of the losses that it has taken ([`Reader::take_loss`]). A later loss stays
+    /// unconfirmed.
     pub fn confirm_loss(&mut self) {
-        self.has_unconfirmed_loss = false;
+        self.has_unconfirmed_loss = self.is_losing || self.shared.has_lost.load(Ordering::Acquire);
     }
 
     /// Reports a loss after the tables have cut out the data in these ranges, and computes their digests anew.
@@ -89,6 +91,7 @@ impl Writer {
         self.heads.clear();
         // The reported damage is gone. If there is more, the next read that finds it reports it.
         *lock(&self.shared.damage) = None;
+        self.is_losing = false;
         self.shared.has_lost.store(true, Ordering::Release);
     }
 }

@@ -8,6 +8,7 @@
 //! | to read about | begin with |
 //! |---|---|
 //! | a write | `prepare` (merges it), `writer` (commits it), `maintainer` (flushes it) |
+//! | a read | `reader`, then `trust` for the commits that overlap it |
 //! | a start | `open`, then `replay` for the log, and `runs` for power failures |
 //! | a full disk | `log_space` |
 //! | `register` tables | `registers`, then `promises` |
@@ -28,8 +29,10 @@
 //! dot; merges in between do not touch it. A set whose value is neither sent nor stored here is refused
 //! ([`MutationOutcome::Lacks`]). If a value is damaged, reads with out-of-line values fail until the key is rebuilt.
 
+mod access;
 mod collect;
 mod compare;
+mod delayed;
 mod distrust;
 mod early_values;
 mod flushed;
@@ -56,6 +59,7 @@ mod scan;
 mod scrub;
 mod stand_in_data;
 mod stand_ins;
+mod trust;
 mod vnodes;
 mod writer;
 
@@ -63,7 +67,7 @@ mod writer;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -75,6 +79,7 @@ use crate::engine::{EngineError, Sequence};
 use crate::log::SpareKeeper;
 use crate::small_file::{SmallFile, SmallFileError};
 use lost_keys::LostKeys;
+use trust::Published;
 use vnodes::Vnodes;
 
 pub use collect::Collectible;
@@ -138,9 +143,7 @@ impl Default for StoreOptions {
 
 /// State that the writer, the readers and the maintainer share.
 struct Shared {
-    vnodes: Mutex<Vnodes>,
-    /// Whether any virtual node is distrusted. Saves readers the lock on `vnodes`, because this is rare.
-    has_distrusted: AtomicBool,
+    vnodes: Arc<Published>,
     /// Whether data was lost while the store was open, and the core does not have the list of distrusted virtual nodes
     /// yet.
     has_lost: AtomicBool,
@@ -173,10 +176,6 @@ struct Shared {
 }
 
 impl Shared {
-    fn has_distrusted(&self) -> bool {
-        self.has_distrusted.load(Ordering::Acquire)
-    }
-
     /// Remembers damage of the tables, for the operator.
     fn note_damage(&self, error: &EngineError) {
         let said = error.to_string();
@@ -184,11 +183,6 @@ impl Shared {
         if last.as_ref() != Some(&said) {
             *last = Some(said);
         }
-    }
-
-    fn publish_vnodes(&self, vnodes: &Vnodes) {
-        lock(&self.vnodes).clone_from(vnodes);
-        self.has_distrusted.store(vnodes.has_distrusted(), Ordering::Release);
     }
 }
 

@@ -16,6 +16,7 @@ use super::log_space::flush_bytes;
 use super::promises::Promises;
 use super::replay::Replay;
 use super::report::{OpenError, StoreReport};
+use super::trust::Published;
 use super::writer::Batch;
 use super::{Maintainer, Reader, Shared, StoreOptions, Writer};
 use crate::disk::Disk;
@@ -56,8 +57,7 @@ pub fn open(
     found.report.sequence = log.last_sequence().0;
     let checkpoint = found.checkpoint;
     let shared = Arc::new(Shared {
-        has_distrusted: AtomicBool::new(checkpoint.vnodes.has_distrusted()),
-        vnodes: Mutex::new(checkpoint.vnodes.clone()),
+        vnodes: Arc::new(Published::new(Arc::new(checkpoint.vnodes.clone()))),
         has_lost: AtomicBool::new(false),
         unreadable: AtomicU64::new(0),
         damage: Mutex::new(None),
@@ -96,6 +96,7 @@ pub fn open(
         heads,
         promises: Promises::recovered(checkpoint.lease, found.is_lease_lost),
         has_unconfirmed_loss: false,
+        is_losing: false,
         poisoned: None,
         lost_actors: VecDeque::new(),
         stand_in_bytes: 0,
@@ -110,12 +111,7 @@ pub fn open(
         save_findings(&mut writer)?;
     }
     let maintainer = Maintainer { engine: engine.clone(), disk, shared: shared.clone() };
-    Ok(Opened {
-        writer,
-        reader: Reader { engine, shared, replication: None },
-        maintainer,
-        report: found.report,
-    })
+    Ok(Opened { writer, reader: Reader::new(engine, shared), maintainer, report: found.report })
 }
 
 /// Saves the findings of the start in a checkpoint, so that the next start does not report the damage again.

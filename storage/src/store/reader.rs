@@ -1,4 +1,7 @@
 //! Reads of committed data, and the store's figures.
+//!
+//! The writer may commit between any two accesses of a reader. `trust` says how a read copes with that, and
+//! `tests::interleavings` tries every function of [`Reader`] this way: add new functions there.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,7 +9,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use quoit_ring::{HybridTime, TableId, VnodeIndex};
 
+use super::access::Access;
 use super::distrust::Distrust;
+use super::trust::{Published, Trust};
 use super::vnodes::token_of;
 use super::{Shared, lock};
 use crate::codec;
@@ -70,13 +75,15 @@ pub struct PageRow {
 
 /// Maximum number of attempts to read a set together with its out-of-line values. A writer may replace them between
 /// the two reads.
-const READ_ATTEMPTS_MAX: usize = 64;
+pub(super) const READ_ATTEMPTS_MAX: usize = 64;
 
 /// Reads committed data, from any thread. Cheap to clone.
 #[derive(Clone)]
 pub struct Reader {
-    pub(super) engine: Arc<dyn Engine>,
-    pub(super) shared: Arc<Shared>,
+    pub(super) engine: Access<dyn Engine>,
+    pub(super) shared: Access<Shared>,
+    /// The state by which reads are judged: that of `shared`, except in [`Reader::delayed`].
+    pub(super) vnodes: Access<Published>,
     /// See [`Reader::for_replication`].
     pub(super) replication: Option<u8>,
 }
@@ -108,6 +115,11 @@ pub struct StoreFigures {
 }
 
 impl Reader {
+    pub(super) fn new(engine: Arc<dyn Engine>, shared: Arc<Shared>) -> Self {
+        let vnodes = Access(shared.vnodes.clone());
+        Self { engine: Access(engine), shared: Access(shared), vnodes, replication: None }
+    }
+
     /// Returns a reader for tables with one replication factor. It reports an absent key as absent if the virtual node
     /// is trusted for these tables. Other readers do so only if it is trusted for all tables.
     pub fn for_replication(&self, replication: u8) -> Self {
@@ -132,18 +144,22 @@ impl Reader {
 
     /// Reads one key without its out-of-line values.
     pub fn read(&self, key: &StoredKey) -> Found {
-        let found = match self.engine.get(key.bytes()) {
-            Ok(Some(sealed)) => self.open(key, &sealed),
-            Ok(None) if self.trusted_from(key, self.replication) > Era(0) => Found::Unreadable,
+        let found = self.with_trust(|trust| self.find(key, trust));
+        self.count(&found);
+        found
+    }
+
+    fn find(&self, key: &StoredKey, trust: &Trust) -> Found {
+        match self.engine.get(key.bytes()) {
+            Ok(Some(sealed)) => open(key, &sealed, trust),
+            Ok(None) if trust.trusted_from(key, self.replication) > Era(0) => Found::Unreadable,
             Ok(None) => Found::Set(Bytes::new()),
             Err(_) if is_planted(PlantedBug::CorruptIsAbsent) => Found::Set(Bytes::new()),
             Err(error) => {
                 self.note_damage(&error);
                 Found::Unreadable
             }
-        };
-        self.count(&found);
-        found
+        }
     }
 
     /// Reads one key with all its out-of-line values.
@@ -153,7 +169,13 @@ impl Reader {
 
     /// Reads one key with some of its out-of-line values.
     pub fn read_portion(&self, key: &StoredKey, portion: Portion) -> ReadResult {
-        let mut found = self.read(key);
+        let read = self.with_trust(|trust| self.find_portion(key, portion, trust));
+        self.count(&read.found);
+        read
+    }
+
+    fn find_portion(&self, key: &StoredKey, portion: Portion, trust: &Trust) -> ReadResult {
+        let mut found = self.find(key, trust);
         for _ in 0..READ_ATTEMPTS_MAX {
             let Found::Set(set) = &found else { return ReadResult::without_values(found) };
             if let Some(values) = self.gather_portion(key, set, portion) {
@@ -161,13 +183,12 @@ impl Reader {
             }
             // A value is missing. If the set has changed, a writer has replaced both: try again. Otherwise the value is
             // damaged or lost.
-            let again = self.read(key);
+            let again = self.find(key, trust);
             if again == found {
                 break;
             }
             found = again;
         }
-        self.count(&Found::Unreadable);
         ReadResult::without_values(Found::Unreadable)
     }
 
@@ -223,11 +244,28 @@ impl Reader {
         bytes_max: usize,
         with_values: bool,
     ) -> Option<(Vec<PageRow>, bool)> {
-        if self.shared.has_distrusted()
-            && lock(&self.shared.vnodes).distrusts_range(from, to, self.replication)
-        {
-            return None;
-        }
+        let (rows, more) = self.with_trust(|trust| {
+            if !trust.covers_range(from, to, self.replication) {
+                return None;
+            }
+            let limits = (rows_max, bytes_max);
+            let (mut rows, more) = self.scan_rows(table, (from, to), limits, with_values, trust)?;
+            let is_cut = with_values && self.gather_rows(&mut rows, bytes_max, trust);
+            Some((rows, more || is_cut))
+        })?;
+        rows.iter().for_each(|row| self.count(&row.read.found));
+        Some((rows, more))
+    }
+
+    /// The rows of [`Reader::page`] without their out-of-line values.
+    fn scan_rows(
+        &self,
+        table: TableId,
+        (from, to): (&[u8], Option<&[u8]>),
+        (rows_max, bytes_max): (usize, usize),
+        with_values: bool,
+        trust: &Trust,
+    ) -> Option<(Vec<PageRow>, bool)> {
         let (mut rows, mut bytes, mut more, mut broken) = (Vec::new(), 0, false, false);
         self.engine.scan(from, to, &mut |entry| match entry {
             Ok((key, sealed)) => {
@@ -239,7 +277,7 @@ impl Reader {
                     // Data for other nodes comes last in the tables, and may be large: stop there.
                     return !key.is_for_others();
                 }
-                let found = self.open(&key, &sealed);
+                let found = open(&key, &sealed, trust);
                 let row_bytes = match &found {
                     Found::Set(set) if with_values => key.bytes().len() + whole_bytes(set),
                     Found::Set(_) | Found::Unreadable => key.bytes().len() + sealed.len(),
@@ -249,7 +287,6 @@ impl Reader {
                     return false;
                 }
                 bytes += row_bytes;
-                self.count(&found);
                 rows.push(PageRow { key, read: ReadResult::without_values(found) });
                 true
             }
@@ -259,34 +296,46 @@ impl Reader {
                 false
             }
         });
-        if with_values {
-            self.gather_rows(&mut rows);
-        }
         (!broken).then_some((rows, more))
     }
 
     /// Adds the out-of-line values to the rows of a page. Reads their keys again, because a writer may have replaced
-    /// set and values since the scan.
-    fn gather_rows(&self, rows: &mut [PageRow]) {
-        for PageRow { key, read } in rows {
+    /// set and values since the scan. The new values may be larger: returns whether rows were dropped from the end, so
+    /// that the page keeps its size.
+    fn gather_rows(&self, rows: &mut Vec<PageRow>, bytes_max: usize, trust: &Trust) -> bool {
+        let mut bytes = 0;
+        for at in 0..rows.len() {
+            let PageRow { key, read } = &mut rows[at];
             if matches!(&read.found, Found::Set(set) if codec::has_out_of_line(set)) {
-                *read = self.read_with_values(key);
+                *read = self.find_portion(key, Portion::ALL, trust);
+            }
+            if let Found::Set(set) = &read.found {
+                bytes += key.bytes().len() + whole_bytes(set);
+            }
+            if at > 0 && bytes > bytes_max {
+                rows.truncate(at);
+                return true;
             }
         }
+        false
     }
 
     /// Figures for people and metrics.
     pub fn figures(&self) -> StoreFigures {
+        // Each lock has a statement of its own. Otherwise the writer would wait for it until all figures are there.
+        let tables = lock(&self.shared.tables).iter().map(|(id, it)| (*id, *it)).collect();
+        let damage = lock(&self.shared.damage).clone();
+        let flush_failure = lock(&self.shared.flush_failure).clone();
         StoreFigures {
-            tables: lock(&self.shared.tables).iter().map(|(id, figures)| (*id, *figures)).collect(),
+            tables,
             size: self.engine.size(),
             log_bytes: self.shared.log_bytes.load(Ordering::Relaxed),
             memory_bytes: self.engine.memory_bytes(),
             sequence: self.shared.committed.load(Ordering::Relaxed),
             unreadable: self.shared.unreadable.load(Ordering::Relaxed),
-            damage: lock(&self.shared.damage).clone(),
-            flush_failure: lock(&self.shared.flush_failure).clone(),
-            distrusted: lock(&self.shared.vnodes).distrusted_count(),
+            damage,
+            flush_failure,
+            distrusted: self.shared.vnodes.get().distrusted_count(),
             stand_in_bytes: self.shared.stand_in_bytes.load(Ordering::Relaxed),
         }
     }
@@ -294,7 +343,7 @@ impl Reader {
     /// The virtual nodes that are distrusted until enough other replicas have been merged in, ascending, and which of
     /// their tables are.
     pub fn distrusted(&self) -> Vec<(VnodeIndex, Distrust)> {
-        lock(&self.shared.vnodes).distrusted().collect()
+        self.shared.vnodes.get().distrusted().collect()
     }
 
     /// Sequence of the last durable record of the log. No later start finds less, unless the disk fails.
@@ -304,36 +353,13 @@ impl Reader {
 
     /// A virtual node's floor.
     pub fn floor(&self, vnode: VnodeIndex) -> HybridTime {
-        lock(&self.shared.vnodes).floor(vnode)
+        self.vnodes.floor(|vnodes| vnodes.floor(vnode))
     }
 
     /// The floor of the virtual node of a key, or of the beginning of a key. To judge the result of a read by the
     /// floor, ask for the floor before the read: it may be raised in between.
     pub fn floor_at(&self, key: &[u8]) -> HybridTime {
-        lock(&self.shared.vnodes).floor_of(token_of(key))
-    }
-
-    /// The first era whose records of this key are complete.
-    fn trusted_from(&self, key: &StoredKey, replication: Option<u8>) -> Era {
-        if self.shared.has_distrusted() {
-            lock(&self.shared.vnodes).trusted_from(key, replication)
-        } else {
-            Era(0)
-        }
-    }
-
-    /// Opens the envelope under a key, and decides whether its set can be trusted.
-    fn open(&self, key: &StoredKey, sealed: &Bytes) -> Found {
-        match Stored::open(key.bytes(), sealed) {
-            Ok(Stored { standing, set })
-                if !standing.incomplete
-                    && standing.era >= self.trusted_from(key, Some(standing.replication)) =>
-            {
-                Found::Set(set)
-            }
-            Err(_) if is_planted(PlantedBug::CorruptIsAbsent) => Found::Set(Bytes::new()),
-            Ok(_) | Err(_) => Found::Unreadable,
-        }
+        self.vnodes.floor(|vnodes| vnodes.floor_of(token_of(key)))
     }
 
     pub(super) fn note_damage(&self, error: &EngineError) {
@@ -345,6 +371,20 @@ impl Reader {
         if *found == Found::Unreadable {
             self.shared.unreadable.fetch_add(1, Ordering::Relaxed);
         }
+    }
+}
+
+/// Opens the envelope under a key, and decides whether its set can be trusted.
+fn open(key: &StoredKey, sealed: &Bytes, trust: &Trust) -> Found {
+    match Stored::open(key.bytes(), sealed) {
+        Ok(Stored { standing, set })
+            if !standing.incomplete
+                && standing.era >= trust.trusted_from(key, Some(standing.replication)) =>
+        {
+            Found::Set(set)
+        }
+        Err(_) if is_planted(PlantedBug::CorruptIsAbsent) => Found::Set(Bytes::new()),
+        Ok(_) | Err(_) => Found::Unreadable,
     }
 }
 

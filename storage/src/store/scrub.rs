@@ -9,7 +9,7 @@ use quoit_ring::{TableId, VnodeIndex};
 
 use super::scan::scan_range;
 use super::vnodes::token_of;
-use super::{Reader, Writer, compare::Unknown, lock};
+use super::{Reader, Writer, compare::Unknown};
 use crate::codec;
 use crate::digest::{LEAVES, first_token, leaf_of};
 use crate::layout::{StoredKey, leaf_range};
@@ -65,7 +65,7 @@ impl Reader {
         let mut found = Scrubbed { total_bytes, ..Scrubbed::default() };
         let (mut last, mut failed) = (step.from.clone(), false);
         let (mut with_values, mut values) = (Vec::new(), Vec::new());
-        let vnodes = lock(&self.shared.vnodes).count();
+        let vnodes = self.vnodes.get().count();
         // Data for other nodes seems to be in the last virtual node, but belongs to none.
         let is_foreign = |key: &StoredKey| {
             !key.is_for_others() && step.foreign.contains(&vnodes.vnode_of(key.token()))
@@ -111,10 +111,9 @@ impl Reader {
         });
         for (key, set) in with_values {
             let mut unknown = Unknown::default();
-            match self.whole_row(key, set, &mut unknown) {
-                Some(row) => found.bytes += row.bytes() as u64,
-                None => found.damaged.append(&mut unknown.keys),
-            }
+            let row = self.whole_row(key, set, &mut unknown);
+            found.bytes += row.map_or(0, |row| row.bytes() as u64);
+            found.damaged.append(&mut unknown.keys);
         }
         values.retain(|at| self.seems_stray(at));
         found.strays = values.iter().filter_map(StoredKey::owner).collect();

@@ -10,6 +10,7 @@ mod frozen;
 mod full_disk;
 mod heads;
 mod hints;
+pub(super) mod interleavings;
 mod loss;
 mod model;
 mod moves;

@@ -103,6 +103,8 @@ pub struct Writer {
     pub(super) promises: Promises,
     /// See [`Writer::has_unconfirmed_loss`].
     pub(super) has_unconfirmed_loss: bool,
+    /// A loss has begun ([`Writer::distrust_ranges`]), and is not reported yet.
+    pub(super) is_losing: bool,
     pub(super) poisoned: Option<String>,
     /// Actors that must make no more dots, because this node has forgotten some of theirs: a batch was not committed,
     /// or data that was kept for a primary was damaged. A later dot would claim the forgotten ones, and so erase them
@@ -388,6 +390,10 @@ impl Writer {
 
     /// Makes a batch visible that is in the log up to `last`: in the tables, the digests and the shared state.
     fn publish(&mut self, batch: Batch, last: Sequence) -> Result<(), CommitError> {
+        // Readers learn of a new era first: the batch may delete data of the virtual nodes that it distrusts.
+        if let Some(vnodes) = batch.vnodes.as_ref().filter(|it| it.era() > self.vnodes.era()) {
+            self.shared.vnodes.set(Arc::new(vnodes.clone()));
+        }
         let changes = batch.entries.iter().map(|entry| engine::Change {
             key: entry.key.bytes().clone(),
             value: entry.value.clone(),
@@ -395,6 +401,8 @@ impl Writer {
         if let Err(error) = self.engine.insert(changes.collect(), last) {
             return Err(self.poison(&error));
         }
+        #[cfg(test)]
+        super::tests::interleavings::let_others_run();
         let leaf = |entry: &BatchEntry| Some((entry.key.token(), entry.digest_change.as_ref()?.0));
         self.digests.prefetch(batch.entries.iter().filter_map(leaf));
         for entry in &batch.entries {
@@ -415,7 +423,7 @@ impl Writer {
             }
         }
         if let Some(vnodes) = batch.vnodes {
-            self.shared.publish_vnodes(&vnodes);
+            self.shared.vnodes.set(Arc::new(vnodes.clone()));
             self.vnodes = vnodes;
         }
         if let Some(lease) = batch.lease {

@@ -36,7 +36,7 @@ enum Entry {
 
 type Layer = BTreeMap<Bytes, Entry>;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Sealed {
     layer: Arc<Layer>,
     sequence: Sequence,
@@ -120,6 +120,15 @@ impl TwinTables {
         let (stored, persisted) = (state.stored.clone(), state.persisted);
         let state = State { stored, persisted, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// An engine for reads of the present data, unflushed inserts included. Later changes do not reach it.
+    pub fn moment(&self) -> TwinEngine {
+        let state = lock(&self.state);
+        let sealed = state.sealed.clone();
+        let (stored, active) = (state.stored.clone(), state.active.clone());
+        let state = State { stored, active, sealed, ..State::default() };
+        TwinEngine { state: Arc::new(Mutex::new(state)), incarnation: 0 }
     }
 
     /// Makes the next `count` flushes fail with [`EngineError::Io`]. Nothing is lost.

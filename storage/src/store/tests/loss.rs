@@ -61,6 +61,24 @@ fn a_later_loss_does_not_end_the_distrust_after_an_earlier_one() {
     assert_eq!(rig.crash().reader.distrusted(), both);
 }
 
+#[test]
+fn the_confirmation_of_one_loss_does_not_confirm_the_next() {
+    let mut rig = Rig::new(4);
+    give_up(&mut rig, 3);
+    assert!(rig.reader.take_loss().is_some());
+    // The core's confirmation of the first loss is still under way.
+    rig.writer.distrust_ranges(&[at(6)]);
+    rig.writer.commit().unwrap();
+    rig.writer.confirm_loss();
+    assert!(rig.writer.has_unconfirmed_loss(), "the second block is not even cut out");
+    rig.writer.report_loss(&[at(6)]);
+    rig.writer.confirm_loss();
+    assert!(rig.writer.has_unconfirmed_loss(), "the core has not taken the second loss");
+    assert!(rig.reader.take_loss().is_some());
+    rig.writer.confirm_loss();
+    assert!(!rig.writer.has_unconfirmed_loss());
+}
+
 /// A key of a table with N = 1 in the virtual node of the keys 3 and 5, and between these.
 fn neighbour(number: u64) -> StoredKey {
     StoredKey::new(Token((2 << 60) | (1_000 + number)), TableId(2), b"neighbour", b"").unwrap()
