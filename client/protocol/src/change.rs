@@ -120,6 +120,19 @@ impl KeyAction {
     pub fn put(value: impl Into<Bytes>) -> Self {
         Self::Put { value: value.into(), checksum: 0, ttl_ms: None }
     }
+
+    /// The value that the action writes; `None` if the action brings none.
+    pub fn value(&self) -> Option<&Bytes> {
+        match self {
+            Self::Put { value, .. } => Some(value),
+            Self::Delete | Self::Add(_) | Self::Keep => None,
+        }
+    }
+
+    /// Whether the action replaces what the key holds, whatever that is.
+    pub fn replaces(&self) -> bool {
+        self.value().is_some() || *self == Self::Delete
+    }
 }
 
 /// The answer to [`ChangeKey`].
