@@ -93,12 +93,12 @@ impl Promises {
 
     /// Whether repair must not store a state with this ballot, because a greater one was promised.
     ///
-    /// In a distrusted virtual node, only the key's own promise counts. The replica has to copy old states there, and
-    /// it answers no coordinator that might rely on a forgotten promise.
-    pub(super) fn forbid_merge(&self, key: &StoredKey, ballot: Dot, is_trusted: bool) -> bool {
+    /// `is_complete`: the replica has lost no state of the key's virtual node. Otherwise only the key's own promise counts.
+    /// The replica has to copy old states then, and answers no coordinator before it has merged all other replicas.
+    pub(super) fn forbid_merge(&self, key: &StoredKey, ballot: Dot, is_complete: bool) -> bool {
         let may_be_forgotten =
             self.is_lease_lost || ballot.time <= self.found_lease || self.evicted > Some(ballot);
-        self.of_key(key, ballot.actor) > Some(ballot) || (is_trusted && may_be_forgotten)
+        self.of_key(key, ballot.actor) > Some(ballot) || (is_complete && may_be_forgotten)
     }
 
     /// Remembers a promise. A promise that is not greater than the key's last one changes nothing.

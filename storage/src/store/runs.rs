@@ -10,6 +10,11 @@
 //!
 //! The file also names the era that began after the last power failure. As long as that era lasts, the power
 //! failure is the only loss, and the replica need not wait for others that cannot be reached.
+//!
+//! **`register` tables** lose nothing in a power failure. So the replica keeps its promises in such an era, as after any
+//! restart, and takes part in rounds. Both are necessary. Without its promises, it could copy a state that it has
+//! promised to refuse, and count with it although the later state is on a replica that cannot be reached. Without rounds,
+//! nothing would end these promises after all replicas have lost their power.
 
 use bytes::{Buf, BufMut, BytesMut};
 use quoit_ring::VnodeIndex;
@@ -107,7 +112,11 @@ impl Writer {
         if self.last_run() != Some(note) {
             self.note_run(note)?;
         }
-        Ok(has_lost(&self.vnodes) && era == self.vnodes.era())
+        let has_only_lost_power = has_lost(&self.vnodes) && era == self.vnodes.era();
+        if has_only_lost_power {
+            self.vnodes.on_power_failure(&owns);
+        }
+        Ok(has_only_lost_power)
     }
 
     /// Syncs everything, and removes the note. To be called after the last write.

@@ -18,7 +18,7 @@
 //! made any more, and that the replicas held the same pairs up to T (see `version::floor`). This holds for complete
 //! keys only.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -44,6 +44,9 @@ pub(super) struct Vnodes {
     /// The keys that distrusted virtual nodes may have lost in tables with N = 1. Virtual nodes without an entry may
     /// have lost any key.
     lost_keys: LostKeys,
+    /// Virtual nodes that are distrusted only because of a power failure. Kept in memory only: each start finds them
+    /// anew (see [`super::runs`]).
+    lost_power: BTreeSet<VnodeIndex>,
     /// The floor of each virtual node; empty if all floors are zero.
     floors: Vec<HybridTime>,
 }
@@ -57,6 +60,7 @@ impl Vnodes {
             distrusted: Vec::new(),
             partly: BTreeMap::new(),
             lost_keys: LostKeys::default(),
+            lost_power: BTreeSet::new(),
             floors: Vec::new(),
         }
     }
@@ -82,6 +86,7 @@ impl Vnodes {
         }
         self.era = era;
         self.partly.clear();
+        self.lost_power.clear();
         self.lost_keys = LostKeys::default();
         let bits = self.count.get();
         let words = bits.div_ceil(WORD_BITS) as usize;
@@ -104,7 +109,20 @@ impl Vnodes {
             self.distrusted[(vnode.0 / WORD_BITS) as usize] |= 1 << (vnode.0 % WORD_BITS);
             self.partly.remove(vnode);
             self.lost_keys.remove(*vnode);
+            self.lost_power.remove(vnode);
         }
+    }
+
+    /// Notes that a power failure is the only reason for the distrust of the virtual nodes that this node `owns`.
+    pub(super) fn on_power_failure(&mut self, owns: impl Fn(VnodeIndex) -> bool) {
+        let distrusted = self.distrusted().map(|(vnode, _)| vnode);
+        self.lost_power = distrusted.filter(|vnode| owns(*vnode)).collect();
+    }
+
+    /// Whether a key is distrusted only because of a power failure. Such a key has lost nothing if it belongs to a
+    /// `register` table, because states and the lease are always synced.
+    pub(super) fn has_only_lost_power(&self, key: &StoredKey) -> bool {
+        self.lost_power.contains(&self.vnode_of(key.token()))
     }
 
     /// Trusts a virtual node again, except for tables with one of the replication factors in `except`. Tables that are
@@ -120,6 +138,7 @@ impl Vnodes {
         }
         if left.is_empty() {
             self.partly.remove(&vnode);
+            self.lost_power.remove(&vnode);
             self.distrusted[(vnode.0 / WORD_BITS) as usize] &= !(1 << (vnode.0 % WORD_BITS));
             if self.distrusted.iter().all(|word| *word == 0) {
                 self.distrusted = Vec::new();

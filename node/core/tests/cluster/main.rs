@@ -27,6 +27,7 @@ mod membership;
 mod openings;
 mod pages;
 mod power;
+mod power_and_registers;
 mod reads;
 mod record;
 mod recovery;

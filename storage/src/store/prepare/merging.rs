@@ -134,7 +134,8 @@ impl Writer {
             return false;
         }
         let new = merged.ballot().filter(|ballot| !held.set.holds(*ballot));
-        new.is_some_and(|ballot| self.promises.forbid_merge(key, ballot, !incoming.is_refilled))
+        let is_complete = !incoming.is_refilled || self.pending_vnodes().has_only_lost_power(key);
+        new.is_some_and(|ballot| self.promises.forbid_merge(key, ballot, is_complete))
     }
 
     /// Whether all writes whose values are lost here are so old that the replicas of the rebuild know their fate. A
