@@ -10,6 +10,9 @@
 //!
 //! All comparisons begin and end under the number of the joint configuration. If an owner cannot be reached or is being
 //! refilled, the removal waits. No data is distrusted, and the driver stays an owner all the time.
+//!
+//! **`register` tables.** A promise may keep an owner from merging a state. Then a round has to bring the key into one
+//! state, although a majority of the owners may be dead ([`Turn::rebuild_tally`]).
 
 #[cfg(test)]
 mod tests;
@@ -17,11 +20,12 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::{Change, Closing};
-use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, Preference, Quorum, VnodeIndex};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::learner::{COMPLETE_AGAIN_MS, ENTER_AGAIN_MS, JOINT_AFTER_START_MS_MAX, JOINT_MS_MAX};
 use super::version::Version;
+use crate::quorum::Tally;
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId, Transfers};
 use crate::repair::recovery::Recovery;
 use crate::time::Instant;
@@ -286,5 +290,28 @@ impl Progress {
             && self.enter_at <= turn.instant()
             && recovery.distrust(vnode).is_none()
             && record.replications().into_iter().all(are_up)
+    }
+}
+
+impl Turn<'_> {
+    /// The replicas of a round that only rebuilds a key of a `register` table, and answers no client. `usual` are those
+    /// of all other rounds.
+    ///
+    /// While a datacenter is removed, the owners that are not dead may be no majority. Then the round needs all of them
+    /// instead. Their promises meet every majority that has accepted a state, unless the dead owners are a majority alone:
+    /// the operator has given up what only these had. So the round writes the latest state again, under a ballot that no
+    /// promise forbids. Clients see this state only once a true majority holds it, so nothing breaks if the removal is
+    /// cancelled and the dead owners return.
+    pub(crate) fn rebuild_tally(&self, vnode: VnodeIndex, usual: Tally) -> Tally {
+        let record = self.shared.consensus.current();
+        let Some(record) = record.filter(|record| record.joint_closing(vnode).is_some()) else {
+            return usual;
+        };
+        let living: Vec<NodeId> = usual.primaries().filter(|node| !record.is_dead(*node)).collect();
+        if living.is_empty() || usual.can_reach(living.iter().copied()) {
+            return usual;
+        }
+        let all = Quorum::of_count(living.len());
+        Tally::strict(living.into_iter().map(Preference::Primary), all)
     }
 }
