@@ -132,13 +132,13 @@ impl NodeCore {
     fn tables_lost(&self) -> Vec<&str> {
         let Some(record) = self.record() else { return Vec::new() };
         let (own, distrusted) = (self.shared().config.node, self.distrusted());
-        let was_here = |vnode| record.is_primary(own, vnode, 1);
-        if !distrusted.iter().any(|(vnode, distrust)| distrust.concerns(1) && was_here(*vnode)) {
-            return Vec::new();
-        }
-        let is_single = !record.is_separate() || record.replicas_in_all(1) == 1;
-        let alone =
-            record.tables.iter().filter(|table| is_single && table.options.replication == 1);
+        let is_lost = |replication: u8| {
+            distrusted.iter().any(|(vnode, distrust)| {
+                distrust.concerns(replication) && record.primaries(*vnode, replication).eq([own])
+            })
+        };
+        let lost: Vec<u8> = record.replications().into_iter().filter(|it| is_lost(*it)).collect();
+        let alone = record.tables.iter().filter(|table| lost.contains(&table.options.replication));
         alone.map(|table| table.name.as_str()).take(TABLES_NAMED_MAX).collect()
     }
 

@@ -309,8 +309,12 @@ impl NodeCore {
             return (vnodes, count(self.recovery.distrusted().count()));
         };
         let own = self.shared.config.node;
-        let most = record.replication_max().unwrap_or(self.shared.config.genesis.replication);
-        let is_held = |vnode: &VnodeIndex| record.is_primary(own, *vnode, most);
+        let mut kinds = record.replications();
+        if kinds.is_empty() {
+            kinds.insert(self.shared.config.genesis.replication);
+        }
+        let is_held =
+            |vnode: &VnodeIndex| kinds.iter().any(|it| record.is_primary(own, *vnode, *it));
         let held = record.vnodes.all().filter(is_held).count();
         let distrusted = self.recovery.distrusted().map(|(vnode, _)| vnode);
         (count(held), count(distrusted.filter(is_held).count()))

@@ -4,7 +4,7 @@
 //! or has left the cluster. Then the present owners get it, one after the other, until as many have it as must
 //! acknowledge a write. A node that is to leave also relays the stand-ins for targets that are down.
 
-use quoit_ring::{ClusterRecord, HybridTime, NodeId};
+use quoit_ring::{ClusterRecord, HybridTime, NodeId, Quorum};
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::Hint;
@@ -73,15 +73,17 @@ impl Turn<'_> {
         let Some(table) = record.table_by_id(hint.key.table()) else { return Relay::Waits };
         let replication = table.options.replication;
         let vnode = record.vnodes.vnode_of(hint.key.token());
-        let (have, lack): (Vec<NodeId>, Vec<NodeId>) =
-            record.primaries(vnode, replication).partition(|owner| done.contains(owner));
-        // Every level in a valid record can be reached with the table's N.
-        let needed = table.options.write_level.required(replication).unwrap_or(replication);
-        if have.len() >= usize::from(needed) {
+        let owners: Vec<NodeId> = record.primaries(vnode, replication).collect();
+        // A local level may ask a datacenter that has no replicas any more, and a number may exceed those that are left.
+        let quorum = record.quorum(table.options.write_level, replication, &owners, self.near());
+        let quorum = quorum.unwrap_or_else(|_| Quorum::majority_of(owners.len()));
+        // What a member gets that was declared dead is lost with it.
+        let living = owners.iter().copied().filter(|owner| !record.is_dead(*owner));
+        if quorum.is_met(living.clone().filter(|owner| done.contains(owner))) {
             return Relay::Enough;
         }
         let is_up = |owner: &NodeId| *owner == self.own() || self.shared.liveness.is_up(*owner);
-        match lack.into_iter().find(is_up) {
+        match living.filter(|owner| !done.contains(owner)).find(is_up) {
             Some(to) => Relay::Next { replication, to },
             None => Relay::Waits,
         }
