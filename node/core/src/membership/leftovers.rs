@@ -12,7 +12,8 @@
 //! 5. **Delete.** The scrub deletes the keys (`repair::scrub`). What this node has copied for a move that was cancelled
 //!    before its joint configuration is deleted at once.
 //!
-//! Virtual nodes without a seat that hold nothing stay trusted.
+//! Virtual nodes without a seat that hold nothing stay trusted. A former owner that gets a seat again finishes its final
+//! exchange first, unless dead owners make that impossible. Then it keeps its data, which may be the only copy.
 
 #[cfg(test)]
 mod tests;
@@ -39,6 +40,9 @@ const LOOK_MS_MAX: u64 = 10_000;
 const EXCHANGES_MAX: usize = 4;
 /// Pause before another owner is tried, in milliseconds.
 const AGAIN_MS: u64 = 1_000;
+/// Number of failed final exchanges after which a learner goes on, if no majority of the owners is alive. Such owners can
+/// neither be refilled nor carry out the round that a key of a `register` table may need.
+const FAILURES_WITHOUT_MAJORITY_MAX: usize = 3;
 
 /// The virtual nodes of which this node holds data without a seat.
 #[derive(Debug, Default)]
@@ -155,10 +159,27 @@ impl Leftovers {
     }
 
     /// Whether the present owners of a virtual node lack nothing that this node holds.
-    pub(super) fn is_sent(&self, vnode: VnodeIndex) -> bool {
-        !self.to_look.contains(&vnode)
-            && self.looks.values().all(|look| look.vnode != vnode)
+    fn is_sent(&self, vnode: VnodeIndex) -> bool {
+        self.is_searched(vnode)
             && self.held.get(&vnode).is_none_or(|leftover| leftover.to_send.is_empty())
+    }
+
+    /// Whether this node may begin to copy a virtual node: the present owners lack nothing that this node holds, or they
+    /// cannot take it because too many of them are dead.
+    pub(super) fn may_learn(&self, vnode: VnodeIndex, record: &ClusterRecord) -> bool {
+        let is_in_vain = |leftover: &Leftover, replication: u8| {
+            let owners = record.primaries(vnode, replication);
+            let living = owners.filter(|owner| !record.is_dead(*owner)).count();
+            let is_minority = 2 * living <= record.replica_count(vnode, replication);
+            living == 0 || (is_minority && leftover.failures >= FAILURES_WITHOUT_MAJORITY_MAX)
+        };
+        let is_done = |it: &Leftover| it.to_send.iter().all(|kind| is_in_vain(it, *kind));
+        self.is_searched(vnode) && self.held.get(&vnode).is_none_or(is_done)
+    }
+
+    /// Whether it is known which keys a virtual node holds.
+    fn is_searched(&self, vnode: VnodeIndex) -> bool {
+        !self.to_look.contains(&vnode) && self.looks.values().all(|look| look.vnode != vnode)
     }
 
     /// The virtual nodes whose keys the scrub may delete: those without a seat and without a move to this node, which
@@ -255,8 +276,14 @@ impl Leftovers {
             if is_planted(PlantedBug::SkipFinalExchange) {
                 leftover.to_send.clear();
             }
-            let Some(&replication) = leftover.to_send.first() else {
+            if leftover.to_send.is_empty() {
                 leftover.done_at.get_or_insert(now);
+                continue;
+            }
+            // Tables whose owners are all dead must not delay the others.
+            let has_living_owner =
+                |kind: &&u8| record.primaries(vnode, **kind).any(|owner| !record.is_dead(owner));
+            let Some(&replication) = leftover.to_send.iter().find(has_living_owner) else {
                 continue;
             };
             let is_due = leftover.next_at <= now && !transfers.is_running(vnode);

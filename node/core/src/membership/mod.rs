@@ -92,11 +92,14 @@ impl Membership {
         let mut changes = self.learner.advance(recovery, &mut self.transfers, turn);
         changes.extend(self.closings.advance(recovery, &mut self.transfers, turn));
         // If this node owned the virtual node before, the present owners first get what they lack.
-        let learned = self.learner.to_distrust(recovery);
-        to_distrust.extend(learned.filter(|vnode| self.leftovers.is_sent(*vnode)));
+        if let Some(record) = turn.shared.consensus.current() {
+            let learned = self.learner.to_distrust(recovery);
+            to_distrust.extend(learned.filter(|vnode| self.leftovers.may_learn(*vnode, record)));
+        }
         self.distrust(to_distrust, turn);
         // After `leftovers`, because a member must not depart while it has any.
-        changes.extend(self.upkeep.advance(turn));
+        let upkeep = self.upkeep.advance(turn).into_iter();
+        changes.extend(upkeep.filter_map(|change| self.pings.spare_heard(change, turn)));
         let due = [
             self.learner.next_deadline(now),
             self.closings.next_deadline(now),

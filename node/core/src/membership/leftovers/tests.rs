@@ -181,3 +181,27 @@ fn a_virtual_node_whose_seat_comes_back_is_left_alone() {
     node.advance();
     assert!(node.bench.shared.has_leftovers && node.look(true));
 }
+
+#[test]
+fn a_former_owner_gets_a_seat_back_without_a_final_exchange_if_dead_owners_prevent_it() {
+    for (dead, failures_needed) in [(&[1, 2, 3][..], Some(0)), (&[2, 3], Some(3)), (&[3], None)] {
+        let mut moving = record(1, vec![move_of(0, 2, false)]);
+        moving.layout.as_mut().expect("it has one").dead =
+            dead.iter().copied().map(NodeId).collect();
+        let mut node = Node::new(moving.clone());
+        node.advance();
+        assert!(!node.leftovers.may_learn(VNODE, &moving), "it is not known what the node holds");
+        node.look(true);
+        let failures = (0..10).find(|_| {
+            node.advance();
+            let may_learn = node.leftovers.may_learn(VNODE, &moving);
+            if !may_learn {
+                node.sent(WHOLE);
+                node.bench.at_ms += AGAIN_MS;
+            }
+            may_learn
+        });
+        assert_eq!(failures, failures_needed, "dead: {dead:?}");
+        assert_eq!(node.bench.shared.to_delete, BTreeSet::new());
+    }
+}
