@@ -12,6 +12,9 @@ use crate::time::Now;
 /// How long after its start a node waits for connections to a majority of the members. After that it reports itself
 /// ready without them.
 const READY_ALONE_AFTER_MS: u64 = 30_000;
+/// How long after its start a node waits for connections to other datacenters. After that, a majority of its own is
+/// enough: it serves local levels.
+const READY_NEAR_AFTER_MS: u64 = 10_000;
 
 impl NodeCore {
     /// The cluster record in force; `None` until the first one is decided.
@@ -113,7 +116,13 @@ impl NodeCore {
             // Members that were declared dead never come back.
             needed.retain(|id| !record.is_dead(*id));
             let up = needed.iter().filter(|id| here(**id)).count();
-            let waited = now.instant.ms_since(self.started) >= READY_ALONE_AFTER_MS;
+            let is_near = |id: &&NodeId| record.datacenter(**id) == record.datacenter(own);
+            let near = needed.iter().filter(is_near);
+            let has_near_majority = record.is_separate()
+                && near.clone().filter(|id| here(**id)).count() > near.count() / 2;
+            let wait_ms =
+                if has_near_majority { READY_NEAR_AFTER_MS } else { READY_ALONE_AFTER_MS };
+            let waited = now.instant.ms_since(self.started) >= wait_ms;
             if up <= needed.len() / 2 && !waited {
                 reasons.push(format!("{up} of {} members are connected", needed.len()));
             }
