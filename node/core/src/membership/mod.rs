@@ -23,6 +23,7 @@ mod closing;
 mod coordination;
 mod learner;
 mod leftovers;
+mod pings;
 mod upkeep;
 mod version;
 
@@ -34,6 +35,7 @@ use self::closing::Closings;
 use self::coordination::Coordination;
 use self::learner::{Learner, forget_actor};
 use self::leftovers::Leftovers;
+use self::pings::Pings;
 use self::upkeep::Upkeep;
 use crate::config::CoreConfig;
 use crate::event::{CoreTask, StorageAnswer, StorageRequest};
@@ -54,6 +56,7 @@ pub(crate) struct Membership {
     closings: Closings,
     leftovers: Leftovers,
     upkeep: Upkeep,
+    pub(crate) pings: Pings,
     pub(crate) coordination: Coordination,
     transfers: Transfers,
     /// The virtual nodes that the store was asked to distrust, until it has answered.

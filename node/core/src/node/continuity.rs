@@ -143,6 +143,7 @@ impl NodeCore {
         if !self.shared.consensus.members().any(|member| member == from) {
             return;
         }
+        self.membership.pings.on_ping(from, now.instant);
         if self.shared.continuity.on_ping(from, life, remembered, now.instant) {
             effects.push(Effect::Note(format!(
                 "{from} has lost its data, and is refilled from the other replicas"
