@@ -18,6 +18,8 @@
 //!
 //!   If datacenters do not count separately, this is a number: the greater of N - min(R, W) + 1 and N / 2 rounded up, and
 //!   at most the number of other replicas.
+//! - **Several replicas of a `register` table** may have lost their data. Each must still merge all others, but those that
+//!   distrust their own data only show that they follow the record. The trusted ones must meet every majority.
 //! - **With N = 1** there are no other replicas. Nobody knows what was lost, so such tables stay distrusted.
 //! - **A record must name the loss.** Only merges count that began after this node had a record with its new
 //!   incarnation. This record contains every table that had data before the loss; with an earlier one, both replicas
@@ -33,12 +35,15 @@
 //!   these distrust their own data. Together they must be a majority. So the cluster recovers by itself after all
 //!   replicas have lost power.
 //! - **If the others have lost the data as well**, an operator has to accept the loss ([`Recovery::accept_loss`]).
-//! - **While members change** (see `membership`), three rules are added:
+//! - **While members change** (see `membership`), four rules are added:
 //!   - Only owners are refilled. The store also distrusts what a learner or a former owner holds, and must not trust it
 //!     before the move says so ([`Recovery::expect_trust`]).
 //!   - No merge counts after the owners of the virtual node have changed. Otherwise a replica might count that had
 //!     merged the former owners only, while a present owner alone has an acknowledged write.
 //!   - A joint configuration interrupts the refill. It lasts about a second.
+//!   - A new table may give a seat to a node that distrusts the virtual node, for example to a former owner. The node has
+//!     lost nothing of tables that were created after the last record in which it had no seat. So it needs no merges for
+//!     them. Otherwise several such nodes would wait for each other.
 //!
 //! The list of merges is kept in memory only: after a restart all others are merged again.
 
@@ -48,7 +53,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, TableId, VnodeIndex};
 use quoit_storage::store::{Distrust, ReplicationSet};
 
 pub(crate) use self::required_merges::RequiredMerges;
@@ -71,6 +76,11 @@ pub(crate) struct Recovery {
     last_up: BTreeMap<NodeId, Instant>,
     distrusted: BTreeMap<VnodeIndex, Distrust>,
     merged: BTreeMap<VnodeIndex, BTreeSet<(u8, NodeId)>>,
+    /// The merges from replicas that distrust their own data, as far as they do not count like the others.
+    merged_distrusted: BTreeMap<VnodeIndex, BTreeSet<(u8, NodeId)>>,
+    /// The virtual nodes in which this node has got a seat since its start and its last loss. Each has the lowest id of
+    /// the tables that the node cannot have served before.
+    seated: BTreeMap<VnodeIndex, TableId>,
     accepted: BTreeSet<VnodeIndex>,
     /// Virtual nodes that the store was asked to trust, each with the replication factors that stay distrusted.
     trusting: BTreeMap<VnodeIndex, ReplicationSet>,
@@ -89,6 +99,8 @@ struct Seats {
     owned: BTreeSet<VnodeIndex>,
     /// Virtual nodes in a joint configuration.
     joint: BTreeSet<VnodeIndex>,
+    /// The id that the next table gets. `None` if this node may have followed a later record before a loss.
+    table_id_next: Option<TableId>,
 }
 
 impl Seats {
@@ -97,6 +109,7 @@ impl Seats {
             configurations: record.configurations.clone(),
             owned: record.vnodes.all().filter(|vnode| record.has_seat(own, *vnode)).collect(),
             joint: record.vnodes.all().filter(|vnode| record.is_joint(*vnode)).collect(),
+            table_id_next: None,
         }
     }
 
@@ -111,12 +124,32 @@ impl Seats {
     }
 }
 
+/// This node's replica of a virtual node, for the tables with one N.
+#[derive(Clone, Copy)]
+struct Replica<'a> {
+    record: &'a ClusterRecord,
+    vnode: VnodeIndex,
+    replication: u8,
+    own: NodeId,
+}
+
+impl Replica<'_> {
+    fn others(self) -> impl Iterator<Item = NodeId> {
+        self.record.primaries(self.vnode, self.replication).filter(move |node| *node != self.own)
+    }
+
+    /// Whether a list has a merge of a peer into this replica.
+    fn is_in(self, merges: &BTreeMap<VnodeIndex, BTreeSet<(u8, NodeId)>>, peer: NodeId) -> bool {
+        merges.get(&self.vnode).is_some_and(|it| it.contains(&(self.replication, peer)))
+    }
+}
+
 impl Recovery {
     /// Begins a refill of these virtual nodes, for some or all of their tables. Earlier merges are forgotten.
     pub(crate) fn begin(&mut self, distrusted: impl Iterator<Item = (VnodeIndex, Distrust)>) {
         let distrusted: BTreeMap<VnodeIndex, Distrust> = distrusted.collect();
         let to_judge = distrusted.keys().copied().collect();
-        let seats = self.seats.take();
+        let seats = self.seats.take().map(|seats| Seats { table_id_next: None, ..seats });
         *self = Self { distrusted, to_judge, seats, ..Self::default() };
     }
 
@@ -126,6 +159,7 @@ impl Recovery {
         for vnode in vnodes {
             self.distrusted.insert(*vnode, Distrust::All);
             self.merged.remove(vnode);
+            self.merged_distrusted.remove(vnode);
             self.accepted.remove(vnode);
             // The store was asked to trust the virtual node before it was asked to distrust it.
             self.trusting.remove(vnode);
@@ -141,12 +175,37 @@ impl Recovery {
 
     /// Follows the owners in a new record with a layout, or in the record with which the node starts.
     pub(crate) fn on_owners(&mut self, record: &ClusterRecord, own: NodeId) {
+        let seats = Seats::of(record, own);
+        self.seated.retain(|vnode, _| seats.owned.contains(vnode));
+        if let Some(Seats { owned, table_id_next: Some(first), .. }) = &self.seats {
+            self.seated.extend(seats.owned.difference(owned).map(|vnode| (*vnode, *first)));
+        }
         let before = self.seats.take().map(|seats| seats.configurations).unwrap_or_default();
         let is_same = |vnode: &VnodeIndex| {
             before.get(vnode.0 as usize) == Some(&record.configuration(*vnode))
         };
         self.merged.retain(|vnode, _| is_same(vnode));
-        self.seats = Some(Seats::of(record, own));
+        self.merged_distrusted.retain(|vnode, _| is_same(vnode));
+        self.seats = Some(seats);
+    }
+
+    /// Notes that this node has served no other tables than those of the record in [`Recovery::on_owners`]. That holds if
+    /// the record names the node's last loss. If the node finds a further loss, [`Recovery::begin`] takes this back.
+    pub(crate) fn on_tables_known(&mut self, record: &ClusterRecord) {
+        if let Some(seats) = &mut self.seats {
+            seats.table_id_next = Some(record.table_id_next);
+        }
+    }
+
+    /// Whether all tables with this N were created after the last record in which this node had no seat in a virtual node.
+    fn has_only_new_tables(
+        &self,
+        record: &ClusterRecord,
+        vnode: VnodeIndex,
+        replication: u8,
+    ) -> bool {
+        let mut tables = record.tables.iter().filter(|it| it.options.replication == replication);
+        self.seated.get(&vnode).is_some_and(|first| tables.all(|table| table.id >= *first))
     }
 
     /// A power failure was the only loss.
@@ -176,9 +235,12 @@ impl Recovery {
     pub(crate) fn on_merged(&mut self, merged: &Merged) {
         let Merged { vnode, replication, peer, is_trusted, began, catches_up_to, .. } = *merged;
         let is_after_loss = self.since.is_some_and(|since| began > since);
-        let counts = is_after_loss && (is_trusted || self.power_failed.is_some());
-        if counts && catches_up_to.is_none() && self.distrusted.contains_key(&vnode) {
-            self.merged.entry(vnode).or_default().insert((replication, peer));
+        if is_after_loss && catches_up_to.is_none() && self.distrusted.contains_key(&vnode) {
+            let merges = match is_trusted || self.power_failed.is_some() {
+                true => &mut self.merged,
+                false => &mut self.merged_distrusted,
+            };
+            merges.entry(vnode).or_default().insert((replication, peer));
             self.to_judge.insert(vnode);
         }
     }
@@ -222,9 +284,9 @@ impl Recovery {
             let up = record.members.iter().map(|member| member.id).filter(|peer| is_up(*peer));
             self.last_up.extend(up.map(|peer| (peer, now)));
         }
-        let required = record
-            .filter(|_| self.since.is_some())
-            .map(|record| (record, RequiredMerges::of(record)));
+        let required = record.filter(|_| self.since.is_some()).map(|record| {
+            (record, RequiredMerges::of(record), RequiredMerges::after_all_comparisons(record))
+        });
         let room = TRUST_MAX.saturating_sub(self.trusting.len());
         let judge = |vnode: &VnodeIndex| {
             let distrust =
@@ -236,24 +298,14 @@ impl Recovery {
             if seats.is_some_and(|it| !it.is_refilled(*vnode)) {
                 return None;
             }
-            let (record, required) = required.as_ref()?;
-            let is_merged = |peer: NodeId, replication: u8| {
-                self.merged.get(vnode).is_some_and(|it| it.contains(&(replication, peer)))
-            };
+            let (record, required, after_all) = required.as_ref()?;
             let is_met = |replication: u8| {
-                let Some(started) = self.power_failed else {
-                    return required.is_met(record, *vnode, replication, own, Some(own), is_merged);
-                };
-                let others = record.primaries(*vnode, replication).filter(|node| *node != own);
-                // After a power failure every replica that is reachable, or was a moment ago, must be merged.
-                let is_awaited = |peer: NodeId| {
-                    let seen = self.last_up.get(&peer).copied().unwrap_or(started);
-                    now.ms_since(seen) < UNREACHABLE_MS
-                };
-                let (merged, left): (Vec<_>, Vec<_>) =
-                    others.partition(|peer| is_merged(*peer, replication));
-                let count = record.replica_count(*vnode, replication);
-                merged.len() >= count / 2 && !left.into_iter().any(is_awaited)
+                let replica = Replica { record, vnode: *vnode, replication, own };
+                self.has_only_new_tables(record, *vnode, replication)
+                    || match self.power_failed {
+                        Some(started) => self.has_merged_reachable(replica, started, now),
+                        None => self.has_merged_enough(replica, required, after_all),
+                    }
             };
             Some((*vnode, required.still_distrusted(record, *vnode, own, *distrust, is_met)?))
         };
@@ -269,6 +321,35 @@ impl Recovery {
         due
     }
 
+    /// Whether enough other replicas were merged after a loss. `after_all` is enough once all of them were compared.
+    fn has_merged_enough(
+        &self,
+        replica: Replica<'_>,
+        required: &RequiredMerges,
+        after_all: &RequiredMerges,
+    ) -> bool {
+        let Replica { record, vnode, replication, own } = replica;
+        let is_merged = |peer, _| replica.is_in(&self.merged, peer);
+        let is_compared = |peer| {
+            replica.is_in(&self.merged, peer) || replica.is_in(&self.merged_distrusted, peer)
+        };
+        let rule = if replica.others().all(is_compared) { after_all } else { required };
+        rule.is_met(record, vnode, replication, own, Some(own), is_merged)
+    }
+
+    /// Whether every replica was merged that is reachable, or was a moment ago, and whether these are a majority with this
+    /// one. That is enough after a power failure. `started` is the start of this node.
+    fn has_merged_reachable(&self, replica: Replica<'_>, started: Instant, now: Instant) -> bool {
+        let is_awaited = |peer: NodeId| {
+            let seen = self.last_up.get(&peer).copied().unwrap_or(started);
+            now.ms_since(seen) < UNREACHABLE_MS
+        };
+        let (merged, left): (Vec<_>, Vec<_>) =
+            replica.others().partition(|peer| replica.is_in(&self.merged, *peer));
+        let count = replica.record.replica_count(replica.vnode, replica.replication);
+        merged.len() >= count / 2 && !left.into_iter().any(is_awaited)
+    }
+
     /// The store has answered a request to trust a virtual node. If it could not save that, [`Recovery::judge_all`]
     /// repeats the request.
     pub(crate) fn on_trusted(&mut self, vnode: VnodeIndex, is_durable: bool) {
@@ -276,6 +357,7 @@ impl Recovery {
         if left.is_empty() {
             self.distrusted.remove(&vnode);
             self.merged.remove(&vnode);
+            self.merged_distrusted.remove(&vnode);
             self.accepted.remove(&vnode);
         } else {
             self.distrusted.insert(vnode, Distrust::Of(left));

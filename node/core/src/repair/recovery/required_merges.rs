@@ -12,6 +12,17 @@ pub(crate) struct RequiredMerges(BTreeMap<u8, Vec<Level>>);
 
 impl RequiredMerges {
     pub(crate) fn of(record: &ClusterRecord) -> Self {
+        Self::with_registers_at(record, Level::One)
+    }
+
+    /// The rule for a replica that has compared itself with all others, some of which distrust their own data. These
+    /// follow the record that names the loss too, so no round relies on a lost promise. What is left to find are the
+    /// states of `register` tables, each of which was accepted by a majority.
+    pub(super) fn after_all_comparisons(record: &ClusterRecord) -> Self {
+        Self::with_registers_at(record, Level::Quorum)
+    }
+
+    fn with_registers_at(record: &ClusterRecord, level: Level) -> Self {
         let mut required: BTreeMap<u8, Vec<Level>> = BTreeMap::new();
         for table in &record.tables {
             let options = &table.options;
@@ -21,12 +32,12 @@ impl RequiredMerges {
             // In a `register` table, the replica has lost its promises as well. Others may take part in rounds that rely
             // on them until they follow the record that names the loss. A replica that was merged follows it (see
             // `anti_entropy::serve`).
-            let needs_all = table.is_altered
-                || (options.policy == ConflictPolicy::Register
-                    && !is_planted(PlantedBug::CountPartlyRefilled));
-            let of_table = match needs_all {
-                true => [Level::One; 2],
-                false => [options.read_level, options.write_level],
+            let is_register = options.policy == ConflictPolicy::Register
+                && !is_planted(PlantedBug::CountPartlyRefilled);
+            let of_table = match (is_register, table.is_altered) {
+                (true, _) => [level; 2],
+                (false, true) => [Level::One; 2],
+                (false, false) => [options.read_level, options.write_level],
             };
             // What a read has returned is durable on a majority, so some replica that was merged must have it.
             let levels = required

@@ -390,3 +390,45 @@ fn a_virtual_node_that_is_distrusted_again_needs_new_merges() {
     }
     assert_eq!(recovery.distrust(vnode), None);
 }
+
+/// Nodes 1 and 2 would wait for each other if each needed trusted data from all others.
+#[test]
+fn a_minority_of_the_replicas_of_a_register_table_is_refilled_together() {
+    let mut record = record(5, &[(5, Level::Quorum)]);
+    record.tables[0].options.policy = ConflictPolicy::Register;
+    let vnode = VnodeIndex(1);
+    let is_due = |trusted: &[u64], distrusted: &[u64]| {
+        let mut recovery = recovery();
+        trusted.iter().for_each(|peer| merge(&mut recovery, vnode, 5, *peer, 6));
+        for peer in distrusted {
+            recovery.on_merged(&Merged { is_trusted: false, ..merged(vnode, 5, *peer, 6) });
+        }
+        due(&mut recovery, Some(&record)) == [vnode]
+    };
+    assert!(is_due(&[3, 4, 5], &[2]));
+    assert!(!is_due(&[3, 4, 5], &[]), "n2 may still take part in rounds from before the loss");
+    assert!(!is_due(&[4, 5], &[2, 3]), "a majority has lost its data");
+}
+
+#[test]
+fn a_seat_for_a_new_table_needs_no_merges_unless_the_node_may_have_served_the_table() {
+    let vnode = VnodeIndex(0);
+    let mut narrow = with_layout(record(5, &[(3, Level::One)]));
+    (narrow.owners, narrow.table_id_next) = (vec![vec![1, 2, 3]; 8], TableId(2));
+    let mut wide = with_layout(record(5, &[(3, Level::One), (5, Level::One)]));
+    (wide.owners, wide.table_id_next) = (vec![vec![1, 2, 3, 0, 4]; 8], TableId(3));
+    let is_due = |before: &ClusterRecord, meanwhile: fn(&mut Recovery)| {
+        let mut recovery = recovery();
+        recovery.on_owners(before, OWN);
+        recovery.on_tables_known(before);
+        meanwhile(&mut recovery);
+        recovery.on_owners(&wide, OWN);
+        recovery.on_record(true, Instant(5));
+        due(&mut recovery, Some(&wide)).contains(&vnode)
+    };
+    assert!(is_due(&narrow, |_| {}));
+    assert!(!is_due(&narrow, |recovery| recovery.begin(all(8))), "the disk was an older copy");
+    assert!(!is_due(&wide, |_| {}), "the node had the seat at its start");
+    let with_table = ClusterRecord { table_id_next: TableId(3), ..narrow.clone() };
+    assert!(!is_due(&with_table, |_| {}), "the table is older than the seat");
+}
