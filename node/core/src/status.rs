@@ -76,7 +76,8 @@ impl NodeCore {
             ));
         }
         let waiting = self.not_ready(now);
-        let state = match (waiting.is_empty(), problems.is_empty()) {
+        let has_started = waiting.is_empty() || self.shared().continuity.is_declared_dead();
+        let state = match (has_started, problems.is_empty()) {
             (false, _) => "starting",
             (true, false) => "degraded",
             (true, true) => "serving",

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quoit_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::AcceptedLosses;
 use crate::document::{StateError, read_file, write_file};
 
 /// Name of the document.
@@ -55,6 +56,10 @@ pub struct ContinuityState {
     pub unconfirmed: Option<Life>,
     /// The greatest life that was heard of each other member, ascending by id.
     pub peers: Vec<(NodeId, Life)>,
+    /// Left out while there are none: then the document has the same bytes as in versions without this field, which must
+    /// stay the last one.
+    #[serde(default, skip_serializing_if = "AcceptedLosses::is_empty")]
+    pub accepted_losses: AcceptedLosses,
 }
 
 impl ContinuityState {
@@ -102,6 +107,7 @@ mod tests {
             was_renewed: true,
             unconfirmed: Some(life(7, 2, 3)),
             peers: vec![(NodeId(2), life(1, 2, 3)), (NodeId(9), life(4, 5, 6))],
+            accepted_losses: AcceptedLosses::default(),
         };
         let bytes = state.write();
         assert_eq!(ContinuityState::read(Some(&bytes)), Ok(Some(state)));

@@ -22,19 +22,24 @@
 //!   any that is remembered. It votes again once a cluster record names this incarnation (see [`crate::record`]).
 //! - **Late answers.** A member that did not answer at the start may later report a greater life than this node ever
 //!   had. Then the node has served with lost data. It becomes unconfirmed, and continues as after any other loss.
+//! - **A member that was declared dead** may start again while it still has seats. The moves of these seats do not copy
+//!   from it, so it must acknowledge nothing. It does not serve as long as the record calls it dead. A starting node first
+//!   fetches the record of the members that have answered, because its own may be from before the removal.
 //!
 //! **Limits.** A loss goes undetected if only members that do not answer remember the lost part. The same holds for a
 //! copy that lacks no more than the last [`SAVE_EVERY_MS`] of the node's life, because the peers may not have stored
 //! that part.
 
+mod accepted_losses;
 mod document;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quoit_ring::{NodeId, WallTime};
+use quoit_ring::{ClusterRecord, NodeId, VnodeIndex, WallTime};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
+pub use accepted_losses::AcceptedLosses;
 pub use document::{CONTINUITY_FILE, ContinuityState, Life};
 
 use crate::time::{Instant, Now};
@@ -114,6 +119,10 @@ pub(crate) struct Continuity {
     has_listened: bool,
     /// Whether [`FAR_LISTEN_MS`] have passed since the start.
     has_listened_far: bool,
+    /// Whether a connected member follows a later cluster record than this node.
+    is_behind: bool,
+    /// Whether the record in force says that this node is dead.
+    is_declared_dead: bool,
     /// Earliest time of the next step, after a failure.
     retry_at: Option<Instant>,
 }
@@ -158,13 +167,75 @@ impl Continuity {
             is_noted: false,
             has_listened: false,
             has_listened_far: false,
+            is_behind: false,
+            is_declared_dead: false,
             retry_at: None,
         }
     }
 
-    /// Whether the node may serve as a replica, and vote.
+    /// Whether the node may serve as a replica.
     pub(crate) fn is_confirmed(&self) -> bool {
+        self.is_checked() && !self.is_declared_dead
+    }
+
+    /// Whether the check for a loss has ended, so that the node may vote.
+    fn is_checked(&self) -> bool {
         self.stage == Stage::Confirmed
+    }
+
+    /// Whether the record in force says that this node is dead.
+    pub(crate) fn is_declared_dead(&self) -> bool {
+        self.is_declared_dead
+    }
+
+    /// Why the node is not confirmed, as text for clients.
+    pub(crate) fn refusal(&self) -> &'static str {
+        match self.is_declared_dead {
+            true => "this node was removed from the cluster: ask another",
+            false => "this replica is still checking whether it has lost data",
+        }
+    }
+
+    /// Follows a new record, or the record with which the node starts.
+    pub(crate) fn on_record(&mut self, record: &ClusterRecord, now: Instant) {
+        self.is_declared_dead = record.is_dead(self.own);
+        if self.state.accepted_losses.follow(record, self.own) {
+            self.save_at = Some(now);
+        }
+    }
+
+    /// Whether a record names the last loss that this node knows of.
+    pub(crate) fn is_named_by(&self, record: &ClusterRecord) -> bool {
+        record.incarnation(self.own) == self.renewed_incarnation()
+    }
+
+    /// The incarnation that this node has taken after its last loss; 0 if it has never lost data.
+    fn renewed_incarnation(&self) -> u64 {
+        if self.state.was_renewed { self.state.incarnation } else { 0 }
+    }
+
+    /// Sets whether a connected member follows a later cluster record than this node.
+    pub(crate) fn set_behind(&mut self, is_behind: bool) {
+        self.is_behind = is_behind;
+    }
+
+    pub(crate) fn accepted_losses(&self) -> &AcceptedLosses {
+        &self.state.accepted_losses
+    }
+
+    /// An operator gives up what only dead owners had: for the move of one virtual node to this node, or for all such moves.
+    /// Returns their number.
+    pub(crate) fn accept_loss(
+        &mut self,
+        record: &ClusterRecord,
+        vnode: Option<VnodeIndex>,
+        now: Instant,
+    ) -> usize {
+        let count = self.state.accepted_losses.accept(record, self.own, vnode);
+        if count > 0 {
+            self.save_at = Some(now);
+        }
+        count
     }
 
     /// This node's incarnation; 0 if the node was never confirmed.
@@ -174,8 +245,7 @@ impl Continuity {
 
     /// The incarnation under which the node votes: 0 if it has never lost data. `None` while the node is unconfirmed.
     pub(crate) fn votes_as(&self) -> Option<u64> {
-        let incarnation = if self.state.was_renewed { self.state.incarnation } else { 0 };
-        self.is_confirmed().then_some(incarnation)
+        self.is_checked().then_some(self.renewed_incarnation())
     }
 
     /// The life that this node reports to its peers; `None` while the node is unconfirmed. A report before that would
@@ -183,7 +253,7 @@ impl Continuity {
     pub(crate) fn life(&self) -> Option<Life> {
         let Self { starts, durable, .. } = *self;
         let incarnation = self.state.incarnation;
-        self.is_confirmed().then_some(Life { incarnation, starts, sequence: durable })
+        self.is_checked().then_some(Life { incarnation, starts, sequence: durable })
     }
 
     /// What this node remembers of a peer.
@@ -261,6 +331,8 @@ impl Continuity {
                     }
                     self.on_era_begun(&Ok(()), instant);
                 }
+                // The wait is limited, because the later record may be one that this node cannot follow.
+                None if self.is_behind && !self.has_listened_far => {}
                 None => self.take_incarnation(self.own_or_first(), self.state.was_renewed, instant),
             },
             Stage::Confirmed => {

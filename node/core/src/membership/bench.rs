@@ -115,6 +115,12 @@ impl Bench {
         self.shared.consensus.current().expect("it has a record")
     }
 
+    /// An operator accepts the loss for all moves to this node.
+    pub(crate) fn accept_loss(&mut self) {
+        let (record, now) = (self.record().clone(), self.now());
+        self.shared.continuity.accept_loss(&record, None, now);
+    }
+
     /// Calls a part of the membership.
     pub(crate) fn call<T>(
         &mut self,

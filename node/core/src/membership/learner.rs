@@ -103,6 +103,8 @@ impl Learner {
             if progress.follow(it, now) {
                 turn.shared.counters.abandoned_moves += 1;
             }
+            progress.is_loss_accepted =
+                turn.shared.continuity.accepted_losses().has(record, it.vnode);
             self.moves.insert(it.vnode, progress);
         }
     }
@@ -338,15 +340,6 @@ impl Learner {
     pub(super) fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let next = self.moves.values().map(|progress| progress.next_at);
         next.chain(self.version.next_deadline()).filter(|at| *at > now).min()
-    }
-
-    /// An operator accepts that nobody has more data than the owners that are not dead: of one virtual node, or of all.
-    /// A move whose source is dead may need this.
-    pub(super) fn accept_loss(&mut self, vnode: Option<VnodeIndex>) {
-        let accepted = self.moves.values_mut();
-        for progress in accepted.filter(|it| vnode.is_none_or(|vnode| vnode == it.running.vnode)) {
-            progress.is_loss_accepted = true;
-        }
     }
 
     /// This node has lost data.

@@ -226,11 +226,6 @@ impl Membership {
         self.leftovers.on_loss();
     }
 
-    /// An operator accepts that nobody has more data than the owners that are not dead: of one virtual node, or of all.
-    pub(crate) fn accept_loss(&mut self, vnode: Option<VnodeIndex>) {
-        self.learner.accept_loss(vnode);
-    }
-
     /// Sets the free part of the disk, in thousandths; `None` if it is unknown.
     pub(crate) fn set_free_disk(&mut self, permille: Option<u16>) {
         self.learner.set_free_disk(permille);

@@ -19,6 +19,9 @@ impl NodeCore {
     /// Executes all steps that [`crate::continuity::Continuity`] has to make now.
     pub(super) fn advance_continuity(&mut self, now: Now, effects: &mut Effects) {
         let members: Vec<NodeId> = self.shared.consensus.members().collect();
+        let epoch = self.shared.consensus.epoch();
+        let is_behind = members.iter().any(|member| self.shared.liveness.epoch(*member) > epoch);
+        self.shared.continuity.set_behind(is_behind);
         while let Some(step) = self.shared.continuity.step(&members, now) {
             match step {
                 Step::Save(bytes) => {
@@ -68,6 +71,7 @@ impl NodeCore {
         self.forget_lost_data(now);
         self.wake_membership(now);
         self.recovery.begin(distrusted.into_iter());
+        self.follow_owners();
         Self::turn(&mut self.shared, now, effects)
             .ask_storage_for_core(CoreTask::FireAndForget, StorageRequest::NoteLoss);
         self.anti_entropy.run(Wanted::default(), now.instant);
@@ -173,6 +177,11 @@ impl NodeCore {
         let record = self.shared.consensus.current().filter(|record| record.layout.is_some());
         if let Some(record) = record {
             self.recovery.on_owners(record, self.shared.config.node);
+            if self.shared.continuity.is_named_by(record) {
+                self.recovery.on_tables_known(record);
+            }
+            // Any time in the past will do: what has changed is saved at once.
+            self.shared.continuity.on_record(record, self.started);
             self.await_living_owners();
         }
     }
@@ -235,8 +244,12 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let count = self.recovery.accept_loss(vnode);
-        self.membership.accept_loss(vnode);
+        let mut count = self.recovery.accept_loss(vnode);
+        if let Some(record) = self.shared.consensus.current() {
+            count += self.shared.continuity.accept_loss(record, vnode, now.instant);
+        }
+        self.advance_continuity(now, effects);
+        self.wake_membership(now);
         effects.push(Effect::Note(format!(
             "a client has accepted the loss of data in {count} virtual nodes: this replica counts there \
              again, with the data that it has"
@@ -268,6 +281,11 @@ impl NodeCore {
     pub(super) fn unconfirmed(&self) -> Option<String> {
         if self.shared.continuity.is_confirmed() {
             return None;
+        }
+        if self.shared.continuity.is_declared_dead() {
+            let text = "this node was removed from the cluster, but is running again: it stores and answers nothing, \
+                        and stops once the others have its virtual nodes; run `quoit cancel` to keep it and its data";
+            return Some(text.to_owned());
         }
         let members: Vec<NodeId> = self.shared.consensus.members().collect();
         let (answered, others) = self.shared.continuity.answered(&members);

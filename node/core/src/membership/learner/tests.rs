@@ -269,7 +269,8 @@ fn an_operator_is_asked_to_accept_a_loss_if_too_few_other_owners_are_left() {
     node.advance();
     let problem = node.learner.problem(&record).expect("only n1 has the data");
     assert!(problem.contains("accept-loss"), "{problem}");
-    node.learner.accept_loss(None);
+    node.bench.accept_loss();
+    node.advance();
     assert_eq!(node.learner.problem(&record), None);
 }
 
@@ -279,7 +280,7 @@ fn an_accepted_loss_does_not_leave_out_an_owner_that_is_away_for_a_moment() {
     record.layout.as_mut().expect("it has one").dead = vec![NodeId(2), SOURCE];
     let mut node = Node::new(record);
     node.advance();
-    node.learner.accept_loss(None);
+    node.bench.accept_loss();
     for owner in [1, 2] {
         node.bench.shared.liveness.on_disconnected(NodeId(owner));
     }
