@@ -52,6 +52,7 @@
 //! - a new host before it is a member: the simulated operator stages its join.
 
 pub mod experiments;
+pub mod features;
 pub mod invariants;
 pub mod plan;
 pub mod report;

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use quoit_simulations::experiments::{Experiment, Setting};
+use quoit_simulations::features::{Feature, Pairs};
 use quoit_simulations::plan::{self, Profile};
-use quoit_simulations::report::Report;
+use quoit_simulations::report::{Report, Violation};
 use quoit_simulations::run::run;
 use quoit_simulations::shrink::shrink;
 use quoit_storage::planted::{PlantedBug, plant};
@@ -51,7 +52,7 @@ struct RunOptions {
     /// First seed of the batch.
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Distance between two seeds of the batch. With 16, all runs have the same focus.
+    /// Distance between two seeds of the batch. With 16, all runs of the swarm have the same focus.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     step: u64,
     /// Number of seeds that are played at the same time.
@@ -60,6 +61,12 @@ struct RunOptions {
     /// Print only the hash of each trace, in the order of the seeds.
     #[arg(long, requires = "seeds")]
     hashes: bool,
+    /// Print the number of runs for each pair of features.
+    #[arg(long, requires = "seeds")]
+    pairs: bool,
+    /// Go on after a failure, and print one line for each failing seed.
+    #[arg(long, requires = "seeds")]
+    keep_going: bool,
     #[command(flatten)]
     selection: Selection,
 }
@@ -116,7 +123,7 @@ enum ExperimentName {
 #[derive(Debug, Args)]
 struct Selection {
     /// The profile of the runs.
-    #[arg(long, value_enum, default_value_t = ProfileName::Swarm)]
+    #[arg(long, value_enum, default_value_t = ProfileName::Wide)]
     profile: ProfileName,
     /// Play only runs of this special kind, such as conditions or long-values.
     #[arg(long = "kind", value_parser = kind_of, conflicts_with = "profile")]
@@ -157,6 +164,9 @@ fn named<T: std::fmt::Debug, const N: usize>(name: &str, all: [T; N]) -> Option<
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ProfileName {
+    /// The ordinary runs: each draws its features independently.
+    Wide,
+    /// Runs that concentrate on one subject each.
     Swarm,
     Small,
     Calm,
@@ -169,6 +179,7 @@ impl Selection {
             return Profile::Only(kind);
         }
         match self.profile {
+            ProfileName::Wide => Profile::Wide,
             ProfileName::Swarm => Profile::Swarm,
             ProfileName::Small => Profile::Small,
             ProfileName::Calm => Profile::Calm,
@@ -180,7 +191,8 @@ impl Selection {
     fn arguments(&self) -> String {
         let profile = match self.profile {
             _ if self.only.is_some() => String::new(),
-            ProfileName::Swarm => String::new(),
+            ProfileName::Wide => String::new(),
+            ProfileName::Swarm => " --profile swarm".to_owned(),
             ProfileName::Small => " --profile small".to_owned(),
             ProfileName::Calm => " --profile calm".to_owned(),
             ProfileName::Endurance => format!(" --profile endurance --minutes {}", self.minutes),
@@ -284,6 +296,7 @@ fn play_batch(options: &RunOptions, seeds: u64) -> ExitCode {
     let stop = AtomicBool::new(false);
     let failed: Mutex<Option<Report>> = Mutex::new(None);
     let operations = AtomicU64::new(0);
+    let pairs = Mutex::new(Pairs::default());
     let work = || {
         while !stop.load(Ordering::Relaxed) {
             let seed = next.fetch_add(options.step, Ordering::Relaxed);
@@ -293,8 +306,13 @@ fn play_batch(options: &RunOptions, seeds: u64) -> ExitCode {
             let report = options.selection.play(seed, false);
             operations.fetch_add(report.tally.submitted, Ordering::Relaxed);
             bar.inc(1);
-            if report.violation.is_some() {
-                stop.store(true, Ordering::Relaxed);
+            let has = |feature: Feature| feature.has_occurred(&report);
+            pairs.lock().expect("no thread panics with the lock").add(has);
+            if let Some(Violation { number, text }) = &report.violation {
+                if options.keep_going {
+                    bar.suspend(|| println!("seed {seed}: invariant {number}: {text}"));
+                }
+                stop.store(!options.keep_going, Ordering::Relaxed);
                 let mut failed = failed.lock().expect("no thread panics with the lock");
                 if failed.as_ref().is_none_or(|other| other.schedule.seed > seed) {
                     *failed = Some(report);
@@ -308,6 +326,11 @@ fn play_batch(options: &RunOptions, seeds: u64) -> ExitCode {
         }
     });
     bar.finish_and_clear();
+    let pairs = pairs.into_inner().expect("no thread panics with the lock");
+    if options.pairs {
+        println!("{pairs}");
+    }
+    println!("{}", pairs.summary());
     let Some(report) = failed.into_inner().expect("no thread panics with the lock") else {
         println!(
             "{seeds} seeds from {} on: every invariant held over {} operations",

@@ -1,10 +1,11 @@
 //! The report of a run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use quoit_session::{Answer, OperationError};
 
+use crate::features::Feature;
 use crate::invariants::{Line, Verdict};
 use crate::plan::Schedule;
 
@@ -20,6 +21,10 @@ pub struct Tally {
     pub faults: BTreeMap<&'static str, u64>,
     /// Number of commands that the operator has begun, by kind.
     pub commands: BTreeMap<&'static str, u64>,
+    /// The features that have taken effect, of those that the world or the cluster may leave out.
+    pub features: BTreeSet<Feature>,
+    /// Number of tables, and number of those whose data a loss may have destroyed.
+    pub tables: (usize, usize),
     /// Number of seats that have got another owner.
     pub moved_seats: u64,
     /// Number of joint configurations that have begun before the end of the faults.
@@ -103,13 +108,28 @@ impl fmt::Display for Report {
             schedule.vnodes,
             schedule.clients
         )?;
-        for table in &schedule.tables {
-            write!(f, "table       {}", table.policy)?;
-            write!(f, ", N={} R={} W={}", table.replication, table.read, table.write)?;
+        let features = Feature::ALL.iter().filter(|feature| feature.has_occurred(self));
+        writeln!(f, "features    {:?}", features.collect::<Vec<_>>())?;
+        for (at, table) in schedule.tables.iter().enumerate() {
+            write!(f, "table       {}, N={}", table.policy, table.replication)?;
+            let datacenters = schedule.datacenters.as_ref();
+            if let Some(numbers) =
+                datacenters.and_then(|it| it.numbers.get(at)).filter(|it| !it.is_empty())
+            {
+                write!(f, " {numbers:?}")?;
+            }
+            match datacenters.and_then(|it| it.levels.get(at)) {
+                Some(levels) => write!(f, " R={} W={}", levels.read, levels.write)?,
+                None => write!(f, " R={} W={}", table.read, table.write)?,
+            }
+            write!(f, "{}", if table.sloppy { ", sloppy" } else { "" })?;
             writeln!(f, "{}", table.ttl_ms.map_or(String::new(), |ms| format!(", TTL {ms} ms")))?;
         }
-        if schedule.expects_loss {
-            writeln!(f, "loss        is expected in this run: what is lost is not judged")?;
+        if let (all, exposed @ 1..) = self.tally.tables {
+            writeln!(
+                f,
+                "loss        is possible in {exposed} of {all} tables: what they lack is not judged"
+            )?;
         }
         write!(f, "operations  {}:", self.tally.submitted)?;
         for (outcome, count) in &self.tally.outcomes {

@@ -46,6 +46,7 @@ impl World {
             Some(Violation { number: line.number, text })
         });
         let (messages, events) = self.counts();
+        self.tally.tables = self.ledger.count_tables();
         Report {
             schedule: self.schedule.clone(),
             tally: self.tally.clone(),

@@ -154,6 +154,9 @@ impl Shrinker {
     fn cut_machines(&mut self) {
         let mut schedule = self.schedule().clone();
         schedule.machines.pop();
+        if let Some(datacenters) = &mut schedule.datacenters {
+            datacenters.of_machines.truncate(schedule.machines.len());
+        }
         let left = schedule.machines.len();
         schedule.faults.retain(|it| (it.fault.greatest_node() as usize) < left);
         let membership = &mut schedule.membership;

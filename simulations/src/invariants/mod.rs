@@ -26,6 +26,7 @@ pub(crate) mod merges;
 pub(crate) mod monotonic;
 pub(crate) mod moves;
 pub(crate) mod owners;
+pub(crate) mod progress;
 pub(crate) mod promises;
 pub(crate) mod reads;
 pub(crate) mod records;
@@ -112,6 +113,7 @@ pub(crate) struct Checks {
     pub(crate) register_lines: Verdict,
     pub(crate) cuts: Verdict,
     pub(crate) promises: promises::Promises,
+    pub(crate) progress: Verdict,
 }
 
 impl Checks {
@@ -144,11 +146,12 @@ impl Checks {
             register_lines: Verdict::default(),
             cuts: Verdict::default(),
             promises: promises::Promises::new(schedule),
+            progress: Verdict::default(),
         }
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 26] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 27] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -176,6 +179,7 @@ impl Checks {
             (25, "the changes of a key in a register table form one line", &self.register_lines),
             (26, "local levels go on while datacenters cannot reach each other", &self.cuts),
             (27, "nodes keep their promises in register tables", &self.promises.verdict),
+            (28, "requests do not fail without need", &self.progress),
         ]
     }
 

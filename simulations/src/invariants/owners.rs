@@ -3,12 +3,13 @@
 //! adopts.
 //!
 //! Once members have changed, owners may share racks for a while: a cancelled plan leaves some
-//! moves undone. So the racks are checked again at the end, after a plan that balances the ring.
+//! moves undone. So the racks are checked again at the end, after a plan that balances the ring: for
+//! the replicas of each table, in each datacenter. So is the spread of the voters over the datacenters.
 
 use std::collections::BTreeSet;
 
 use quoit_ring::layout::rows_after;
-use quoit_ring::{ClusterRecord, Epoch};
+use quoit_ring::{ClusterRecord, Epoch, NodeId};
 
 use super::Verdict;
 use crate::plan::Schedule;
@@ -17,6 +18,8 @@ pub(crate) struct Owners {
     pub(crate) verdict: Verdict,
     owners: usize,
     racks: usize,
+    /// The least number of members that any plan has left. Rows are not longer than that.
+    fewest_members: usize,
     judged: BTreeSet<Epoch>,
 }
 
@@ -24,7 +27,8 @@ impl Owners {
     pub(crate) fn new(schedule: &Schedule) -> Self {
         let owners = schedule.initial_members().min(3);
         let racks = owners.min(schedule.zones as usize);
-        Self { verdict: Verdict::default(), owners, racks, judged: BTreeSet::new() }
+        let fewest_members = owners;
+        Self { verdict: Verdict::default(), owners, racks, fewest_members, judged: BTreeSet::new() }
     }
 
     pub(crate) fn on_record(&mut self, record: &ClusterRecord) {
@@ -46,24 +50,51 @@ impl Owners {
     /// Checks the owners as they will be when all moves have ended.
     fn check_rows_after_plan(&mut self, record: &ClusterRecord) {
         let moves = record.layout.iter().flat_map(|layout| &layout.moves);
+        let layout = record.layout.as_ref().expect("members have changed");
+        let staying = record.members.iter().filter(|member| !layout.is_leaving(member.id));
+        self.fewest_members = self.fewest_members.min(staying.count());
         for row in &rows_after(record, moves) {
             let distinct: BTreeSet<_> = row.iter().collect();
             // If datacenters count separately, a small one may be the only one that is left.
-            let least = if record.is_separate() { 1 } else { self.owners };
+            let least = if record.is_separate() { 1 } else { self.owners.min(self.fewest_members) };
             let holds = distinct.len() == row.len() && row.len() >= least;
             self.verdict.expect(holds, || format!("owners {row:?} after the plan"));
         }
     }
 
-    /// Checks the racks after a plan that balances the ring.
+    /// Checks the racks and the voters after a plan that balances the ring.
     pub(crate) fn on_balanced(&mut self, record: &ClusterRecord) {
-        let everyone: Vec<u16> = (0..).take(record.members.len()).collect();
-        let possible = racks_of(record, &everyone);
-        for owners in &record.owners {
-            let racks = racks_of(record, owners);
-            let holds = racks >= possible.min(owners.len());
-            self.verdict
-                .expect(holds, || format!("owners {owners:?} are on {racks} of {possible} racks"));
+        let everyone: Vec<NodeId> = record.members.iter().map(|member| member.id).collect();
+        let datacenters = record.datacenters();
+        for datacenter in &datacenters {
+            let is_near = |node: &NodeId| record.datacenter(*node) == Some(datacenter);
+            let racks = |nodes: &[NodeId]| {
+                let members = nodes
+                    .iter()
+                    .filter(|node| is_near(node))
+                    .filter_map(|node| record.member(*node));
+                members.map(|member| &member.zone).collect::<BTreeSet<_>>().len()
+            };
+            let possible = racks(&everyone);
+            for (table, vnode) in record
+                .tables
+                .iter()
+                .flat_map(|it| record.vnodes.all().map(move |vnode| (it, vnode)))
+            {
+                let replicas = record.primaries(vnode, table.options.replication);
+                let replicas: Vec<NodeId> = replicas.filter(is_near).collect();
+                self.verdict.expect(racks(&replicas) >= possible.min(replicas.len()), || {
+                    format!(
+                        "{replicas:?} of {} are on {} of {possible} racks",
+                        table.name,
+                        racks(&replicas)
+                    )
+                });
+            }
+            let voters = record.voters.iter().filter(|voter| is_near(voter)).count();
+            self.verdict.expect(datacenters.len() < 3 || 2 * voters < record.voters.len(), || {
+                format!("{datacenter} has a majority of the voters {:?}", record.voters)
+            });
         }
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use quoit_core::handshake::record_hash;
-use quoit_ring::{ClusterRecord, ConfigurationNumber, Epoch, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, ConfigurationNumber, Epoch, NodeId, TableId, VnodeIndex};
 
 use super::Verdict;
 
@@ -18,23 +18,23 @@ pub(crate) struct Records {
     contents: BTreeMap<Epoch, u64>,
     /// The epoch that each node follows.
     followed: BTreeMap<usize, Epoch>,
-    /// The replicas for each configuration number of a virtual node and each greatest N of the tables.
-    replicas: BTreeMap<(VnodeIndex, ConfigurationNumber, u8), Replicas>,
+    /// The replicas for each configuration number of a virtual node and each table.
+    replicas: BTreeMap<(VnodeIndex, ConfigurationNumber, TableId), Replicas>,
 }
 
-/// The replicas of a virtual node's keys in the tables with the most replicas. In a joint
-/// configuration there is a second list.
+/// The replicas of a virtual node's keys in a table. In a joint configuration there is a second list.
 type Replicas = (Vec<NodeId>, Option<Vec<NodeId>>);
 
 impl Records {
     /// Checks a record that a node adopts.
     pub(crate) fn on_followed(&mut self, node: usize, record: &ClusterRecord) {
         let hash = record_hash(record);
+        let is_new = !self.contents.contains_key(&record.epoch);
         let first = *self.contents.entry(record.epoch).or_insert(hash);
         self.verdict.expect(first == hash, || {
             format!("n{} follows another version {:?} than others", node + 1, record.epoch)
         });
-        if record.layout.is_some() {
+        if is_new {
             self.check_replicas(record);
         }
         let last = self.followed.insert(node, record.epoch).unwrap_or_default();
@@ -49,15 +49,20 @@ impl Records {
     }
 
     fn check_replicas(&mut self, record: &ClusterRecord) {
-        let most = record.replication_max().unwrap_or(1);
-        for vnode in record.vnodes.all() {
-            let old: Vec<NodeId> = record.primaries(vnode, most).collect();
-            let new = record.joint_lists(vnode, most).map(|lists| lists.new);
-            let (number, now) = (record.configuration(vnode), (old, new));
-            let first = self.replicas.entry((vnode, number, most)).or_insert_with(|| now.clone());
-            self.verdict.expect(*first == now, || {
-                format!("configuration {number:?} of {vnode} stands for {first:?} and for {now:?}")
-            });
+        for table in &record.tables {
+            let placement = table.options.replication;
+            for vnode in record.vnodes.all() {
+                let old: Vec<NodeId> = record.primaries(vnode, placement).collect();
+                let new = record.joint_lists(vnode, placement).map(|lists| lists.new);
+                let (number, now) = (record.configuration(vnode), (old, new));
+                let first =
+                    self.replicas.entry((vnode, number, table.id)).or_insert_with(|| now.clone());
+                self.verdict.expect(*first == now, || {
+                    format!(
+                        "configuration {number:?} of {vnode} stands for {first:?} and for {now:?}"
+                    )
+                });
+            }
         }
     }
 

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use quoit_protocol::{Seen, Written};
-use quoit_ring::HybridTime;
+use quoit_ring::{ConflictPolicy, HybridTime};
 
 use super::{LastContext, Ledger, table_key};
+use crate::invariants::lines::Held;
 use crate::invariants::{Verdict, conditions};
 use crate::plan::{Action, Operation};
 
@@ -33,6 +34,43 @@ impl Ledger {
         self.keys.get(&table_key(operation))?.contexts.get(&operation.client)
     }
 
+    /// What a key held according to the last context that this client received for it.
+    pub(crate) fn held_at_last_context(&self, operation: &Operation) -> Held {
+        let covered = self.last_context(operation).and_then(|given| given.covers.first());
+        covered.filter(|id| !self.writes[id].deletes()).map_or(Held::Nothing, |id| Held::Value(*id))
+    }
+
+    /// A write that began after the client of a conditional put had read the key, at `given_us`, and that was
+    /// acknowledged before the put began. Then the key has changed, even if the write was replaced since.
+    fn written_between(&self, operation: &Operation, given_us: u64) -> Option<&u32> {
+        let began_us = self.began_us(operation.id);
+        let is_register = self.tables[operation.table as usize].policy == ConflictPolicy::Register;
+        self.keys[&table_key(operation)].acknowledged.iter().find(|id| {
+            let write = &self.writes[id];
+            // In a `register` table, the deletion of an absent key need not change its state.
+            let has_changed = !(is_register && write.deletes());
+            has_changed
+                && write.began > given_us
+                && write.acknowledged.is_some_and(|at| at < began_us)
+        })
+    }
+
+    /// Checks a change of a `register` table that was made on the condition of a context, which its client had received
+    /// at `given_us`.
+    pub(crate) fn on_context_held(
+        &self,
+        operation: &Operation,
+        given_us: u64,
+        verdict: &mut Verdict,
+    ) {
+        let other = self
+            .written_between(operation, given_us)
+            .filter(|_| !self.may_have_lost(operation.table));
+        conditions::check_met(verdict, other.is_none(), || {
+            format!("{operation:?} after {:?}", other.map(|id| &self.writes[id]))
+        });
+    }
+
     /// Checks a conditional put whose client was told that the condition held. `given_us` is the
     /// time at which the client had read the state that the condition names; `None` if the
     /// condition was that the key has no value.
@@ -44,6 +82,9 @@ impl Ledger {
         now_us: u64,
         verdict: &mut Verdict,
     ) {
+        if self.may_have_lost(operation.table) {
+            return;
+        }
         let began_us = self.began_us(operation.id);
         let before = Seen::of_context(before).expect("a node made the context");
         let held = HeldCondition {
@@ -57,13 +98,7 @@ impl Ledger {
             **id != held.id && self.writes[*id].acknowledged.is_some_and(|at| at < began_us)
         };
         let other = match given_us {
-            // A write began after the client had read the state, and was acknowledged before the
-            // put began. The key has changed, even if the write was replaced since.
-            Some(given_us) => history
-                .acknowledged
-                .iter()
-                .filter(was_before)
-                .find(|id| self.writes[*id].began > given_us),
+            Some(given_us) => self.written_between(operation, given_us),
             None => history.required.iter().find(was_before),
         };
         conditions::check_met(verdict, other.is_none(), || {

@@ -22,7 +22,7 @@ impl Ledger {
     ) {
         let table = &self.tables[table_key.0 as usize];
         let history = &self.keys[&table_key];
-        if self.expects_loss {
+        if self.may_have_lost(table_key.0) {
             return;
         }
         match (table.policy, place) {
@@ -52,7 +52,10 @@ impl Ledger {
                     && (history.acknowledged.iter().all(|id| {
                         let write = &self.writes[id];
                         write.acknowledged >= Some(began) || !self.sees(Some(place), write)
-                    }) || history.deletes.iter().any(may_win));
+                    }) || history.deletes.iter().any(may_win)
+                        || history.expiring.iter().any(|id| {
+                            may_win(id) && self.may_have_expired(&self.writes[id], ended)
+                        }));
                 let holds = is_empty || read.first().is_some_and(may_win);
                 reads::check(verdict, holds, || {
                     format!(
@@ -108,7 +111,8 @@ impl Ledger {
     ) {
         let table = &self.tables[table_key.0 as usize];
         let history = &self.keys[&table_key];
-        let is_judged = !self.expects_loss && table.ttl_ms.is_none() && extent == Extent::All;
+        let is_judged =
+            !self.may_have_lost(table_key.0) && table.ttl_ms.is_none() && extent == Extent::All;
         if !is_judged || history.added.is_empty() {
             return;
         }

@@ -148,12 +148,28 @@ impl Ledger {
         }
     }
 
-    /// Checks the line of each key, after the end of the run. Tables that were dropped meanwhile are
-    /// not judged.
-    pub(crate) fn judge_lines(&self, is_dropped: impl Fn(u32) -> bool, verdict: &mut Verdict) {
-        if self.expects_loss {
-            return;
+    /// Records a value that a scan has returned, if its table is a `register` table. A scan is not linearizable, so
+    /// only this is certain: the value has taken effect by now.
+    pub(super) fn on_register_scan(
+        &mut self,
+        table_key: TableKey,
+        siblings: &[Sibling],
+        operation: u32,
+        now: u64,
+    ) {
+        let is_register = self.tables[table_key.0 as usize].policy == ConflictPolicy::Register;
+        if let Some(held @ Held::Value(_)) =
+            held(siblings).filter(|_| is_register && !self.is_counter(table_key))
+        {
+            let step = Step { before: Some(held), ..reading(Some(operation), (0, now)) };
+            self.lines.readings.entry(table_key).or_default().push(step);
         }
+    }
+
+    /// Checks the line of each key, after the end of the run. Tables that were dropped meanwhile, or may
+    /// have lost writes, are not judged.
+    pub(crate) fn judge_lines(&self, is_dropped: impl Fn(u32) -> bool, verdict: &mut Verdict) {
+        let is_left_out = |table| is_dropped(table) || self.may_have_lost(table);
         let mut lines = self.lines.readings.clone();
         for (id, write) in &self.writes {
             let table = &self.tables[write.table_key.0 as usize];
@@ -179,14 +195,14 @@ impl Ledger {
             lines.entry(write.table_key).or_default().extend([step].into_iter().chain(expiry));
         }
         for (table_key, steps) in lines {
-            if is_dropped(table_key.0) {
+            if is_left_out(table_key.0) {
                 continue;
             }
             let fault = find_fault(&steps);
             verdict.expect(fault.is_none(), || format!("{table_key:?}: {fault:?}"));
         }
         for (table_key, counter) in &self.lines.counters {
-            if is_dropped(table_key.0) {
+            if is_left_out(table_key.0) {
                 continue;
             }
             let additions: Vec<(u64, u64)> = counter.additions.values().copied().collect();

@@ -128,13 +128,25 @@ struct History {
     held: Vec<conditions::HeldCondition>,
 }
 
+/// What a loss may have done to a table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Harm {
+    /// A read has returned what only the lost machines had, so later reads may go back. No acknowledged write is lost.
+    OrderOfReads,
+    /// Acknowledged writes may be lost, or missing for a while.
+    Data,
+}
+
 /// The history of all keys of a run.
 pub(crate) struct Ledger {
     /// The planned options of each table, by table number.
     tables: Vec<Table>,
-    expects_loss: bool,
+    /// The tables that a loss may have harmed.
+    exposed: BTreeMap<u32, Harm>,
     /// Maximum error of an expiry; `None` if the clocks of the run allow no conclusion.
     expiry_error_us: Option<u64>,
+    /// Maximum time by which a value of a `register` table expires early, if that is less.
+    register_early_us: Option<u64>,
     /// Each operation and when it began.
     operations: BTreeMap<u32, (Operation, u64)>,
     writes: BTreeMap<u32, Write>,
@@ -155,8 +167,9 @@ fn table_key(operation: &Operation) -> TableKey {
 impl Ledger {
     pub(crate) fn new(schedule: &Schedule) -> Self {
         Self {
-            tables: schedule.tables.clone(),
-            expects_loss: schedule.expects_loss,
+            tables: Vec::new(),
+            exposed: BTreeMap::new(),
+            register_early_us: schedule.bounds.register_early_ms.map(|ms| ms * 1_000),
             expiry_error_us: schedule.bounds.expiry_error_ms.map(|ms| ms * 1_000),
             operations: BTreeMap::new(),
             writes: BTreeMap::new(),
@@ -168,9 +181,38 @@ impl Ledger {
         }
     }
 
-    /// Adds a table that was created again. It is a new table and gets the next number.
+    /// Adds a table, which gets the next number. A table that was created again is a new one.
     pub(crate) fn on_table(&mut self, table: Table) {
         self.tables.push(table);
+    }
+
+    /// Records that a loss may have harmed a table. Returns whether that is news.
+    pub(crate) fn expose(&mut self, table: u32, harm: Harm) -> bool {
+        let is_worse = self.exposed.get(&table) < Some(&harm);
+        if is_worse {
+            self.exposed.insert(table, harm);
+        }
+        is_worse
+    }
+
+    /// Whether acknowledged writes of a table may be missing.
+    pub(crate) fn may_have_lost(&self, table: u32) -> bool {
+        self.exposed.get(&table) == Some(&Harm::Data)
+    }
+
+    /// Number of tables, and number of those that may have lost writes.
+    pub(crate) fn count_tables(&self) -> (usize, usize) {
+        (self.tables.len(), self.exposed.values().filter(|harm| **harm == Harm::Data).count())
+    }
+
+    /// A number for an operation that follows all planned ones.
+    pub(crate) fn next_operation_id(&self) -> u32 {
+        self.operations.last_key_value().map_or(0, |(id, _)| id + 1)
+    }
+
+    /// Whether the write of an operation was acknowledged.
+    pub(crate) fn is_acknowledged(&self, id: u32) -> bool {
+        self.writes.get(&id).is_some_and(|write| write.acknowledged.is_some())
     }
 
     pub(crate) fn operation(&self, id: u32) -> &Operation {
@@ -268,6 +310,7 @@ impl Ledger {
             count: history.counts.get(&operation.client).copied().unwrap_or(0),
             ttl_ms: match operation.action {
                 Action::PutFor(ttl_ms) => Some(ttl_ms.into()),
+                Action::PutRestored => None,
                 _ => self.tables[operation.table as usize].ttl_ms,
             },
         };

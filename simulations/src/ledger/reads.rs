@@ -44,7 +44,8 @@ impl Ledger {
             Some(place) => place.ordered_reads(),
             None => table.is_monotonic().then_some(None),
         };
-        if let Some(group) = ordered.filter(|_| !self.expects_loss && !is_weak)
+        if let Some(group) =
+            ordered.filter(|_| !self.exposed.contains_key(&table_key.0) && !is_weak)
             && extent == Extent::All
         {
             let history = self.keys.get_mut(&table_key).expect("the operation has begun");
@@ -120,6 +121,7 @@ impl Ledger {
             let item = page.items.iter().find(|item| item.key == name);
             let siblings = item.map_or(&[][..], |item| &item.siblings);
             let read = self.read_of(table_key, siblings, checks);
+            self.on_register_scan(table_key, siblings, operation.id, now);
             let extent = item.map_or(Extent::All, |item| Extent::of(siblings, &item.context));
             if let Some(item) = item.filter(|item| !item.context.is_empty()) {
                 let of = (operation.table, &name);
@@ -165,7 +167,7 @@ impl Ledger {
             self.judge(table_key, (&read, extent), (times, place), &mut checks.acknowledged);
             self.judge_elements(table_key, siblings, (now, place), &mut checks.acknowledged);
         }
-        if table.policy.keeps_one() && !self.expects_loss {
+        if table.policy.keeps_one() && !self.may_have_lost(table_key.0) {
             self.judge_session(table_key, &read, &mut checks.acknowledged);
         }
     }

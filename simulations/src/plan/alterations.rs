@@ -40,7 +40,11 @@ pub(super) fn alter_tables(schedule: &mut Schedule, length_ms: u64) {
     schedule.changes.sort_by_key(|planned| planned.at_ms);
 }
 
-fn draw_alteration(table: &Table, raises_write: bool, random: &mut Random) -> TableAlteration {
+pub(super) fn draw_alteration(
+    table: &Table,
+    raises_write: bool,
+    random: &mut Random,
+) -> TableAlteration {
     let planned = if raises_write { table.write } else { table.read };
     let more = random.below(u64::from(table.replication - planned) + 1);
     let level = Level::Exactly(planned + u8::try_from(more).expect("less than N"));

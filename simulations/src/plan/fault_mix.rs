@@ -26,6 +26,15 @@ pub(super) fn draw_faults(schedule: &mut Schedule, length_ms: u64) {
     }
 }
 
+/// Draws a fault of any kind that the cluster can have.
+pub(super) fn draw_any_fault(schedule: &Schedule, random: &mut Random) -> Fault {
+    loop {
+        if let Some(fault) = draw_fault(random.below(KINDS), 0, schedule, random) {
+            return fault;
+        }
+    }
+}
+
 /// Number of kinds of faults that [`draw_fault`] knows.
 const KINDS: u64 = 30;
 

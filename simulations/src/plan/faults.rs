@@ -64,6 +64,8 @@ pub enum Fault {
     FillDisk { node: u32, for_ms: u64 },
     /// Each fsync takes `more_us` microseconds longer.
     SlowDisk { node: u32, more_us: u64, for_ms: u64 },
+    /// No write to the disk returns, and none fails. Reads and the process go on.
+    HangDisk { node: u32, for_ms: u64 },
     /// The next `count` writes to the disk fail. The node is restarted afterwards.
     FailWrites { node: u32, count: u64, for_ms: u64 },
     /// The next `count` fsyncs fail. The node is restarted afterwards.
@@ -118,6 +120,7 @@ impl Fault {
             Self::StrobeClock { .. } => "clock strobe",
             Self::FillDisk { .. } => "full disk",
             Self::SlowDisk { .. } => "slow disk",
+            Self::HangDisk { .. } => "hung disk",
             Self::FailWrites { .. } => "write errors",
             Self::FailSyncs { .. } => "fsync errors",
             Self::FailReads { .. } => "read errors",
@@ -154,6 +157,7 @@ impl Fault {
             | Self::StrobeClock { for_ms, .. }
             | Self::FillDisk { for_ms, .. }
             | Self::SlowDisk { for_ms, .. }
+            | Self::HangDisk { for_ms, .. }
             | Self::FailWrites { for_ms, .. }
             | Self::FailSyncs { for_ms, .. }
             | Self::Restore { for_ms, .. }
@@ -229,6 +233,7 @@ impl Fault {
             | Self::StrobeClock { node, .. }
             | Self::FillDisk { node, .. }
             | Self::SlowDisk { node, .. }
+            | Self::HangDisk { node, .. }
             | Self::FailWrites { node, .. }
             | Self::FailSyncs { node, .. }
             | Self::FailReads { node, .. }

@@ -15,8 +15,14 @@ pub struct Datacenters {
     pub distance_us: u64,
     /// The levels of each table. They take the place of the numbers in [`Table`](super::Table).
     pub levels: Vec<Levels>,
+    /// For each table its number of replicas in each datacenter; empty or missing if N holds in all of them.
+    #[serde(default)]
+    pub numbers: Vec<Vec<u8>>,
     /// Whether operations at local levels must go on while a datacenter is cut off, because nothing else disturbs them.
     pub judges_cuts: bool,
+    /// Whether the last client does not say in which datacenter it is.
+    #[serde(default)]
+    pub has_client_without_zone: bool,
 }
 
 /// The levels of a table.
@@ -42,6 +48,12 @@ impl Datacenters {
     /// The datacenter to which a client belongs.
     pub fn of_client(&self, client: usize) -> u32 {
         client as u32 % self.count()
+    }
+
+    /// The datacenter that one of `clients` clients names as its own.
+    pub fn named_by_client(&self, client: usize, clients: usize) -> Option<u32> {
+        let names_none = self.has_client_without_zone && client + 1 == clients;
+        (!names_none).then(|| self.of_client(client))
     }
 
     /// The name of a datacenter.
@@ -111,7 +123,10 @@ impl Place {
             Level::Quorum => 2 * sum.0 > sum.1,
             Level::LocalQuorum => here.all(is_majority),
             Level::LocalOne => here.any(|it| it.count > 0),
-            Level::One | Level::Two | Level::Three | Level::Exactly(_) => sum.0 > 0,
+            Level::One => sum.0 >= 1,
+            Level::Two => sum.0 >= 2,
+            Level::Three => sum.0 >= 3,
+            Level::Exactly(count) => sum.0 >= count.into(),
         }
     }
 

@@ -47,6 +47,8 @@ pub enum Command {
     Leave { node: u32 },
     /// `quoit alter`, with another capacity.
     Set { node: u32, capacity: u32 },
+    /// `quoit alter`, with another rack.
+    SetRack { node: u32, rack: u32 },
     /// `quoit remove` of a member that is away, but has its data and comes back later.
     Remove { node: u32 },
     /// The machine is destroyed, and `quoit remove` follows.
@@ -73,6 +75,7 @@ impl Command {
             Self::Join { .. } => "join",
             Self::Leave { .. } => "leave",
             Self::Set { .. } => "set",
+            Self::SetRack { .. } => "change of a rack",
             Self::Remove { .. } => "remove",
             Self::Lose { .. } => "loss of a machine",
             Self::CloseDatacenter { .. } => "end of a datacenter",
@@ -90,6 +93,7 @@ impl Command {
             Self::Join { node, .. }
             | Self::Leave { node }
             | Self::Set { node, .. }
+            | Self::SetRack { node, .. }
             | Self::Remove { node }
             | Self::Lose { node } => Some(node),
             Self::CloseDatacenter { .. }

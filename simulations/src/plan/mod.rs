@@ -19,6 +19,7 @@ mod members;
 mod moments;
 mod profile;
 mod swarm;
+mod wide;
 
 use quoit_core::random::Random;
 use quoit_ring::{ConflictPolicy, TableAlteration};
@@ -47,7 +48,7 @@ pub struct Schedule {
     pub machines: Vec<Machine>,
     /// Delay and loss of messages.
     pub network: Network,
-    /// The tables that exist when the load begins.
+    /// The tables. They exist when the load begins, unless they are [late](Schedule::is_late).
     pub tables: Vec<Table>,
     /// Number of clients.
     pub clients: u32,
@@ -107,6 +108,13 @@ pub struct Bounds {
     /// Maximum time between the end of a bucket and the moment when all floors have reached it, in
     /// milliseconds.
     pub settles_within_ms: Option<u64>,
+    /// Maximum time by which a value of a `register` table expires early, in milliseconds. With `None`,
+    /// `expiry_error_ms` holds.
+    #[serde(default)]
+    pub register_early_ms: Option<u64>,
+    /// Whether the run ends with a quiet period, in which requests must succeed.
+    #[serde(default)]
+    pub judges_quiet_period: bool,
 }
 
 /// Read and write level of a client's table handle.
@@ -314,5 +322,40 @@ impl Schedule {
     /// The schedule as Rust code for `tests/runs/scenarios.rs`, which imports the names.
     pub fn to_rust(&self) -> String {
         format!("{self:#?}").replace('[', "vec![")
+    }
+
+    /// Whether a table is created during the load: its first planned change creates it.
+    pub fn is_late(&self, table: usize) -> bool {
+        let first = self.changes.iter().find(|change| change.table as usize == table);
+        first.is_some_and(|change| change.action == TableAction::Create)
+    }
+
+    /// Adds an operation. [`Schedule::put_in_order`] assigns its number.
+    fn plan(&mut self, at_ms: u64, client: u64, (table, key): (u64, u64), action: Action) {
+        let client = narrow(client % u64::from(self.clients));
+        let (table, key) = (narrow(table), narrow(key));
+        self.operations.push(Operation { at_ms, id: 0, client, table, key, action });
+    }
+
+    /// Adds a fault.
+    fn plan_fault(&mut self, at_ms: u64, fault: Fault) {
+        self.faults.push(PlannedFault { at_ms, fault });
+    }
+
+    /// Adds a command of the operator.
+    fn plan_command(&mut self, at_ms: u64, command: Command) {
+        self.membership.commands.push(PlannedCommand { at_ms, command });
+    }
+
+    /// Sorts everything by time. Operation numbers are written into values. They are assigned after sorting, so
+    /// that they ascend in time and each is used once.
+    fn put_in_order(&mut self) {
+        self.operations.sort_by_key(|operation| operation.at_ms);
+        for (id, operation) in (0..).zip(&mut self.operations) {
+            operation.id = id;
+        }
+        self.faults.sort_by_key(|planned| planned.at_ms);
+        self.changes.sort_by_key(|planned| planned.at_ms);
+        self.membership.commands.sort_by_key(|planned| planned.at_ms);
     }
 }

@@ -5,7 +5,9 @@ use super::Kind;
 /// A selection of runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
-    /// All kinds of runs; the seed decides which.
+    /// The ordinary runs: each draws its features independently.
+    Wide,
+    /// Runs that concentrate on one subject each; the seed decides which.
     Swarm,
     /// Short runs with a mix of everything, on at most five nodes.
     Small,

@@ -16,11 +16,13 @@ use super::load::{draw_operations, enlarge_values};
 use super::member_mix::{changes_members, plan_member_changes};
 use super::{
     Action, BUCKET_ENDS_MS, Bounds, Kind, Membership, Profile, Rarities, Schedule, kinds, stream,
+    wide,
 };
 
 /// Draws the schedule of a seed. The same seed and profile always give the same schedule.
 pub fn draw(seed: u64, profile: Profile) -> Schedule {
     let kind = match profile {
+        Profile::Wide => return wide::draw(seed),
         Profile::Only(kind) => Some(kind),
         Profile::Swarm => Kind::of_seed(seed),
         Profile::Small | Profile::Calm | Profile::Endurance { .. } => None,
@@ -38,7 +40,7 @@ fn draw_mixed(seed: u64, profile: Profile) -> Schedule {
         Profile::Calm | Profile::Endurance { .. } => 5,
         Profile::Small => 1 + random.below(5),
         Profile::Swarm if random.below(60) == 0 => 10 + random.below(41),
-        Profile::Swarm | Profile::Only(_) => 1 + random.below(9),
+        Profile::Wide | Profile::Swarm | Profile::Only(_) => 1 + random.below(9),
     };
     let calm = profile == Profile::Calm;
     let measured = profile.is_measured();
@@ -69,7 +71,7 @@ fn draw_mixed(seed: u64, profile: Profile) -> Schedule {
         Profile::Calm => (8_000, 200),
         Profile::Endurance { minutes } => (minutes * 60_000, 20_000),
         Profile::Small => (2_000 + random.below(4_000), 8_000 + random.below(20_000)),
-        Profile::Swarm | Profile::Only(_) => {
+        Profile::Wide | Profile::Swarm | Profile::Only(_) => {
             (3_000 + random.below(25_000), 4_000 + random.below(50_000))
         }
     };

@@ -5,6 +5,11 @@ use quoit_core::random::Random;
 
 use super::Action;
 
+/// Whether clients only read a key and add to it.
+pub fn is_counter(key: u64) -> bool {
+    key.is_multiple_of(4)
+}
+
 /// Draws the next operation on a key.
 pub fn action(key: u64, random: &mut Random) -> Action {
     match (key % 4, random.below(20)) {

@@ -31,6 +31,8 @@ pub enum Action {
     /// Writes without a context, marked idempotent: the client library may send this write several
     /// times. In a `register` table it counts once.
     PutIdempotent,
+    /// Writes to a `register` table as `quoit restore` does: idempotent, and with a value that never expires.
+    PutRestored,
     /// Writes a value of this many bytes without a context.
     PutLarge(u32),
     /// Writes a value of this many bytes with the last context.
@@ -39,7 +41,7 @@ pub enum Action {
     PutFor(u32),
     /// Writes on the condition that the key has no value. Exact in a `register` table.
     PutIfAbsent,
-    /// Writes on the condition that the key has not changed since the last context.
+    /// Writes on the condition that the key has not changed since the last context. Exact in a `register` table.
     PutIf,
     /// Deletes with the last context.
     Delete,

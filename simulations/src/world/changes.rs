@@ -19,6 +19,8 @@ const REPETITIONS_MAX: u32 = 2;
 pub(super) struct KeyChange {
     condition: KeyCondition,
     action: KeyAction,
+    /// When the client received the context of the condition, if the condition is a context.
+    context_us: Option<u64>,
     /// The id of the change, once its outcome was unknown.
     unknown: Option<ChangeId>,
     /// Number of times that the client may still repeat the change.
@@ -60,6 +62,15 @@ impl World {
         self.begin_change(operation, condition, Some(required), action);
     }
 
+    /// Begins a change on the condition of the context that the client has received last, however long ago. A client
+    /// without one makes no change.
+    pub(super) fn change_with_last_context(&mut self, operation: &Operation) {
+        let Some(given) = self.ledger.last_context(operation) else { return };
+        let condition = KeyCondition::Context(given.context.clone());
+        let required = self.ledger.held_at_last_context(operation);
+        self.begin_change(operation, condition, Some(required), put(operation.id, &[]));
+    }
+
     fn begin_change(
         &mut self,
         operation: &Operation,
@@ -69,7 +80,12 @@ impl World {
     ) {
         self.ledger.on_change(operation, required, self.time_us);
         let repetitions = operation.id % (REPETITIONS_MAX + 1);
-        let change = KeyChange { condition, action, unknown: None, repetitions };
+        let given = self
+            .ledger
+            .last_context(operation)
+            .filter(|_| matches!(condition, KeyCondition::Context(_)));
+        let context_us = given.map(|given| given.at_us);
+        let change = KeyChange { condition, action, context_us, unknown: None, repetitions };
         self.key_changes.insert(operation.id, change);
         self.send_change(operation);
     }
@@ -91,12 +107,16 @@ impl World {
     pub(super) fn on_key_changed(&mut self, operation: &Operation, changed: &Changed) {
         let change = self.key_changes.remove(&operation.id).expect("the change was sent");
         let now = self.time_us;
+        self.lead_ms = changed.time.wall().0.saturating_sub(self.machines[0].now(now).wall.0);
         if !changed.is_done {
             let by_context = matches!(change.condition, KeyCondition::Context(_));
             let checks = &mut self.checks;
             self.ledger.on_condition_false(operation, changed, by_context, now, checks);
             // Another node may still have an earlier attempt, but must not make the change any more.
             return self.ledger.on_change_refused(operation, checks);
+        }
+        if let Some(given_us) = change.context_us {
+            self.ledger.on_context_held(operation, given_us, &mut self.checks.conditions);
         }
         let written = Written::from(changed.clone());
         if operation.action == Action::AddOne {

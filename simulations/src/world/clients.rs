@@ -44,10 +44,10 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(schedule: &Schedule, number: u64, cluster: ClusterId) -> Self {
         let mut random = stream(schedule.seed, "client", number);
-        let zone = schedule.datacenters.as_ref().map(|datacenters| Zone {
-            datacenter: Datacenters::name(datacenters.of_client(number as usize)),
-            rack: String::new(),
-        });
+        let datacenters = schedule.datacenters.as_ref();
+        let own = datacenters
+            .and_then(|it| it.named_by_client(number as usize, schedule.clients as usize));
+        let zone = own.map(|own| Zone { datacenter: Datacenters::name(own), rack: String::new() });
         let configuration = Configuration {
             cluster,
             contact_points: (0..schedule.machines.len()).map(super::address_of).collect(),

@@ -73,7 +73,7 @@ impl World {
             return (None, None);
         }
         let handle = handles[operation.client as usize % handles.len()];
-        let table = &self.schedule.tables[operation.table as usize];
+        let table = self.tables.plan(operation.table);
         let options = TableOptions {
             replication: table.replication,
             policy: table.policy,

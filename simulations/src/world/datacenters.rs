@@ -8,7 +8,7 @@ use quoit_session::OperationId;
 
 use super::machine::Standing;
 use super::requests::{TABLES_FROM, WRITE};
-use super::{World, index_of};
+use super::{World, index_of, node_id};
 use crate::invariants::cuts;
 use crate::plan::{Action, Datacenters, Operation, Place};
 
@@ -48,29 +48,19 @@ impl World {
         members.filter(stays).collect()
     }
 
-    /// Whether the cluster can go on without a datacenter: a majority of the voters and enough members are elsewhere, and each
-    /// key has replicas there. If all machines of the datacenter are lost already, only the removal is left.
+    /// Whether a datacenter may be destroyed now: other datacenters stay, and have lost nothing that is not refilled. If
+    /// all machines of the datacenter are lost already, only the removal is left.
     pub(super) fn may_burn(&self, datacenter: u32) -> bool {
-        let Some(record) = &self.record else { return false };
         let members = self.members_in(datacenter);
         let is_lost = |node: &NodeId| self.machines[index_of(*node)].standing == Standing::Gone;
         if members.is_empty() || members.iter().all(is_lost) {
             return !members.is_empty();
         }
-        let is_elsewhere = |node: NodeId| self.datacenter_of(node) != datacenter;
-        let voters = record.voters.iter().filter(|voter| is_elsewhere(**voter)).count();
-        let staying = (0..self.datacenter_count()).filter(|other| *other != datacenter);
-        let staying: usize = staying.map(|other| self.members_in(other).len()).sum();
-        let needed = record.replication_max().map_or(1, usize::from);
-        2 * voters > record.voters.len()
-            && staying >= needed
+        let is_elsewhere = |node: &NodeId| self.datacenter_of(*node) != datacenter;
+        let others = self.record.iter().flat_map(|record| &record.members).map(|member| member.id);
+        others.filter(is_elsewhere).count() > 0
             && !self.is_removing()
-            && record.closings().next().is_none()
-            && record.vnodes.all().all(|vnode| record.primaries(vnode, 1).any(is_elsewhere))
-    }
-
-    fn datacenter_count(&self) -> u32 {
-        self.schedule.datacenters.as_ref().map_or(1, Datacenters::count)
+            && self.are_intact(|node| is_elsewhere(&node_id(node)))
     }
 
     /// Additional delay of a message between two nodes.
@@ -87,8 +77,10 @@ impl World {
 
     /// The level of a part of an operation, if datacenters count separately.
     fn level_of(&self, operation: &Operation, is_write: bool) -> Option<Level> {
-        let levels = self.schedule.datacenters.as_ref()?.levels.get(operation.table as usize)?;
+        let levels = self.tables.levels(operation.table)?;
         Some(match operation.action {
+            // Whatever their levels are, sloppy tables promise no more than this one.
+            _ if self.tables.plan(operation.table).sloppy => Level::One,
             Action::SessionGet => Level::One,
             _ if is_write => levels.write,
             _ => levels.read,

@@ -81,8 +81,17 @@ impl World {
             self.refresh_clients_and_wait();
         }
         let keys = self.ledger.keys().filter(|(table, _)| !self.tables.is_dropped(*table));
+        // A damaged key is rebuilt from the other replicas. Without any, it stays unreadable until it is written.
+        let is_damaged = self.machines.iter().any(|machine| machine.is_damaged);
+        let keys = keys.filter(|(table, _)| !(is_damaged && self.is_lost_with_one_replica(*table)));
         let keys: BTreeSet<(u32, u32)> = keys.collect();
         self.wait_for_nodes_that_were_away();
+        if self.has_exposed_tables() && !self.schedule.expects_loss {
+            // What has no second replica cannot be refilled. That must not have delayed the other tables.
+            self.wait_for_trust();
+            self.accept_losses();
+            self.run_until(self.time_us + 1_000_000);
+        }
         self.wait_for_hints();
         self.wait_for_exchanges(&keys);
         if self.is_lost_for_good() {
@@ -106,6 +115,16 @@ impl World {
                 format!("n{} is down or still coordinates: {count:?}", node + 1)
             });
         }
+        if self.schedule.bounds.judges_quiet_period && !self.checks.is_violated() {
+            self.check_quiet_period();
+        }
+    }
+
+    /// Whether a loss has struck a table whose keys have a single replica, so that nobody can replace them.
+    fn is_lost_with_one_replica(&self, table: u32) -> bool {
+        let record = self.record.as_ref().expect("the cluster has a record");
+        let is_single = record.replica_count(VnodeIndex(0), self.tables.placement(table)) == 1;
+        is_single && self.ledger.may_have_lost(table)
     }
 
     /// Whether a replica waits for an operator to accept a loss, because no other replica has the
@@ -147,12 +166,15 @@ impl World {
     }
 
     /// Checks that exchanges alone make the replicas equal. Damaged data may remain different,
-    /// because exchanges do not read it.
+    /// because exchanges do not read it. Reads at level All repair that, except in `register` tables.
     fn wait_for_exchanges(&mut self, keys: &BTreeSet<(u32, u32)>) {
-        let is_damaged = self.machines.iter().any(|machine| machine.is_damaged);
-        if self.schedule.rarities.repair_interval_ms == 0 || is_damaged {
+        if self.schedule.rarities.repair_interval_ms == 0 {
             return;
         }
+        let is_damaged = self.machines.iter().any(|machine| machine.is_damaged);
+        let is_register = |table: u32| self.tables.plan(table).policy == ConflictPolicy::Register;
+        let keys: Vec<_> =
+            keys.iter().copied().filter(|key| !is_damaged || is_register(key.0)).collect();
         let mut differing = None;
         for _ in 0..EXCHANGES_S {
             differing = keys.iter().find(|key| !self.has_equal_pairs(**key)).copied();
@@ -176,11 +198,8 @@ impl World {
         if self.schedule.rarities.repair_interval_ms == 0 {
             return;
         }
-        let tables = (0..self.schedule.tables.len() as u32).map(|at| self.tables.current(at));
-        let mut tables: Vec<u32> = tables.flatten().collect();
-        tables.retain(|table| {
-            !self.tables.is_dropped(*table) && self.tables.plan(*table).replication > 1
-        });
+        let tables: Vec<u32> =
+            self.tables.in_use().filter(|table| !self.is_lost_with_one_replica(*table)).collect();
         let mut left = None;
         for _ in 0..EXCHANGES_S {
             let keys = tables.iter().flat_map(|table| NEVER_WRITTEN.map(move |key| (*table, key)));
@@ -199,7 +218,11 @@ impl World {
     /// Whether the replicas of a key hold the same, apart from data that each may garbage-collect
     /// at its own time.
     fn has_equal_pairs(&self, (table, key): (u32, u32)) -> bool {
-        let found = self.found(table, key);
+        let mut found = self.found(table, key);
+        if self.tables.plan(table).policy == ConflictPolicy::Register {
+            // Reads ask a majority only. So damage on another replica may stay until the scrub reaches it.
+            found.retain(|(node, _)| !self.machines[index_of(*node)].is_damaged);
+        }
         // Equal bytes are equal sets. The replicas of most keys need no decoding.
         if found.windows(2).all(|pair| pair[0].1 == pair[1].1) {
             return true;
@@ -238,13 +261,13 @@ impl World {
     /// The sets of all running replicas of a key.
     pub(super) fn found(&self, table: u32, key: u32) -> Vec<(NodeId, Found)> {
         let record = self.record.as_ref().expect("the cluster has a record");
-        let plan = self.tables.plan(table);
+        let placement = self.tables.placement(table);
         let stored = self.stored_key(table, key).expect("the cluster has a record");
         let vnode = record.vnodes.vnode_of(stored.token());
-        let primaries = record.primaries(vnode, plan.replication);
+        let primaries = record.primaries(vnode, placement);
         let found = primaries.filter_map(|node| {
             let process = self.machines[index_of(node)].process.as_ref()?;
-            Some((node, process.worker.reader.for_replication(plan.replication).read(&stored)))
+            Some((node, process.worker.reader.for_replication(placement).read(&stored)))
         });
         found.collect()
     }

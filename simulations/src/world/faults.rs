@@ -1,16 +1,15 @@
 //! Faults: how each one begins and ends.
 
 use quoit_core::Event as CoreEvent;
-use quoit_ring::layout::choose_voters;
+use quoit_ring::ConflictPolicy;
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::Found;
 use quoit_storage::twin::engine::TwinTables;
 
-use super::machine::{Copy, Machine, Process, Standing};
-use super::operator::has_moves;
+use super::machine::{Copy, Process, Standing};
 use super::{Event, Task, World, node_id};
-use crate::plan::Fault;
+use crate::plan::{Fault, Table};
 use crate::workloads;
 
 impl World {
@@ -35,9 +34,13 @@ impl World {
     fn apply_fault(&mut self, fault: &Fault) {
         match *fault {
             Fault::Crash { node, power, .. } => {
-                // With periodic syncs a power failure destroys acknowledged writes. Then all other
-                // replicas must count; otherwise only the process crashes.
-                let may_lose = self.schedule.periodic_ms == 0 || self.may_lose_disk(node as usize);
+                // With periodic syncs a power failure destroys acknowledged writes. Unless all other
+                // replicas count, only `register` tables could be judged afterwards. In a run
+                // without one, only the process crashes then.
+                let is_register = |table: &Table| table.policy == ConflictPolicy::Register;
+                let may_lose = self.schedule.periodic_ms == 0
+                    || self.schedule.tables.iter().any(is_register)
+                    || self.may_lose_disk(node as usize);
                 self.take_down(node as usize, power && may_lose);
             }
             Fault::Tear { node, operations, .. } => {
@@ -111,9 +114,10 @@ impl World {
             Fault::SlowDisk { node, more_us, .. } => {
                 self.machines[node as usize].more_sync_us = more_us;
             }
+            Fault::HangDisk { node, .. } => self.machines[node as usize].hangs += 1,
             Fault::FailWrites { node, count, .. } => {
                 // Recovery may take the rest of a partly written batch for damage.
-                self.machines[node as usize].is_damaged = true;
+                self.on_damaged(node as usize);
                 self.machines[node as usize].disk.fail_writes(count);
             }
             Fault::FailSyncs { node, count, .. } => {
@@ -156,6 +160,7 @@ impl World {
                     machine.tables = copy.tables;
                     machine.is_disk_replaced = true;
                     machine.lost_data_us = Some(time_us);
+                    self.on_disk_lost();
                 }
             }
             Fault::Wipe { node, .. } => {
@@ -170,45 +175,10 @@ impl World {
                 machine.tables = TwinTables::new();
                 machine.is_disk_replaced = true;
                 machine.lost_data_us = Some(time_us);
+                self.on_disk_lost();
             }
             _ => unreachable!("not a fault of a disk: {fault:?}"),
         }
-    }
-
-    /// Whether this machine may lose its disk now without any acknowledged write being lost.
-    ///
-    /// Each acknowledged write is on at least two replicas. If one of them loses its disk, the
-    /// other one must be intact, and it must count, since only then can it refill the first. So all
-    /// other members must run, have no damage, and count everywhere. None of them may be about to be
-    /// given up. If the cluster can have only a single voter, this one keeps its disk: otherwise only
-    /// `quoit recover` would help.
-    pub(super) fn may_lose_disk(&self, node: usize) -> bool {
-        // Cores that have not yet found out whether they have lost data report a problem.
-        let counts = |(at, machine): (usize, &Machine)| {
-            at == node
-                || !self.is_member(at)
-                || machine.process.as_ref().is_some_and(|process| {
-                    let is_sure = process.core.problems().is_empty();
-                    is_sure && !machine.is_damaged && process.core.recovering().1 == 0
-                })
-        };
-        let is_only_voter = self.record.as_ref().is_some_and(|record| {
-            let may_be_single = has_moves(record) || choose_voters(record, |_| true).len() == 1;
-            may_be_single && record.voters == [node_id(node)]
-        });
-        self.schedule.expects_loss
-            || (!self.is_removing()
-                && !is_only_voter
-                && self.machines.iter().enumerate().all(counts))
-    }
-
-    /// Whether stored data of this machine may be damaged now.
-    ///
-    /// Only one machine of a run is damaged, so the other replicas are intact, unless members
-    /// change. Then another machine may be lost for good, and until its seats have moved, damage
-    /// could destroy the last copy.
-    fn may_damage_disk(&self, node: usize) -> bool {
-        !self.schedule.membership.is_planned() || self.may_lose_disk(node)
     }
 
     /// Ends a planned fault, unless it has ended already.
@@ -247,6 +217,7 @@ impl World {
                 self.tell_free_disk(node as usize, 900);
             }
             Fault::SlowDisk { node, .. } => self.machines[node as usize].more_sync_us = 0,
+            Fault::HangDisk { node, .. } => self.machines[node as usize].hangs -= 1,
             // Like a service manager, the simulator restarts a node whose disk has failed. The disk
             // works again.
             Fault::FailWrites { node, .. } | Fault::FailSyncs { node, .. } => {
@@ -302,9 +273,8 @@ impl World {
     /// Damages what the sorted tables hold of a key.
     fn rot(&mut self, node: usize, table: u32, key: u32, harm: impl FnOnce(&TwinTables, &[u8])) {
         let Some(key) = self.planned_key(table, key) else { return };
-        let machine = &mut self.machines[node];
-        machine.is_damaged = true;
-        harm(&machine.tables, key.bytes());
+        harm(&self.machines[node].tables, key.bytes());
+        self.on_damaged(node);
     }
 
     /// Damages the newest out-of-line value that a replica holds for a key.
@@ -317,9 +287,8 @@ impl World {
         // Flush first: only values on disk can be damaged.
         process.worker.writer.rotate();
         if process.worker.maintainer.flush().is_ok() {
-            let machine = &mut self.machines[node];
-            machine.is_damaged = true;
-            machine.tables.damage(key.value_key(dot).bytes());
+            self.machines[node].tables.damage(key.value_key(dot).bytes());
+            self.on_damaged(node);
         }
     }
 
@@ -336,8 +305,8 @@ impl World {
         let content = machine.disk.content(path).unwrap_or_default();
         let used = content.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1) as u64;
         if used > 0 {
-            machine.is_damaged = true;
             machine.disk.flip_bit(path, used * permille / 1_000, bit);
+            self.on_damaged(node);
         }
     }
 

@@ -25,7 +25,7 @@ impl World {
                 self.floor_max = self.floor_max.max(floor);
             }
         }
-        if raised.is_empty() || self.schedule.expects_loss {
+        if raised.is_empty() {
             return;
         }
         for held in self.replica_sets_of(node, |vnode| raised.contains(&vnode)) {
@@ -47,9 +47,6 @@ impl World {
         let (Some(lost_data_us), Some(process)) = (machine.lost_data_us, &machine.process) else {
             return;
         };
-        if self.schedule.expects_loss {
-            return;
-        }
         let floor = process.worker.reader.floor(vnode);
         let datacenter = self.schedule.datacenters.as_ref().map(|it| it.of(node));
         for held in self.replica_sets_of(node, |it| it == vnode) {
@@ -85,7 +82,7 @@ impl World {
     }
 
     /// The sets of all replicas, for the keys of some virtual nodes that `node` replicates. Tables
-    /// in which a later write may lose are left out: there a missing write proves nothing.
+    /// in which a later write may lose, or that a loss may have harmed, are left out: there a missing write proves nothing.
     pub(super) fn replica_sets_of(
         &self,
         node: usize,
@@ -94,7 +91,10 @@ impl World {
         let mut held = Vec::new();
         for (table, key) in self.ledger.keys() {
             let plan = self.tables.plan(table);
-            if self.tables.is_dropped(table) || !plan.orders_writes() {
+            if self.tables.is_dropped(table)
+                || self.ledger.may_have_lost(table)
+                || !plan.orders_writes()
+            {
                 continue;
             }
             let Some(stored) = self.stored_key(table, key) else { continue };

@@ -47,14 +47,15 @@ impl World {
             let sent = self.accepted_hand_overs.get(&(node, hint.target, hint.key.clone()));
             let target = &self.machines[index_of(hint.target)];
             let Some(plan) = self.tables.plan_of(hint.key.table()) else { continue };
-            let policy = plan.policy;
+            let table = self.tables.number_of(hint.key.table()).expect("the table has a plan");
+            let (policy, placement) = (plan.policy, self.tables.placement(table));
             // Once members have changed, the target may have lost its seat, and this node may be about
             // to leave. Then the present owners get the data.
             let vnode = self.genesis.vnodes.vnode_of(hint.key.token());
             let is_for_others = |record: &ClusterRecord| {
                 record.layout.as_ref().is_some_and(|layout| {
                     layout.is_leaving(super::node_id(node))
-                        || !record.is_replica(hint.target, vnode, plan.replication)
+                        || !record.is_replica(hint.target, vnode, placement)
                 })
             };
             let process = self.machines[node].process.as_ref();
@@ -70,7 +71,7 @@ impl World {
             }
             // The target may have lost the data since: then what it holds proves nothing.
             let has_lost_data = target.lost_data_us > sent.map(|(_, at)| *at);
-            let is_sound = !target.is_damaged && !has_lost_data && !self.schedule.expects_loss;
+            let is_sound = !target.is_damaged && !has_lost_data && !self.expects_loss();
             let reader = target.process.as_ref().filter(|_| is_sound).map(|it| &it.worker.reader);
             let held = reader.and_then(|reader| match reader.read(&hint.key) {
                 Found::Set(bytes) => {

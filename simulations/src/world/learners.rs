@@ -62,7 +62,7 @@ impl World {
 
     /// The sets of the source, or of all owners if there is no living source.
     fn sets_to_learn(&self, it: &RunningMove) -> Vec<ReplicaSets> {
-        let Some(record) = self.record.as_ref().filter(|_| !self.schedule.expects_loss) else {
+        let Some(record) = self.record.as_ref().filter(|_| !self.expects_loss()) else {
             return Vec::new();
         };
         let source = self.living_source(it);
@@ -76,7 +76,7 @@ impl World {
             return Vec::new();
         };
         let mut sets = self.replica_sets_of(index_of(owner), |vnode| vnode == it.vnode);
-        sets.retain(|held| record.uses_seat(it, self.tables.plan(held.table_key.0).replication));
+        sets.retain(|held| record.uses_seat(it, self.tables.placement(held.table_key.0)));
         if source.is_some() {
             sets.iter_mut().for_each(|held| held.all = held.own.take().into_iter().collect());
         }
@@ -130,7 +130,7 @@ impl World {
     /// What a node holds of a key, whether it is an owner or not; `None` if that cannot be read.
     fn set_at(&self, node: usize, (table, key): (u32, u32)) -> Option<SiblingSet> {
         let reader = &self.machines[node].process.as_ref()?.worker.reader;
-        let reader = reader.for_replication(self.tables.plan(table).replication);
+        let reader = reader.for_replication(self.tables.placement(table));
         set_of(&reader.read(&self.stored_key(table, key)?))
     }
 
@@ -177,7 +177,7 @@ impl World {
     /// about moves, because the node is down, or has lost data.
     fn trusts(&self, node: NodeId, vnode: VnodeIndex) -> Option<bool> {
         let machine = &self.machines[index_of(node)];
-        if has_lost_data(machine) || self.schedule.expects_loss {
+        if has_lost_data(machine) || self.expects_loss() {
             return None;
         }
         let distrusted = machine.process.as_ref()?.worker.reader.distrusted();

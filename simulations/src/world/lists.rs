@@ -1,8 +1,6 @@
 //! Looks for acknowledged writes in the stores of the present owners: see
 //! [`crate::invariants::lists`].
 
-use std::collections::BTreeSet;
-
 use quoit_protocol::Written;
 use quoit_ring::{ConflictPolicy, NodeId};
 use quoit_storage::codec;
@@ -13,7 +11,6 @@ use quoit_storage::version::{Actor, Dot};
 use super::{World, index_of};
 use crate::invariants::{knows, lists};
 use crate::plan::Operation;
-use crate::plan::levels::Held;
 
 impl World {
     /// Notes which joint configurations all owners follow, after a node has followed a record.
@@ -39,38 +36,29 @@ impl World {
             return;
         };
         let plan = self.tables.plan(operation.table);
-        if plan.sloppy || self.schedule.expects_loss {
+        if plan.sloppy || self.expects_loss() {
             return;
         }
+        let placement = self.tables.placement(operation.table);
         let Some(key) = self.stored_key(operation.table, operation.key) else { return };
         let vnode = record.vnodes.vnode_of(key.token());
         let dot = Dot { time: written.dot.1, actor: Actor(written.dot.0) };
         let began_us = self.ledger.began_us(operation.id);
-        let count = |nodes: &[NodeId]| {
-            let has = |node: &&NodeId| {
-                self.may_have(**node, &key, (plan.replication, plan.policy), dot, began_us)
-            };
-            nodes.iter().filter(has).count()
-        };
-        let old: Vec<NodeId> = record.primaries(vnode, plan.replication).collect();
+        let has = |node: NodeId| self.may_have(node, &key, (placement, plan.policy), dot, began_us);
+        let count = |nodes: &[NodeId]| nodes.iter().filter(|node| has(**node)).count();
+        let old: Vec<NodeId> = record.primaries(vnode, placement).collect();
         if let Some(place) = self.ledger.place_of_write(operation.id) {
-            let held = |datacenter| {
-                let of = |node: &&NodeId| self.datacenter_of(**node) == datacenter;
-                let nodes: Vec<NodeId> = old.iter().filter(of).copied().collect();
-                Held { datacenter, count: count(&nodes), of: nodes.len() }
-            };
-            let datacenters: BTreeSet<u32> = old.iter().map(|it| self.datacenter_of(*it)).collect();
-            if !datacenters.contains(&place.datacenter) {
+            let held = self.held_by_datacenter(&old, has);
+            if held.iter().all(|it| it.datacenter != place.datacenter) {
                 // The datacenter was removed since, so others have the write.
                 return;
             }
-            let held: Vec<Held> = datacenters.into_iter().map(held).collect();
             return self.checks.lists.expect(place.allows(&held), || {
                 format!("{operation:?} at {place:?} with {dot:?} is on {held:?}")
             });
         }
         let mut found = vec![(count(&old), old)];
-        if let Some(both) = record.joint_lists(vnode, plan.replication) {
+        if let Some(both) = record.joint_lists(vnode, placement) {
             let joint = self.moments.joint.get(&(vnode, record.configuration(vnode)));
             let followed_us = joint.and_then(|joint| joint.followed_us);
             if followed_us.is_some_and(|since_us| since_us < began_us) {

@@ -10,7 +10,7 @@ use super::machine::Standing;
 use super::requests::{
     CHANGES_FROM, FINAL_FROM, PATIENCE_US, READ, RECORDS_FROM, TABLES_FROM, WRITE,
 };
-use super::{Event, World, tables};
+use super::{Event, World};
 use crate::plan::{self, Action, stream};
 use crate::workloads;
 
@@ -54,9 +54,12 @@ impl World {
         }
         self.end_forming();
         for at in 0..self.schedule.tables.len() {
-            let (id, request) = (TABLES_FROM + at as u64, tables::create(at, &self.schedule));
+            if self.schedule.is_late(at) {
+                continue;
+            }
+            let (id, request) = (TABLES_FROM + at as u64, self.creation(at));
             self.ask(0, id, request, None, FORMING_US);
-            let unmade = |world: &Self| world.tables.len() <= at;
+            let unmade = |world: &Self| world.tables.current(at as u32).is_none();
             if !self.run_while(FORMING_US, unmade) {
                 return false;
             }
@@ -114,6 +117,12 @@ impl World {
         let mut operation = self.schedule.operations[at].clone();
         let Some(number) = self.tables.current(operation.table) else { return };
         operation.table = number;
+        self.begin_operation(operation);
+    }
+
+    /// Begins an operation. It names its table by the number, not by the position in the schedule.
+    pub(super) fn begin_operation(&mut self, operation: plan::Operation) {
+        let number = operation.table;
         let table = self.tables.get(number).expect("the table exists");
         let client = operation.client as usize % self.clients.len();
         let key = workloads::key(operation.key);
@@ -126,6 +135,7 @@ impl World {
             Action::AddOne | Action::PutIfAbsent | Action::PutIdempotent if is_register => {
                 return self.change_unread(&operation);
             }
+            Action::PutIf if is_register => return self.change_with_last_context(&operation),
             Action::Get
             | Action::Add
             | Action::Increment
@@ -169,9 +179,10 @@ impl World {
             context,
             expiry: match operation.action {
                 Action::PutFor(ttl_ms) => Expiry::AfterMs(ttl_ms.into()),
+                Action::PutRestored => Expiry::Never,
                 _ => Expiry::TableDefault,
             },
-            idempotent: operation.action == Action::PutIdempotent,
+            idempotent: matches!(operation.action, Action::PutIdempotent | Action::PutRestored),
         };
         let (_, level) = self.levels(operation);
         self.ask(client, u64::from(operation.id) << 2 | WRITE, request, level, PATIENCE_US);
@@ -235,6 +246,7 @@ impl World {
                 } else if id.0 & 3 == WRITE {
                     self.ledger.on_failed(&operation, unknown, &mut self.checks);
                 }
+                self.last_error = Some(error);
             }
         }
     }

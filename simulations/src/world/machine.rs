@@ -65,6 +65,8 @@ pub(crate) struct Machine {
     pub(crate) strobe_ms: i64,
     /// Additional duration of an fsync on a slow disk.
     pub(crate) more_sync_us: u64,
+    /// Number of faults that keep writes to the disk from returning.
+    pub(crate) hangs: u32,
     pub(crate) paused_until_us: u64,
     /// Events that wait for the end of a pause, in order.
     pub(crate) held: VecDeque<Event>,
@@ -86,6 +88,8 @@ pub(crate) struct Machine {
     /// When the machine last lost data that it had acknowledged: by a wiped or replaced disk, or by
     /// a power failure before a sync.
     pub(crate) lost_data_us: Option<u64>,
+    /// Whether a power failure has taken writes that were not synced, and the node does not count everywhere yet.
+    pub(crate) has_lost_unsynced: bool,
     /// For each key, the sibling set that the store last reported as durable.
     pub(crate) durable: BTreeMap<Bytes, Bytes>,
     /// The last known floor of each virtual node.
@@ -128,6 +132,7 @@ impl Machine {
             jumped_ms: 0,
             strobe_ms: 0,
             more_sync_us: 0,
+            hangs: 0,
             paused_until_us: 0,
             held: VecDeque::new(),
             starts: 0,
@@ -138,6 +143,7 @@ impl Machine {
             was_leaving: false,
             is_disk_replaced: false,
             lost_data_us: None,
+            has_lost_unsynced: false,
             durable: BTreeMap::new(),
             floors: BTreeMap::new(),
             untrusted: BTreeSet::new(),

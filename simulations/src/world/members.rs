@@ -125,8 +125,11 @@ impl World {
         self.crash(node, false);
     }
 
-    /// Adds a new machine, outside of the cluster.
-    pub(super) fn add_machine(&mut self) {
+    /// Adds a new machine in a datacenter, outside of the cluster.
+    pub(super) fn add_machine(&mut self, datacenter: u32) {
+        if let Some(datacenters) = &mut self.schedule.datacenters {
+            datacenters.of_machines.push(datacenter);
+        }
         let (seed, at) = (self.schedule.seed, self.machines.len());
         self.schedule.machines.push(self.schedule.machines[0].clone());
         self.schedule.membership.outside += 1;

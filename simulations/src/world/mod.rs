@@ -14,10 +14,12 @@
 //! - `faults`, `echoes`: faults, and old merges that are repeated;
 //! - `members`, `operator`, `moments`, `moves`: machines that join and leave, the commands for that,
 //!   faults at certain moments of it, and the checks at the end;
+//! - `exposure`, `replacements`: which tables a loss may have harmed, and what the operator does about
+//!   lost members;
 //! - `recovery`: the loss of most voters, and how the cluster continues without them;
 //! - `floors`, `hints`, `learners`, `lists`: what the checkers see when a floor is raised, a hint is
 //!   deleted, a learner counts, or a write is acknowledged;
-//! - `ending`: the final phase, in which the cluster must recover;
+//! - `ending`, `quiet`: the final phase, in which the cluster must recover, and then serve all requests;
 //! - `copies`: whether the copies of all disks together have all data;
 //! - `datacenters`: the distance between datacenters, and whether local levels go on while one is cut
 //!   off;
@@ -31,6 +33,7 @@ mod datacenters;
 mod echoes;
 mod ending;
 mod events;
+mod exposure;
 mod faults;
 mod floors;
 mod hints;
@@ -45,7 +48,9 @@ mod network;
 mod operator;
 mod processes;
 mod queue;
+mod quiet;
 mod recovery;
+mod replacements;
 mod requests;
 mod storage;
 mod tables;
@@ -62,7 +67,7 @@ use quoit_core::random::Random;
 use quoit_core::{ConnectionId, Effect, Event as CoreEvent};
 use quoit_protocol::frame::{BODY_BYTES_MAX, Frame, take_frame};
 use quoit_ring::{ClusterId, ClusterRecord, Epoch, HybridTime, Member, NodeId, VnodeCount, Zone};
-use quoit_session::{Event as SessionEvent, LinkId};
+use quoit_session::{Event as SessionEvent, LinkId, OperationError};
 
 use crate::invariants::Checks;
 use crate::ledger::Ledger;
@@ -134,6 +139,12 @@ pub(crate) struct World {
     /// The reads of the final phase, by the id of the request.
     final_reads: BTreeMap<u64, ending::FinalRead>,
     cuts: datacenters::Cuts,
+    /// The kinds of losses so far.
+    losses: Vec<exposure::Loss>,
+    /// The error of the planned operation that has failed last.
+    last_error: Option<OperationError>,
+    /// How far the hybrid time of the last answer to a change was ahead of the first machine's clock.
+    lead_ms: u64,
 }
 
 /// The id of the node with this index: ids begin at 1.
@@ -189,6 +200,7 @@ impl World {
         let clients = u64::from(schedule.clients.max(1));
         let is_echo = |planned: &PlannedFault| matches!(planned.fault, Fault::Echo { .. });
         let has_echoes = schedule.faults.iter().any(is_echo);
+        let losses = Vec::from_iter(schedule.expects_loss.then_some(exposure::Loss::Anything));
         let mut world = Self {
             machines: machines.collect(),
             clients: (0..clients).map(|it| Client::new(&schedule, it, CLUSTER)).collect(),
@@ -226,6 +238,9 @@ impl World {
             floor_max: HybridTime::ZERO,
             final_reads: BTreeMap::new(),
             cuts: datacenters::Cuts::default(),
+            losses,
+            last_error: None,
+            lead_ms: 0,
         };
         world.begin_forming();
         (0..world.clients.len()).for_each(|client| world.client(client, SessionEvent::Tick));

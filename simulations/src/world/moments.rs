@@ -10,6 +10,7 @@ use super::learners::Joint;
 use super::machine::Standing;
 use super::members::ids_of;
 use super::{Event, World, index_of, node_id};
+use crate::features::Feature;
 use crate::plan::{Fault, Moment, Role};
 
 /// The moments so far, and the faults that are not in the schedule.
@@ -64,6 +65,12 @@ impl World {
         let (Some(before), Some(record)) = (before, self.record.as_deref()) else { return };
         if record.layout.is_none() {
             return;
+        }
+        if record.datacenters().len() > before.datacenters().len() {
+            self.tally.features.insert(Feature::DatacenterJoins);
+        }
+        if record.datacenters().len() < before.datacenters().len() {
+            self.tally.features.insert(Feature::DatacenterLeaves);
         }
         self.tally.moved_seats += count_moved_seats(before, record);
         // By moment and learner, because one version may begin or end many joint configurations.

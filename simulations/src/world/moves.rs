@@ -6,7 +6,6 @@ use quoit_ring::layout::choose_voters;
 use quoit_ring::{ConfigurationNumber, HybridTime, NodeId, VnodeIndex};
 use quoit_storage::digest::leaves_of;
 
-use super::machine::Standing;
 use super::{World, node_id};
 use crate::invariants::moves::JOINT_MS_MAX;
 use crate::plan::Command;
@@ -15,7 +14,7 @@ use crate::plan::Command;
 const ENDED_S: u32 = 600;
 /// Interval at which the operator accepts losses in runs that expect some, in seconds. By then, all
 /// replicas have been refilled whose data is left.
-const ACCEPT_LOSS_S: u32 = 60;
+const ACCEPT_LOSS_S: u32 = 30;
 /// Maximum time until the leftover keys of former owners are deleted, in seconds, beside the time
 /// for which they are kept.
 const DELETED_S: u64 = 120;
@@ -49,7 +48,7 @@ impl World {
     fn wait_for_moves(&mut self) -> bool {
         let mut joint_since = JointSince::new();
         for second in 0..ENDED_S {
-            if self.schedule.expects_loss && second % ACCEPT_LOSS_S == ACCEPT_LOSS_S - 1 {
+            if self.has_exposed_tables() && second % ACCEPT_LOSS_S == ACCEPT_LOSS_S - 1 {
                 self.accept_losses();
             }
             if self.checks.is_violated() {
@@ -75,50 +74,6 @@ impl World {
             format!("changes of members do not end: {layout:?}; nodes and their epochs: {epochs:?}")
         });
         false
-    }
-
-    /// The command that is needed to end all changes; `None` if the nodes can do that alone.
-    fn command_left(&mut self) -> Option<Command> {
-        let record = self.record.clone()?;
-        let layout = record.layout.as_ref()?;
-        let is_staged = |node: NodeId| layout.staged.iter().any(|staged| staged.node() == node);
-        // A member that was to leave may be lost before it has left. It has to be removed too: only a member that runs
-        // can leave by itself.
-        let is_lost = |node: NodeId| {
-            record.member(node).is_some() && !layout.is_dead(node) && !is_staged(node)
-        };
-        if let Some(lost) = self.find_machine(Standing::Gone, is_lost) {
-            // The other members of its datacenter may be alive if this one was to leave.
-            let is_leaving = layout.is_leaving(node_id(lost as usize));
-            if self.schedule.datacenters.is_some() && !is_leaving {
-                let datacenter = self.datacenter_of(node_id(lost as usize));
-                return Some(Command::BurnDatacenter { datacenter });
-            }
-            if self.can_spare(lost as usize) {
-                return Some(Command::Remove { node: lost });
-            }
-            // Too few members would stay, so another one must join first.
-            let next = self.find_machine(Standing::Outside, |node| !is_staged(node));
-            if let Some(node) = next {
-                return Some(Command::Join { node, capacity: 1 });
-            }
-            if self.find_machine(Standing::Outside, |_| true).is_none() {
-                let node = self.machines.len() as u32;
-                self.add_machine();
-                return Some(Command::Join { node, capacity: 1 });
-            }
-        }
-        let owns = |node: &NodeId| record.owned_vnodes(*node) > 0;
-        let is_stuck =
-            layout.moves.is_empty() && layout.leaving.iter().chain(&layout.dead).any(owns);
-        (is_stuck || !layout.staged.is_empty()).then_some(Command::Apply)
-    }
-
-    /// The first machine with this standing that is wanted.
-    fn find_machine(&self, standing: Standing, is_wanted: impl Fn(NodeId) -> bool) -> Option<u32> {
-        let mut machines = self.machines.iter().enumerate();
-        let found = machines.find(|(at, it)| it.standing == standing && is_wanted(node_id(*at)));
-        found.map(|(at, _)| at as u32)
     }
 
     /// Whether no change is left, the members have as many voters as they can, all follow the same record, and no other

@@ -11,12 +11,14 @@ use quoit_core::{ConnectionId, Event as CoreEvent};
 use quoit_protocol::members::{AskMembers, ChangeMembers, Members, MembersChange};
 use quoit_protocol::{ClientRequest, ClientResponse, FailureCode};
 use quoit_ring::layout::{self, Staged};
-use quoit_ring::{ClusterRecord, Member, NodeId};
+use quoit_ring::{ClusterRecord, Member, NodeId, Zone};
 
 use super::events::{Event, Task};
+use super::exposure::Loss;
 use super::machine::Standing;
 use super::recovery::Recovery;
 use super::{World, index_of, member, node_id, read_frame};
+use crate::features::Feature;
 use crate::plan::{Command, stream};
 
 /// The connection of the operator. Those of clients have ascending numbers from 1.
@@ -97,6 +99,7 @@ impl World {
             let time_us = self.time_us;
             self.trace.line(time_us, || format!("OPERATOR {command:?}"));
             if let Command::LoseVoters { after_ms } = command {
+                self.bring_about_loss(command);
                 self.cut_off_voters(after_ms);
                 continue;
             }
@@ -104,16 +107,34 @@ impl World {
                 command,
                 Command::Remove { .. } | Command::Lose { .. } | Command::BurnDatacenter { .. }
             );
-            match command {
-                Command::Lose { node } => self.lose(node as usize),
-                Command::BurnDatacenter { datacenter } => {
-                    let lost = self.members_in(datacenter);
-                    lost.into_iter().for_each(|node| self.lose(index_of(node)));
-                }
-                _ => {}
-            }
+            self.bring_about_loss(command);
+            // Without a majority of the voters, nothing can be staged.
+            let needs_recovery = self.operator.is_removing && self.are_most_voters_lost();
+            let command = if needs_recovery { Command::Recover } else { command };
             self.operator.commands.push_front(command);
             return self.ask_for_command();
+        }
+    }
+
+    /// Destroys the machines that a command is about, unless they are lost already, and notes the loss.
+    fn bring_about_loss(&mut self, command: Command) {
+        let (loss, nodes) = match command {
+            Command::Lose { node } => (Loss::Machine, vec![node_id(node as usize)]),
+            Command::Remove { node } => (Loss::RunningMember, vec![node_id(node as usize)]),
+            Command::BurnDatacenter { datacenter } => {
+                (Loss::Datacenter(datacenter), self.members_in(datacenter))
+            }
+            Command::LoseVoters { .. } => (Loss::Anything, Vec::new()),
+            _ => return,
+        };
+        let is_gone = |node: &NodeId| self.machines[index_of(*node)].standing == Standing::Gone;
+        if !nodes.is_empty() && nodes.iter().all(is_gone) {
+            return;
+        }
+        self.tally.features.extend(Feature::of_command(command));
+        self.on_loss(loss);
+        if loss != Loss::RunningMember {
+            nodes.into_iter().for_each(|node| self.lose(index_of(node)));
         }
     }
 
@@ -127,30 +148,13 @@ impl World {
                 let node = node as usize;
                 let is_lost = self.machines[node].standing == Standing::Gone;
                 let may_be_lost = is_lost || self.may_lose_disk(node);
-                self.is_member(node) && self.can_spare(node) && may_be_lost
+                self.is_member(node) && self.datacenter_in_need(Some(node)).is_none() && may_be_lost
             }
-            Command::LoseVoters { .. } => self.schedule.expects_loss,
+            Command::LoseVoters { .. } => self.schedule.expects_loss || self.are_intact(|_| true),
             Command::CloseDatacenter { datacenter } => !self.members_in(datacenter).is_empty(),
             Command::BurnDatacenter { datacenter } => self.may_burn(datacenter),
             _ => true,
         }
-    }
-
-    /// Whether enough members stay for all tables if this one is removed.
-    pub(super) fn can_spare(&self, node: usize) -> bool {
-        let Some(record) = &self.record else { return false };
-        let is_going = |member: &&Member| {
-            let is_staged = |staged: &Staged| match staged {
-                Staged::Leave(node) | Staged::Remove(node) => *node == member.id,
-                Staged::Join(_) | Staged::Set { .. } => false,
-            };
-            record.layout.as_ref().is_some_and(|layout| {
-                layout.is_leaving(member.id) || layout.staged.iter().any(is_staged)
-            })
-        };
-        let others = record.members.iter().filter(|member| member.id != node_id(node));
-        let needed = record.replication_max().map_or(1, usize::from);
-        others.filter(|member| !is_going(member)).count() >= needed
     }
 
     /// Sends the first request for the command under way.
@@ -165,6 +169,10 @@ impl World {
             Command::Remove { node } | Command::Lose { node } => Staged::Remove(id(node)),
             Command::Set { node, capacity } => {
                 Staged::Set { node: id(node), capacity, zone: joining(node, capacity).zone }
+            }
+            Command::SetRack { node, rack } => {
+                let zone = Zone { rack: format!("r{rack}"), ..joining(node, 1).zone };
+                Staged::Set { node: id(node), capacity: 1, zone }
             }
             Command::CloseDatacenter { datacenter } => {
                 let staged = self.members_in(datacenter).into_iter().map(Staged::Leave);
@@ -215,6 +223,12 @@ impl World {
         let event = CoreEvent::Client { connection, request, message, rights };
         let delay_us = self.operator.delay_us(SENT_US);
         self.schedule_task(delay_us, node, Task::Event(Box::new(event)));
+    }
+
+    /// Lets the command under way wait, like one whose request has failed.
+    pub(super) fn try_again_later(&mut self) {
+        self.operator.request += 1;
+        self.queue.push(self.time_us + RETRY_US, Event::Operate { request: self.operator.request });
     }
 
     /// Repeats a request that has failed or has got no answer in time, unless another request has

@@ -5,6 +5,7 @@ use quoit_ring::TableId;
 use quoit_storage::store::BootId;
 
 use super::events::{Event, Task};
+use super::exposure::Loss;
 use super::machine::{Process, Standing};
 use super::operator::OPERATOR;
 use super::storage::Worker;
@@ -134,6 +135,11 @@ impl World {
             if self.schedule.periodic_ms > 0 {
                 machine.durable.clear();
                 machine.lost_data_us = Some(at_us);
+                machine.has_lost_unsynced = true;
+                if machine.standing != Standing::Gone {
+                    let has_others = self.may_lose_disk(node);
+                    self.on_loss(if has_others { Loss::Power } else { Loss::PowerWithoutOthers });
+                }
             }
         } else {
             machine.disk.kill()
@@ -218,6 +224,7 @@ impl World {
                 }
                 if self.record.as_ref().is_none_or(|known| known.epoch < record.epoch) {
                     let before = self.record.replace(record);
+                    self.note_new_tables();
                     self.on_newer_record(before.as_deref());
                 }
                 if has_layout {

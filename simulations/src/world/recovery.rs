@@ -13,6 +13,7 @@ use quoit_ring::layout::{recover, recover_accepted};
 use quoit_ring::{ClusterRecord, NodeId};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
+use super::machine::Standing;
 use super::operator::OPERATOR;
 use super::{Event, World, index_of};
 use crate::plan::Fault;
@@ -51,6 +52,13 @@ impl World {
         self.begin_extra_fault(Fault::Crash { node: back, power: false, for_ms: AWAY_MS });
     }
 
+    /// Whether the voters that are not lost for good are no majority.
+    pub(super) fn are_most_voters_lost(&self) -> bool {
+        let Some(record) = &self.record else { return false };
+        let is_left = |voter: &&NodeId| self.machines[index_of(**voter)].standing != Standing::Gone;
+        2 * record.voters.iter().filter(is_left).count() <= record.voters.len()
+    }
+
     /// Begins `quoit recover`, or continues it after a failed request.
     pub(super) fn go_on_recovering(&mut self) {
         if let Some(Recovery::Telling { .. }) = self.operator.recovery {
@@ -63,6 +71,12 @@ impl World {
         });
         if can_decide || left.is_empty() {
             return self.end_command();
+        }
+        // Members that do not answer are given up. A careful operator waits for those that only restart.
+        let restarts =
+            |at: usize| self.machines[at].standing == Standing::Inside && !left.contains(&at);
+        if !self.expects_loss() && (0..self.machines.len()).any(restarts) {
+            return self.try_again_later();
         }
         self.operator.recovery = Some(Recovery::Asking { left, answers: Vec::new() });
         self.ask_next_member();

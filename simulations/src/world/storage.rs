@@ -31,6 +31,8 @@ pub(super) const FORGET_AFTER_MS: u64 = 20_000;
 
 /// Time between two runs of maintenance.
 const MAINTENANCE_US: u64 = 50_000;
+/// Interval at which a commit finds out whether its disk still hangs.
+const HANG_US: u64 = 100_000;
 /// Pause after a failed flush.
 const FAILURE_PAUSE_US: u64 = 1_000_000;
 
@@ -281,6 +283,9 @@ impl World {
     /// Finishes the sync of a batch. The next batch begins before the core learns of this one, as
     /// in the real thread.
     pub(super) fn commit(&mut self, node: usize) {
+        if self.machines[node].hangs > 0 {
+            return self.schedule_task(HANG_US, node, Task::Commit);
+        }
         let machine = &mut self.machines[node];
         let process = machine.process.as_mut().expect("the process runs");
         let life = process.life;
@@ -317,6 +322,7 @@ impl World {
                         Tag::Settling(_) => self.check_floors(node),
                         Tag::Core(CoreTask::Trust { vnode }) => {
                             self.machines[node].untrusted.remove(&vnode);
+                            self.note_trust_after_power_failure(node);
                             self.check_trusted(node, vnode);
                             self.on_vnode_trusted(node, vnode);
                         }
@@ -326,6 +332,11 @@ impl World {
                 _ => {}
             }
             self.handle(node, CoreEvent::Storage { tag, answer });
+        }
+        let machine = &mut self.machines[node];
+        if machine.has_lost_unsynced {
+            machine.has_lost_unsynced =
+                machine.process.as_ref().is_none_or(|it| it.core.recovering().1 > 0);
         }
     }
 

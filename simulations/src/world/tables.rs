@@ -2,26 +2,39 @@
 //! is created again is a new table. It gets a new number, under which the ledger keeps the history
 //! of its keys.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quoit_core::record::RecordState;
 use quoit_protocol::TableChange;
-use quoit_ring::{ClusterRecord, ConflictPolicy, Epoch, Level, TableId, TableOptions};
+use quoit_ring::{
+    ClusterRecord, ConflictPolicy, Epoch, Level, TableAlteration, TableId, TableOptions,
+};
 use quoit_session::{Answer, OperationError, Request};
 
 use super::World;
-use super::requests::{CHANGES_FROM, PATIENCE_US};
+use super::requests::{CHANGES_FROM, PATIENCE_US, RECORDS_FROM};
+use crate::features::Feature;
 use crate::invariants::settling;
-use crate::plan::{Schedule, Table, TableAction};
+use crate::plan::{Datacenters, Levels, Table, TableAction};
+
+/// A table that the cluster has created.
+struct Made {
+    plan: Table,
+    id: TableId,
+    /// `replication` in the record: N, or the name of a placement with a number for each datacenter.
+    placement: u8,
+    /// The levels, if the run has datacenters. They take the place of the numbers in the plan.
+    levels: Option<Levels>,
+}
 
 /// The tables that exist or existed.
 #[derive(Default)]
 pub(super) struct Tables {
-    /// The plan and the id of each table, by table number.
-    made: Vec<(Table, TableId)>,
-    /// For each table of the schedule, the number of the table that clients use now.
-    current: Vec<u32>,
+    /// The tables by their numbers.
+    made: Vec<Made>,
+    /// The number of the table that clients use now, by its position in the schedule.
+    current: BTreeMap<u32, u32>,
     /// Tables that a node was asked to drop. Their keys are no longer judged, because the drop may
     /// happen at any time.
     dropped: BTreeSet<TableId>,
@@ -34,23 +47,42 @@ impl Tables {
 
     /// The id of a table.
     pub(super) fn get(&self, number: u32) -> Option<TableId> {
-        self.made.get(number as usize).map(|(_, id)| *id)
+        self.made.get(number as usize).map(|made| made.id)
+    }
+
+    /// The number of a table.
+    pub(super) fn number_of(&self, id: TableId) -> Option<u32> {
+        (0..).zip(&self.made).find(|(_, made)| made.id == id).map(|(number, _)| number)
     }
 
     /// The planned options of a table.
     pub(super) fn plan(&self, number: u32) -> &Table {
-        &self.made[number as usize].0
+        &self.made[number as usize].plan
+    }
+
+    /// What the record and the stores call the replicas of a table.
+    pub(super) fn placement(&self, number: u32) -> u8 {
+        self.made[number as usize].placement
+    }
+
+    /// The levels of a table, if the run has datacenters.
+    pub(super) fn levels(&self, number: u32) -> Option<Levels> {
+        self.made[number as usize].levels
     }
 
     /// The planned options of a table, unless its drop was requested.
     pub(super) fn plan_of(&self, id: TableId) -> Option<&Table> {
-        let made = self.made.iter().find(|(_, made)| *made == id && !self.dropped.contains(&id));
-        made.map(|(plan, _)| plan)
+        self.number_of(id).filter(|_| !self.dropped.contains(&id)).map(|number| self.plan(number))
     }
 
     /// The number of the table that clients use now, by its position in the schedule.
     pub(super) fn current(&self, position: u32) -> Option<u32> {
-        self.current.get(position as usize).copied()
+        self.current.get(&position).copied()
+    }
+
+    /// The numbers of the tables that clients use now, and whose drop nobody has requested.
+    pub(super) fn in_use(&self) -> impl Iterator<Item = u32> {
+        self.current.values().copied().filter(|number| !self.is_dropped(*number))
     }
 
     pub(super) fn is_dropped(&self, number: u32) -> bool {
@@ -58,7 +90,7 @@ impl Tables {
     }
 
     pub(super) fn ids(&self) -> Vec<TableId> {
-        self.made.iter().map(|(_, id)| *id).collect()
+        self.made.iter().map(|made| made.id).collect()
     }
 }
 
@@ -67,43 +99,85 @@ fn name(position: usize) -> String {
     format!("t{position}")
 }
 
-/// The request that creates a table.
-pub(super) fn create(position: usize, schedule: &Schedule) -> Request {
-    let table = &schedule.tables[position];
-    let level = |exactly| match table.policy {
-        ConflictPolicy::Latest | ConflictPolicy::Siblings => Level::Exactly(exactly),
-        ConflictPolicy::Register => Level::Quorum,
-    };
-    let levels = schedule.datacenters.as_ref().and_then(|it| it.levels.get(position));
-    let options = TableOptions {
-        replication: table.replication,
-        read_level: levels.map_or_else(|| level(table.read), |it| it.read),
-        write_level: levels.map_or_else(|| level(table.write), |it| it.write),
-        policy: table.policy,
-        ttl_ms: table.ttl_ms,
-        sloppy: table.sloppy,
-    };
-    Request::ChangeTables(TableChange::Create { name: name(position), options })
-}
-
 impl World {
-    /// Records that a table exists, after it was created or found.
-    pub(super) fn on_made(&mut self, position: usize, record: &ClusterRecord) {
-        let Some(id) = record.table(&name(position)).map(|table| table.id) else { return };
-        let known = self.tables.made.iter().position(|(_, made)| *made == id);
-        let number = known.unwrap_or_else(|| {
+    /// The request that creates a table.
+    pub(super) fn creation(&self, position: usize) -> Request {
+        let (table, datacenters) =
+            (&self.schedule.tables[position], self.schedule.datacenters.as_ref());
+        let level = |exactly| match table.policy {
+            ConflictPolicy::Latest | ConflictPolicy::Siblings => Level::Exactly(exactly),
+            ConflictPolicy::Register => Level::Quorum,
+        };
+        let levels = datacenters.and_then(|it| it.levels.get(position));
+        let options = TableOptions {
+            replication: table.replication,
+            read_level: levels.map_or_else(|| level(table.read), |it| it.read),
+            write_level: levels.map_or_else(|| level(table.write), |it| it.write),
+            policy: table.policy,
+            ttl_ms: table.ttl_ms,
+            sloppy: table.sloppy,
+        };
+        let name = name(position);
+        let Some(numbers) =
+            datacenters.and_then(|it| it.numbers.get(position)).filter(|it| !it.is_empty())
+        else {
+            return Request::ChangeTables(TableChange::Create { name, options });
+        };
+        // The request must name exactly the datacenters that the cluster has at this moment.
+        let present = self.record.as_ref().map(|record| record.datacenters()).unwrap_or_default();
+        let numbers = (0..).map(Datacenters::name).zip(numbers.iter().copied());
+        let datacenters = numbers.filter(|(name, _)| present.contains(&name.as_str())).collect();
+        Request::ChangeTables(TableChange::CreatePlaced { name, options, datacenters })
+    }
+
+    /// Gives numbers to the new tables of the newest record, whether a client has heard of them or not.
+    pub(super) fn note_new_tables(&mut self) {
+        for position in 0..self.schedule.tables.len() {
+            let table = self.record.as_ref().and_then(|record| record.table(&name(position)));
+            let Some(table) = table.filter(|table| self.tables.number_of(table.id).is_none())
+            else {
+                continue;
+            };
             let plan = self.schedule.tables[position].clone();
-            if self.tables.made.len() >= self.schedule.tables.len() {
-                self.ledger.on_table(plan.clone());
-            }
-            self.tables.made.push((plan, id));
-            self.tables.made.len() - 1
-        });
-        let number = u32::try_from(number).expect("a run has few tables");
-        match self.tables.current.get_mut(position) {
-            Some(current) => *current = number,
-            None => self.tables.current.push(number),
+            let features = [
+                (Feature::OwnNumbers, !table.datacenters.is_empty()),
+                (Feature::ManyReplicas, plan.replication > 3),
+                (Feature::LateTables, self.begun_us > 0),
+            ];
+            self.tally.features.extend(features.iter().filter(|it| it.1).map(|it| it.0));
+            let levels =
+                self.schedule.datacenters.as_ref().and_then(|it| it.levels.get(position).copied());
+            self.ledger.on_table(plan.clone());
+            self.tables.made.push(Made {
+                plan,
+                id: table.id,
+                placement: table.options.replication,
+                levels,
+            });
+            self.expose_to_earlier_losses(self.tables.len() as u32 - 1);
         }
+    }
+
+    /// Lets the clients use a table, after it was created or found. Returns whether it is new to them.
+    pub(super) fn on_made(&mut self, position: usize, record: &ClusterRecord) -> bool {
+        let number =
+            record.table(&name(position)).and_then(|table| self.tables.number_of(table.id));
+        number.is_some_and(|number| {
+            self.tables.current.insert(position as u32, number) != Some(number)
+        })
+    }
+
+    /// Lowers the levels of a table to one replica, as an operator must before its other replicas can be given up.
+    pub(super) fn lower_levels(&mut self, id: TableId, name: String) {
+        let number =
+            self.tables.number_of(id).expect("the tables of the newest record have numbers");
+        self.tables.made[number as usize].levels =
+            Some(Levels { read: Level::One, write: Level::One });
+        let one = Some(Level::One);
+        let alteration = TableAlteration { read_level: one, write_level: one, ttl: None };
+        self.next_connection += 1;
+        let request = Request::ChangeTables(TableChange::Alter { name, alteration });
+        self.ask(0, RECORDS_FROM + self.next_connection, request, None, PATIENCE_US);
     }
 
     /// Sends a planned change of a table.
@@ -114,7 +188,7 @@ impl World {
             return;
         }
         let request = match change.action {
-            TableAction::Create => create(position, &self.schedule),
+            TableAction::Create => self.creation(position),
             TableAction::Drop => Request::ChangeTables(TableChange::Drop { name: name(position) }),
             TableAction::Alter(alteration) => {
                 Request::ChangeTables(TableChange::Alter { name: name(position), alteration })
@@ -126,8 +200,9 @@ impl World {
 
     pub(super) fn on_changed(&mut self, at: usize, outcome: &Result<Answer, OperationError>) {
         let change = &self.schedule.changes[at];
-        if let (TableAction::Create, Ok(Answer::Record(record))) = (change.action, outcome) {
-            self.on_made(change.table as usize, record);
+        if let (TableAction::Create, Ok(Answer::Record(record))) = (change.action, outcome)
+            && self.on_made(change.table as usize, record)
+        {
             self.refresh_clients();
         }
     }

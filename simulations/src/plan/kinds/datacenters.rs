@@ -88,12 +88,12 @@ fn change_datacenters(schedule: &mut Schedule) {
     }
     at_ms += 2_000 + random.below(12_000);
     let datacenter = narrow(random.below(new.into()));
-    let may_burn = schedule.tables.iter().all(|table| table.policy != ConflictPolicy::Register);
     let command = match random.below(4) {
         0 => None,
-        1 if may_burn => {
+        1 => {
             // Only such writes survive the loss of any datacenter.
-            for levels in &mut datacenters.levels {
+            let tables = datacenters.levels.iter_mut().zip(&schedule.tables);
+            for (levels, _) in tables.filter(|(_, it)| it.policy != ConflictPolicy::Register) {
                 levels.write = Level::EachQuorum;
                 levels.read = [Level::LocalQuorum, Level::EachQuorum][random.below(2) as usize];
             }
@@ -123,8 +123,14 @@ fn place_machines(schedule: &mut Schedule, is_calm: bool, random: &mut Random) {
     // Otherwise the network alone would be as slow as a great distance.
     schedule.network.delay_us_mean = schedule.network.delay_us_mean.min(2_000);
     schedule.clients = schedule.clients.max(4);
-    schedule.datacenters =
-        Some(Datacenters { of_machines, distance_us, levels: Vec::new(), judges_cuts: is_calm });
+    schedule.datacenters = Some(Datacenters {
+        of_machines,
+        distance_us,
+        levels: Vec::new(),
+        numbers: Vec::new(),
+        judges_cuts: is_calm,
+        has_client_without_zone: false,
+    });
 }
 
 /// Draws one to three tables. Their levels are in the schedule's [`Datacenters`]. The numbers in [`Table`] only tell the

@@ -63,7 +63,7 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
     }
 }
 
-pub(super) fn draw_move_fault(may_lose: bool, random: &mut Random) -> MoveFault {
+pub(in crate::plan) fn draw_move_fault(may_lose: bool, random: &mut Random) -> MoveFault {
     let moments = [
         Moment::Entered,
         Moment::Completed,

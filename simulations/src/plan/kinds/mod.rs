@@ -20,13 +20,10 @@ mod tables;
 use quoit_core::random::Random;
 use quoit_ring::ConflictPolicy;
 
-pub(super) use members::{REPLICATION_MAX, plan_machines};
+pub(super) use members::{REPLICATION_MAX, draw_move_fault, plan_machines};
 
 use super::cluster::{draw_machine, draw_network, draw_rarities};
-use super::{
-    Action, BUCKET_ENDS_MS, Bounds, Command, Fault, Membership, Operation, PlannedCommand,
-    PlannedFault, Schedule, Table, narrow, stream,
-};
+use super::{BUCKET_ENDS_MS, Bounds, Membership, Schedule, Table, narrow, stream};
 
 /// A special kind of run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -132,15 +129,7 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
         Kind::Registers => registers::plan_run(&mut schedule),
         Kind::Datacenters => datacenters::plan_run(&mut schedule),
     }
-    // Operation numbers are written into values. They are assigned after sorting, so that they
-    // ascend in time and each is used once.
-    schedule.operations.sort_by_key(|operation| operation.at_ms);
-    for (id, operation) in (0..).zip(&mut schedule.operations) {
-        operation.id = id;
-    }
-    schedule.faults.sort_by_key(|planned| planned.at_ms);
-    schedule.changes.sort_by_key(|planned| planned.at_ms);
-    schedule.membership.commands.sort_by_key(|planned| planned.at_ms);
+    schedule.put_in_order();
     schedule
 }
 
@@ -150,7 +139,7 @@ fn table(policy: ConflictPolicy) -> Table {
 }
 
 /// Makes all clocks nearly right: wall clocks within 20 ms, drift within 50 parts per million.
-fn synchronise_clocks(schedule: &mut Schedule, random: &mut Random) {
+pub(super) fn synchronise_clocks(schedule: &mut Schedule, random: &mut Random) {
     for machine in &mut schedule.machines {
         machine.offset_ms = random.below(40) as i64 - 20;
         machine.drift_ppm = random.below(100) as i64 - 50;
@@ -161,23 +150,4 @@ fn synchronise_clocks(schedule: &mut Schedule, random: &mut Random) {
 fn raise_floors_soon(schedule: &mut Schedule, random: &mut Random) {
     schedule.rarities.repair_interval_ms = 200 + random.below(800);
     schedule.rarities.settle_behind_ms = random.below(500);
-}
-
-impl Schedule {
-    /// Adds an operation. [`draw`] assigns its number.
-    fn plan(&mut self, at_ms: u64, client: u64, (table, key): (u64, u64), action: Action) {
-        let client = narrow(client % u64::from(self.clients));
-        let (table, key) = (narrow(table), narrow(key));
-        self.operations.push(Operation { at_ms, id: 0, client, table, key, action });
-    }
-
-    /// Adds a fault.
-    fn plan_fault(&mut self, at_ms: u64, fault: Fault) {
-        self.faults.push(PlannedFault { at_ms, fault });
-    }
-
-    /// Adds a command of the operator.
-    fn plan_command(&mut self, at_ms: u64, command: Command) {
-        self.membership.commands.push(PlannedCommand { at_ms, command });
-    }
 }

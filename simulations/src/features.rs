@@ -1,0 +1,282 @@
+//! The features that a run can have, and how often each pair of them occurs.
+//!
+//! Most faults sit where two features meet. So each ordinary run draws every feature independently of all others
+//! ([`crate::plan::Profile::Wide`]). What a run really has is read from its schedule and its counters, not from the
+//! draw: a feature that the planner or the world leaves out in some combination shows as a pair that never occurs.
+//!
+//! A new feature of the product gets a variant here, and a part in `plan/wide`.
+
+mod pairs;
+
+use quoit_ring::{ConflictPolicy, Level};
+
+pub use self::pairs::Pairs;
+use crate::plan::{Action, Command, Fault, Rarities, Schedule, Table, TableAction, stream};
+use crate::report::Report;
+
+/// Size from which a value is stored out of line, in bytes.
+const OUT_OF_LINE_BYTES: u32 = 65_536;
+/// Greatest error of a wall clock that counts as right, in milliseconds.
+pub(crate) const RIGHT_CLOCK_MS: i64 = 20;
+
+/// Defines [`Feature`], with the share of the runs that draw each feature.
+macro_rules! features {
+    ($($(#[$doc:meta])* $name:ident = $percent:literal,)*) => {
+        /// Something that a run has or lacks.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Feature {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Feature {
+            /// All features.
+            pub const ALL: &[Self] = &[$(Self::$name,)*];
+
+            /// Share of the runs that draw the feature, in percent.
+            fn percent(self) -> u64 {
+                match self {
+                    $(Self::$name => $percent,)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    /// A `latest` table.
+    Latest = 45,
+    /// A `siblings` table.
+    Siblings = 40,
+    /// A `register` table.
+    Register = 50,
+    /// A table with N = 1.
+    OneReplica = 15,
+    /// A table with N = 2.
+    TwoReplicas = 20,
+    /// A table with N > 3.
+    ManyReplicas = 20,
+    /// A table with a number of replicas for each datacenter.
+    OwnNumbers = 12,
+    /// A table whose R or W is not the majority.
+    OtherLevels = 30,
+    /// A table with sloppy quorums.
+    Sloppy = 20,
+    /// A table with a time to live.
+    Expiry = 25,
+    /// The commit log is synced at intervals.
+    Periodic = 20,
+    /// Leases of hybrid time are much shorter than by default.
+    ShortLeases = 40,
+    /// Members stand in several racks.
+    Racks = 65,
+    /// The cluster begins in several datacenters.
+    Datacenters = 15,
+    /// Members join, leave, and change their capacity.
+    MemberChanges = 30,
+    /// A member moves to another rack.
+    RackChanges = 10,
+    /// A member is destroyed, or declared dead while it is only away.
+    MemberLosses = 18,
+    /// A datacenter joins.
+    DatacenterJoins = 12,
+    /// A datacenter leaves.
+    DatacenterLeaves = 8,
+    /// A datacenter is destroyed.
+    DatacenterLosses = 10,
+    /// Most voters are lost, with versions of the record that only they know.
+    VoterLosses = 4,
+    /// A table is created during the load.
+    LateTables = 25,
+    /// A table is dropped and created again.
+    DroppedTables = 12,
+    /// A table is altered.
+    AlteredTables = 15,
+    /// Clients scan.
+    Scans = 40,
+    /// Clients read in sessions.
+    Sessions = 20,
+    /// Clients make conditional puts in a `siblings` table.
+    Conditions = 12,
+    /// Clients write out-of-line values.
+    LargeValues = 20,
+    /// Processes crash and pause.
+    Crashes = 45,
+    /// Machines lose their power.
+    PowerFailures = 30,
+    /// Nodes cannot reach each other.
+    Partitions = 45,
+    /// Nodes believe that a running node is dead, so that several coordinate the same keys.
+    Rivals = 25,
+    /// A disk does not answer for longer than a lease.
+    HungDisks = 15,
+    /// Disks are full or slow, or their syncs fail.
+    FailingDisks = 25,
+    /// A disk is wiped.
+    LostDisks = 18,
+    /// Stored data is damaged.
+    Damage = 15,
+    /// Wall clocks are wrong, or jump.
+    WrongClocks = 25,
+}
+
+impl Feature {
+    /// Whether the run of a seed draws this feature. Each feature has a random stream of its own, so a new feature
+    /// changes no other draw.
+    pub(crate) fn is_drawn(self, seed: u64) -> bool {
+        stream(seed, &format!("{self:?}"), 0).below(100) < self.percent()
+    }
+
+    /// Whether a schedule has this feature.
+    pub fn is_planned(self, schedule: &Schedule) -> bool {
+        let table = |is_it: fn(&Table) -> bool| schedule.tables.iter().any(is_it);
+        let action =
+            |is_it: fn(Action) -> bool| schedule.operations.iter().any(|it| is_it(it.action));
+        let change =
+            |is_it: fn(TableAction) -> bool| schedule.changes.iter().any(|it| is_it(it.action));
+        let fault = || schedule.faults.iter().any(|it| Self::of_fault(&it.fault) == Some(self));
+        let mut commands = schedule.membership.commands.iter();
+        let datacenters = schedule.datacenters.as_ref();
+        match self {
+            Self::Latest => table(|it| it.policy == ConflictPolicy::Latest),
+            Self::Siblings => table(|it| it.policy == ConflictPolicy::Siblings),
+            Self::Register => table(|it| it.policy == ConflictPolicy::Register),
+            Self::OneReplica => table(|it| it.replication == 1),
+            Self::TwoReplicas => table(|it| it.replication == 2),
+            Self::ManyReplicas => table(|it| it.replication > 3),
+            Self::OwnNumbers => {
+                datacenters.is_some_and(|it| it.numbers.iter().any(|it| !it.is_empty()))
+            }
+            Self::OtherLevels => has_other_levels(schedule),
+            Self::Sloppy => table(|it| it.sloppy),
+            Self::Expiry => table(|it| it.ttl_ms.is_some()),
+            Self::Periodic => schedule.periodic_ms > 0,
+            Self::ShortLeases => schedule.rarities.lease_ms < Rarities::default().lease_ms,
+            Self::Racks => schedule.zones > 1,
+            Self::Datacenters => initial_datacenters(schedule) > 1,
+            Self::MemberChanges
+            | Self::RackChanges
+            | Self::MemberLosses
+            | Self::DatacenterLeaves
+            | Self::DatacenterLosses
+            | Self::VoterLosses => commands.any(|it| Self::of_command(it.command) == Some(self)),
+            Self::DatacenterJoins => {
+                datacenters.is_some_and(|it| it.count() > initial_datacenters(schedule))
+            }
+            Self::LateTables => (0..schedule.tables.len()).any(|table| schedule.is_late(table)),
+            Self::DroppedTables => change(|it| it == TableAction::Drop),
+            Self::AlteredTables => change(|it| matches!(it, TableAction::Alter(_))),
+            Self::Scans => action(|it| it == Action::Scan),
+            Self::Sessions => action(|it| it == Action::SessionGet),
+            Self::Conditions => schedule.operations.iter().any(|it| {
+                let policy = schedule.tables[it.table as usize].policy;
+                it.action == Action::PutIf && policy == ConflictPolicy::Siblings
+            }),
+            Self::LargeValues => action(
+                |it| matches!(it, Action::PutLarge(bytes) | Action::ReplaceLarge(bytes) if bytes >= OUT_OF_LINE_BYTES),
+            ),
+            Self::WrongClocks => {
+                fault() || schedule.machines.iter().any(|it| it.offset_ms.abs() > RIGHT_CLOCK_MS)
+            }
+            Self::Crashes
+            | Self::PowerFailures
+            | Self::Partitions
+            | Self::Rivals
+            | Self::HungDisks
+            | Self::FailingDisks
+            | Self::LostDisks
+            | Self::Damage => fault(),
+        }
+    }
+
+    /// Whether a run that was played has had this feature. The world leaves out a planned loss while the cluster
+    /// is still recovering from an earlier one, and the cluster may refuse a table or a datacenter.
+    pub fn has_occurred(self, report: &Report) -> bool {
+        let may_be_left_out = matches!(
+            self,
+            Self::OwnNumbers
+                | Self::ManyReplicas
+                | Self::LateTables
+                | Self::MemberLosses
+                | Self::DatacenterJoins
+                | Self::DatacenterLeaves
+                | Self::DatacenterLosses
+                | Self::VoterLosses
+                | Self::LostDisks
+                | Self::Damage
+        );
+        self.is_planned(&report.schedule)
+            && (!may_be_left_out || report.tally.features.contains(&self))
+    }
+
+    /// The feature to which a command of the operator belongs.
+    pub(crate) fn of_command(command: Command) -> Option<Self> {
+        match command {
+            Command::Leave { .. } | Command::Join { .. } | Command::Set { .. } => {
+                Some(Self::MemberChanges)
+            }
+            Command::SetRack { .. } => Some(Self::RackChanges),
+            Command::Remove { .. } | Command::Lose { .. } => Some(Self::MemberLosses),
+            Command::CloseDatacenter { .. } => Some(Self::DatacenterLeaves),
+            Command::BurnDatacenter { .. } => Some(Self::DatacenterLosses),
+            Command::LoseVoters { .. } => Some(Self::VoterLosses),
+            Command::Apply | Command::Cancel | Command::Recover => None,
+        }
+    }
+
+    /// The feature to which a fault belongs; `None` for faults that only stir a run.
+    pub(crate) fn of_fault(fault: &Fault) -> Option<Self> {
+        match fault {
+            Fault::Crash { power: false, .. } | Fault::Pause { .. } => Some(Self::Crashes),
+            Fault::Crash { power: true, .. } | Fault::Tear { .. } => Some(Self::PowerFailures),
+            Fault::Isolate { .. }
+            | Fault::Split { .. }
+            | Fault::SplitZones { .. }
+            | Fault::SplitDatacenters { .. }
+            | Fault::Ring { .. }
+            | Fault::Bridge { .. }
+            | Fault::OneWay { .. }
+            | Fault::Clog { .. } => Some(Self::Partitions),
+            Fault::Rumour { .. } => Some(Self::Rivals),
+            Fault::HangDisk { .. } => Some(Self::HungDisks),
+            Fault::FillDisk { .. } | Fault::SlowDisk { .. } | Fault::FailSyncs { .. } => {
+                Some(Self::FailingDisks)
+            }
+            Fault::Wipe { .. } | Fault::Copy { .. } | Fault::Restore { .. } => {
+                Some(Self::LostDisks)
+            }
+            Fault::FailWrites { .. }
+            | Fault::RotTable { .. }
+            | Fault::RotValue { .. }
+            | Fault::Misplace { .. }
+            | Fault::RotLog { .. } => Some(Self::Damage),
+            Fault::JumpClock { .. } | Fault::StrobeClock { .. } => Some(Self::WrongClocks),
+            Fault::Sleep { .. }
+            | Fault::Break { .. }
+            | Fault::Echo { .. }
+            | Fault::Slow { .. }
+            | Fault::CutClients { .. }
+            | Fault::FailReads { .. }
+            | Fault::FailFlushes { .. }
+            | Fault::Flush { .. } => None,
+        }
+    }
+}
+
+/// Number of datacenters in which the cluster begins.
+fn initial_datacenters(schedule: &Schedule) -> u32 {
+    let last = schedule.initial_members() - 1;
+    schedule.datacenters.as_ref().map_or(1, |it| it.of(last) + 1)
+}
+
+fn has_other_levels(schedule: &Schedule) -> bool {
+    let Some(datacenters) = &schedule.datacenters else {
+        let majority = |table: &Table| table.replication / 2 + 1;
+        return schedule
+            .tables
+            .iter()
+            .any(|it| (it.read, it.write) != (majority(it), majority(it)));
+    };
+    let is_majority =
+        |level| matches!(level, Level::LocalQuorum | Level::Quorum | Level::EachQuorum);
+    datacenters.levels.iter().any(|it| !is_majority(it.read) || !is_majority(it.write))
+}

@@ -1,0 +1,185 @@
+//! The ordinary runs: each one draws every [`Feature`] independently of all others, so any two of them meet.
+//!
+//! No combination is excluded here. If a combination can lose data in any store, such as N = 1 and a wiped disk, the
+//! world notes which tables are concerned, and the checkers go on to judge the others (`world/exposure.rs`).
+//!
+//! A feature may bring in what it needs: a datacenter can leave only if there is a second one, and a sloppy table
+//! cannot be a `register` table.
+
+mod faults;
+mod load;
+mod operator;
+mod tables;
+
+use quoit_core::random::Random;
+
+use super::cluster::{draw_hints, draw_machine, draw_network, draw_rarities};
+use super::kinds::synchronise_clocks;
+use super::{Bounds, Datacenters, Membership, Rarities, Schedule, narrow, stream};
+use crate::features::Feature;
+
+/// Maximum error of an expiry while all clocks are nearly right, in milliseconds. Expiry follows hybrid time by up to
+/// 250 ms, and slow links disturb the comparison of clocks.
+const EXPIRY_ERROR_MS: u64 = 1_000;
+/// Maximum time by which a value of a `register` table expires early while all clocks are equal, in milliseconds.
+const REGISTER_EARLY_MS: u64 = 20;
+
+/// The run that is being planned.
+struct Run {
+    schedule: Schedule,
+    /// Length of the load.
+    length_ms: u64,
+}
+
+impl Run {
+    fn has(&self, feature: Feature) -> bool {
+        feature.is_drawn(self.schedule.seed)
+    }
+
+    /// The random stream of one part of the plan.
+    fn random(&self, part: &str) -> Random {
+        stream(self.schedule.seed, part, 1)
+    }
+
+    /// Adds a machine in a datacenter, and returns its number.
+    fn add_machine(&mut self, datacenter: u32, random: &mut Random) -> u32 {
+        self.schedule.machines.push(draw_machine(false, random));
+        if let Some(datacenters) = &mut self.schedule.datacenters {
+            datacenters.of_machines.push(datacenter);
+        }
+        narrow(self.schedule.machines.len() as u64 - 1)
+    }
+
+    /// The datacenter of a machine.
+    fn datacenter_of(&self, node: u32) -> u32 {
+        self.schedule.datacenters.as_ref().map_or(0, |it| it.of(node as usize))
+    }
+
+    /// Number of datacenters of the machines so far.
+    fn datacenter_count(&self) -> u32 {
+        self.schedule.datacenters.as_ref().map_or(1, Datacenters::count)
+    }
+}
+
+/// Draws the schedule of a seed.
+pub(super) fn draw(seed: u64) -> Schedule {
+    let mut random = stream(seed, "wide", 0);
+    let schedule = Schedule {
+        seed,
+        vnodes: 8 << random.below(2),
+        zones: 1,
+        machines: Vec::new(),
+        network: draw_network(false, &mut random),
+        tables: Vec::new(),
+        clients: 3 + narrow(random.below(4)),
+        rarities: if random.below(3) == 0 {
+            draw_rarities(&mut random)
+        } else {
+            Rarities::default()
+        },
+        operations: Vec::new(),
+        faults: Vec::new(),
+        changes: Vec::new(),
+        membership: Membership { leftover_ms: 500 + random.below(4_000), ..Membership::default() },
+        handles: Vec::new(),
+        bucket_ends_ms: 6_000 + random.below(14_000),
+        bounds: Bounds { judges_quiet_period: true, ..Bounds::default() },
+        forms_slowly: random.below(16) == 0,
+        periodic_ms: 0,
+        expects_loss: false,
+        datacenters: None,
+    };
+    let mut run = Run { schedule, length_ms: 14_000 + random.below(12_000) };
+    draw_settings(&mut run);
+    place_machines(&mut run);
+    operator::plan(&mut run);
+    tables::plan(&mut run);
+    load::plan(&mut run);
+    faults::plan(&mut run);
+    set_clocks(&mut run);
+    run.schedule.put_in_order();
+    run.schedule
+}
+
+/// Draws the settings of the nodes.
+fn draw_settings(run: &mut Run) {
+    let mut random = run.random("settings");
+    let (is_periodic, has_short_leases) =
+        (run.has(Feature::Periodic), run.has(Feature::ShortLeases));
+    let schedule = &mut run.schedule;
+    if is_periodic {
+        schedule.periodic_ms = 100 + random.below(900);
+    }
+    let rarities = &mut schedule.rarities;
+    rarities.lease_ms =
+        if has_short_leases { 100 + random.below(1_900) } else { Rarities::default().lease_ms };
+    // With frequent exchanges, floors rise during the load. With rare ones, replicas stay behind for long.
+    rarities.repair_interval_ms =
+        if random.below(3) > 0 { 400 + random.below(1_200) } else { 3_000 + random.below(5_000) };
+    rarities.settle_behind_ms = random.below(1_000);
+    if random.below(4) == 0 {
+        rarities.scrub_period_ms = 2_000 + random.below(10_000);
+    }
+    draw_hints(rarities, schedule.seed);
+}
+
+/// Draws the initial members, their racks and their datacenters.
+fn place_machines(run: &mut Run) {
+    let mut random = run.random("machines");
+    if run.has(Feature::Racks) {
+        run.schedule.zones = 2 + narrow(random.below(3));
+    }
+    let is_joined = run.has(Feature::DatacenterJoins);
+    let needs_several = [Feature::OwnNumbers, Feature::DatacenterLeaves, Feature::DatacenterLosses];
+    let has_several = run.has(Feature::Datacenters)
+        || (!is_joined && needs_several.iter().any(|it| run.has(*it)));
+    if has_several || is_joined {
+        // Otherwise the network alone would be as slow as a great distance.
+        run.schedule.network.delay_us_mean = run.schedule.network.delay_us_mean.min(2_000);
+        run.schedule.datacenters = Some(Datacenters {
+            of_machines: Vec::new(),
+            distance_us: 2_000 + random.below(100_000),
+            levels: Vec::new(),
+            numbers: Vec::new(),
+            judges_cuts: false,
+            has_client_without_zone: true,
+        });
+    }
+    let sizes: Vec<u64> = match has_several {
+        true => (0..2 + random.below(4) / 3)
+            .map(|_| 1 + random.below(3) + random.below(6) / 5)
+            .collect(),
+        false => vec![[2, 3, 3, 3, 3, 4, 4, 5, 5, 6][random.below(10) as usize]],
+    };
+    for (datacenter, size) in (0..).zip(sizes) {
+        for _ in 0..size {
+            run.add_machine(datacenter, &mut random);
+        }
+    }
+    // A wide table needs its members from the start, unless it is created after the cluster has grown.
+    if run.has(Feature::ManyReplicas) && !operator::grows_first(run) {
+        while run.schedule.machines.len() < 5 {
+            run.add_machine(run.datacenter_count() - 1, &mut random);
+        }
+    }
+}
+
+/// Makes the clocks right unless the run has wrong ones, and says what the checkers may expect of them.
+fn set_clocks(run: &mut Run) {
+    if run.has(Feature::WrongClocks) {
+        return;
+    }
+    let mut random = run.random("clocks");
+    let schedule = &mut run.schedule;
+    synchronise_clocks(schedule, &mut random);
+    schedule.bounds.expiry_error_ms = Some(EXPIRY_ERROR_MS);
+    if random.below(2) == 0 {
+        schedule.machines.iter_mut().for_each(|it| (it.offset_ms, it.drift_ppm) = (0, 0));
+        schedule.bounds.register_early_ms = Some(REGISTER_EARLY_MS);
+    }
+}
+
+/// One of some choices.
+fn pick<T: Copy>(choices: &[T], random: &mut Random) -> T {
+    choices[random.below(choices.len() as u64) as usize]
+}

@@ -1,0 +1,219 @@
+//! When machines may lose data, and which tables a loss may have harmed, by the promises of `node/docs/promises.md`.
+//!
+//! No store can keep a write whose only copies are destroyed. So at each loss, the world asks for each table whether
+//! its levels allow that the lost machines alone have a write. If so, the table is **exposed**: the checkers stop
+//! judging what is missing from it, and the operator accepts its losses in the end. All other tables of the run are
+//! judged as before.
+//!
+//! The questions are answered by [`Place::allows`], not by the product's quorums, which the runs are to check.
+
+use std::collections::BTreeSet;
+
+use quoit_core::NodeCore;
+use quoit_ring::layout::choose_voters;
+use quoit_ring::{ConflictPolicy, Level, NodeId};
+
+use super::operator::has_moves;
+use super::{World, node_id};
+use crate::features::Feature;
+use crate::ledger::Harm;
+use crate::plan::Place;
+use crate::plan::levels::Held;
+
+/// Time after its start from which a replica that has lost its power may count without the replicas that it cannot
+/// reach: 10 s on a clock that may be fast.
+const ALONE_AFTER_US: u64 = 9_000_000;
+
+/// What has happened to the data of some machines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Loss {
+    /// The data of one machine is destroyed or damaged.
+    Machine,
+    /// A member that still runs is declared dead. Until it hears of that, it serves its own clients.
+    RunningMember,
+    /// The power of one machine fails, with writes that were acknowledged before they were synced.
+    Power,
+    /// The same, but other replicas are lost or out of reach too.
+    PowerWithoutOthers,
+    /// All machines of a datacenter are destroyed.
+    Datacenter(u32),
+    /// Any number of machines is lost.
+    Anything,
+}
+
+impl World {
+    /// Whether this machine may lose its disk now.
+    ///
+    /// The promises are about one loss at a time. A write on two replicas survives only if the other one is intact and
+    /// counts, since only then can it refill the first. So all other members must be intact, and none of them may be
+    /// about to be given up. If the cluster can have only a single voter, this one keeps its disk: otherwise only
+    /// `quoit recover` would help.
+    pub(super) fn may_lose_disk(&self, node: usize) -> bool {
+        let is_only_voter = self.record.as_ref().is_some_and(|record| {
+            let may_be_single = has_moves(record) || choose_voters(record, |_| true).len() == 1;
+            may_be_single && record.voters == [node_id(node)]
+        });
+        self.schedule.expects_loss
+            || (!self.is_removing() && !is_only_voter && self.are_intact(|at| at != node))
+    }
+
+    /// Whether all of some members run, have no damage, and count everywhere.
+    pub(super) fn are_intact(&self, is_meant: impl Fn(usize) -> bool) -> bool {
+        let mut meant = (0..self.machines.len()).filter(|at| is_meant(*at) && self.is_member(*at));
+        meant.all(|at| {
+            let machine = &self.machines[at];
+            // Cores that have not yet found out whether they have lost data report a problem.
+            let counts = |core: &NodeCore| core.problems().is_empty() && core.recovering().1 == 0;
+            !machine.is_damaged
+                && machine.process.as_ref().is_some_and(|process| counts(&process.core))
+        })
+    }
+
+    /// Whether stored data of this machine may be damaged now.
+    ///
+    /// Only one machine of a run is damaged. So the other replicas are intact, unless the run has other losses, or
+    /// members change. Then damage could destroy the last copy.
+    pub(super) fn may_damage_disk(&self, node: usize) -> bool {
+        let has_other_losses = self.schedule.membership.is_planned()
+            || self.schedule.periodic_ms > 0
+            || Feature::LostDisks.is_planned(&self.schedule);
+        !has_other_losses || self.may_lose_disk(node)
+    }
+
+    /// Records that stored data of a machine is damaged.
+    pub(super) fn on_damaged(&mut self, node: usize) {
+        self.machines[node].is_damaged = true;
+        self.tally.features.insert(Feature::Damage);
+        self.on_loss(Loss::Machine);
+    }
+
+    /// Records that a disk was wiped or replaced.
+    pub(super) fn on_disk_lost(&mut self) {
+        self.tally.features.insert(Feature::LostDisks);
+        self.on_loss(Loss::Machine);
+    }
+
+    /// Exposes the tables that a loss may have harmed.
+    pub(super) fn on_loss(&mut self, loss: Loss) {
+        if !self.losses.contains(&loss) {
+            self.losses.push(loss);
+        }
+        (0..self.tables.len() as u32).for_each(|table| self.expose(table, loss));
+    }
+
+    /// Whether any number of machines may be lost, so that nothing is known about the data of any table.
+    pub(super) fn expects_loss(&self) -> bool {
+        self.losses.contains(&Loss::Anything)
+    }
+
+    /// Whether any table may have lost writes.
+    pub(super) fn has_exposed_tables(&self) -> bool {
+        self.ledger.count_tables().1 > 0
+    }
+
+    /// Exposes a new table to the earlier losses. A replica that is still being refilled cannot know that the table
+    /// is younger than its loss.
+    pub(super) fn expose_to_earlier_losses(&mut self, table: u32) {
+        self.losses.clone().into_iter().for_each(|loss| self.expose(table, loss));
+    }
+
+    /// Handles that a replica counts again. After a power failure it may have stopped waiting for others.
+    pub(super) fn note_trust_after_power_failure(&mut self, node: usize) {
+        let waited_us = self.machines[node].process.as_ref().map(|it| self.time_us - it.started_us);
+        if self.machines[node].has_lost_unsynced && waited_us >= Some(ALONE_AFTER_US) {
+            self.on_loss(Loss::PowerWithoutOthers);
+        }
+    }
+
+    fn expose(&mut self, table: u32, loss: Loss) {
+        if let Some(harm) = self.harm(table, loss)
+            && self.ledger.expose(table, harm)
+        {
+            self.trace
+                .line(self.time_us, || format!("table {table} is exposed by {loss:?}: {harm:?}"));
+        }
+    }
+
+    fn harm(&self, table: u32, loss: Loss) -> Option<Harm> {
+        let (read, write) = self.levels_of_table(table);
+        let plan = self.tables.plan(table);
+        let is_enough = |level: Level| match loss {
+            // A fallback counts for a primary in any datacenter.
+            Loss::Datacenter(_) if plan.sloppy => true,
+            Loss::Datacenter(lost) => self.any_replicas(table, |replicas| {
+                self.is_met(level, replicas, |node| self.datacenter_of(node) == lost)
+            }),
+            // Seats move, so any replica may be the lost one.
+            _ => self.any_replicas(table, |replicas| {
+                replicas.iter().any(|lost| self.is_met(level, replicas, |node| node == *lost))
+            }),
+        };
+        match loss {
+            Loss::Anything => Some(Harm::Data),
+            // Writes to `register` tables are synced in any case.
+            Loss::Power | Loss::PowerWithoutOthers if plan.policy == ConflictPolicy::Register => {
+                None
+            }
+            Loss::PowerWithoutOthers => Some(Harm::Data),
+            _ if is_enough(write) => Some(Harm::Data),
+            Loss::RunningMember if is_enough(read) => Some(Harm::Data),
+            _ => is_enough(read).then_some(Harm::OrderOfReads),
+        }
+    }
+
+    /// R and W of a table.
+    pub(super) fn levels_of_table(&self, table: u32) -> (Level, Level) {
+        let plan = self.tables.plan(table);
+        match self.tables.levels(table) {
+            Some(levels) => (levels.read, levels.write),
+            None => (Level::Exactly(plan.read), Level::Exactly(plan.write)),
+        }
+    }
+
+    /// Whether the levels of a table can be met for every key, and in every datacenter, without one node.
+    pub(super) fn can_do_without(&self, table: u32, node: NodeId) -> bool {
+        let (read, write) = self.levels_of_table(table);
+        !self.any_replicas(table, |replicas| {
+            let held = self.held_by_datacenter(replicas, |other| other != node);
+            let fails = |level| {
+                held.iter().any(|it| !Place { level, datacenter: it.datacenter }.allows(&held))
+            };
+            fails(read) || fails(write)
+        })
+    }
+
+    /// Whether the replicas of any virtual node have a property.
+    fn any_replicas(&self, table: u32, has: impl Fn(&[NodeId]) -> bool) -> bool {
+        let record = self.record.as_ref().expect("the cluster has a record before it has tables");
+        let placement = self.tables.placement(table);
+        record
+            .vnodes
+            .all()
+            .any(|vnode| has(&record.primaries(vnode, placement).collect::<Vec<_>>()))
+    }
+
+    /// Whether some of the replicas of a key are enough for a level, with a coordinator in any of their datacenters.
+    fn is_met(&self, level: Level, replicas: &[NodeId], answers: impl Fn(NodeId) -> bool) -> bool {
+        let held = self.held_by_datacenter(replicas, answers);
+        held.iter().any(|it| Place { level, datacenter: it.datacenter }.allows(&held))
+    }
+
+    /// For each datacenter of some replicas, how many of them have something.
+    pub(super) fn held_by_datacenter(
+        &self,
+        replicas: &[NodeId],
+        has: impl Fn(NodeId) -> bool,
+    ) -> Vec<Held> {
+        let datacenters: BTreeSet<u32> =
+            replicas.iter().map(|node| self.datacenter_of(*node)).collect();
+        let held = |datacenter| {
+            let near = replicas.iter().filter(|node| self.datacenter_of(**node) == datacenter);
+            Held {
+                datacenter,
+                count: near.clone().filter(|node| has(**node)).count(),
+                of: near.count(),
+            }
+        };
+        datacenters.into_iter().map(held).collect()
+    }
+}

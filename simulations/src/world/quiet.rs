@@ -1,0 +1,157 @@
+//! The quiet period at the very end of a run: nothing else happens, so requests have no excuse to fail
+//! ([`crate::invariants::progress`]).
+
+use quoit_ring::{ConflictPolicy, Level};
+
+use super::requests::PATIENCE_US;
+use super::{World, node_id};
+use crate::features::Feature;
+use crate::invariants::progress::{self, LEAD_MS_MAX};
+use crate::plan::{Action, Fault, Operation};
+
+/// First key of the quiet period. No other operation uses these keys.
+const FIRST_KEY: u32 = 2_000_000;
+/// Distance between keys that have different partitions, and the same use in `register` tables.
+const KEY_STEP: u32 = 8;
+/// Number of attempts for a request. A client may still know old owners, and some runs have very short queues.
+const ATTEMPTS: u32 = 3;
+/// Time after which all nodes must have noticed a disk that hangs, in milliseconds: longer than a lease.
+const NOTICED_MS: u64 = 12_000;
+/// Number of keys that are written in each table while a disk hangs.
+const HUNG_KEYS: u32 = 6;
+/// Number of additions during which the lead of hybrid time must shrink, and the pause after each.
+const ADDITIONS: (u64, u64) = (6, 500_000);
+
+impl World {
+    /// Runs the quiet period.
+    pub(super) fn check_quiet_period(&mut self) {
+        self.refresh_clients_and_wait();
+        let tables: Vec<u32> =
+            self.tables.in_use().filter(|table| !self.ledger.may_have_lost(*table)).collect();
+        for &table in &tables {
+            self.check_all_clients(table);
+            if self.tables.plan(table).policy == ConflictPolicy::Register {
+                self.check_context_stays(table);
+                self.check_lead_shrinks(table);
+            }
+        }
+        if Feature::HungDisks.is_planned(&self.schedule) {
+            self.check_beside_hung_disk(&tables);
+        }
+    }
+
+    /// Each client can write and read, if the levels of the table are possible for it.
+    fn check_all_clients(&mut self, table: u32) {
+        for client in 0..self.clients.len() as u32 {
+            if self.has_levels(client, table) {
+                let key = FIRST_KEY + 1 + client * KEY_STEP;
+                self.insist(client, (table, key), Action::Put, "without any fault");
+                self.insist(client, (table, key), Action::Get, "without any fault");
+            }
+        }
+    }
+
+    /// A local level needs a client in a datacenter of the cluster. If there is only one datacenter, it is the local
+    /// one for a client that names none.
+    fn has_levels(&self, client: u32, table: u32) -> bool {
+        let (read, write) = self.levels_of_table(table);
+        let is_local = |level| matches!(level, Level::LocalOne | Level::LocalQuorum);
+        let Some(datacenters) = self.schedule.datacenters.as_ref() else { return true };
+        let own = datacenters.named_by_client(client as usize, self.clients.len());
+        let has_datacenter = match own {
+            Some(datacenter) => !self.members_in(datacenter).is_empty(),
+            None => self.record.as_ref().is_some_and(|record| record.datacenters().len() == 1),
+        };
+        has_datacenter || !(is_local(read) || is_local(write))
+    }
+
+    /// A change whose condition is false leaves the context of a value as it is, also that of a large one.
+    fn check_context_stays(&mut self, table: u32) {
+        let key = (table, FIRST_KEY + 3);
+        if self.tables.plan(table).ttl_ms.is_some()
+            || !self.attempt(1, key, Action::PutLarge(66_000))
+        {
+            return;
+        }
+        self.attempt(2, key, Action::PutIfAbsent);
+        let is_done = self.attempt(1, key, Action::PutIf);
+        progress::check(&mut self.checks.progress, is_done, || {
+            format!("the context of {key:?} is refused, although nobody has written the key")
+        });
+    }
+
+    /// Hybrid time that is ahead waits for the clocks, also while a client changes a key.
+    fn check_lead_shrinks(&mut self, table: u32) {
+        if self.schedule.bounds.expiry_error_ms.is_none()
+            || self.tables.plan(table).ttl_ms.is_some()
+        {
+            return;
+        }
+        let (key, (additions, pause_us)) = ((table, FIRST_KEY), ADDITIONS);
+        let mut leads_ms = Vec::new();
+        for _ in 0..additions {
+            self.attempt(1, key, Action::AddOne);
+            leads_ms.push(self.lead_ms);
+            self.run_until(self.time_us + pause_us);
+        }
+        let (first_ms, last_ms) = (leads_ms[0], leads_ms[leads_ms.len() - 1]);
+        let shrinks = last_ms <= LEAD_MS_MAX || last_ms + additions * pause_us / 2_000 <= first_ms;
+        progress::check(&mut self.checks.progress, shrinks, || {
+            format!("hybrid time stays ahead of the clocks, by {leads_ms:?} ms")
+        });
+    }
+
+    /// While one disk hangs, the other replicas serve all keys whose levels they can meet.
+    fn check_beside_hung_disk(&mut self, tables: &[u32]) {
+        let members: Vec<usize> =
+            (0..self.machines.len()).filter(|node| self.is_member(*node)).collect();
+        let hung = members[self.schedule.seed as usize % members.len()];
+        let for_ms = NOTICED_MS
+            + u64::from(HUNG_KEYS * ATTEMPTS) * 2 * tables.len() as u64 * PATIENCE_US / 1_000;
+        self.begin_extra_fault(Fault::HangDisk { node: hung as u32, for_ms });
+        self.run_until(self.time_us + NOTICED_MS * 1_000);
+        for &table in tables {
+            let can_do_without = |client: &u32| {
+                self.has_levels(*client, table) && self.can_do_without(table, node_id(hung))
+            };
+            let Some(client) = (0..self.clients.len() as u32).find(can_do_without) else {
+                continue;
+            };
+            for key in (0..HUNG_KEYS).map(|at| FIRST_KEY + 2 + at * KEY_STEP) {
+                let action = match self.tables.plan(table).policy {
+                    ConflictPolicy::Register => Action::ChangeValue,
+                    ConflictPolicy::Latest | ConflictPolicy::Siblings => Action::Put,
+                };
+                self.insist(
+                    client,
+                    (table, key),
+                    action,
+                    &format!("while the disk of n{} hangs", hung + 1),
+                );
+            }
+        }
+    }
+
+    /// Checks that an operation succeeds within a few attempts.
+    fn insist(&mut self, client: u32, key: (u32, u32), action: Action, when: &str) {
+        let succeeds = (0..ATTEMPTS).any(|_| self.attempt(client, key, action));
+        let error = &self.last_error;
+        progress::check(&mut self.checks.progress, succeeds, || {
+            format!("{action:?} of {key:?} by client {client} fails {when}: {error:?}")
+        });
+    }
+
+    /// Makes an operation like a planned one, and waits for its end. Returns whether it has succeeded.
+    fn attempt(&mut self, client: u32, (table, key): (u32, u32), action: Action) -> bool {
+        let id = self.ledger.next_operation_id();
+        self.last_error = None;
+        self.begin_operation(Operation { at_ms: 0, id, client, table, key, action });
+        let busy = |world: &Self| world.clients.iter().any(|it| it.session.in_flight() > 0);
+        self.run_while(4 * PATIENCE_US, busy);
+        if action == Action::Get {
+            self.last_error.is_none()
+        } else {
+            self.ledger.is_acknowledged(id)
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! What the operator does after the faults about members that are lost for good: recovers the cluster, adds machines,
+//! lowers levels, and removes the members.
+//!
+//! The operator does only what the manual requires. So a plan that the cluster refuses without need never ends, and
+//! the run fails.
+
+use quoit_ring::layout::{Layout, Staged};
+use quoit_ring::{ClusterRecord, Level, NodeId, Table};
+
+use super::machine::Standing;
+use super::{World, index_of, node_id};
+use crate::plan::{Command, Datacenters};
+
+impl World {
+    /// The command that is needed to end all changes; `None` if the nodes can do that alone.
+    pub(super) fn command_left(&mut self) -> Option<Command> {
+        if self.are_most_voters_lost() {
+            return Some(Command::Recover);
+        }
+        let record = self.record.clone()?;
+        let layout = record.layout.clone().unwrap_or_default();
+        let is_gone = |node: NodeId| self.machines[index_of(node)].standing == Standing::Gone;
+        let is_removed =
+            |node: NodeId| layout.is_dead(node) || layout.staged.contains(&Staged::Remove(node));
+        let members = || record.members.iter().map(|member| member.id);
+        // A member that was to leave may be lost before it has left. It has to be removed too: only a member that runs
+        // can leave by itself.
+        let lost = members().find(|node| is_gone(*node) && !is_removed(*node));
+        let is_whole_datacenter = lost.is_some_and(|lost| {
+            let neighbours = self.members_in(self.datacenter_of(lost));
+            record.is_separate()
+                && neighbours.contains(&lost)
+                && neighbours.into_iter().all(is_gone)
+        });
+        if members().any(|node| is_gone(node) || layout.is_dead(node)) {
+            if let Some(datacenter) = self.datacenter_in_need(None) {
+                return Some(Command::Join {
+                    node: self.spare_machine(datacenter, &layout),
+                    capacity: 1,
+                });
+            }
+            if let Some(table) =
+                record.tables.iter().find(|table| self.needs_lost_replicas(&record, table))
+            {
+                self.lower_levels(table.id, table.name.clone());
+                return None;
+            }
+        }
+        match lost {
+            Some(lost) if is_whole_datacenter => {
+                Some(Command::BurnDatacenter { datacenter: self.datacenter_of(lost) })
+            }
+            Some(lost) => Some(Command::Remove { node: index_of(lost) as u32 }),
+            None => {
+                let owns = |node: &NodeId| record.owned_vnodes(*node) > 0;
+                let is_stuck =
+                    layout.moves.is_empty() && layout.leaving.iter().chain(&layout.dead).any(owns);
+                (is_stuck || !layout.staged.is_empty()).then_some(Command::Apply)
+            }
+        }
+    }
+
+    /// A datacenter that needs one more member, so that the tables have enough without the members that are lost or are
+    /// to leave, and without the machine `going`.
+    pub(super) fn datacenter_in_need(&self, going: Option<usize>) -> Option<u32> {
+        let record = self.record.as_ref()?;
+        let staying = self.staying_datacenters(record, going);
+        if staying.is_empty() {
+            return Some(0);
+        }
+        staying.iter().copied().find(|datacenter| {
+            let name = Datacenters::name(*datacenter);
+            let wanted = record
+                .tables
+                .iter()
+                .map(|table| table.replicas_in(&name))
+                .max()
+                .map_or(1, usize::from);
+            let is_near = |member: &&u16| {
+                self.datacenter_of(record.members[usize::from(**member)].id) == *datacenter
+            };
+            let seats = record
+                .owners
+                .iter()
+                .map(|row| row.iter().filter(is_near).count())
+                .max()
+                .unwrap_or(0);
+            // A datacenter keeps the seats that tables use. It may have fewer than N, if the whole cluster has N members.
+            let members = staying.iter().filter(|other| *other == datacenter).count();
+            members < wanted.min(seats) || staying.len() < wanted
+        })
+    }
+
+    /// The datacenter of each member that is to stay, and of each machine whose join is staged.
+    fn staying_datacenters(&self, record: &ClusterRecord, going: Option<usize>) -> Vec<u32> {
+        let layout = record.layout.clone().unwrap_or_default();
+        let stays = |at: &usize| {
+            let node = node_id(*at);
+            let is_meant_to = match layout.staged.iter().find(|staged| staged.node() == node) {
+                Some(Staged::Join(_)) => true,
+                Some(Staged::Leave(_) | Staged::Remove(_)) => false,
+                Some(Staged::Set { .. }) | None => {
+                    record.member(node).is_some() && !layout.is_leaving(node)
+                }
+            };
+            is_meant_to && going != Some(*at) && self.machines[*at].standing != Standing::Gone
+        };
+        (0..self.machines.len()).filter(stays).map(|at| self.datacenter_of(node_id(at))).collect()
+    }
+
+    /// Whether a table has a level that is a number, and greater than its N in each datacenter that stays.
+    fn needs_lost_replicas(&self, record: &ClusterRecord, table: &Table) -> bool {
+        let staying = self.staying_datacenters(record, None);
+        let most = staying
+            .into_iter()
+            .map(|datacenter| table.replicas_in(&Datacenters::name(datacenter)))
+            .max();
+        let is_too_high = |level: Level| level.required(most.unwrap_or(1)).is_err();
+        is_too_high(table.options.read_level) || is_too_high(table.options.write_level)
+    }
+
+    /// A machine in a datacenter that is outside of the cluster, and whose join is not staged. Adds one if there is none.
+    fn spare_machine(&mut self, datacenter: u32, layout: &Layout) -> u32 {
+        let is_spare = |at: &usize| {
+            let node = node_id(*at);
+            self.machines[*at].standing == Standing::Outside
+                && self.datacenter_of(node) == datacenter
+                && layout.staged.iter().all(|staged| staged.node() != node)
+        };
+        let count = self.machines.len();
+        let spare = (0..count).find(is_spare).unwrap_or(count);
+        if spare == count {
+            self.add_machine(datacenter);
+        }
+        spare as u32
+    }
+}
