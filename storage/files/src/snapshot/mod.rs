@@ -135,6 +135,8 @@ impl Snapshots {
     pub fn free_bytes(&self) -> u64 {
         let existing = self.root.ancestors().find(|path| path.exists());
         let disk = existing.and_then(|path| rustix::fs::statvfs(path).ok());
+        // Some file systems, such as ramfs, have no size, and report no blocks at all.
+        let disk = disk.filter(|disk| disk.f_blocks > 0);
         disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 

@@ -340,3 +340,12 @@ fn names_with_special_characters_are_refused() {
         assert_eq!(right.parse::<SnapshotName>().unwrap().to_string(), right);
     }
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_file_system_without_a_size_does_not_count_as_full() {
+    // Like ramfs, this file system reports no blocks. Unlike ramfs, it needs no mount.
+    assert_eq!(Snapshots::new(Path::new("/proc/snapshots")).free_bytes(), u64::MAX);
+    let directory = tempfile::tempdir().unwrap();
+    assert!(Snapshots::new(directory.path()).free_bytes() < u64::MAX);
+}
