@@ -289,6 +289,14 @@ impl SiblingSet {
         Self { vector, versions: [version].into() }
     }
 
+    /// The memory that the set has allocated for its entries and pairs, without their values.
+    #[cfg(test)]
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let (entries, versions) = (&self.vector.entries, &self.versions);
+        usize::from(entries.spilled()) * entries.capacity() * size_of::<(Actor, HybridTime)>()
+            + usize::from(versions.spilled()) * versions.capacity() * size_of::<Version>()
+    }
+
     /// The dots that the replica has seen.
     pub fn vector(&self) -> &VersionVector {
         &self.vector

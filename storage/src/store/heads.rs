@@ -17,7 +17,7 @@ use siphasher::sip128::SipHasher13;
 
 use crate::layout::StoredKey;
 use crate::stored::Era;
-use crate::version::{Content, Dot, SiblingSet, Version};
+use crate::version::{Actor, Content, Dot, SiblingSet, Version};
 
 /// Maximum size of the heads in one bucket: room for 16 heads of `latest` tables.
 const BUCKET_BYTES_MAX: usize = 16 * size_of::<Slot>();
@@ -73,7 +73,13 @@ impl Heads {
             bytes -= bucket.remove(0).bytes();
         }
         if bytes <= self.bucket_bytes_max {
+            // A bucket with large heads has few slots. Its unused room for more must fit into the limit too.
+            let spare_max = (self.bucket_bytes_max - bytes) / size_of::<Slot>();
+            if bucket.len() == bucket.capacity() {
+                bucket.reserve_exact(1 + bucket.len().min(spare_max));
+            }
             bucket.push(slot);
+            bucket.shrink_to(bucket.len() + spare_max);
         }
     }
 
@@ -102,12 +108,23 @@ impl Slot {
         let set_bytes = match &self.head.pairs {
             Pairs::One { .. } => 0,
             Pairs::Any(set) => {
-                let entries = size_of_val(set.vector().entries());
-                size_of::<SiblingSet>() + entries + size_of_val(set.versions())
+                // One entry and one pair are inside the set. The room for more entries is a power of two.
+                let (entries, versions) = (set.vector().entries(), set.versions());
+                let entries_room =
+                    entries.len().next_power_of_two() * size_of::<(Actor, HybridTime)>();
+                let outside = |count, bytes| if count > 1 { allocated(bytes) } else { 0 };
+                allocated(size_of::<SiblingSet>())
+                    + outside(entries.len(), entries_room)
+                    + outside(versions.len(), size_of_val(versions))
             }
         };
         size_of::<Self>() + set_bytes
     }
+}
+
+/// The memory that an allocator takes for this many bytes. It has four sizes between two powers of two.
+fn allocated(bytes: usize) -> usize {
+    bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
 }
 
 /// A key's set without its values.
@@ -177,7 +194,11 @@ fn without_values(set: &SiblingSet) -> Option<SiblingSet> {
         };
         Some(Version { dot: version.dot, content, expires: version.expires })
     };
-    let versions = set.versions().iter().map(without_value).collect::<Option<Vec<_>>>()?;
+    // `collect` would not know the length, and reserve room for four pairs at least.
+    let mut versions = Vec::with_capacity(set.versions().len());
+    for version in set.versions() {
+        versions.push(without_value(version)?);
+    }
     SiblingSet::new(set.vector().clone(), versions)
 }
 
@@ -196,7 +217,7 @@ mod tests {
     use quoit_ring::{TableId, Token};
 
     use super::*;
-    use crate::version::{Actor, ChangeName, VersionVector};
+    use crate::version::{ChangeName, VersionVector};
 
     fn key(number: u64) -> StoredKey {
         let token = Token(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
@@ -268,6 +289,33 @@ mod tests {
         assert_eq!(heads.get(&key(2)), None);
         heads.clear();
         assert_eq!(heads.get(&key(0)), None);
+    }
+
+    #[test]
+    fn the_cache_allocates_no_more_than_its_limit_whatever_the_heads_are() {
+        const LIMIT: usize = 64 << 10;
+        let siblings = |count: u64| {
+            let of = |it| Version {
+                dot: Dot { time: HybridTime(1), actor: Actor(it) },
+                ..version(1, Some("v"), None)
+            };
+            let seen = VersionVector::new((0..count).map(|it| (Actor(it), HybridTime(1))));
+            SiblingSet::new(seen, (0..count).map(of).collect()).expect("the vector claims all dots")
+        };
+        let expiring = SiblingSet::of(version(5, Some("value"), Some(8)));
+        let mut heads = Heads::new(LIMIT as u64, 1);
+        // Small heads come first, so that the buckets have all their slots when the larger ones arrive.
+        for set in [siblings(1), expiring, siblings(2), siblings(3), siblings(5), siblings(1)] {
+            (0..3_000).for_each(|number| heads.replace(&key(number), Head::new(&set, Era(0))));
+            let slots: usize = heads.buckets.iter().map(Vec::capacity).sum();
+            let sets = heads.buckets.iter().flatten().map(|slot| match &slot.head.pairs {
+                Pairs::One { .. } => 0,
+                Pairs::Any(set) => size_of::<SiblingSet>() + set.heap_bytes(),
+            });
+            let bytes =
+                size_of_val(&heads.buckets[..]) + slots * size_of::<Slot>() + sets.sum::<usize>();
+            assert!((LIMIT / 2..=LIMIT).contains(&bytes), "{bytes} bytes with {set:?}");
+        }
     }
 
     #[test]
