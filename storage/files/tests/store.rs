@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, HybridTime, TableId, Token};
 use quoit_storage::codec;
+use quoit_storage::engine::{Engine, Pressure};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{self, Change, Found, Mutation, MutationOutcome, Opened, StoreOptions};
 use quoit_storage::version::{Actor, Content, Dot, SiblingSet, Version};
@@ -18,6 +19,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const KEYS: u64 = 50;
 
 fn open(directory: &Path) -> Opened {
+    open_with(directory, 64 << 10).0
+}
+
+/// Opens the store with memtables of this size.
+fn open_with(directory: &Path, memory_bytes_max: u64) -> (Opened, Arc<Tables>) {
     let disk = Arc::new(FileDisk::open(directory).unwrap());
     let options = TablesOptions {
         expect_existing: directory.join("log").exists(),
@@ -29,14 +35,11 @@ fn open(directory: &Path) -> Opened {
         OpenReport::Created | OpenReport::Opened => None,
         OpenReport::Rebuilt { reason, .. } => Some(reason),
     };
-    let options = StoreOptions {
-        memory_bytes_max: 64 << 10,
-        segment_bytes: 64 << 10,
-        ..StoreOptions::default()
-    };
+    let options =
+        StoreOptions { memory_bytes_max, segment_bytes: 64 << 10, ..StoreOptions::default() };
     let opened = store::open(disk, tables.clone(), options, lost, 5).unwrap();
     tables.acknowledge_rebuild().unwrap();
-    opened
+    (opened, tables)
 }
 
 fn key(number: u64) -> StoredKey {
@@ -135,4 +138,46 @@ fn an_emptied_log_directory_is_reported_and_new_writes_are_kept() {
     drop(opened);
     let opened = open(directory.path());
     assert_eq!(opened.reader.read(&key(0)), Found::Set(codec::encode(&set(0, 20))));
+}
+
+/// Leaves a log that is 300 times as long as the smallest memtable. All its writes have the same key, so that the
+/// runs of a replay overlap.
+fn write_long_log(directory: &Path) {
+    let (mut opened, _) = open_with(directory, 1 << 30);
+    (0..KEYS).for_each(|number| merge(&mut opened, number, 400, false));
+    opened.writer.commit().unwrap();
+    opened.writer.rotate();
+    opened.maintainer.flush().unwrap();
+    for time in 401..=700 {
+        merge(&mut opened, 0, time, false);
+    }
+    opened.writer.commit().unwrap();
+}
+
+#[test]
+fn a_replay_with_much_smaller_memtables_leaves_tables_that_open_again() {
+    let directory = tempfile::tempdir().unwrap();
+    write_long_log(directory.path());
+    for _ in 0..2 {
+        let (opened, tables) = open_with(directory.path(), 1);
+        assert_eq!(opened.report.damage, Vec::<String>::new());
+        assert_ne!(tables.pressure(), Pressure::Halt);
+        assert_eq!(opened.reader.read(&key(0)), Found::Set(codec::encode(&set(0, 700))));
+        assert_eq!(opened.reader.read(&key(1)), Found::Set(codec::encode(&set(1, 400))));
+    }
+}
+
+#[test]
+fn a_replay_adds_few_runs_to_tables_that_cannot_be_compacted() {
+    let directory = tempfile::tempdir().unwrap();
+    write_long_log(directory.path());
+    let files = || std::fs::read_dir(directory.path().join("tables/tables")).unwrap().flatten();
+    let flushed = files().next().unwrap().path();
+    let mut bytes = std::fs::read(&flushed).unwrap();
+    bytes[100] ^= 1;
+    std::fs::write(&flushed, bytes).unwrap();
+    let (opened, tables) = open_with(directory.path(), 1);
+    assert_eq!(tables.pressure(), Pressure::Halt);
+    assert!(files().count() < 60, "{} files", files().count());
+    assert_eq!(opened.reader.read(&key(0)), Found::Set(codec::encode(&set(0, 700))));
 }

@@ -18,7 +18,7 @@ use super::report::{OpenError, StoreReport};
 use super::scan::{ERAS_BEHIND_DAMAGE, scan};
 use super::{CHECKPOINT_FILE, CHECKPOINT_FORMAT, Checkpoint, CheckpointError, StoreOptions};
 use crate::disk::Disk;
-use crate::engine::{Change, Engine, EngineError, Sequence};
+use crate::engine::{Change, Engine, EngineError, Pressure, Sequence};
 use crate::layout::{HintKind, StoredKey};
 use crate::log::{LogOptions, Lost, RecoveredEntry, Recovery, Tail};
 use crate::small_file::{SmallFile, SmallFileError};
@@ -27,6 +27,9 @@ use crate::stored::Era;
 /// Maximum number of closed memtables that a start keeps in memory if the disk has no room for them. A running store
 /// refuses writes when half as many wait.
 const UNFLUSHED_MAX: usize = 8;
+
+/// Maximum number of rounds of compaction after one flush.
+const COMPACTIONS_MAX: usize = 64;
 
 /// The consequence of a loss of unknown extent, for the operator.
 const ALL_DISTRUSTED: &str =
@@ -266,8 +269,28 @@ impl<'a> Replay<'a> {
             // The checkpoint has the effects of exactly the records that the closed memtable ends with.
             self.closed.push(Checkpoint { sequence: closed, ..self.checkpoint.clone() });
             self.flush()?;
+            if self.unflushed == 0 {
+                self.compact();
+            }
         }
         Ok(())
+    }
+
+    /// Compacts the tables if they would stop a writer. No other thread does during a start, and the log may be many
+    /// times as long as a memtable: it may have been written with larger ones.
+    fn compact(&mut self) {
+        let is_due = || self.engine.pressure() == Pressure::Halt;
+        for _ in 0..COMPACTIONS_MAX {
+            // Damage or a full disk must not prevent the start. The running store deals with both.
+            if !is_due() || self.engine.compact().is_err() {
+                break;
+            }
+        }
+        // Each flush adds a run to those that cannot be compacted, and their number is limited. With memtables that
+        // double, a log of any length adds few. The store that wrote the log had the same data in memory.
+        if is_due() {
+            self.memory_bytes_max = self.memory_bytes_max.saturating_mul(2);
+        }
     }
 
     /// Flushes closed memtables. Up to [`UNFLUSHED_MAX`] of them may stay in memory if the disk is full: the store that

@@ -18,7 +18,7 @@ const SEALED_SLOW: usize = 3;
 const SEALED_HALT: usize = 4;
 /// Number of overlapping files in level 0 at which the writer should slow down.
 const RUNS_SLOW: usize = 20;
-/// Number of overlapping files in level 0 at which the writer must stop. With 256, lsm-tree cannot open the tree again.
+/// Number of overlapping files in level 0 at which the writer must stop.
 const RUNS_HALT: usize = 30;
 /// Maximum number of indexes that are pinned after a flush. Its own files are the newest, so they come first.
 const PINNED_BY_FLUSH_MAX: usize = 4;
@@ -155,10 +155,13 @@ impl Engine for Tables {
 
     fn pressure(&self) -> Pressure {
         let sealed = self.sealed_count.load(Ordering::Relaxed);
-        let runs = self.views.runs_count();
-        if sealed >= SEALED_HALT || runs >= RUNS_HALT {
+        let level = self.views.level_0();
+        if sealed >= SEALED_HALT || level.runs >= RUNS_HALT || self.strategy.is_full(level) {
             Pressure::Halt
-        } else if sealed >= SEALED_SLOW || runs >= RUNS_SLOW {
+        } else if sealed >= SEALED_SLOW
+            || level.runs >= RUNS_SLOW
+            || self.strategy.is_crowded(level)
+        {
             Pressure::Slow
         } else {
             Pressure::None
@@ -172,6 +175,12 @@ impl Engine for Tables {
 }
 
 impl Tables {
+    /// Whether the next compaction needs half of [`compaction_bytes`](super::TablesOptions::compaction_bytes) or more.
+    /// A few large values then fill the rest, so the writer should wait in proportion to what it writes.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.strategy.is_crowded(self.views.level_0())
+    }
+
     /// Notes the place of damage that a read has met, at this key or behind it.
     pub(super) fn note_damage(&self, error: &EngineError, key: &[u8]) {
         if let EngineError::Damaged(_) = error {

@@ -21,6 +21,11 @@ impl Failure {
         }
     }
 
+    /// Whether the system has refused a read or a write.
+    pub(super) fn is_io(&self) -> bool {
+        matches!(self, Self::Returned(lsm_tree::Error::Io(error)) if error.raw_os_error().is_some())
+    }
+
     /// The error of a call that only reads.
     pub(super) fn of_read(self) -> EngineError {
         match self {

@@ -9,6 +9,7 @@ use quoit_storage::engine::EngineSize;
 use super::TablesOptions;
 use super::key_filter::KeyFilter;
 use super::pinned::{BlockReader, PinnedIndex};
+use super::strategy::LevelZero;
 
 /// The files to which the oldest closed memtable was flushed.
 pub(super) struct Flushed {
@@ -24,8 +25,7 @@ pub(super) struct Files {
     pub(super) version: u64,
     /// Later files have this number or a greater one.
     pub(super) next_number: u64,
-    /// Number of runs in level 0.
-    pub(super) level_0_runs: usize,
+    pub(super) level_0: LevelZero,
     pub(super) size: EngineSize,
     /// The runs of all levels, the newest first. The files of a run have ascending ranges of keys.
     runs: Vec<Vec<TableFile>>,
@@ -83,7 +83,7 @@ impl Files {
         Self {
             version: version.id(),
             next_number: version.iter_tables().map(|table| table.id() + 1).max().unwrap_or(0),
-            level_0_runs: version.level(0).map_or(0, |level| level.run_count()),
+            level_0: LevelZero::of(tree),
             size: EngineSize {
                 disk_bytes: version.iter_levels().map(|level| level.size()).sum(),
                 keys_estimate: version.iter_tables().map(|table| table.metadata.item_count).sum(),

@@ -14,6 +14,7 @@ use super::files::Flushed;
 use super::key_filter::KeyFilter;
 use super::memtable::{Entry, Merged};
 use super::row_cache::FlushedRow;
+use super::version_file::RUNS_MAX;
 use super::view::Closed;
 use super::{COLLECT_ALL, NUMBERS_START, Tables};
 
@@ -25,6 +26,12 @@ const GROUP_BYTES: usize = 256 << 10;
 impl Tables {
     /// Writes the oldest closed memtable to new files, which take its place in the view.
     pub(super) fn flush_oldest(&self, oldest: Closed) -> Result<(), EngineError> {
+        // Only flushes add runs, one each, and they do not overlap.
+        if self.views.level_0().runs >= RUNS_MAX {
+            return Err(EngineError::Io(format!(
+                "level 0 has {RUNS_MAX} runs, and must be compacted before the next flush"
+            )));
+        }
         let Closed { memtable, last, bytes } = oldest;
         let (sorted, mut keys) = ([memtable.sorted()], KeyFilter::with_room(memtable.len()));
         let quiet = || self.quiet();

@@ -22,6 +22,7 @@ use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::record::Persisted;
+use super::version_file::{RUNS_SECTION, VersionFile, decode_levels};
 
 pub(super) const CURRENT_FILE: &str = "current";
 pub(super) const TABLES_FOLDER: &str = "tables";
@@ -51,8 +52,7 @@ pub(super) struct Contents {
     pub(super) version: u64,
     /// The numbers of the table files.
     pub(super) tables: Vec<u64>,
-    /// The xxh3-128 of each table file when it was written.
-    pub(super) checksums: Vec<u128>,
+    pub(super) file: VersionFile,
 }
 
 /// Why a tree must not be opened.
@@ -180,23 +180,15 @@ pub(super) fn read_version(directory: &Path, current: &Path) -> Result<Contents,
         newer if newer > LSM_FORMAT => return Err(Flaw::Newer(newer)),
         older => return Err(archive.flaw(&format!("has format {older}"))),
     }
-    let (tables, checksums) = read_tables(section("tables")?)?;
-    Ok(Contents { version, tables, checksums })
-}
-
-/// Reads the numbers and checksums of the tables.
-fn read_tables(mut fields: Fields<'_>) -> Result<(Vec<u64>, Vec<u128>), Flaw> {
-    let (mut tables, mut checksums) = (Vec::new(), Vec::new());
-    for _level in 0..fields.u8()? {
-        for _run in 0..fields.u8()? {
-            for _table in 0..fields.u32()? {
-                tables.push(fields.u64()?);
-                let (_kind, checksum, _first) = (fields.u8()?, fields.u128()?, fields.u64()?);
-                checksums.push(checksum);
-            }
-        }
-    }
-    Ok((tables, checksums))
+    let levels = decode_levels(section(RUNS_SECTION)?.0);
+    let levels = levels.ok_or_else(|| archive.flaw("has a malformed list of tables"))?;
+    let copy = |(name, start, length): &(Vec<u8>, u64, u64)| {
+        Some((name.clone(), bytes.get(*start as usize..(start + length) as usize)?.to_vec()))
+    };
+    let sections = archive.sections.iter().map(copy).collect::<Option<_>>();
+    let sections = sections.ok_or_else(|| archive.flaw("is cut short"))?;
+    let file = VersionFile { levels, sections };
+    Ok(Contents { version, tables: file.tables().map(|table| table.number).collect(), file })
 }
 
 /// A file of named sections, with a table of contents and its checksum at the end. lsm-tree uses this format for

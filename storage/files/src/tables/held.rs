@@ -109,11 +109,12 @@ impl Tables {
 }
 
 fn held_files(contents: &Contents, excised: &Excised) -> Vec<HeldFile> {
-    let named = contents.tables.iter().zip(&contents.checksums);
-    named
-        .map(|(number, checksum)| HeldFile {
-            name: format!("{TABLES_FOLDER}/{number}"),
-            checksum: excised.checksum(*number, *checksum),
+    contents
+        .file
+        .tables()
+        .map(|table| HeldFile {
+            name: format!("{TABLES_FOLDER}/{}", table.number),
+            checksum: excised.checksum(table.number, table.checksum),
         })
         .collect()
 }

@@ -10,6 +10,7 @@
 //! | `view`, `memtable`, `files` | what a get sees: unflushed changes, and the list of files |
 //! | `row_cache`, `key_filter`, `pinned` | rows, filters and indexes in memory, so that a get reads few blocks or none |
 //! | `open`, `guard`, `record` | opening: verify the files, then let lsm-tree open them |
+//! | `version_file`, `overflow` | the list of runs, and the repair of a tree with too many |
 //! | `reported`, `excision`, `blocks`, `excised` | damage: find it, cut out blocks, compute indexes anew |
 //! | `failure` | classify errors |
 //! | `strategy`, `leftovers`, `write_behind` | help for flushes and compactions |
@@ -80,6 +81,7 @@ mod leftovers;
 mod memtable;
 mod open;
 mod options;
+mod overflow;
 mod pinned;
 mod record;
 mod reported;
@@ -88,6 +90,7 @@ mod scan;
 mod strategy;
 #[cfg(test)]
 mod tests;
+mod version_file;
 mod view;
 mod write_behind;
 
@@ -216,7 +219,7 @@ impl Tables {
             active_bytes: AtomicU64::new(0),
             sealed_count: AtomicUsize::new(0),
             record: Mutex::new(record),
-            strategy: Strategy::new(options.memtable_bytes),
+            strategy: Strategy::new(options),
             compacted: AtomicU64::new(NO_VERSION),
             _lock: opened.lock,
         }

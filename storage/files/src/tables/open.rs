@@ -6,6 +6,7 @@
 //! - `.lock`: locked while the tables are open.
 //! - `.marker`: a tree exists, and its format.
 //! - `.opening`: hard links of the tree's files, until an open has succeeded.
+//! - `.compacting`: a copy of a tree with too many runs, while `overflow` repairs it.
 //! - `.condemned`: the next open must rebuild the tree, and the reason.
 //! - `.rebuilt`: the tree was rebuilt, and the caller has not acknowledged it. So a crash in between cannot make lost
 //!   keys look absent.
@@ -30,7 +31,7 @@ use lsm_tree::{
 use super::{
     Compression, OpenReport, Tables, TablesError, TablesOptions,
     guard::{self, CURRENT_FILE, Contents, Flaw, Inspection, TABLES_FOLDER, says_damage},
-    leftovers,
+    leftovers, overflow,
     record::{self, Marker, Persisted},
 };
 use crate::disk::remove_directory;
@@ -67,6 +68,10 @@ impl TreePaths {
 
     fn aside(&self, number: u32) -> PathBuf {
         self.beside(&format!(".damaged-{number}"))
+    }
+
+    pub(super) fn compacting(&self) -> PathBuf {
+        self.beside(".compacting")
     }
 
     pub(super) fn condemned(&self) -> PathBuf {
@@ -197,7 +202,13 @@ fn attempt(
     {
         return Ok(Attempt::Rebuild(reason));
     }
-    match guard::inspect(&paths.directory) {
+    let inspected = guard::inspect(&paths.directory).and_then(|inspected| match inspected {
+        Inspection::Sound(contents) => {
+            overflow::repair(paths, options, contents).map(Inspection::Sound)
+        }
+        Inspection::Absent | Inspection::Empty => Ok(inspected),
+    });
+    match inspected {
         Ok(Inspection::Absent | Inspection::Empty) if existed => {
             Ok(Attempt::Rebuild("the tables are gone".into()))
         }
@@ -239,7 +250,7 @@ fn open_sound(
 }
 
 /// Why lsm-tree did not open a tree.
-enum OpenFailure {
+pub(super) enum OpenFailure {
     /// The tree is damaged, for this reason.
     Damaged(String),
     /// The disk failed in a way that says nothing about the tree.
@@ -247,7 +258,7 @@ enum OpenFailure {
 }
 
 /// Opens a tree, and catches panics: lsm-tree asserts that metadata is right.
-fn open_contained(
+pub(super) fn open_contained(
     paths: &TreePaths,
     options: &TablesOptions,
     commits: &SequenceNumberCounter,
@@ -334,6 +345,7 @@ fn finish_open(paths: &TreePaths, marker: Marker) -> io::Result<()> {
         Marker::write(&paths.marker(), FORMAT)?;
     }
     record::remove(&paths.condemned())?;
+    remove_directory(&paths.compacting())?;
     for entry in fs::read_dir(&paths.directory)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().starts_with(".tmp") {

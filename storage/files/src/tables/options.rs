@@ -17,6 +17,8 @@ pub struct TablesOptions {
     pub row_cache_bytes: u64,
     /// Size at which the caller closes a memtable. The sizes of the levels depend on it.
     pub memtable_bytes: u64,
+    /// Memory for a compaction, which holds one block of each run. A block is as large as its largest value.
+    pub compaction_bytes: u64,
     /// Maximum number of open table files.
     pub open_files_max: usize,
     /// How blocks are compressed from level 2 on. May change between opens.
@@ -30,6 +32,7 @@ impl Default for TablesOptions {
             block_cache_bytes: 64 << 20,
             row_cache_bytes: 0,
             memtable_bytes: 64 << 20,
+            compaction_bytes: u64::MAX,
             open_files_max: 512,
             compression: Compression::Lz4,
         }

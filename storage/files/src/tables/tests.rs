@@ -25,6 +25,7 @@ mod excision;
 mod flush;
 mod gets;
 mod leftovers;
+mod runs;
 
 fn options() -> TablesOptions {
     TablesOptions { block_cache_bytes: 1 << 20, ..TablesOptions::default() }
@@ -367,11 +368,11 @@ fn after_a_round_without_work_the_next_compaction_waits_for_a_flush() {
             sequence += 1;
             flush_all(&tables);
         }
-        assert_eq!(tables.views.runs_count(), usize::from(LEVEL_0_RUNS));
+        assert_eq!(tables.views.level_0().runs, usize::from(LEVEL_0_RUNS));
         while tables.compacted.load(Ordering::Relaxed) != tables.views.version() {
             tables.compact().unwrap();
         }
-        assert_eq!(tables.views.runs_count(), 0);
+        assert_eq!(tables.views.level_0().runs, 0);
     }
 }
 
@@ -389,7 +390,7 @@ fn level_0_takes_twice_as_many_files_of_large_memtables_but_not_more_runs() {
             put(&tables, ["k", "l", "m"][files % files_per_run], "1", 1 + files as u64);
             flush_all(&tables);
             tables.compact().unwrap();
-            let is_merged = tables.views.runs_count() == 0;
+            let is_merged = tables.views.level_0().runs == 0;
             assert_eq!(is_merged, files == files_max, "{files} of {memtable_mib} MiB");
         }
     }

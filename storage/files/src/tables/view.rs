@@ -1,7 +1,7 @@
 //! Views: the memtables and files of one moment. So gets and inserts need not wait for lsm-tree's lock.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 use std::{mem, thread};
@@ -13,6 +13,7 @@ use quoit_storage::engine::{EngineSize, Sequence};
 use super::files::{Files, Flushed, TableFile};
 use super::leftovers::Reading;
 use super::memtable::{Entry, Memtable, SortedRuns};
+use super::strategy::LevelZero;
 
 /// Pause between two checks whether a replaced view is still in use.
 const LAST_USE_PAUSE: Duration = Duration::from_millis(1);
@@ -97,16 +98,23 @@ pub(super) struct Views {
     current: RwLock<Arc<View>>,
     /// Locked while the list of files is read and replaced, so that an older list never replaces a newer one.
     committing: Mutex<()>,
-    /// [`Files::level_0_runs`] of the current files, to read it without the lock.
+    /// [`Files::level_0`] of the current files, to read it without the lock.
     runs_count: AtomicUsize,
+    block_bytes: AtomicU64,
 }
 
 impl Views {
     pub(super) fn new(files: Files) -> Self {
         let (active, files) = (Arc::new(Memtable::first()), Arc::new(files));
-        let runs_count = AtomicUsize::new(files.level_0_runs);
+        let runs_count = AtomicUsize::new(files.level_0.runs);
+        let block_bytes = AtomicU64::new(files.level_0.block_bytes);
         let view = View { active, closed: Vec::new(), files, reading: Reading::default() };
-        Self { current: RwLock::new(Arc::new(view)), committing: Mutex::default(), runs_count }
+        Self {
+            current: RwLock::new(Arc::new(view)),
+            committing: Mutex::default(),
+            runs_count,
+            block_bytes,
+        }
     }
 
     pub(super) fn current(&self) -> Arc<View> {
@@ -140,9 +148,15 @@ impl Views {
         self.current().files.next_number
     }
 
-    /// Number of overlapping runs that wait for a compaction.
-    pub(super) fn runs_count(&self) -> usize {
-        self.runs_count.load(Ordering::Relaxed)
+    /// The overlapping runs that wait for a compaction.
+    pub(super) fn level_0(&self) -> LevelZero {
+        let runs = self.runs_count.load(Ordering::Relaxed);
+        LevelZero { runs, block_bytes: self.block_bytes.load(Ordering::Relaxed) }
+    }
+
+    fn note_level_0(&self, level: LevelZero) {
+        self.runs_count.store(level.runs, Ordering::Relaxed);
+        self.block_bytes.store(level.block_bytes, Ordering::Relaxed);
     }
 
     /// Pins the indexes of at most `count` files that lack one, the newest first. Slow: for a maintenance thread.
@@ -170,7 +184,7 @@ impl Views {
         }
         let flushed_count = usize::from(flushed.is_some());
         let files = Arc::new(self.current().files.renewed(tree, flushed));
-        self.runs_count.store(files.level_0_runs, Ordering::Relaxed);
+        self.note_level_0(files.level_0);
         let before = self.change(|view| {
             view.closed.drain(..flushed_count);
             view.files = files;
@@ -191,7 +205,7 @@ impl Views {
         let _committing = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
         let files = Arc::new(self.current().files.renewed(tree, None));
         let numbers = tree.current_version().iter_tables().map(|table| table.id()).collect();
-        self.runs_count.store(files.level_0_runs, Ordering::Relaxed);
+        self.note_level_0(files.level_0);
         let before = self.change(|view| {
             view.files = files;
             view.reading = Reading::default();
