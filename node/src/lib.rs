@@ -21,7 +21,7 @@ pub mod http;
 pub mod identity;
 pub mod log;
 pub mod manual;
-mod memory;
+pub mod memory;
 pub mod metrics;
 pub mod reload;
 pub mod restore;

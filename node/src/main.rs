@@ -243,6 +243,10 @@ fn serve(options: &ServeArguments) -> Result<(), Failure> {
     }
     let config = load_checked(&options.config)?;
     let log_level = quoit_node::log::start(&config.log).map_err(bad_input)?;
+    // The program may begin anew here, and a pipe cannot be read a second time.
+    if options.config.is_file() {
+        quoit_node::memory::fit_allocator_to(config.limits.memory.limit);
+    }
     // `quoit up` keeps this configuration in DIR/n1. The node's web page shows commands for DIR.
     let config_path = std::path::absolute(&options.config).map_err(not_done)?;
     if let Some(directory) = config_path.parent().and_then(Path::parent) {

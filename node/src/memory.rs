@@ -1,12 +1,47 @@
 //! The memory of this process, as the system counts it.
 
-/// Minimum of `limits.memory_mib` with which a node uses huge pages, in bytes.
-const HUGE_PAGES_LIMIT_MIN: u64 = 1 << 30;
+use std::ffi::OsStr;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+/// Minimum of `limits.memory_mib` with which a node uses huge pages and keeps freed memory, in bytes.
+const ROOMY_LIMIT_MIN: u64 = 1 << 30;
+/// The variable that tells the allocator for how many milliseconds it keeps freed memory.
+const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
+
+/// Makes the allocator return freed memory at once if the limit is small. The buffers of large values are freed faster
+/// than they are used again, and even those of a tenth of a second would not fit.
+///
+/// The allocator reads its settings before the program begins, and cannot be told later without unsafe code. So this
+/// function replaces the process by the same program with another environment. The process keeps its id and its
+/// standard streams. Call it before anything else is opened or started.
+pub fn fit_allocator_to(limit_bytes: Option<u64>) {
+    if !keeps_too_much(limit_bytes, std::env::var_os(PURGE_DELAY).as_deref()) {
+        return;
+    }
+    let mut arguments = std::env::args_os();
+    let error = match std::env::current_exe() {
+        Ok(program) => {
+            let called = arguments.next().unwrap_or_default();
+            Command::new(program).arg0(called).args(arguments).env(PURGE_DELAY, "0").exec()
+        }
+        Err(error) => error,
+    };
+    tracing::warn!(%error, "the node may exceed limits.memory_mib: set {PURGE_DELAY}=0 in its environment");
+}
+
+fn keeps_too_much(limit_bytes: Option<u64>, purge_delay: Option<&OsStr>) -> bool {
+    is_small(limit_bytes) && purge_delay.is_none_or(|delay| delay != "0")
+}
+
+fn is_small(limit_bytes: Option<u64>) -> bool {
+    limit_bytes.is_some_and(|bytes| bytes < ROOMY_LIMIT_MIN)
+}
 
 /// Turns transparent huge pages off for this process if its limit is small. A huge page counts with all of its 2 MiB
 /// while any part of it is in use. Under load, the unused parts add up to about 70 MiB.
 pub(crate) fn fit_pages_to(limit_bytes: Option<u64>) {
-    if limit_bytes.is_some_and(|bytes| bytes < HUGE_PAGES_LIMIT_MIN) {
+    if is_small(limit_bytes) {
         #[cfg(target_os = "linux")]
         if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
             tracing::warn!(%error, "cannot turn huge pages off; the node may exceed limits.memory_mib");
@@ -28,6 +63,16 @@ fn resident_in(status: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_node_with_a_small_limit_begins_anew_and_only_once() {
+        let delay = |text| Some(OsStr::new(text));
+        assert!(keeps_too_much(Some(160 << 20), delay("10000")));
+        assert!(keeps_too_much(Some(160 << 20), None));
+        assert!(!keeps_too_much(Some(160 << 20), delay("0")));
+        assert!(!keeps_too_much(Some(ROOMY_LIMIT_MIN), delay("10000")));
+        assert!(!keeps_too_much(None, delay("10000")));
+    }
 
     #[test]
     fn the_resident_memory_is_parsed_from_the_status_of_the_process() {

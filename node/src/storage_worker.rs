@@ -142,6 +142,7 @@ impl StorageWorker {
             waiting_bytes: waiting_bytes.clone(),
             clock: parts.clock,
             throttle: Throttle::default(),
+            tables: parts.tables.clone(),
             polling: polling.clone(),
             stopping: stopping.clone(),
         };

@@ -2,7 +2,8 @@
 //!
 //! The sum of all limits is below the setting, even if all queues and caches are full at the same time. The rest is
 //! for the program itself, for what the allocator keeps, and for the operations in flight, whose number
-//! `in_flight_max` limits.
+//! `in_flight_max` limits. Compactions need little memory unless values are large. Then they take the part that the
+//! queues leave unused, and writes are slowed down so that this is enough.
 
 use quoit_protocol::frame::{BODY_BYTES_MAX, HEADER_BYTES};
 
@@ -32,6 +33,8 @@ pub struct MemoryBounds {
     pub block_cache: u64,
     /// The cache of the dots that keys hold.
     pub heads: u64,
+    /// The blocks that a compaction holds, one of each run.
+    pub compaction: u64,
     /// Messages that wait for one receiver.
     pub queued: usize,
     /// Messages that wait for all receivers together.
@@ -52,6 +55,7 @@ impl MemoryBounds {
             memtable: 128 << 20,
             block_cache: 128 << 20,
             heads: 64 << 20,
+            compaction: u64::MAX,
             queued: 64 << 20,
             queued_total: 1 << 30,
             inbound: 64 << 20,
@@ -70,6 +74,7 @@ impl MemoryBounds {
             memtable: whole_mib(limit / 16 / TABLES_IN_MEMORY * 4).clamp(1 << 20, default.memtable),
             block_cache: whole_mib(limit / 16).max(1 << 20),
             heads: whole_mib(limit / 32).clamp(1 << 20, default.heads),
+            compaction: limit / 3,
             queued: share(32).min(default.queued),
             queued_total: share(16).min(default.queued_total),
             inbound: share(16).max(frame).min(default.inbound),

@@ -175,6 +175,7 @@ fn open_tables(
         block_cache_bytes: config.storage.block_cache_bytes,
         row_cache_bytes: config.storage.row_cache_bytes,
         memtable_bytes: config.storage.memtable_bytes,
+        compaction_bytes: config.limits.memory.compaction,
         ..TablesOptions::default()
     };
     let (tables, report) = Tables::open(&config.node.data_directory.join("tables"), options)?;

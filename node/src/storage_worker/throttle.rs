@@ -9,6 +9,15 @@ use quoit_storage::engine::Pressure;
 /// the writer has to stop.
 const DELAY: Duration = Duration::from_millis(1);
 
+/// Bytes of values for which a commit waits one [`DELAY`] while the next compaction is short of memory: 16 MiB a second.
+const PACED_BYTES: usize = 16 << 10;
+
+/// Delays a commit in proportion to the size of its values, as long as `is_needed` returns true. With one delay for
+/// each commit, a few large values would bring the tables to a stop, and later writes would be refused.
+pub(super) fn pace(bytes: usize, is_needed: impl Fn() -> bool) {
+    (0..bytes / PACED_BYTES).take_while(|_| is_needed()).for_each(|_| thread::sleep(DELAY));
+}
+
 /// Delays commits while the tables fall behind, and stops them for a limited time if the tables are too far
 /// behind. Refusing the writes at once would be worse: a short stall would fail all of them, and their
 /// outcome would be unknown if other replicas had stored them.
@@ -59,6 +68,16 @@ mod tests {
         throttle.wait(pressure, || true);
         assert_eq!(looks.get(), 20);
         assert!(!throttle.has_given_up);
+    }
+
+    #[test]
+    fn large_commits_are_delayed_by_their_size_and_only_while_that_is_needed() {
+        let looks = |bytes, needed_max| {
+            let looks = Cell::new(0);
+            pace(bytes, || looks.replace(looks.get() + 1) < needed_max);
+            looks.get()
+        };
+        assert_eq!([looks(100, 9), looks(3 * PACED_BYTES, 9), looks(1 << 30, 2)], [0, 3, 3]);
     }
 
     #[test]

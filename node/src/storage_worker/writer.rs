@@ -11,6 +11,7 @@ use bytes::Bytes;
 use quoit_core::Spent;
 use quoit_storage::engine::{Pressure, Sequence};
 use quoit_storage::store::{CommitError, Durability, Writer};
+use quoit_storage_files::tables::Tables;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::polling::Polling;
@@ -18,7 +19,7 @@ use super::requests::{
     Answered, Answers, Request, Requests, is_mutation, mutation_of, single_write_sent_at,
     us_between,
 };
-use super::throttle::Throttle;
+use super::throttle::{Throttle, pace};
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 
@@ -100,6 +101,7 @@ pub(super) struct WriterThread {
     pub(super) waiting_bytes: Arc<AtomicUsize>,
     pub(super) clock: Clock,
     pub(super) throttle: Throttle,
+    pub(super) tables: Arc<Tables>,
     pub(super) polling: Arc<Polling>,
     pub(super) stopping: Arc<AtomicBool>,
 }
@@ -167,7 +169,7 @@ impl WriterThread {
 
     /// Slows down or waits if the tables are behind. Only mutations are refused when the tables are behind,
     /// so a batch without mutations does not wait.
-    fn wait_for_tables(&mut self, batch: &Requests) {
+    fn wait_for_tables(&mut self, batch: &Requests, bytes: usize) {
         let mutations = batch.iter().filter(|request| is_mutation(&request.request));
         let Some(oldest) = mutations.map(|request| request.sent_at).min() else { return };
         if self.durability == Durability::Periodic && self.writer.pressure() == Pressure::Halt {
@@ -177,6 +179,11 @@ impl WriterThread {
         }
         let until = oldest.plus_ms(TABLES_PATIENCE_MS);
         let may_wait = || !self.stopping.load(Ordering::Relaxed) && self.clock.instant() < until;
+        pace(bytes, || {
+            self.tables.is_short_of_memory()
+                && self.writer.pressure() == Pressure::Slow
+                && may_wait()
+        });
         self.throttle.wait(|| self.writer.pressure(), may_wait);
     }
 
@@ -197,7 +204,7 @@ impl WriterThread {
     /// 4. Only then the final answers are sent. If the commit has failed, they say so, and nothing counts as
     ///    written.
     fn commit_batch(&mut self, batch: Requests, bytes: usize) {
-        self.wait_for_tables(&batch);
+        self.wait_for_tables(&batch, bytes);
         let count = batch.len();
         let mut prepared = Vec::new();
         let mut final_answers = Vec::with_capacity(count);
