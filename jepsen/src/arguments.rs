@@ -35,7 +35,7 @@ pub(crate) enum Command {
     All(AllArguments),
     Planted(PlantedArguments),
     Stories(StoriesArguments),
-    /// List the workloads, nemeses and models.
+    /// List the workloads, nemeses, models, and the stories that `all` plays.
     List,
     /// Check a history in a file: EDN, or JSON lines if the name ends with .jsonl.
     Check {
@@ -59,7 +59,7 @@ pub(crate) struct TestArguments {
     /// Duration of the test in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIME_MAX))]
     pub(crate) time: u64,
-    /// Number of nodes [default: 9 for grow-shrink, 3 for upgrade, 3 in each of several datacenters, otherwise 5].
+    /// Number of nodes [default: 9 for grow-shrink, 3 for upgrade and disk-hang, 3 in each of several datacenters, otherwise 5].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     pub(crate) nodes: Option<u16>,
     /// Number of datacenters, over which the nodes and the clients are divided.
@@ -98,6 +98,9 @@ pub(crate) struct AllArguments {
     /// Run only the first tests of the matrix, which find most bugs.
     #[arg(long, value_name = "COUNT")]
     pub(crate) first: Option<usize>,
+    /// Run only the tests in which members or datacenters change, datacenters are cut off, or a disk hangs.
+    #[arg(long)]
+    pub(crate) changes: bool,
     /// The `quoit` program of an earlier version. Without it no test upgrades nodes.
     #[arg(long, value_name = "PATH")]
     pub(crate) old: Option<PathBuf>,

@@ -85,6 +85,8 @@ fn list() {
     names::<Workload>("workloads");
     names::<Nemesis>("nemeses");
     names::<Model>("models");
+    println!("stories in `all`, as arguments of `test`:");
+    matrix::stories().for_each(|arguments| println!("  {arguments}"));
 }
 
 fn check(path: &Path, model: Model) -> Result<bool, Box<dyn Error>> {

@@ -4,6 +4,7 @@ use quoit_client::Level;
 
 use crate::arguments::TestArguments;
 use crate::nemesis::Nemesis;
+use crate::workload::Workload;
 
 /// Maximum number of datacenters: each should have three nodes.
 pub(crate) const DATACENTERS_MAX: u16 = 5;
@@ -37,8 +38,17 @@ impl Datacenters {
                 "--distance is the time between datacenters: add --datacenters 2".to_owned()
             );
         }
-        if count == 1 && *nemesis == Nemesis::DatacenterCut {
-            return Err("datacenter-cut needs several datacenters: add --datacenters 2".to_owned());
+        if count == 1 && (*nemesis == Nemesis::DatacenterCut || nemesis.changes_last_datacenter()) {
+            return Err(format!(
+                "{} needs several datacenters: add --datacenters 2",
+                nemesis.name()
+            ));
+        }
+        if nemesis.is_story() && matches!(workload, Workload::Session | Workload::Sloppy) {
+            let (nemesis, workload) = (nemesis.name(), workload.name());
+            return Err(format!(
+                "{nemesis} checks promises of quorums: choose another workload than {workload}"
+            ));
         }
         if *nemesis == Nemesis::DatacenterBurn {
             // Otherwise most of the voters could be lost.
@@ -90,6 +100,11 @@ impl Datacenters {
         at * usize::from(self.count) / usize::from(nodes)
     }
 
+    /// Number of nodes in all datacenters but the last, of this number of nodes.
+    pub(crate) fn nodes_before_last(self, nodes: u16) -> u16 {
+        (nodes * (self.count - 1)).div_ceil(self.count)
+    }
+
     /// The line that sets the distance in the section `[node]`. Empty with one datacenter: programs of earlier versions
     /// refuse the setting.
     pub(crate) fn distance_line(self) -> String {
@@ -135,6 +150,22 @@ mod tests {
     }
 
     #[test]
+    fn the_nodes_before_the_last_datacenter_are_those_of_all_others() {
+        for (count, nodes) in
+            (2..=DATACENTERS_MAX).flat_map(|count| (count..16).map(move |it| (count, it)))
+        {
+            let datacenters = Datacenters { count, distance_ms: 0 };
+            let is_before = |at: &u16| datacenters.of_node((*at).into(), nodes) + 1 < count.into();
+            let before = (0..nodes).filter(is_before).count();
+            assert_eq!(
+                usize::from(datacenters.nodes_before_last(nodes)),
+                before,
+                "{count}, {nodes}"
+            );
+        }
+    }
+
+    #[test]
     fn arguments_that_contradict_each_other_are_refused() {
         let both = "insert --datacenters 2 --nemesis datacenter-cut --levels local-quorum";
         assert_eq!(datacenters(both), Ok(Datacenters { count: 2, distance_ms: DISTANCE_MS }));
@@ -148,6 +179,8 @@ mod tests {
                 "choose another level",
             ),
             ("set --datacenters 3 --nodes 2", "choose more --nodes"),
+            ("cas --nemesis datacenter-join", "add --datacenters 2"),
+            ("session --datacenters 2 --nemesis datacenter-loss", "another workload"),
             ("set --levels one", "choose local-quorum"),
             ("cas --levels quorum", "choose local-quorum"),
         ] {

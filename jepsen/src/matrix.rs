@@ -24,6 +24,9 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Register, Nemesis::Members),
     (Workload::Set, Nemesis::Upgrade),
     (Workload::Insert, Nemesis::DatacenterCut),
+    (Workload::Cas, Nemesis::DatacenterJoin),
+    (Workload::Latest, Nemesis::DatacenterLoss),
+    (Workload::Cas, Nemesis::DiskHang),
     (Workload::Lock, Nemesis::Mix),
     (Workload::Insert, Nemesis::Corrupt),
     (Workload::Sloppy, Nemesis::Partition),
@@ -47,6 +50,9 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Set, Nemesis::Kill),
     (Workload::Insert, Nemesis::GrowShrink),
     (Workload::Set, Nemesis::DatacenterBurn),
+    (Workload::Latest, Nemesis::DatacenterJoin),
+    (Workload::Cas, Nemesis::DatacenterLoss),
+    (Workload::Latest, Nemesis::DiskHang),
     (Workload::Scan, Nemesis::DiskFull),
     (Workload::Append, Nemesis::Partition),
     (Workload::Latest, Nemesis::Mix),
@@ -73,6 +79,11 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Scan, Nemesis::Members),
     (Workload::Sloppy, Nemesis::Members),
     (Workload::Append, Nemesis::Members),
+    (Workload::Add, Nemesis::DatacenterJoin),
+    (Workload::Insert, Nemesis::DatacenterJoin),
+    (Workload::Add, Nemesis::DatacenterLoss),
+    (Workload::Insert, Nemesis::DatacenterLoss),
+    (Workload::Add, Nemesis::DiskHang),
     (Workload::Append, Nemesis::None),
 ];
 /// Estimated time for starting and checking a test, until it has been measured.
@@ -91,7 +102,7 @@ pub(crate) fn run(
     seed: u64,
     arguments: &AllArguments,
 ) -> Result<bool, Box<dyn Error>> {
-    let AllArguments { first, old, common, .. } = arguments;
+    let AllArguments { first, changes, old, common, .. } = arguments;
     let began = Instant::now();
     let has_root = common.network == NetworkKind::Namespaces;
     let volatile_disks = Disk::check();
@@ -108,6 +119,7 @@ pub(crate) fn run(
         .copied()
         .filter(|(_, nemesis)| is_possible(nemesis.disks()))
         .filter(|(_, nemesis)| *nemesis != Nemesis::Upgrade || old.is_some())
+        .filter(|(_, nemesis)| !changes || is_about_changes(*nemesis))
         .take(first.unwrap_or(MATRIX.len()))
         .collect();
     let mut overhead = OVERHEAD;
@@ -122,7 +134,7 @@ pub(crate) fn run(
         let own = share.saturating_sub(overhead).max(TIME_MIN);
         if left < own {
             not_run += 1;
-            lines.push(format!("{name:24} {NOT_RUN}"));
+            lines.push(format!("{name:26} {NOT_RUN}"));
             continue;
         }
         println!(
@@ -132,16 +144,11 @@ pub(crate) fn run(
         );
         let started = Instant::now();
         let seed = seed.wrapping_add(at as u64);
-        let extra_arguments = match (nemesis, old) {
-            (Nemesis::Upgrade, Some(old)) => {
-                vec!["--old".to_owned(), old.to_string_lossy().into_owned()]
-            }
-            (Nemesis::DatacenterCut, _) => {
-                ["--datacenters", "2", "--levels", "local-quorum"].map(str::to_owned).to_vec()
-            }
-            (Nemesis::DatacenterBurn, _) => ["--datacenters", "3"].map(str::to_owned).to_vec(),
-            _ => Vec::new(),
-        };
+        let mut extra_arguments =
+            placing(*workload, *nemesis).iter().map(|it| it.to_string()).collect::<Vec<_>>();
+        if let (Nemesis::Upgrade, Some(old)) = (nemesis, old) {
+            extra_arguments.extend(["--old".to_owned(), old.to_string_lossy().into_owned()]);
+        }
         let code = run_test(*workload, *nemesis, own, seed, common, &extra_arguments)?;
         let took = started.elapsed();
         overhead = (overhead + took.saturating_sub(own)) / 2;
@@ -152,7 +159,7 @@ pub(crate) fn run(
         };
         valid &= code != Some(1);
         not_run += usize::from(!matches!(code, Some(0 | 1)));
-        lines.push(format!("{name:24} seed {seed:<12} {:4} s  {word}", took.as_secs()));
+        lines.push(format!("{name:26} seed {seed:<12} {:4} s  {word}", took.as_secs()));
     }
     println!("\n{}", lines.join("\n"));
     println!("{} tests in {} s", tests.len(), began.elapsed().as_secs());
@@ -160,6 +167,33 @@ pub(crate) fn run(
         0 => Ok(valid),
         _ if !valid => Ok(false),
         count => Err(format!("{count} of {} tests were not run", tests.len()).into()),
+    }
+}
+
+/// The arguments of `test` for each story of the matrix.
+pub(crate) fn stories() -> impl Iterator<Item = String> {
+    MATRIX.iter().filter(|(_, nemesis)| nemesis.is_story()).map(|(workload, nemesis)| {
+        let chosen = ["--nemesis", &nemesis.name(), "--workload", workload.name()].join(" ");
+        [&[&*chosen], placing(*workload, *nemesis)].concat().join(" ")
+    })
+}
+
+/// Whether `all --changes` has this nemesis.
+fn is_about_changes(nemesis: Nemesis) -> bool {
+    nemesis.changes_members() || nemesis.is_story() || nemesis == Nemesis::DatacenterCut
+}
+
+/// The arguments for the datacenters and the levels of a test.
+fn placing(workload: Workload, nemesis: Nemesis) -> &'static [&'static str] {
+    // Each story is played with two datacenters and with three, for `register` tables and for `latest` ones.
+    match nemesis {
+        Nemesis::DatacenterCut => &["--datacenters", "2", "--levels", "local-quorum"],
+        Nemesis::DatacenterBurn => &["--datacenters", "3"],
+        Nemesis::DatacenterJoin | Nemesis::DatacenterLoss => match workload {
+            Workload::Add | Workload::Insert => &["--datacenters", "3"],
+            _ => &["--datacenters", "2"],
+        },
+        _ => &[],
     }
 }
 
@@ -190,4 +224,32 @@ pub(crate) fn run_test(
         command.args(["--plant", plant]);
     }
     Ok(command.status()?.code())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Parser, ValueEnum};
+    use quoit_client::ConflictPolicy;
+
+    use super::*;
+    use crate::arguments::{Arguments, Command};
+    use crate::datacenters::Datacenters;
+
+    #[test]
+    fn each_story_is_played_with_register_tables_and_with_latest_ones() {
+        let played: Vec<_> = stories()
+            .map(|line| {
+                let parsed = Arguments::try_parse_from(format!("j test {line}").split(' '));
+                let Command::Test(test) = parsed.expect(&line).command else { panic!("{line}") };
+                Datacenters::of(&test).expect(&line);
+                (test.nemesis, test.workload.table().policy)
+            })
+            .collect();
+        for story in Nemesis::value_variants().iter().filter(|nemesis| nemesis.is_story()) {
+            assert!(is_about_changes(*story));
+            for policy in [ConflictPolicy::Register, ConflictPolicy::Latest] {
+                assert!(played.contains(&(*story, policy)), "{story:?}, {policy:?}");
+            }
+        }
+    }
 }

@@ -69,6 +69,15 @@ impl TestOptions {
         self.levels == Some(Level::LocalQuorum)
     }
 
+    fn initial_members(&self) -> u16 {
+        self.nemesis.initial_members(self.nodes, self.datacenters)
+    }
+
+    /// Number of datacenters in which clients work: the first ones.
+    fn client_datacenters(&self) -> usize {
+        usize::from(self.datacenters.count) - usize::from(self.nemesis.changes_last_datacenter())
+    }
+
     /// Whether all requests must succeed, because the faults concern no node that a request needs.
     fn fails_no_request(&self) -> bool {
         let is_served_nearby = self.nemesis == Nemesis::DatacenterCut && self.are_levels_local();
@@ -97,7 +106,7 @@ pub(crate) async fn run(
 ) -> Result<TestRun, ClusterError> {
     let mut cluster = Cluster::prepare(&ClusterOptions {
         nodes: options.nodes,
-        initial_members: options.nemesis.initial_members(options.nodes),
+        initial_members: options.initial_members(),
         datacenters: options.datacenters,
         network: options.network,
         program: options.program.clone(),
@@ -128,11 +137,8 @@ pub(crate) async fn run(
     let mut random = Rng::with_seed(options.seed ^ 0x6e65_6d65);
     let until = Instant::now() + options.time;
     let (mut interrupted, mut has_found) = (false, false);
-    let survives_loss = options.workload.survives_loss();
     let disturbed = tokio::select! {
-        end = nemesis::run(
-            options.nemesis, survives_loss, &mut cluster, &client, until, &recorder, &mut random,
-        ) => end,
+        end = nemesis::run(options, &mut cluster, &client, until, &recorder, &mut random) => end,
         _ = interrupt.wait_for(|stop| *stop) => { interrupted = true; Ok(()) }
         () = wait_for_anomaly(options, &recorder) => { has_found = true; Ok(()) }
     };
@@ -167,7 +173,7 @@ async fn wait_for_anomaly(options: &TestOptions, recorder: &Recorder) {
 
 async fn make_table(client: &Client, options: &TestOptions) -> Result<(), ClusterError> {
     let table = options.workload.table();
-    let members = options.nemesis.initial_members(options.nodes);
+    let members = options.initial_members();
     let replication = table.replication.min(u8::try_from(members).unwrap_or(u8::MAX));
     let (read_level, write_level) = match options.levels {
         Some(level) => (level, level),
@@ -201,7 +207,7 @@ async fn start_workers(
     recorder: &Recorder,
     stopping: &watch::Receiver<bool>,
 ) -> Result<JoinSet<()>, ClusterError> {
-    let datacenters = usize::from(options.datacenters.count);
+    let datacenters = options.client_datacenters();
     let mut tables = Vec::new();
     for at in 0..CLIENTS.max(datacenters).min(options.concurrency.into()) {
         let client = cluster.client_in(at % datacenters).await?;
@@ -336,7 +342,9 @@ async fn read_everything(
     let deadline = Instant::now() + FINAL_TIMEOUT;
     let keys = plan.keys_used();
     let mut tables = vec![table_of(client, options).await?];
-    for datacenter in options.datacenters.all().skip(1) {
+    let (places, inside) = (cluster.places(), cluster.inside());
+    let has_members = |datacenter: &usize| inside.iter().any(|at| places[*at] == *datacenter);
+    for datacenter in options.datacenters.all().skip(1).filter(has_members) {
         tables.push(table_of(&cluster.client_in(datacenter).await?, options).await?);
     }
     let mut reads = JoinSet::new();

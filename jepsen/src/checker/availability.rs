@@ -1,20 +1,31 @@
-//! Availability: in a test whose faults no client may notice, every request succeeds.
+//! Availability: while no client may notice the faults, every request succeeds. The nemesis marks these times in the
+//! history.
 
 use super::keyed::REPLICA_READ;
 use super::verdict::{Anomaly, Verdict};
-use crate::history::{Call, Kind};
+use super::{AVAILABLE, EXCUSED, FINAL};
+use crate::history::{Call, Kind, Operation, Process};
 
-/// Reports the requests that began at lines of this range, and failed or have an unknown outcome.
-pub(super) fn check(calls: &[Call<'_>], lines: &std::ops::Range<usize>, verdict: &mut Verdict) {
-    let are_in_range = |call: &&Call<'_>| lines.contains(&call.began());
-    for call in calls.iter().filter(are_in_range).filter(|call| call.invoke.f != REPLICA_READ) {
+/// Reports the requests that had to succeed, and failed or have an unknown outcome.
+pub(super) fn check(calls: &[Call<'_>], history: &[Operation], verdict: &mut Verdict) {
+    let is_mark = |line: &&Operation| {
+        line.process == Process::Nemesis && [AVAILABLE, EXCUSED, FINAL].contains(&&*line.f)
+    };
+    let marks: Vec<&Operation> = history.iter().filter(is_mark).collect();
+    let mut demanded = 0;
+    for call in calls.iter().filter(|call| call.invoke.f != REPLICA_READ) {
         // A request without a completion was still in progress when the history ended.
-        let Some(completion) = call.completion.filter(|completion| completion.kind != Kind::Ok)
-        else {
+        let Some(completion) = call.completion else { continue };
+        let (before, after) = marks.split_at(marks.partition_point(|it| it.index < call.began()));
+        let mut during = after.iter().take_while(|mark| mark.index < completion.index);
+        if before.last().is_none_or(|mark| mark.f != AVAILABLE)
+            || during.any(|mark| mark.f == EXCUSED)
+        {
             continue;
-        };
+        }
+        demanded += 1;
         // A false condition is an answer.
-        if call.found().is_some() {
+        if completion.kind == Kind::Ok || call.found().is_some() {
             continue;
         }
         let error = completion.error.as_deref().unwrap_or("no reason is known");
@@ -22,9 +33,12 @@ pub(super) fn check(calls: &[Call<'_>], lines: &std::ops::Range<usize>, verdict:
             name: "request failed",
             is_allowed: false,
             key: call.invoke.value.as_pair().map_or(0, |(key, _)| key),
-            message: format!("every request must succeed in this test: {error}"),
+            message: format!("every request must succeed at this time: {error}"),
             operations: call.lines(),
         });
+    }
+    if marks.iter().any(|mark| mark.f == AVAILABLE) {
+        verdict.notes.push(format!("{demanded} requests had to succeed"));
     }
 }
 
@@ -48,5 +62,23 @@ mod tests {
         assert!(found(Model::Register, refused).iter().all(|(name, _)| *name != failed));
         let later = format!("nemesis info available\nnemesis info final{failing}");
         assert_eq!(found(Model::Set, &later), []);
+    }
+
+    #[test]
+    fn only_requests_that_overlap_an_excused_time_may_fail() {
+        let history = "nemesis info available
+            0 invoke add 1
+            0 fail add 1
+            0 invoke add 2
+            nemesis info excused
+            0 fail add 2
+            0 invoke add 3
+            nemesis info available
+            0 fail add 3
+            0 invoke add 4
+            nemesis info available
+            0 fail add 4";
+        let failed = "request failed";
+        assert_eq!(found(Model::Set, history), [(failed, vec![1, 2]), (failed, vec![9, 11])]);
     }
 }

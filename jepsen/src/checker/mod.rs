@@ -23,8 +23,10 @@ pub(crate) use self::verdict::{Anomaly, Verdict};
 /// Name of the nemesis operation after which no fault is active any more and every key is read once
 /// more.
 pub(crate) const FINAL: &str = "final";
-/// Name of the nemesis operation from which on no request may fail, until [`FINAL`].
+/// Name of the nemesis operation from which on no request may fail, until [`EXCUSED`] or [`FINAL`].
 pub(crate) const AVAILABLE: &str = "available";
+/// Name of the nemesis operation from which on requests may fail again, also those that are in progress.
+pub(crate) const EXCUSED: &str = "excused";
 
 /// The consistency model that a history is checked against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -84,7 +86,7 @@ pub(crate) fn check(model: Model, history: &[Operation]) -> Result<Verdict, Hist
             Model::Append => append::check(key, &calls, &mut verdict)?,
         }
     }
-    availability::check(&calls, &(line_of(AVAILABLE)..final_from), &mut verdict);
+    availability::check(&calls, history, &mut verdict);
     convergence::check(&calls, &mut verdict)?;
     if verdict.never_read > 0 {
         let count = verdict.never_read;

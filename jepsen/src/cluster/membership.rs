@@ -115,11 +115,20 @@ impl Cluster {
         self.run_until_done(&["join", &name]).await
     }
 
-    /// Stages that a member leaves.
-    pub(crate) async fn let_leave(&mut self, at: usize) -> Result<(), ClusterError> {
-        self.run_until_done(&["leave", &self.nodes[at].id().to_string()]).await?;
-        self.nodes[at].standing = Standing::Leaving;
+    /// Stages that members leave.
+    pub(crate) async fn let_leave(&mut self, some: &[usize]) -> Result<(), ClusterError> {
+        let names = self.names(some);
+        let mut arguments = vec!["leave"];
+        arguments.extend(names.iter().map(String::as_str));
+        self.run_until_done(&arguments).await?;
+        for at in some {
+            self.nodes[*at].standing = Standing::Leaving;
+        }
         Ok(())
+    }
+
+    fn names(&self, some: &[usize]) -> Vec<String> {
+        some.iter().map(|at| self.nodes[*at].id().to_string()).collect()
     }
 
     /// Stages that a new node takes the place of a member, which runs or is off for good.
@@ -141,7 +150,7 @@ impl Cluster {
 
     /// Stages the removal of nodes that are off for good.
     pub(crate) async fn remove(&mut self, some: &[usize]) -> Result<(), ClusterError> {
-        let names: Vec<String> = some.iter().map(|at| self.nodes[*at].id().to_string()).collect();
+        let names = self.names(some);
         let mut arguments = vec!["remove"];
         arguments.extend(names.iter().map(String::as_str));
         // The command is refused until the other members have noticed that the nodes are down.
@@ -150,6 +159,27 @@ impl Cluster {
             self.nodes[*at].standing = Standing::Removed;
         }
         Ok(())
+    }
+
+    /// Stages the removal of nodes that are off for good, and without which the voters have no majority.
+    pub(crate) async fn recover_without(&mut self, some: &[usize]) -> Result<(), ClusterError> {
+        self.run_until_done(&["recover", "--lost", &self.names(some).join(","), "--yes"]).await?;
+        for at in some {
+            self.nodes[*at].standing = Standing::Removed;
+        }
+        Ok(())
+    }
+
+    /// The nodes that decide about members and tables. No fault may be active.
+    pub(crate) async fn voters(&self, client: &Client) -> Result<Vec<NodeId>, ClusterError> {
+        let began = Instant::now();
+        while began.elapsed() < CHANGE_TIMEOUT {
+            match self.agreed_record(client).await {
+                Some(record) => return Ok(record.voters),
+                None => sleep(POLL).await,
+            }
+        }
+        Err(self.not_ready(CHANGE_TIMEOUT, "the members have different records".to_owned()))
     }
 
     /// Starts the plan for all staged changes. In a sloppy table, a dead node alone may have some writes, and the

@@ -3,6 +3,7 @@
 use fastrand::Rng;
 
 use crate::cluster::{DiskKind, MEMBERS_MIN};
+use crate::datacenters::Datacenters;
 
 /// One kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +44,9 @@ pub(super) enum Fault {
     ChangeMembers,
     GrowAndShrink,
     BurnDatacenter,
+    JoinDatacenter,
+    LoseDatacenter,
+    HangDisk,
     Upgrade,
     Leap,
 }
@@ -62,6 +66,11 @@ pub(crate) enum Nemesis {
     DatacenterCut,
     /// All nodes of one datacenter are lost for good and removed, and new ones join there (with --datacenters 3).
     DatacenterBurn,
+    /// The last datacenter joins, leaves and joins again, and no request may fail (with --datacenters).
+    DatacenterJoin,
+    /// The last datacenter is lost for good and removed. Requests must go on if their level allows that (with
+    /// --datacenters).
+    DatacenterLoss,
     /// Nodes lose a part of the packets that are sent to them.
     Loss,
     /// Packets on some links, or in one direction only, take 5 to 600 ms and keep their order.
@@ -100,6 +109,8 @@ pub(crate) enum Nemesis {
     FailFsync,
     /// A part of the reads and writes on one node's disk fails.
     DiskErrors,
+    /// Syncs (fsync) of one node do not return for 20 s or more. Requests must go on, and the node must report it.
+    DiskHang,
     /// The power of one, some or all nodes is cut, which loses what they had not synced.
     PowerCut,
     /// The power of one node is cut while its syncs are slow, and is back at once.
@@ -169,6 +180,9 @@ impl Nemesis {
             | Self::PartitionOneWay
             | Self::DatacenterCut
             | Self::DatacenterBurn
+            | Self::DatacenterJoin
+            | Self::DatacenterLoss
+            | Self::DiskHang
             | Self::Loss
             | Self::Hints
             | Self::Kill
@@ -203,6 +217,7 @@ impl Nemesis {
             Self::SlowFsync
             | Self::FailFsync
             | Self::DiskErrors
+            | Self::DiskHang
             | Self::PowerCut
             | Self::PowerBlink
             | Self::Mix => DiskKind::Volatile,
@@ -211,8 +226,9 @@ impl Nemesis {
     }
 
     /// Number of nodes that are members from the start, of this number of nodes. The others join later.
-    pub(crate) fn initial_members(self, nodes: u16) -> u16 {
+    pub(crate) fn initial_members(self, nodes: u16, datacenters: Datacenters) -> u16 {
         match self {
+            Self::DatacenterJoin => datacenters.nodes_before_last(nodes),
             Self::Members | Self::GrowShrink => nodes.min(MEMBERS_MIN),
             _ => nodes,
         }
@@ -221,20 +237,31 @@ impl Nemesis {
     /// Whether nodes join and leave.
     pub(crate) fn changes_members(self) -> bool {
         matches!(self, Self::Members | Self::GrowShrink | Self::DatacenterBurn)
+            || self.changes_last_datacenter()
+    }
+
+    /// Whether the last datacenter comes and goes. No client works there then.
+    pub(crate) fn changes_last_datacenter(self) -> bool {
+        matches!(self, Self::DatacenterJoin | Self::DatacenterLoss)
+    }
+
+    /// Whether this nemesis tells a story: it says in the history when requests must succeed.
+    pub(crate) fn is_story(self) -> bool {
+        self.changes_last_datacenter() || self == Self::DiskHang
     }
 
     /// Number of nodes unless the command line has one.
     pub(crate) fn default_nodes(self) -> u16 {
         match self {
             Self::GrowShrink => 9,
-            Self::Upgrade => 3,
+            Self::Upgrade | Self::DiskHang => 3,
             _ => 5,
         }
     }
 
-    /// Whether all requests must succeed, because no client may notice what happens to the nodes.
+    /// Whether all requests must succeed, but for the times that a story excuses.
     pub(crate) fn fails_no_request(self) -> bool {
-        self == Self::Upgrade
+        self == Self::Upgrade || self.is_story()
     }
 
     /// Interval of anti-entropy between the replicas, in seconds; 0 turns it off.
@@ -260,6 +287,9 @@ impl Nemesis {
             Self::PartitionOneWay => one(&[Fault::PartitionOneWay]),
             Self::DatacenterCut => one(&[Fault::CutDatacenter]),
             Self::DatacenterBurn => one(&[Fault::BurnDatacenter]),
+            Self::DatacenterJoin => one(&[Fault::JoinDatacenter]),
+            Self::DatacenterLoss => one(&[Fault::LoseDatacenter]),
+            Self::DiskHang => one(&[Fault::HangDisk]),
             Self::Loss => one(&[Fault::Loss]),
             Self::Delay => one(&[Fault::Delay]),
             Self::Reorder => one(&[Fault::Reorder]),
@@ -322,6 +352,9 @@ impl Fault {
                 | Self::ChangeMembers
                 | Self::GrowAndShrink
                 | Self::BurnDatacenter
+                | Self::JoinDatacenter
+                | Self::LoseDatacenter
+                | Self::HangDisk
                 | Self::Upgrade
                 | Self::Leap
         )

@@ -70,7 +70,7 @@ impl Change {
                 format!("{} joins", cluster.nodes[new].id())
             }
             Self::Leave(old) => {
-                cluster.let_leave(old).await?;
+                cluster.let_leave(&[old]).await?;
                 format!("{} leaves", cluster.nodes[old].id())
             }
             Self::Replace(old, new) => {
@@ -183,7 +183,7 @@ pub(super) async fn grow_and_shrink(
     random.shuffle(&mut members);
     let leaving = members.split_off(members.len().min(MEMBERS_MIN.into()));
     for old in leaving {
-        cluster.let_leave(old).await?;
+        cluster.let_leave(&[old]).await?;
     }
     let shrinkage = format!("from {most} to {} members", members.len());
     move_and_kill(cluster, client, &shrinkage, recorder, random).await?;

@@ -4,7 +4,9 @@
 mod age;
 mod catalog;
 mod clock;
+mod datacenters;
 mod disk;
+mod hang;
 mod members;
 mod packets;
 mod partition;
@@ -18,12 +20,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use fastrand::Rng;
-use quoit_client::Client;
+use quoit_client::{Client, Level};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cluster::{Cluster, ClusterError, DiskFaults, LOSS_PERCENT_MAX};
 use crate::recorder::Recorder;
 use crate::relay::Counts;
+use crate::runner::TestOptions;
 
 use self::catalog::Fault;
 pub(crate) use self::catalog::Nemesis;
@@ -42,6 +45,9 @@ const HOLD_SHORT_MS: std::ops::Range<u64> = 1_000..3_000;
 /// Minimum age of a disk copy when it is restored. A node may not recognise a copy as older if it is
 /// restored within ten seconds, and the product does not promise that it does (`node/docs/promises.md`).
 const COPY_AGE_MIN: Duration = Duration::from_secs(20);
+/// Time that nodes and clients get to notice that other nodes are lost, or that a disk hangs. Requests may fail
+/// meanwhile.
+const NOTICE: Duration = Duration::from_secs(12);
 
 /// What the nemesis remembers from one fault to the next.
 #[derive(Debug)]
@@ -55,18 +61,17 @@ struct State {
     strobes: Vec<clock::Strobe>,
     /// Whether acknowledged writes survive the loss of one node.
     survives_loss: bool,
+    /// The level of all requests.
+    level: Level,
 }
 
 /// Causes and heals faults until `until`. No fault is active when this returns `Ok`. A sequence that has
 /// begun is played to its end.
 ///
-/// `survives_loss`: whether acknowledged writes survive the loss of one node.
-///
 /// # Errors
 /// [`ClusterError`] if a fault cannot be caused, or the cluster does not recover from one.
 pub(crate) async fn run(
-    nemesis: Nemesis,
-    survives_loss: bool,
+    options: &TestOptions,
     cluster: &mut Cluster,
     client: &Client,
     until: Instant,
@@ -75,7 +80,9 @@ pub(crate) async fn run(
 ) -> Result<(), ClusterError> {
     let mut relayed = Counts::default();
     let victim = random.usize(..cluster.nodes.len());
-    let mut state = State { victim, copy: None, strobes: Vec::new(), survives_loss };
+    let (nemesis, survives_loss) = (options.nemesis, options.workload.survives_loss());
+    let level = options.levels.unwrap_or(Level::Quorum);
+    let mut state = State { victim, copy: None, strobes: Vec::new(), survives_loss, level };
     loop {
         let gap = Duration::from_millis(random.u64(GAP_MS));
         sleep_until((Instant::now() + gap).min(until)).await;
@@ -129,9 +136,13 @@ async fn hold(
 ) -> Result<(), ClusterError> {
     let hold = match faults {
         [Fault::LastCopyWiped | Fault::LastCopyDamaged] => HOLD_LONG_MS,
-        [Fault::Blink | Fault::GrowAndShrink | Fault::BurnDatacenter | Fault::Upgrade] => {
-            HOLD_SHORT_MS
-        }
+        [
+            Fault::Blink
+            | Fault::GrowAndShrink
+            | Fault::BurnDatacenter
+            | Fault::HangDisk
+            | Fault::Upgrade,
+        ] => HOLD_SHORT_MS,
         _ => HOLD_MS,
     };
     let time = Duration::from_millis(random.u64(hold));
@@ -246,6 +257,9 @@ async fn begin(
             let datacenter = random.usize(cluster.datacenters.all());
             members::burn_datacenter(cluster, client, datacenter, recorder).await?
         }
+        Fault::JoinDatacenter => datacenters::join(cluster, client, recorder, random).await?,
+        Fault::LoseDatacenter => datacenters::lose(cluster, client, state.level, recorder).await?,
+        Fault::HangDisk => hang::hang(cluster, client, one, state.level, recorder, random).await?,
         Fault::Upgrade => upgrade::upgrade_in_turn(cluster, client, recorder).await?,
         Fault::Leap => age::leap(cluster, client, state.victim, recorder, random).await?,
     })

@@ -41,7 +41,7 @@ impl FileSystem {
 
     fn sync(&self, what: Synced, reply: ReplyEmpty) {
         let mut state = self.shared.lock();
-        let delay = state.faults.sync_delay_max;
+        let delay = state.faults.sync_delay_max.or(state.faults.hangs.then_some(Duration::ZERO));
         let Some(delay) = delay.filter(|_| state.waiting < WAITING_MAX) else {
             return answer(state.sync(what), reply);
         };
@@ -56,8 +56,8 @@ impl FileSystem {
     }
 }
 
-/// Waits until `until` or until the delay is switched off, and then syncs. Fails if the power was cut in
-/// the meantime.
+/// Waits until `until` or until the delay is switched off, and as long as the disk hangs. Then syncs. Fails
+/// if the power was cut in the meantime.
 fn sync_late(shared: &Shared, what: Synced, until: Instant) -> Result<(), Errno> {
     let mut state = shared.lock();
     let cuts = state.cuts;
@@ -68,6 +68,9 @@ fn sync_late(shared: &Shared, what: Synced, until: Instant) -> Result<(), Errno>
         }
         let waited = shared.changed.wait_timeout(state, left);
         state = waited.unwrap_or_else(std::sync::PoisonError::into_inner).0;
+    }
+    while state.cuts == cuts && state.faults.hangs {
+        state = shared.changed.wait(state).unwrap_or_else(std::sync::PoisonError::into_inner);
     }
     state.waiting -= 1;
     if state.cuts == cuts { state.sync(what) } else { Err(Errno::EIO) }

@@ -12,6 +12,8 @@ use super::tree::Tree;
 pub(crate) struct DiskFaults {
     /// Maximum delay of a sync; each delay is random.
     pub(crate) sync_delay_max: Option<Duration>,
+    /// Whether syncs wait until this fault ends.
+    pub(crate) hangs: bool,
     /// Number of syncs that will fail.
     pub(crate) syncs_to_fail: u32,
     /// Number of reads and writes that fail, of 1,000.
