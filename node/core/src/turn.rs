@@ -252,7 +252,9 @@ impl Turn<'_> {
 
     /// Whether the node is this one or connected to it.
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
-        node == self.own() || self.shared.liveness.is_connected(node)
+        // A member that was declared dead may be connected, but no move copies what it acknowledges.
+        let is_dead = || self.shared.consensus.current().is_some_and(|it| it.is_dead(node));
+        node == self.own() || (self.shared.liveness.is_connected(node) && !is_dead())
     }
 
     /// Draws a new dot for a write in a virtual node. `stands_in_for` is the primary in whose place this node

@@ -76,8 +76,10 @@ impl Writer {
             return Err(older(closed, greatest));
         }
         let values = if with_values { self.all_values(key, &held.set)? } else { Some(Vec::new()) };
+        let is_complete =
+            !held.is_incomplete || (!held.is_marked && self.has_kept_states(key, learns));
         let promised = match values {
-            Some(values) if !held.is_incomplete => Promised { set: held.encoded, values, floor },
+            Some(values) if is_complete => Promised { set: held.encoded, values, floor },
             Some(values) if learns && !held.is_marked => {
                 Promised { set: held.encoded, values, floor: HybridTime::ZERO }
             }
@@ -155,7 +157,8 @@ impl Writer {
         self.sync_next();
         self.batch.accepting.push(self.options.vnodes.vnode_of(key.token()));
         let vnodes = self.pending_vnodes();
-        let is_distrusted = vnodes.trusted_from(key, Some(replication)) > Era(0);
+        let is_distrusted = vnodes.trusted_from(key, Some(replication)) > Era(0)
+            && !self.has_kept_states(key, learns);
         // The accepted state is all that there is under the key, so it ends the key's own mark. But a replica that has
         // lost its data has lost its promises too. There the key counts only together with its virtual node.
         let before = if is_distrusted {
@@ -174,6 +177,12 @@ impl Writer {
         };
         let encoded = self.put(key.clone(), replication, &before, new_state);
         if is_distrusted && !learns { Err(MutationOutcome::Incomplete) } else { Ok(encoded) }
+    }
+
+    /// Whether the key's virtual node has all its states although it is distrusted (see `runs`). A learner has never had
+    /// all of them.
+    fn has_kept_states(&self, key: &StoredKey, learns: bool) -> bool {
+        !learns && self.pending_vnodes().has_only_lost_power(key)
     }
 
     /// Reserves a key for the coordinator whose state it holds under `ballot`, if the coordinator asks for it.

@@ -287,8 +287,7 @@ impl NodeCore {
     pub(super) fn coordination_problem(&self) -> Option<Failure> {
         let shared = &self.shared;
         if !shared.continuity.is_confirmed() {
-            let reason = "this replica is still checking whether it has lost data";
-            return Some(not_done(FailureCode::NotServing, reason));
+            return Some(not_done(FailureCode::NotServing, shared.continuity.refusal()));
         }
         let problem = shared.clock_problem.as_ref().or(shared.storage_problem.as_ref());
         problem.map(|problem| not_done(FailureCode::NotServing, problem.clone()))

@@ -21,6 +21,11 @@ impl RegisterOperation {
             Ok(present) => present,
             Err(failure) => return self.refuse_all(&failure, turn),
         };
+        let is_rebuild = |it: &WaitingRequest| matches!(it.request.task, RegisterTask::Rebuild);
+        let tally = match self.requests.iter().all(is_rebuild) {
+            true => turn.rebuild_tally(routing.vnode, tally),
+            false => tally,
+        };
         let own = turn.own();
         if !tally.old_list().any(|node| node == own) {
             let reason = "the owners of the key have changed: ask for the cluster record";
