@@ -33,11 +33,13 @@ mod changes;
 mod datacenters;
 mod draft;
 mod groups;
+mod numbers;
 mod planner;
 mod recovery;
 mod running;
 mod seating;
 mod separate;
+mod staging;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +48,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::changes::{MOVES_PER_CHANGE_MAX, Rejected, apply};
 pub use self::draft::widen;
+pub use self::numbers::changed_without_number;
 pub use self::planner::plan;
 pub use self::recovery::{recover, recover_accepted};
 pub use self::running::{Closing, RunningMove, apply_valid};

@@ -21,8 +21,10 @@ mod placement;
 mod quorum;
 mod record;
 mod registers;
+mod spelling;
 mod table;
 mod token;
+mod unmet;
 
 use std::fmt;
 
@@ -41,11 +43,13 @@ pub use quorum::{Quorum, QuorumError, QuorumPart};
 pub use record::{
     ClusterRecord, JointLists, Preference, REPLICAS_MAX, RecordError, VOTERS_MAX, voter_count,
 };
+pub use spelling::{Misspelling, check_spelling};
 pub use table::{
     ConflictPolicy, DefaultTtl, ParsePolicyError, Table, TableAlteration, TableId, TableOptions,
     TableOptionsError,
 };
 pub use token::{RingKey, Token, VnodeCount, VnodeCountError, VnodeIndex};
+pub use unmet::UnmetLevel;
 
 /// The version of the cluster record. Epoch 0 is the list of initial members in the configuration, and epoch 1 is the
 /// first record that was decided.

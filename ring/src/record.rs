@@ -8,6 +8,8 @@
 //! a key. A row then has owners in each of them, and a table uses the first N of each datacenter. In all other clusters,
 //! datacenters play no role for the replicas of a key.
 
+mod clients;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -105,6 +107,13 @@ pub struct RecordError(pub &'static str);
 impl ClusterRecord {
     /// Checks everything that the other methods rely on. Call it for each record from a disk or a peer.
     pub fn check(&self) -> Result<(), RecordError> {
+        // A small datacenter may go on alone, with fewer members than a table's N. The cluster had as many before.
+        let separate = self.layout.as_ref().filter(|layout| layout.is_separate);
+        let replicas_max = self.members.len() + separate.map_or(0, |layout| layout.former.len());
+        self.check_with(|table| table.is_well_formed() && table.check(replicas_max).is_ok())
+    }
+
+    fn check_with(&self, is_valid: impl Fn(&Table) -> bool) -> Result<(), RecordError> {
         let wrong = |what| Err(RecordError(what));
         if self.members.is_empty() || self.members.len() > usize::from(u16::MAX) {
             return wrong("it has no members or too many");
@@ -132,7 +141,7 @@ impl ClusterRecord {
         {
             return wrong("its tables are not in order");
         }
-        if !self.tables.iter().all(|table| table.is_valid(self.members.len())) {
+        if !self.tables.iter().all(is_valid) {
             return wrong("a table's options are out of range");
         }
         let names: BTreeSet<&str> = self.tables.iter().map(|table| table.name.as_str()).collect();

@@ -260,12 +260,12 @@ impl Table {
         self.options_for_all().check(&self.name, members)
     }
 
-    /// Whether the table is possible in a cluster with this number of members.
-    pub(crate) fn is_valid(&self, members: usize) -> bool {
+    /// Whether the replicas of the table's keys can be computed.
+    pub(crate) fn is_well_formed(&self) -> bool {
         let mut numbers = self.datacenters.iter().map(|(_, replicas)| *replicas);
         numbers.all(|replicas| (1..PLACEMENT_MIN).contains(&replicas))
             && self.datacenters.is_sorted_by(|a, b| a.0 < b.0)
-            && self.check(members).is_ok()
+            && self.options.replication > 0
     }
 
     /// The options with the greatest number of replicas in place of the name of a placement. Programs that do not know

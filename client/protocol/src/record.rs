@@ -45,26 +45,11 @@ impl From<ClusterRecord> for SharedRecord {
     fn from(record: ClusterRecord) -> Self {
         let encoded = match record.layout {
             None => rmp_serde::to_vec(&record),
-            Some(_) => rmp_serde::to_vec(&for_clients(&record)),
+            Some(_) => rmp_serde::to_vec(&record.for_clients()),
         };
         let encoded = encoded.expect("plain data always encodes into memory");
         Self { record: Arc::new(record), encoded: encoded.into() }
     }
-}
-
-/// The record without its layout. If datacenters count separately, each table gets its number of replicas in each of
-/// them.
-fn for_clients(record: &ClusterRecord) -> ClusterRecord {
-    let mut shown = ClusterRecord { layout: None, ..record.clone() };
-    if record.is_separate() {
-        let datacenters = record.datacenters();
-        for table in &mut shown.tables {
-            let numbers =
-                datacenters.iter().map(|name| ((*name).to_owned(), table.replicas_in(name)));
-            table.datacenters = numbers.collect();
-        }
-    }
-    shown
 }
 
 impl Deref for SharedRecord {
@@ -208,6 +193,28 @@ pub(crate) mod tests {
             assert!(row.iter().take(3).all(in_first));
         }
         assert_eq!(record.primaries(VnodeIndex(0), 128).count(), 4);
+    }
+
+    #[test]
+    fn released_clients_accept_the_record_after_the_datacenter_with_most_replicas_has_left() {
+        for members in [3, 2] {
+            let mut record = separate_record();
+            record.members.retain(|member| member.zone.datacenter == "dc0");
+            record.members.truncate(members);
+            record.layout.as_mut().expect("it has one").former = [1, 3, 5].map(NodeId).to_vec();
+            record.owners = vec![(0..).take(members).collect(); 8];
+            record.voters = vec![record.members[0].id];
+            record.tables[0].options.replication = 3;
+            record.tables[1].options.write_level = quoit_ring::Level::Three;
+            assert_eq!(record.check(), Ok(()));
+
+            let shared = SharedRecord::from(record.clone());
+            let released: ReleasedRecord = decode(&shared.encoded).expect("a record");
+            assert!(released.has_valid_tables());
+            let read: ClusterRecord = decode(&shared.encoded).expect("a record");
+            assert_eq!((read.check(), read.needs_version_7()), (Ok(()), false));
+            assert_eq!(read, record.for_clients());
+        }
     }
 
     #[test]

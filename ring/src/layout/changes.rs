@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::draft::{Draft, index_of, insert};
+use super::numbers::changed_without_number;
 use super::{Change, MEMBERS_MAX, Move, MoveKind, Plan, PlannedMove, Staged};
 use crate::assignment::RackRule;
 use crate::{
-    ClusterRecord, ConfigurationNumber, Member, NodeId, REPLICAS_MAX, RecordError, VOTERS_MAX,
-    VnodeIndex,
+    ClusterRecord, ConfigurationNumber, Member, Misspelling, NodeId, REPLICAS_MAX, RecordError,
+    UnmetLevel, VOTERS_MAX, VnodeIndex,
 };
 
 /// Maximum number of joint configurations that one [`Change::Enter`] begins or one [`Change::Finish`] ends. It limits
@@ -62,12 +63,22 @@ pub enum Rejected {
         /// Number of owners there that the tables use in each virtual node, at least 1.
         needed: usize,
     },
-    /// Datacenters count separately, and the member's replicas belong to its present one.
+    /// A table would have fewer replicas than one of its default levels asks for.
     #[error(
-        "{0} cannot change its datacenter, because datacenters count separately: let another node join there, and {0} \
-         leave"
+        "the level {level} of table {table} asks for more replicas than the {replicas} that would stay: choose other \
+         levels first, for example with `quoit tables alter {table} --r quorum --w quorum`",
+        table = .0.table, replicas = .0.replicas, level = .0.level
+    )]
+    UnmetLevel(UnmetLevel),
+    /// The member's replicas belong to its present datacenter.
+    #[error(
+        "{0} cannot change its datacenter, because its replicas belong to the present one: name this datacenter in \
+         the zone, or let another node join in the other one, and {0} leave"
     )]
     OtherDatacenter(NodeId),
+    /// A node would join a new datacenter whose name is probably a typing error.
+    #[error(transparent)]
+    Misspelling(#[from] Misspelling),
     /// Positions of replicas have 8 bits in messages.
     #[error(
         "a key would have {0} replicas in all datacenters together, but at most {max} are possible: choose a lower N",
@@ -125,6 +136,12 @@ pub enum Rejected {
     /// A member without seats may have joined a moment ago, or be about to leave.
     #[error("{0} cannot vote, because it owns no virtual node: choose a member that owns some")]
     VoterWithoutSeat(NodeId),
+    /// The change would break invariant 9. Only a bug leads to this.
+    #[error(
+        "the change would give virtual node {0} other replicas without a move, which could lose data: report this as \
+         a bug"
+    )]
+    ReplicasWithoutNumber(VnodeIndex),
     /// Epochs or configuration numbers would overflow.
     #[error("the cluster record has used up its numbers: copy the data into a new cluster")]
     NumbersExhausted,
@@ -153,7 +170,12 @@ pub fn apply(record: &ClusterRecord, change: &Change) -> Result<ClusterRecord, R
         Change::Depart(node) => draft.depart(*node)?,
         Change::Voters(voters) => draft.choose_voters(voters)?,
     }
-    draft.into_record()
+    let next = draft.into_record()?;
+    // No assertion: an operator's request would stop every node that it is sent to.
+    match changed_without_number(record, &next) {
+        Some(vnode) => Err(Rejected::ReplicasWithoutNumber(vnode)),
+        None => Ok(next),
+    }
 }
 
 impl Draft {
@@ -169,11 +191,11 @@ impl Draft {
         match self.check_staged(&self.layout.staged) {
             // After a recovery, several members may be missing. Each new host stages its own join, so there must be a
             // first one. The plan needs all of them.
-            Err(Rejected::TooFewMembers { .. } | Rejected::DatacenterTooSmall { .. })
-                if !staged.iter().any(lets_go) =>
-            {
-                Ok(())
-            }
+            Err(
+                Rejected::TooFewMembers { .. }
+                | Rejected::DatacenterTooSmall { .. }
+                | Rejected::UnmetLevel(_),
+            ) if !staged.iter().any(lets_go) => Ok(()),
             checked => checked,
         }
     }

@@ -1,10 +1,10 @@
 //! The next cluster record while a change is applied: staged changes, and indexes of members that others shift.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::datacenters::adds_datacenter;
 use super::separate::{moved_rows, widen_datacenters};
-use super::{Layout, MEMBERS_MAX, Move, Rejected, Staged};
+use super::{Layout, Move, Rejected, Staged};
 use crate::{ClusterRecord, Epoch, Member, NodeId, REPLICAS_MAX, VnodeIndex};
 
 /// The next version of a record, and apart from it the layout, which the first membership change creates.
@@ -36,54 +36,6 @@ impl Draft {
         let record = ClusterRecord { layout: Some(self.layout), ..self.record };
         record.check()?;
         Ok(record)
-    }
-
-    /// Checks that the staged changes are possible together, in this record.
-    pub(super) fn check_staged(&self, staged: &[Staged]) -> Result<(), Rejected> {
-        let mut leaving: BTreeSet<NodeId> =
-            self.layout.leaving.iter().chain(&self.layout.dead).copied().collect();
-        let mut members = self.record.members.len();
-        for change in staged {
-            let node = change.node();
-            let is_member = self.record.member(node).is_some();
-            match change {
-                Staged::Join(_) if self.layout.former.binary_search(&node).is_ok() => {
-                    return Err(Rejected::FormerMember(node));
-                }
-                Staged::Join(_) if is_member => return Err(Rejected::AlreadyMember(node)),
-                Staged::Join(Member { capacity: 0, .. }) | Staged::Set { capacity: 0, .. } => {
-                    return Err(Rejected::NoCapacity(node));
-                }
-                Staged::Join(_) => members += 1,
-                _ if !is_member => return Err(Rejected::NotMember(node)),
-                Staged::Remove(_) if self.layout.is_dead(node) => {
-                    return Err(Rejected::AlreadyLeaving(node));
-                }
-                // A member that was to leave may die before it has left.
-                Staged::Remove(_) => {
-                    leaving.insert(node);
-                }
-                _ if self.layout.is_leaving(node) => return Err(Rejected::AlreadyLeaving(node)),
-                Staged::Leave(_) => {
-                    leaving.insert(node);
-                }
-                Staged::Set { zone, .. } => {
-                    let is_near = self.record.datacenter(node) == Some(zone.datacenter.as_str());
-                    if self.layout.is_separate && !is_near {
-                        return Err(Rejected::OtherDatacenter(node));
-                    }
-                }
-            }
-        }
-        if members > MEMBERS_MAX {
-            return Err(Rejected::TooManyMembers(members));
-        }
-        let staying = members - leaving.len();
-        let needed = self.record.replication_max().map_or(1, usize::from);
-        if staying < needed {
-            return Err(Rejected::TooFewMembers { staying, needed });
-        }
-        self.check_datacenters(staged, &leaving)
     }
 
     /// Performs the staged changes. The owners stay the same; but if fewer members stay than a row has seats, the last

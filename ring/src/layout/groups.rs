@@ -2,11 +2,11 @@
 //!
 //! A seat moves only within its group. So the owners of each group are planned and checked on their own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use super::Rejected;
 use super::draft::Draft;
-use super::{Rejected, Staged};
-use crate::{Member, NodeId, Table};
+use crate::{Member, Table};
 
 /// Members that may replace each other.
 pub(super) struct Group {
@@ -103,38 +103,10 @@ impl Draft {
         members.iter().map(|member| used[member.zone.datacenter.as_str()]).collect()
     }
 
-    fn seats_used_in(&self, datacenter: &str) -> usize {
+    /// Number of seats that the tables use in a datacenter that has enough members.
+    pub(super) fn seats_used_in(&self, datacenter: &str) -> usize {
         let replicas = |table: &Table| usize::from(table.replicas_in(datacenter));
         self.record.tables.iter().map(replicas).max().unwrap_or(0)
-    }
-
-    /// Checks that each datacenter keeps enough members or none, if datacenters count separately. `leaving` has all members that
-    /// are to leave, also by the staged changes.
-    pub(super) fn check_datacenters(
-        &self,
-        staged: &[Staged],
-        leaving: &BTreeSet<NodeId>,
-    ) -> Result<(), Rejected> {
-        if !self.layout.is_separate {
-            return Ok(());
-        }
-        let joining = staged.iter().filter_map(|change| match change {
-            Staged::Join(member) => Some(member),
-            Staged::Leave(_) | Staged::Remove(_) | Staged::Set { .. } => None,
-        });
-        let members: Vec<&Member> = self.record.members.iter().chain(joining).collect();
-        for datacenter in self.record.datacenters() {
-            let is_near = |member: &Member| member.zone.datacenter == datacenter;
-            let present = self.group(is_near).present;
-            let stays = |member: &&&Member| is_near(member) && !leaving.contains(&member.id);
-            let staying = members.iter().filter(stays).count();
-            let needed = self.seats_used_in(datacenter).max(1).min(present);
-            if (1..needed).contains(&staying) {
-                let datacenter = datacenter.to_owned();
-                return Err(Rejected::DatacenterTooSmall { datacenter, staying, needed });
-            }
-        }
-        Ok(())
     }
 
     /// Removes the last seats of groups that have fewer members than seats. No table uses these seats, because each group

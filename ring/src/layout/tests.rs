@@ -490,4 +490,5 @@ mod properties;
 mod recovery;
 mod running;
 mod separate;
+mod staging;
 mod voters;

@@ -13,7 +13,7 @@
 use serde::ser::{SerializeMap, SerializeStruct};
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::{ConflictPolicy, PLACEMENT_MIN, Table, TableId, TableOptions};
+use super::{ConflictPolicy, Table, TableId, TableOptions};
 
 /// A table as it is decoded.
 #[derive(Deserialize)]
@@ -60,8 +60,7 @@ impl Serialize for Table {
         }
         let policy = if is_register { ConflictPolicy::Latest } else { options.policy };
         let known_to_all = TableOptions { policy, ..self.options_for_all() };
-        let placement = Some(options.replication).filter(|name| *name >= PLACEMENT_MIN);
-        let placement = placement.filter(|_| has_datacenters);
+        let placement = Some(options.replication).filter(|name| *name != self.replicas_max());
         let further = [is_register, has_datacenters, placement.is_some()];
         let further = further.into_iter().filter(|is_present| *is_present).count();
         let mut fields = serializer.serialize_map(Some(4 + further))?;

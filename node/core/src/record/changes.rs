@@ -327,6 +327,7 @@ impl<O> PendingChange<O> {
                 // The rows of owners may be too short for the table's replicas.
                 next = widen(&next, replication)
                     .map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;
+                check_replicas(&next, next.tables.last().expect("just added"))?;
             }
             Meaning::Drop { table, .. } | Meaning::Alter { table, .. }
                 if *table >= record.table_id_next =>
@@ -410,10 +411,13 @@ fn altered(
         return Err(ChangeResult::Done);
     }
     let altered = table.altered(options);
-    check_table(&altered, record.members.len(), record.is_separate())?;
+    // A small datacenter that goes on alone may have fewer members than N.
+    let members = record.members.len().max(table.replicas_max().into());
+    check_table(&altered, members, record.is_separate())?;
     // The table may have got its present levels before datacenters counted separately.
     if alteration.read_level.is_some() || alteration.write_level.is_some() {
         check_levels(&altered.options, record.is_separate())?;
+        check_replicas(record, &altered)?;
     }
     Ok(altered)
 }
@@ -422,6 +426,12 @@ fn altered(
 fn check_table(table: &Table, members: usize, is_separate: bool) -> Result<(), ChangeResult> {
     let replicas_max = if is_separate { members.min(REPLICAS_MAX) } else { members };
     table.check(replicas_max).map_err(|error| ChangeResult::Invalid(error.to_string()))
+}
+
+/// Checks that the keys of a table have as many replicas as its levels ask for.
+fn check_replicas(record: &ClusterRecord, table: &Table) -> Result<(), ChangeResult> {
+    let refusal = |unmet| ChangeResult::Invalid(format!("{unmet}: choose lower levels, or quorum"));
+    record.check_levels(table).map_err(refusal)
 }
 
 /// Checks that a `register` table does not promise other levels than it has.
@@ -560,5 +570,23 @@ mod tests {
         let missing = again("new", &[("dc1", 3)]);
         let Err(ChangeResult::Invalid(text)) = missing else { panic!("{missing:?}") };
         assert!(text.contains("dc2 is missing"), "{text}");
+    }
+
+    #[test]
+    fn no_table_gets_a_level_that_asks_for_more_replicas_than_stay() {
+        let is_refused = |result: Result<_, ChangeResult>| matches!(result, Err(ChangeResult::Invalid(text)) if text.contains("more replicas than the 1"));
+        let numbers = [("dc1", 3), ("dc2", 1)];
+        let record = create("t", &numbers).next_record(&separate_record());
+        let mut record = record.expect("a valid change").expect("a new table");
+        let two = TableAlteration { write_level: Some(Level::Two), ..TableAlteration::default() };
+        assert!(altered(&record, &record.tables[0], &two).is_ok());
+
+        record.layout.as_mut().expect("it has one").leaving = (1..=3).map(NodeId).collect();
+        assert!(is_refused(altered(&record, &record.tables[0], &two).map(drop)));
+        let mut other = create("other", &numbers);
+        if let Meaning::Create { options, .. } = &mut other.meaning {
+            options.read_level = Level::Two;
+        }
+        assert!(is_refused(other.next_record(&record).map(drop)));
     }
 }

@@ -8,7 +8,7 @@ use super::*;
 
 /// The record after these changes were staged, and their plan was started.
 #[track_caller]
-fn planned(record: &ClusterRecord, staged: Vec<Staged>) -> ClusterRecord {
+pub(super) fn planned(record: &ClusterRecord, staged: Vec<Staged>) -> ClusterRecord {
     let staged = after(record, &Change::Stage(staged));
     let plan = plan(&staged, &layout(&staged).staged).expect("possible changes");
     after(&staged, &Change::Apply(plan))
@@ -26,7 +26,7 @@ fn entered(record: &ClusterRecord, it: PlannedMove) -> Result<ClusterRecord, Rej
 }
 
 /// Finishes the next move of a virtual node. `None` if there is none.
-fn step(record: &ClusterRecord, vnode: u32) -> Option<ClusterRecord> {
+pub(super) fn step(record: &ClusterRecord, vnode: u32) -> Option<ClusterRecord> {
     let moves = moves_of(record, vnode);
     let next = moves.iter().find(|it| record.is_next(it.vnode, it.seat));
     let Some(next) = next else {
@@ -38,7 +38,7 @@ fn step(record: &ClusterRecord, vnode: u32) -> Option<ClusterRecord> {
 }
 
 /// The record once all moves have finished.
-fn finished(mut record: ClusterRecord) -> ClusterRecord {
+pub(super) fn finished(mut record: ClusterRecord) -> ClusterRecord {
     for vnode in 0..record.vnodes.get() {
         while let Some(next) = step(&record, vnode) {
             record = next;
@@ -47,7 +47,7 @@ fn finished(mut record: ClusterRecord) -> ClusterRecord {
     record
 }
 
-fn join_in(id: u64, datacenter: &str) -> Staged {
+pub(super) fn join_in(id: u64, datacenter: &str) -> Staged {
     Staged::Join(member_in(id, datacenter, id))
 }
 
@@ -91,9 +91,6 @@ fn datacenters_that_were_one_unit_before_stay_one() {
     let mut record = cluster();
     record.members[2].zone.datacenter = "d2".to_owned();
     assert!(!planned(&record, vec![join_in(4, "d3")]).is_separate());
-    let zone = member_in(3, "d2", 3).zone;
-    let renamed = planned(&cluster(), vec![Staged::Set { node: NodeId(3), capacity: 1, zone }]);
-    assert!(!renamed.is_separate());
     assert!(!planned(&cluster(), vec![join(4, 4)]).is_separate());
 }
 
