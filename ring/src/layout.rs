@@ -54,7 +54,7 @@ pub use self::recovery::{recover, recover_accepted};
 pub use self::running::{Closing, RunningMove, apply_valid};
 pub(crate) use self::separate::moved_row;
 pub use self::separate::{planned_owners, rows_after, separated};
-pub use self::voters::choose_voters;
+pub use self::voters::{choose_voters, dominant_datacenter};
 use crate::table::PLACEMENT_MIN;
 use crate::{
     ClusterRecord, ConfigurationNumber, Epoch, Member, NodeId, REPLICAS_MAX, RecordError,

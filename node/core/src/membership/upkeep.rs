@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::layout::{Change, Layout, choose_voters};
+use quoit_ring::layout::{Change, Layout, choose_voters, dominant_datacenter};
 use quoit_ring::{ClusterRecord, NodeId};
 
 use crate::time::Instant;
@@ -18,6 +18,8 @@ const LEARNER_LOST_MS: u64 = 2_000;
 const TURN_MS: u64 = 300;
 /// Number of voters below which a cluster goes only if it has too few members, or if a voter is dead.
 const VOTERS_WANTED: usize = 3;
+/// The oldest peer protocol whose nodes accept a record with fewer members than a table's N.
+const FEW_MEMBERS_SINCE: u16 = 7;
 
 /// What this node has seen of the other members' moves.
 #[derive(Debug, Default)]
@@ -50,7 +52,10 @@ impl Upkeep {
         let is_clear = !shared.has_leftovers
             && shared.hints.all_queues().is_empty()
             && !shared.hints.has_unsaved();
-        self.changes(&view, is_clear, turn.instant())
+        let mut changes = self.changes(&view, is_clear, turn.instant());
+        let is_upgraded = |node| node == own || shared.liveness.speaks(node, FEW_MEMBERS_SINCE);
+        view.keep_members_for_older_nodes(&mut changes, is_upgraded);
+        changes
     }
 
     fn changes(
@@ -124,7 +129,8 @@ impl<F: Fn(NodeId) -> bool> View<'_, F> {
     }
 
     /// Other voters, if one is dead, or if more members can vote. After a plan also if one is to leave or owns nothing
-    /// any more. While a plan runs, more voters are chosen only if there is a single one.
+    /// any more, or if one of three or more datacenters has a majority. While a plan runs, more voters are chosen only if
+    /// there is a single one.
     ///
     /// The others must be able to lose as many voters as the present ones. A cluster can live without a dead voter, and
     /// a voter that is to leave can wait until enough others are up. A single voter that lost its disk would end all
@@ -138,35 +144,49 @@ impl<F: Fn(NodeId) -> bool> View<'_, F> {
         }
         let all = choose_voters(self.record, |_| true);
         let count = all.len();
-        let (spare, chosen) = self.best_voters(all)?;
         let mut spare_wanted = self.spare(present).unwrap_or(0);
         if !has_moves {
             // The members that stay may be too few to lose as many.
             spare_wanted = spare_wanted.min(count / 2);
         }
-        let is_as_safe =
-            spare >= spare_wanted && chosen.len() >= present.len().min(count).min(VOTERS_WANTED);
+        let count_wanted = present.len().min(count).min(VOTERS_WANTED);
+        let chosen = self.best_voters(all, spare_wanted, count_wanted)?;
         let is_done = |voter: &NodeId| {
             self.layout.is_leaving(*voter) || self.record.owned_vnodes(*voter) == 0
         };
         let is_any_gone = is_any_dead || (!has_moves && present.iter().any(is_done));
-        (is_as_safe && (is_any_gone || chosen.len() > present.len()))
-            .then_some(Change::Voters(chosen))
+        // While a small datacenter is away, the others could provide more voters. These would have to go again afterwards.
+        let is_better =
+            (self.is_spread(&chosen), chosen.len()) > (self.is_spread(present), present.len());
+        (is_any_gone || is_better).then_some(Change::Voters(chosen))
     }
 
-    /// Chooses the voters of which the most may fail now before no majority is left. Returns that number and the voters.
+    /// Whether the voters can do without any one datacenter, as far as the cluster allows that.
+    fn is_spread(&self, voters: &[NodeId]) -> bool {
+        dominant_datacenter(self.record, voters).is_none()
+    }
+
+    /// Chooses at least `count_min` voters of which at least `spare_min` may fail now before no majority is left. Voters
+    /// that are spread over the datacenters are the best, and then those of which the most may fail.
     ///
     /// `all` is the choice if all members were up. It competes with choices without members that are down, because a
-    /// member may be down only for a while. `None` if no choice has a majority that is up: then it is better to wait.
-    fn best_voters(&self, all: Vec<NodeId>) -> Option<(usize, Vec<NodeId>)> {
+    /// member may be down only for a while. `None` if no choice is good enough: then it is better to wait.
+    fn best_voters(
+        &self,
+        all: Vec<NodeId>,
+        spare_min: usize,
+        count_min: usize,
+    ) -> Option<Vec<NodeId>> {
         let up = choose_voters(self.record, &self.is_up);
         let with_present = choose_voters(self.record, |node| {
             (self.is_up)(node) || self.record.voters.contains(&node)
         });
         let choices = [all, with_present, up];
         let choices = choices.into_iter().filter_map(|chosen| Some((self.spare(&chosen)?, chosen)));
+        let choices = choices.filter(|(spare, it)| *spare >= spare_min && it.len() >= count_min);
         // Of equal choices, this is the last one.
-        choices.max_by_key(|(spare, chosen)| (*spare, chosen.len()))
+        let best = choices.max_by_key(|(spare, it)| (self.is_spread(it), *spare, it.len()));
+        best.map(|(_, chosen)| chosen)
     }
 
     /// Returns how many of the voters that are up may fail before no majority is left. `None` if there is none now.
@@ -186,6 +206,27 @@ impl<F: Fn(NodeId) -> bool> View<'_, F> {
         let is_proposer = self.is_proposer();
         let dead = self.layout.dead.iter().filter(|_| is_proposer);
         own.chain(dead).filter(|node| may_depart(node)).copied().map(Change::Depart).collect()
+    }
+
+    /// Takes back the departures after which the record would have fewer members than a table's N, unless all living members
+    /// are known to accept such a record. An older node could follow no later version.
+    fn keep_members_for_older_nodes(
+        &self,
+        changes: &mut Vec<Change>,
+        is_upgraded: impl Fn(NodeId) -> bool,
+    ) {
+        let mut members = self.record.members.iter().map(|member| member.id);
+        if self.record.needs_version_7()
+            || members.all(|node| self.layout.is_dead(node) || is_upgraded(node))
+        {
+            return;
+        }
+        let needed = self.record.replication_max().map_or(0, usize::from);
+        let mut spare = self.record.members.len().saturating_sub(needed);
+        changes.retain(|change| match change {
+            Change::Depart(_) => spare.checked_sub(1).inspect(|left| spare = *left).is_some(),
+            _ => true,
+        });
     }
 }
 

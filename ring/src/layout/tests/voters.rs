@@ -47,3 +47,20 @@ fn members_that_are_to_leave_or_own_nothing_do_not_vote() {
     leaving.layout.as_mut().expect("n4 has joined").leaving = vec![NodeId(1)];
     assert_eq!(voters(&leaving, |_| true), [2]);
 }
+
+#[test]
+fn no_datacenter_of_three_has_a_majority_even_if_that_takes_fewer_voters() {
+    for (sizes, expected) in [
+        ([5, 3, 3], &[1, 2, 3, 6, 7, 9, 10][..]),
+        ([5, 2, 1], &[1, 2, 6, 7, 8]),
+        ([5, 1, 1], &[1, 6, 7]),
+    ] {
+        let names = ["a", "b", "c"].into_iter().zip(sizes);
+        let names = names.flat_map(|(name, size)| std::iter::repeat_n(name, size));
+        let record =
+            cluster_with(names.zip(1..).map(|(name, id)| member_of(id, name, id)).collect());
+        assert_eq!(dominant_datacenter(&record, &record.voters), Some("a"));
+        assert_eq!(voters(&record, |_| true), expected);
+        assert_eq!(dominant_datacenter(&record, &choose_voters(&record, |_| true)), None);
+    }
+}

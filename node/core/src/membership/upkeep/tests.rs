@@ -243,3 +243,51 @@ fn the_owners_abandon_the_removal_of_a_datacenter_whose_driver_is_lost() {
     let abandon = vec![Change::Abandon(vec![(it.vnode, joint.configuration(it.vnode))])];
     assert_eq!(wanted(&mut upkeep, &joint, own, up, 1_000 + LEARNER_LOST_MS), abandon);
 }
+
+/// A cluster whose datacenters have these numbers of members, with a table. The ids ascend with the datacenters.
+fn in_datacenters(sizes: &[usize]) -> ClusterRecord {
+    let names = sizes.iter().enumerate().flat_map(|(at, size)| vec![format!("dc{at}"); *size]);
+    let place =
+        |(datacenter, id)| Member { zone: Zone { datacenter, ..member(id).zone }, ..member(id) };
+    let members = names.zip(1..).map(place).collect();
+    let vnodes = VnodeCount::new(16).expect("a power of two");
+    let record = assignment::initial_record(ClusterId(7), RingKey(1, 2), vnodes, 3, members);
+    let record = separated(record.expect("enough members"), 3).expect("few replicas");
+    ClusterRecord { tables: cluster().tables, table_id_next: TableId(2), ..record }
+}
+
+#[test]
+fn voters_are_exchanged_until_no_datacenter_of_three_has_a_majority() {
+    let mut record = in_datacenters(&[5, 3, 3]);
+    record.voters = (1..=7).map(NodeId).collect();
+    let all: Vec<u64> = (1..=11).collect();
+    assert_eq!(wanted_now(&record, 1, &all[..8]), [], "the new voters could lose fewer");
+    let spread = voters(&[1, 2, 3, 6, 7, 9, 10]);
+    assert_eq!(wanted_now(&record, 1, &all), spread);
+    assert_eq!(wanted_now(&after(&record, &spread[0]), 1, &all), []);
+}
+
+#[test]
+fn a_large_datacenter_does_not_get_the_majority_back_while_a_small_one_is_away() {
+    let mut record = in_datacenters(&[5, 1, 1]);
+    record.voters = (1..=7).map(NodeId).collect();
+    let spread = voters(&[1, 6, 7]);
+    assert_eq!(wanted_now(&record, 1, &[1, 2, 3, 4, 5, 6, 7]), spread);
+    assert_eq!(wanted_now(&after(&record, &spread[0]), 1, &[1, 2, 3, 4, 5, 6]), []);
+}
+
+#[test]
+fn a_record_has_fewer_members_than_a_table_has_replicas_only_if_all_nodes_accept_that() {
+    let lost = [1, 2, 3].map(NodeId);
+    let mut record = planned(&in_datacenters(&[3, 2]), &lost.map(Staged::Remove));
+    record.layout.as_mut().expect("it has one").moves.clear();
+    record.owners = vec![vec![3, 4]; 16];
+    record.voters = vec![NodeId(4)];
+    let layout = record.layout.as_ref().expect("it has one");
+    let view = View { record: &record, layout, own: NodeId(4), is_up: |node: NodeId| node.0 > 3 };
+    for (upgraded, departing) in [(&[4][..], 2), (&[4, 5], 3)] {
+        let mut changes = view.departures(true);
+        view.keep_members_for_older_nodes(&mut changes, |node| upgraded.contains(&node.0));
+        assert_eq!(changes, lost.map(Change::Depart)[..departing]);
+    }
+}
