@@ -1,8 +1,11 @@
-//! Local levels in clusters whose datacenters count separately.
+//! Local levels, and the datacenter of the client.
 //!
 //! A local level counts the replicas in the datacenter of the node that coordinates the request. So the session sends
 //! such a request only to nodes in the client's own datacenter. While none of them can be reached, the operation waits
 //! until its deadline, or goes to another datacenter if its caller has allowed that.
+//!
+//! If the cluster has only one datacenter, that is the local one, and the client need not name it. A client that names a
+//! datacenter without members is refused in every cluster: its caller relies on a place that does not exist.
 
 use quoit_ring::{ClusterRecord, ConflictPolicy, Level, NodeId, Table};
 
@@ -65,8 +68,8 @@ impl Pending {
 }
 
 impl Session {
-    /// Checks the level of an operation in a cluster whose datacenters count separately, and decides whether only nodes
-    /// in the client's datacenter may be asked. The routing must be known.
+    /// Checks the level of an operation against the datacenters, and decides whether only nodes in the client's datacenter
+    /// may be asked. The routing must be known.
     pub(crate) fn confine(
         &mut self,
         now: Instant,
@@ -77,7 +80,8 @@ impl Session {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
         pending.is_confined = false;
         let (Some(table), Some(routing)) = (table, pending.routing) else { return Ok(()) };
-        if let Some(level) = pending.operation.level {
+        let is_separate = record.is_separate();
+        if let Some(level) = pending.operation.level.filter(|_| is_separate) {
             let replicas = record.replica_count(routing.vnode, table.options.replication);
             let replicas = u8::try_from(replicas).unwrap_or(u8::MAX);
             level.required(replicas).map_err(OperationError::Level)?;
@@ -85,14 +89,18 @@ impl Session {
         let Some(level) = pending.local_level(table) else { return Ok(()) };
         let may_leave = pending.operation.may_leave_datacenter;
         let Some(own) = self.configuration.own_datacenter() else {
-            return Err(OperationError::Datacenter(DatacenterError::NotSet { level }));
+            let mut pairs = record.members.windows(2);
+            if is_separate && pairs.any(|it| it[0].zone.datacenter != it[1].zone.datacenter) {
+                return Err(OperationError::Datacenter(DatacenterError::NotSet { level }));
+            }
+            return Ok(());
         };
         let is_known = record.members.iter().any(|member| member.zone.datacenter == own);
         if !is_known && !may_leave {
             let name = own.to_owned();
             return Err(OperationError::Datacenter(DatacenterError::Unknown { name }));
         }
-        let is_confined = !may_leave || self.may_be_served(now, record, own);
+        let is_confined = is_separate && (!may_leave || self.may_be_served(now, record, own));
         self.operations.get_mut(&id).expect("it was looked up above").is_confined = is_confined;
         Ok(())
     }

@@ -15,7 +15,8 @@ const CONNECTIONS_MAX: usize = 256;
 impl Session {
     /// Checks a record that a node has sent. The error says for people why the record cannot be used.
     pub(crate) fn check_record(&self, record: &ClusterRecord) -> Result<(), String> {
-        record.check().map_err(|error| error.to_string())?;
+        // A table that cannot be served must not close the others.
+        record.check_for_clients().map_err(|error| error.to_string())?;
         let cluster = self.configuration.cluster;
         if record.cluster != cluster {
             return Err(format!(

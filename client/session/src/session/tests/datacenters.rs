@@ -168,3 +168,21 @@ fn a_local_level_asks_any_node_if_datacenters_count_as_one() {
     world.session.configuration.datacenter = Some("elsewhere".to_owned());
     sent(world.submit(get()).1);
 }
+
+#[test]
+fn the_only_datacenter_is_the_local_one() {
+    let mut world = world(None, Level::LocalQuorum);
+    let mut record = separate_record();
+    record.members.iter_mut().for_each(|member| member.zone.datacenter = "dc1".to_owned());
+    world.session.record = Some(Arc::new(record));
+    let (_, effects) = world.submit(get());
+    sent(effects);
+}
+
+#[test]
+fn a_table_whose_level_asks_for_too_many_replicas_does_not_close_the_others() {
+    let mut record = separate_record();
+    record.tables[0].options.write_level = Level::Three;
+    assert!(record.check().is_err());
+    assert_eq!(world(None, Level::One).session.check_record(&record), Ok(()));
+}
