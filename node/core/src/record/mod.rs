@@ -15,7 +15,7 @@
 //! node proposes a record with the address of the configuration.
 //!
 //! **A proposer that is gone.** Its record may be decided without any other node knowing: a member that leaves the
-//! cluster, for example, stops as soon as it follows the record without it. So once members have changed, a voter that
+//! cluster, for example, stops as soon as it follows the record without it. So from the first change of members on, a voter that
 //! has accepted a record and hears of no decision proposes this record again.
 
 mod acceptor;

@@ -213,9 +213,10 @@ impl<O: Clone> RecordConsensus<O> {
     /// Number of voters that propose the accepted record before this node does. `None` if this node has nothing to
     /// finish.
     fn finishing_rank(&self) -> Option<u64> {
-        // Before the first change of members, an undecided version can wait for the next proposal of any node.
-        let current = self.current.as_deref().filter(|record| record.layout.is_some())?;
-        let (_, accepted) = self.accepted()?;
+        let current = self.current.as_deref()?;
+        // Before the first change of members, an undecided version can wait for the next proposal of any node. The first
+        // change itself cannot: nodes judge the next command by the record that they follow, and may refuse it.
+        let (_, accepted) = self.accepted().filter(|(_, record)| record.layout.is_some())?;
         let is_next = accepted.epoch.0 == current.epoch.0 + 1;
         let rank = current.voters.iter().take_while(|voter| **voter != self.node).count();
         (is_next && self.is_named()).then_some(rank as u64)
