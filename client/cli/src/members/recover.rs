@@ -167,8 +167,9 @@ fn check_silent(
 /// Whether the voters that answer can decide the next record. A voter that has lost its data votes only once the record
 /// names its new incarnation.
 fn can_decide(record: &ClusterRecord, answers: &BTreeMap<NodeId, Members>) -> bool {
-    // A node that has just started finds out whether it has lost its data once half of the members answer it.
-    let are_enough = 2 * answers.len() >= record.members.len();
+    // A node that has just started finds out whether it has lost its data once half of the members answer it. With the
+    // node itself, these are more than half.
+    let are_enough = 2 * answers.len() > record.members.len();
     let can_vote = |voter: &NodeId| match answers.get(voter).map(|members| members.votes_as) {
         Some(Some(incarnation)) => incarnation == record.incarnation(*voter),
         Some(None) => are_enough,
@@ -293,6 +294,15 @@ mod tests {
         assert!(!decides(&[members(1, Some(0), 7)]));
         assert!(!decides(&[members(1, Some(0), 7), members(2, Some(99), 7)]));
         assert!(decides(&[members(1, None, 7), members(2, Some(0), 7)]), "n1 is still starting");
+    }
+
+    #[test]
+    fn a_voter_that_has_restarted_cannot_decide_without_the_other_half_of_the_members() {
+        let mut record = sample::record();
+        record.members.truncate(2);
+        record.voters.truncate(1);
+        assert!(can_decide(&record, &BTreeMap::from([members(1, Some(0), 7)])));
+        assert!(!can_decide(&record, &BTreeMap::from([members(1, None, 7)])));
     }
 
     #[test]
