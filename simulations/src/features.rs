@@ -109,6 +109,8 @@ features! {
     Rivals = 25,
     /// A disk does not answer for longer than a lease.
     HungDisks = 15,
+    /// Reads are held up while the writer goes on.
+    SlowReads = 25,
     /// Disks are full or slow, or their syncs fail.
     FailingDisks = 25,
     /// A disk is wiped.
@@ -182,6 +184,7 @@ impl Feature {
             | Self::Partitions
             | Self::Rivals
             | Self::HungDisks
+            | Self::SlowReads
             | Self::FailingDisks
             | Self::LostDisks
             | Self::Damage => fault(),
@@ -237,6 +240,7 @@ impl Feature {
             | Fault::OneWay { .. }
             | Fault::Clog { .. } => Some(Self::Partitions),
             Fault::Rumour { .. } => Some(Self::Rivals),
+            Fault::SlowReads { .. } => Some(Self::SlowReads),
             Fault::HangDisk { .. } => Some(Self::HungDisks),
             Fault::FillDisk { .. } | Fault::SlowDisk { .. } | Fault::FailSyncs { .. } => {
                 Some(Self::FailingDisks)

@@ -12,6 +12,8 @@ use super::Verdict;
 pub(crate) struct Tables {
     pub(crate) verdict: Verdict,
     epoch: Epoch,
+    /// Number of recoveries in the newest record.
+    recoveries: usize,
     /// The tables of the newest cluster record.
     current: BTreeMap<TableId, Table>,
     /// Tables that have disappeared.
@@ -42,6 +44,12 @@ impl Tables {
         self.epoch = record.epoch;
         let now: BTreeMap<TableId, Table> =
             record.tables.iter().map(|table| (table.id, table.clone())).collect();
+        let recoveries = record.layout.as_ref().map_or(0, |layout| layout.recovered.len());
+        if std::mem::replace(&mut self.recoveries, recoveries) != recoveries {
+            // Creations and drops that only the lost voters knew are undone.
+            self.dropped.retain(|id| !now.contains_key(id));
+            self.current.clear();
+        }
         for id in now.keys() {
             self.verdict.expect(!self.dropped.contains(id), || format!("{id:?} is there again"));
         }

@@ -64,6 +64,8 @@ pub enum Fault {
     FillDisk { node: u32, for_ms: u64 },
     /// Each fsync takes `more_us` microseconds longer.
     SlowDisk { node: u32, more_us: u64, for_ms: u64 },
+    /// Some reads of each node are held up between two accesses to the store, while its writer goes on.
+    SlowReads { for_ms: u64 },
     /// No write to the disk returns, and none fails. Reads and the process go on.
     HangDisk { node: u32, for_ms: u64 },
     /// The next `count` writes to the disk fail. The node is restarted afterwards.
@@ -120,6 +122,7 @@ impl Fault {
             Self::StrobeClock { .. } => "clock strobe",
             Self::FillDisk { .. } => "full disk",
             Self::SlowDisk { .. } => "slow disk",
+            Self::SlowReads { .. } => "slow reads",
             Self::HangDisk { .. } => "hung disk",
             Self::FailWrites { .. } => "write errors",
             Self::FailSyncs { .. } => "fsync errors",
@@ -149,6 +152,7 @@ impl Fault {
             | Self::SplitZones { for_ms }
             | Self::SplitDatacenters { for_ms, .. }
             | Self::Ring { for_ms }
+            | Self::SlowReads { for_ms }
             | Self::Bridge { for_ms, .. }
             | Self::OneWay { for_ms, .. }
             | Self::Clog { for_ms, .. }
@@ -216,6 +220,7 @@ impl Fault {
             Self::SplitZones { .. }
             | Self::SplitDatacenters { .. }
             | Self::Ring { .. }
+            | Self::SlowReads { .. }
             | Self::Sleep { .. } => 0,
             Self::OneWay { from: one, to: two, .. }
             | Self::Echo { from: one, to: two }

@@ -42,7 +42,7 @@ impl World {
             let machine = &self.machines[index_of(node)];
             let copy = machine.copy.as_ref().filter(|copy| copy.made_us > load_ended_us)?;
             let (disks, boot) = ((&copy.disk, &copy.tables), BootId(machine.boots));
-            let opened = Worker::open(disks, boot, &self.schedule, 0);
+            let opened = Worker::open(disks, (node, boot), &self.schedule, 0);
             let (worker, ..) = opened.expect("the copy of an intact disk can be opened");
             Some(worker.reader)
         };

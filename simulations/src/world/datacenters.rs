@@ -57,10 +57,19 @@ impl World {
             return !members.is_empty();
         }
         let is_elsewhere = |node: &NodeId| self.datacenter_of(*node) != datacenter;
-        let others = self.record.iter().flat_map(|record| &record.members).map(|member| member.id);
-        others.filter(is_elsewhere).count() > 0
+        let Some(record) = &self.record else { return false };
+        let mut others = record.members.iter().map(|member| member.id).filter(is_elsewhere);
+        // A cluster whose only members with data are lost has ended.
+        others.any(|node| self.knows_own_seat(node))
             && !self.is_removing()
             && self.are_intact(|node| is_elsewhere(&node_id(node)))
+    }
+
+    /// Whether a node runs, and has a seat in the record that it follows.
+    fn knows_own_seat(&self, node: NodeId) -> bool {
+        let followed =
+            self.machines[index_of(node)].process.as_ref().and_then(|it| it.core.record());
+        followed.is_some_and(|record| record.owned_vnodes(node) > 0)
     }
 
     /// Additional delay of a message between two nodes.

@@ -55,6 +55,9 @@ impl World {
         self.end_all_faults();
         let busy = |world: &Self| world.clients.iter().any(|it| it.session.in_flight() > 0);
         let have_ended = self.run_while(OPERATIONS_END_US, busy);
+        if self.checks.is_violated() {
+            return;
+        }
         self.checks.convergence.expect(have_ended, || {
             "operations are still in progress long after the faults".to_owned()
         });

@@ -99,6 +99,8 @@ pub(crate) enum Task {
     Tick,
     /// A read of the disk is finished.
     Read(Box<(Tag, StorageRequest, Option<quoit_core::Instant>)>),
+    /// The reads that were held up go on.
+    EndSlowReads,
     /// The storage thread takes the next batch.
     Work,
     /// The fsync of the current batch is finished.
@@ -208,6 +210,7 @@ impl World {
                 }
             }
             Task::Read(asked) => self.on_read(node, asked.0, asked.1, asked.2),
+            Task::EndSlowReads => self.end_slow_reads(node),
             Task::Work => self.work(node),
             Task::Commit => self.commit(node),
             Task::Maintain => self.maintain(node),

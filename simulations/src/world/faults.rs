@@ -93,6 +93,7 @@ impl World {
             | Fault::OneWay { .. }
             | Fault::Clog { .. } => {}
             Fault::SplitDatacenters { .. } => self.begin_cut(),
+            Fault::SlowReads { .. } => self.slow_reads += 1,
             _ => self.apply_disk_fault(fault),
         }
     }
@@ -210,6 +211,7 @@ impl World {
             }
             Fault::Slow { one, two, .. } => self.network.slow(one as usize, two as usize, 0),
             Fault::SplitDatacenters { .. } => self.end_cut(),
+            Fault::SlowReads { .. } => self.slow_reads -= 1,
             Fault::CutClients { node, .. } => self.cut_clients[node as usize] -= 1,
             Fault::StrobeClock { node, .. } => self.machines[node as usize].strobe_ms = 0,
             Fault::FillDisk { node, .. } => {

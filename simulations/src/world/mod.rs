@@ -6,8 +6,8 @@
 //!
 //! The files:
 //! - `queue`, `events`: the queue, and the handling of each event in order;
-//! - `machine`, `processes`, `storage`: clocks and disk of a machine, its process, and the storage
-//!   thread;
+//! - `machine`, `processes`, `storage`, `slow_reads`: clocks and disk of a machine, its process, the
+//!   storage thread, and reads that run beside it;
 //! - `network`, `clients`: connections between nodes, and connections of clients;
 //! - `load`, `requests`, `conditions`, `changes`, `tables`: operations, conditional puts, changes of
 //!   keys in `register` tables, and changes of tables;
@@ -52,6 +52,7 @@ mod quiet;
 mod recovery;
 mod replacements;
 mod requests;
+mod slow_reads;
 mod storage;
 mod tables;
 mod trace;
@@ -139,6 +140,8 @@ pub(crate) struct World {
     /// The reads of the final phase, by the id of the request.
     final_reads: BTreeMap<u64, ending::FinalRead>,
     cuts: datacenters::Cuts,
+    /// Number of faults that hold up reads.
+    slow_reads: u32,
     /// The kinds of losses so far.
     losses: Vec<exposure::Loss>,
     /// The error of the planned operation that has failed last.
@@ -238,6 +241,7 @@ impl World {
             floor_max: HybridTime::ZERO,
             final_reads: BTreeMap::new(),
             cuts: datacenters::Cuts::default(),
+            slow_reads: 0,
             losses,
             last_error: None,
             lead_ms: 0,

@@ -80,13 +80,13 @@ impl World {
         };
         let (now, then) = (joint(record), joint(before));
         let (mut entered, mut finished) = (Vec::new(), Vec::new());
-        for it in now.iter().filter(|it| !then.contains(it)) {
+        for it in now.iter().filter(|it| !is_among(it, &then)) {
             entered.push(*it);
             let parties = Parties::of(it);
             moments.entry((Moment::Entered, it.learner)).or_insert(parties);
             self.tally.joint += u64::from(!self.moments.are_over);
         }
-        for it in then.iter().filter(|it| !now.contains(it)) {
+        for it in then.iter().filter(|it| !is_among(it, &now)) {
             let has_seat = record.has_seat(it.learner, it.vnode);
             let moment = if has_seat { Moment::Finished } else { Moment::Abandoned };
             finished.extend(has_seat.then_some(*it));
@@ -188,6 +188,11 @@ impl World {
             Role::Everyone => ids_of(record),
         }
     }
+}
+
+/// Whether a joint configuration is in a list. The number of its seat may differ: a new plan can shift seats.
+fn is_among(it: &RunningMove, joint: &[RunningMove]) -> bool {
+    joint.iter().any(|other| (other.vnode, other.configuration) == (it.vnode, it.configuration))
 }
 
 /// Number of seats that have another owner than before.

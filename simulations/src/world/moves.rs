@@ -61,7 +61,12 @@ impl World {
                     None => {}
                 }
             }
-            self.check_joint_configurations(&mut joint_since);
+            // While the operator is still busy with lost members, the cluster may be unable to decide anything.
+            if self.operator.is_idle() {
+                self.check_joint_configurations(&mut joint_since);
+            } else {
+                joint_since.clear();
+            }
             self.run_until(self.time_us + 1_000_000);
         }
         let layout = self.record.as_ref().and_then(|record| record.layout.as_ref());

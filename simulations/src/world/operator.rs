@@ -109,7 +109,7 @@ impl World {
             );
             self.bring_about_loss(command);
             // Without a majority of the voters, nothing can be staged.
-            let needs_recovery = self.operator.is_removing && self.are_most_voters_lost();
+            let needs_recovery = self.operator.is_removing && self.needs_recovery();
             let command = if needs_recovery { Command::Recover } else { command };
             self.operator.commands.push_front(command);
             return self.ask_for_command();
@@ -178,6 +178,9 @@ impl World {
                 let staged = self.members_in(datacenter).into_iter().map(Staged::Leave);
                 return self.change_members(MembersChange::Stage(staged.collect()));
             }
+            Command::BurnDatacenter { datacenter } if self.members_in(datacenter).is_empty() => {
+                return self.end_command();
+            }
             Command::BurnDatacenter { datacenter } => {
                 let staged = self.members_in(datacenter).into_iter().map(Staged::Remove);
                 return self.change_members(MembersChange::Stage(staged.collect()));
@@ -238,6 +241,10 @@ impl World {
             return;
         }
         self.operator.failures += 1;
+        let is_recovering = self.operator.commands.front() == Some(&Command::Recover);
+        if !is_recovering && !self.expects_loss() && self.needs_recovery() {
+            self.operator.commands.push_front(Command::Recover);
+        }
         if self.operator.failures > FAILURES_MAX {
             self.end_command();
         } else {
@@ -321,6 +328,13 @@ impl World {
             Err(reason) => {
                 let time_us = self.time_us;
                 self.trace.line(time_us, || format!("OPERATOR cannot plan: {reason}"));
+                // To cancel would not bring lost members back. Their replacements join after the faults.
+                let is_lost =
+                    |at: usize| self.is_member(at) && self.machines[at].standing == Standing::Gone;
+                if (0..self.machines.len()).any(is_lost) && self.datacenter_in_need(None).is_some()
+                {
+                    return self.end_command();
+                }
                 self.operator.commands[0] = Command::Cancel;
                 self.ask_for_command();
             }

@@ -30,7 +30,8 @@ impl World {
         machine.starts += 1;
         let starts = machine.starts;
         let seed = stream(self.schedule.seed, "process", (node as u64) << 32 | starts).draw();
-        let (disks, boot) = ((&machine.disk, &machine.tables), BootId(machine.boots));
+        let (disks, boot) =
+            ((&machine.disk, &machine.tables), (node_id(node), BootId(machine.boots)));
         let (worker, recovered, damage) = match Worker::open(disks, boot, &self.schedule, seed) {
             Ok(opened) => opened,
             Err(error) => {

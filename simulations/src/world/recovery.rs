@@ -21,6 +21,9 @@ use crate::plan::Fault;
 /// How long the last of the cut-off voters is away. It comes back; the others are lost.
 const AWAY_MS: u64 = 15_000;
 
+/// Time after its start by which a node has found out whether it has lost data, if enough members can answer it.
+const CONFIRMED_US: u64 = 15_000_000;
+
 /// How far `quoit recover` has come, and the nodes that are still to be asked.
 pub(super) enum Recovery {
     /// Asks all running members for their records.
@@ -52,11 +55,21 @@ impl World {
         self.begin_extra_fault(Fault::Crash { node: back, power: false, for_ms: AWAY_MS });
     }
 
-    /// Whether the voters that are not lost for good are no majority.
-    pub(super) fn are_most_voters_lost(&self) -> bool {
+    /// Whether members are lost for good, and the others cannot decide without them. A voter that has restarted cannot
+    /// vote until half of the members have answered it.
+    pub(super) fn needs_recovery(&self) -> bool {
         let Some(record) = &self.record else { return false };
-        let is_left = |voter: &&NodeId| self.machines[index_of(**voter)].standing != Standing::Gone;
-        2 * record.voters.iter().filter(is_left).count() <= record.voters.len()
+        let is_left = |node: NodeId| self.machines[index_of(node)].standing != Standing::Gone;
+        let are_most_left =
+            2 * record.members.iter().filter(|it| is_left(it.id)).count() > record.members.len();
+        let waits_in_vain = |node: NodeId| {
+            let process = self.machines[index_of(node)].process.as_ref();
+            let has_waited = process.filter(|it| self.time_us - it.started_us > CONFIRMED_US);
+            !are_most_left && has_waited.is_some_and(|it| it.core.incarnation().is_none())
+        };
+        let voting =
+            record.voters.iter().filter(|voter| is_left(**voter) && !waits_in_vain(**voter));
+        2 * voting.count() <= record.voters.len()
     }
 
     /// Begins `quoit recover`, or continues it after a failed request.
@@ -69,7 +82,7 @@ impl World {
         let can_decide = self.record.as_ref().is_none_or(|record| {
             record.voters.iter().filter(can_vote).count() > record.voters.len() / 2
         });
-        if can_decide || left.is_empty() {
+        if (can_decide && !self.needs_recovery()) || left.is_empty() {
             return self.end_command();
         }
         // Members that do not answer are given up. A careful operator waits for those that only restart.

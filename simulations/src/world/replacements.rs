@@ -14,7 +14,7 @@ use crate::plan::{Command, Datacenters};
 impl World {
     /// The command that is needed to end all changes; `None` if the nodes can do that alone.
     pub(super) fn command_left(&mut self) -> Option<Command> {
-        if self.are_most_voters_lost() {
+        if self.needs_recovery() {
             return Some(Command::Recover);
         }
         let record = self.record.clone()?;

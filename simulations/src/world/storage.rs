@@ -8,7 +8,7 @@ use quoit_core::continuity::{CONTINUITY_FILE, ContinuityState};
 use quoit_core::event::{CoreTask, StorageAnswer, StorageRequest, Tag};
 use quoit_core::record::{RECORD_FILE, RecordState, VOTE_FILE};
 use quoit_core::{Event as CoreEvent, Instant, Recovered, SCRUB_FILE, ScrubState};
-use quoit_ring::{VnodeCount, VnodeIndex};
+use quoit_ring::{NodeId, VnodeCount, VnodeIndex};
 use quoit_storage::codec;
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
@@ -22,6 +22,7 @@ use quoit_storage::twin::engine::TwinTables;
 use quoit_storage::version::Dot;
 
 use super::floors::set_of;
+use super::slow_reads::SlowRead;
 use super::{Task, World};
 use crate::plan::Schedule;
 
@@ -70,6 +71,8 @@ pub(crate) struct Worker {
     pub(crate) reader: Reader,
     pub(crate) maintainer: Maintainer,
     waiting: Vec<(Tag, StorageRequest, Option<Instant>)>,
+    /// The reads that are held up.
+    pub(super) slow_reads: Vec<SlowRead>,
     /// The answers for the batch that is being committed.
     batch: Vec<(Tag, StorageAnswer, Subject)>,
     /// Whether a batch is scheduled or being committed.
@@ -87,7 +90,7 @@ impl Worker {
     /// and descriptions of the damage that was found.
     pub(crate) fn open(
         (disk, tables): (&TwinDisk, &TwinTables),
-        boot: BootId,
+        (node, boot): (NodeId, BootId),
         schedule: &Schedule,
         identity: u64,
     ) -> Result<(Self, Recovered, Vec<String>), String> {
@@ -123,7 +126,10 @@ impl Worker {
                 other => other.to_string(),
             })?;
         let lost_power = schedule.periodic_ms > 0
-            && opened.writer.begin_run(boot).map_err(|error| error.to_string())?;
+            && opened
+                .writer
+                .begin_run_owning(boot, |vnode| record.is_owner(node, vnode))
+                .map_err(|error| error.to_string())?;
         let recovered = Recovered {
             record,
             lease: opened.writer.lease(),
@@ -139,6 +145,7 @@ impl Worker {
             reader: opened.reader,
             maintainer: opened.maintainer,
             waiting: Vec::new(),
+            slow_reads: Vec::new(),
             batch: Vec::new(),
             busy: false,
             maintained: false,
@@ -195,6 +202,9 @@ impl World {
         request: StorageRequest,
         until: Option<Instant>,
     ) {
+        if Self::may_be_slow(&request) && self.holds_read(node) {
+            return self.begin_slow_read(node, tag, request);
+        }
         let read_us = self.machines[node].plan.read_us;
         let process = self.machines[node].process.as_mut().expect("the process runs");
         let life = process.life;
@@ -307,6 +317,12 @@ impl World {
         }
         self.maintain_later(node, 1_000 + self.disks[node].clone().below(MAINTENANCE_US));
         self.check_promises(node, &answers);
+        if answers
+            .iter()
+            .any(|(tag, ..)| matches!(tag, Tag::Settling(_) | Tag::Core(CoreTask::Trust { .. })))
+        {
+            self.end_slow_reads(node);
+        }
         for (tag, answer, subject) in answers {
             self.checks.actors.on_answer(life, &answer);
             match &answer {

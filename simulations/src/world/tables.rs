@@ -131,7 +131,12 @@ impl World {
     }
 
     /// Gives numbers to the new tables of the newest record, whether a client has heard of them or not.
+    /// A table may also be gone without a drop, if only lost voters knew it.
     pub(super) fn note_new_tables(&mut self) {
+        let is_gone = |id: &TableId| {
+            self.record.as_ref().is_some_and(|record| record.table_by_id(*id).is_none())
+        };
+        self.tables.dropped.extend(self.tables.made.iter().map(|made| made.id).filter(is_gone));
         for position in 0..self.schedule.tables.len() {
             let table = self.record.as_ref().and_then(|record| record.table(&name(position)));
             let Some(table) = table.filter(|table| self.tables.number_of(table.id).is_none())

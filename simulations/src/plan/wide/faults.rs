@@ -23,16 +23,22 @@ const RANDOM: [Feature; 6] = [
     Feature::WrongClocks,
 ];
 
+/// Plans the special faults of a feature.
+type Planner = fn(&mut Run, &mut Random);
+
 pub(super) fn plan(run: &mut Run) {
     let wanted = RANDOM.into_iter().filter(|it| run.has(*it)).map(Some);
     for feature in wanted.chain([None]).collect::<Vec<_>>() {
         plan_random(run, feature);
     }
-    let special: [(Feature, fn(&mut Run, &mut Random)); 6] = [
+    let special: [(Feature, Planner); 7] = [
         (Feature::Partitions, cut_datacenters),
         (Feature::PowerFailures, lose_power_apart),
         (Feature::Rivals, take_over_keys),
         (Feature::HungDisks, hang_disk),
+        (Feature::SlowReads, |run, _| {
+            run.schedule.plan_fault(0, Fault::SlowReads { for_ms: run.length_ms })
+        }),
         (Feature::LostDisks, wipe_disks),
         (Feature::Damage, damage_disk),
     ];
