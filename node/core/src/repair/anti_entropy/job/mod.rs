@@ -58,6 +58,8 @@ pub(super) struct Job {
     /// This replica's floor, if it trusts its virtual node: what it pushes to the peer then also tells what was
     /// deleted.
     authority: Option<HybridTime>,
+    /// Whether the part of a range that is being compared has keys that are incomplete here.
+    has_incomplete: bool,
     /// Keys that need a rebuild at one of the two replicas, and whether that is the peer. They are incomplete there, or
     /// a promise keeps the replica from merging them.
     pub(super) unknown: Vec<(bool, StoredKey)>,
@@ -184,6 +186,7 @@ impl Job {
             state: State::Surveying,
             result,
             authority: None,
+            has_incomplete: false,
             unknown: Vec::new(),
             is_blocked: false,
             transferred: Transferred::default(),

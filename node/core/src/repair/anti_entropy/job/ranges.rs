@@ -69,6 +69,7 @@ impl Job {
                 survey.is_trusted && survey.unknown.keys.is_empty() && !survey.unknown.hides_keys;
         }
         self.authority = (survey.is_trusted && self.role == Role::Owner).then_some(survey.floor);
+        self.has_incomplete = !survey.unknown.keys.is_empty();
         self.unknown.extend(survey.unknown.keys.into_iter().map(|key| (false, key)));
         let message = Reconcile {
             head: context.head,
@@ -226,6 +227,7 @@ impl Job {
                 // This replica may have lost writes of the key. What is left of it can still be news to the peer.
                 MutationOutcome::Incomplete => {
                     self.result.is_scattered = false;
+                    self.has_incomplete = true;
                     if was_here {
                         to_push.push_back(key);
                     }
@@ -286,8 +288,9 @@ impl Job {
         self.transferred.bytes_out += rows.iter().map(|row| row.bytes() as u64).sum::<u64>();
         self.state = State::Pushing { left, sent: read };
         let rows = rows.into_iter().map(wire_row).collect();
-        let message =
-            Push { head: context.head, vnode: self.vnode, authority: self.authority, rows };
+        // An incomplete key may lack pairs that were never deleted, so its row must not prove deletions.
+        let authority = self.authority.filter(|_| !self.has_incomplete);
+        let message = Push { head: context.head, vnode: self.vnode, authority, rows };
         Step::Peer { message: message.into(), is_paced: true }
     }
 
@@ -362,6 +365,26 @@ mod tests {
         };
         assert_eq!(mutations.len(), 1);
         assert_eq!(mutations[0].key.table(), TableId(2));
+    }
+
+    #[test]
+    fn the_row_of_an_incomplete_key_proves_no_deletions() {
+        let (record, floor) = (record(), HybridTime(9));
+        let key = key(&record, 2);
+        let merged = MutationOutcome::Older(floor);
+        for (outcome, authority) in [(merged, Some(floor)), (MutationOutcome::Incomplete, None)] {
+            let mut job = Job::new(VnodeIndex(0), 3, floor, WHOLE);
+            job.authority = Some(floor);
+            let merged = vec![(key.clone(), Bytes::new(), true)];
+            let merging = Merging { merged, to_push: VecDeque::new() };
+            job.on_merged(merging, &[outcome], &context(&record)).expect("it is merged");
+            let rows = vec![Row { key: key.clone(), set: Bytes::new(), values: Vec::new() }];
+            let step = job.on_gathered([key.clone()].into(), 1, rows, &context(&record));
+            let Step::Peer { message: crate::peer::PeerMessage::Push(push), .. } = step else {
+                panic!("the peer lacks the row");
+            };
+            assert_eq!(push.authority, authority);
+        }
     }
 
     #[test]
