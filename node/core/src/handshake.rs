@@ -108,6 +108,28 @@ pub struct PeerWelcome {
     pub refused: Option<String>,
 }
 
+/// A node that is refused, because a running node has the same id. Its text is for the operators of both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Twin {
+    /// The id that both nodes have.
+    pub node: NodeId,
+    /// Address of the node that was there first.
+    pub running: SocketAddr,
+    /// Address of the node that is refused.
+    pub refused: SocketAddr,
+}
+
+impl std::fmt::Display for Twin {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { node, running, refused } = self;
+        write!(
+            formatter,
+            "a second node with the id {node} runs at {refused}, and is refused while {node} runs at {running}: stop \
+             the wrong one; a new node needs an id of its own (`quoit ca invite`)"
+        )
+    }
+}
+
 /// Decides whether this node accepts a peer. `own` is this node's hello, `theirs` the peer's, and `certified` the
 /// node id in the peer's certificate.
 ///

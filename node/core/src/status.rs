@@ -12,6 +12,7 @@ use quoit_ring::{NodeId, Table, VnodeIndex};
 use quoit_storage::layout::HintKind;
 use quoit_storage::store::StoreFigures;
 
+use crate::handshake::Twin;
 use crate::node::NodeCore;
 use crate::repair::hints::HintQueue;
 use crate::time::Now;
@@ -29,11 +30,18 @@ impl NodeCore {
         };
     }
 
+    /// Sets the nodes that the transport has lately refused, because a running node has their id. The node's status shows
+    /// them.
+    pub fn set_twins(&mut self, twins: Vec<Twin>) {
+        self.shared_mut().continuity.twins = twins;
+    }
+
     fn shared_id_problems(&self) -> impl Iterator<Item = String> {
         self.shared_ids.iter().map(|(node, addresses)| {
             let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
             format!(
-                "several running nodes have the id {node} ({}): stop all but the right one, and give each other                  node an id of its own (`quoit join`)",
+                "several running nodes have the id {node} ({}): stop all but the right one, and give each \
+                 other node an id of its own (`quoit join`)",
                 addresses.join(", ")
             )
         })
@@ -84,8 +92,9 @@ impl NodeCore {
         };
         problems.extend(self.reload_problem());
         problems.extend(self.shared_id_problems());
+        problems.extend(self.shared().continuity.twins.iter().map(Twin::to_string));
         problems.extend(self.settling_problem(now));
-        problems.extend(self.copying_problem());
+        problems.extend(self.plan_waits());
         let shared = self.shared();
         let own = shared.config.node;
         let members = shared.consensus.members().map(|node| MemberStatus {

@@ -12,6 +12,7 @@ impl EventLoop {
     /// Does what is due about once a second.
     pub(super) fn observe(&mut self, now: Now) {
         let passed = self.transport.stats();
+        self.core.set_twins(passed.twins.clone());
         self.core.set_free_disk(free_permille(&self.data_directory));
         if self.ready && !*self.stop.borrow() && !self.has_left {
             self.service.status(&self.status_line(passed.peers_connected));

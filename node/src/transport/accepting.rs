@@ -32,6 +32,7 @@ use super::revalidation::revalidate_new;
 use super::shared::Shared;
 use super::stats::add;
 use super::token_bucket::TokenBucket;
+use super::twins;
 use crate::bearer::{Bearer, bearer_of_connection};
 
 /// The reason that is sent when a connection is closed to make room for others.
@@ -226,6 +227,10 @@ async fn welcome_peer(
     let theirs = read_hello(&frames.first().await?)?;
     let own = own_hello(shared).await;
     let verdict = judge(&own, &theirs, node).and_then(|()| shared.check_member(&own, &theirs));
+    let verdict = match verdict {
+        Ok(()) => twins::check(shared, connection, &theirs).await,
+        refused => refused,
+    };
     let welcome = PeerWelcome { hello: own, refused: verdict.clone().err() };
     send_now(&mut send, &PeerMessage::Welcome(welcome)).await?;
     if let Err(reason) = verdict {

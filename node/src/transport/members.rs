@@ -63,6 +63,11 @@ impl Members {
         self.0.contains_key(&node)
     }
 
+    /// Whether a node is a member, and this address is none of its own.
+    pub(super) fn is_elsewhere(&self, node: NodeId, address: SocketAddr) -> bool {
+        self.0.get(&node).is_some_and(|member| !member.addresses.borrow().contains(&address))
+    }
+
     /// The member that may be at an address.
     pub(super) fn at(&self, address: SocketAddr) -> Option<NodeId> {
         let is_there = |member: &Member| member.addresses.borrow().contains(&canonical(address));

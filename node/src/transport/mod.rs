@@ -59,6 +59,7 @@ mod shared;
 mod stats;
 pub mod tls;
 mod token_bucket;
+mod twins;
 
 #[cfg(test)]
 mod tests;

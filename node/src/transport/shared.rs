@@ -25,6 +25,7 @@ use super::outbox::{Outbox, PutResult};
 use super::stats::{Counters, PeerTraffic, RefusalLog, TransportStats, add};
 use super::tls::TlsConfigs;
 use super::token_bucket::TokenBucket;
+use super::twins::Twins;
 use crate::bearer::Bearer;
 
 #[derive(Default)]
@@ -57,6 +58,7 @@ pub(super) struct Shared {
     pub(super) large_room: Semaphore,
     state: Mutex<State>,
     refusals: Mutex<RefusalLog>,
+    twins: Mutex<Twins>,
     peer_traffic: Mutex<PeerTraffic>,
     /// Outboxes that got messages since the last flush.
     unflushed: Mutex<Vec<Arc<Outbox>>>,
@@ -86,6 +88,7 @@ impl Shared {
             limits,
             state: Mutex::default(),
             refusals: Mutex::default(),
+            twins: Mutex::default(),
             peer_traffic: Mutex::default(),
             unflushed: Mutex::default(),
         }
@@ -145,6 +148,11 @@ impl Shared {
     pub(super) fn may_gossip(&self, node: NodeId) -> bool {
         let may_have_strangers = self.hello.borrow().as_ref().is_some_and(admits_strangers);
         !may_have_strangers || self.state().members.has(node)
+    }
+
+    /// Whether a node is a member that this node dials at other addresses only.
+    pub(super) fn is_known_elsewhere(&self, node: NodeId, address: SocketAddr) -> bool {
+        self.state().members.is_elsewhere(node, address)
     }
 
     pub(super) fn dialled(&self, node: NodeId) -> Option<Arc<Link>> {
@@ -334,6 +342,7 @@ impl Shared {
         stats.round_trips = dialled.map(|(node, link)| (*node, link.connection.rtt())).collect();
         drop(state);
         stats.refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).recent();
+        stats.twins = self.twins().recent(Instant::now());
         stats.peer_bytes = self.peer_traffic().bytes();
         stats
     }
@@ -348,6 +357,10 @@ impl Shared {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn twins(&self) -> MutexGuard<'_, Twins> {
+        self.twins.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn peer_traffic(&self) -> MutexGuard<'_, PeerTraffic> {

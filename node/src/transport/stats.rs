@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quinn::Connection;
+use quoit_core::handshake::Twin;
 use quoit_ring::NodeId;
 
 /// Number of refused connections whose reasons are kept for [`TransportStats`].
@@ -61,6 +62,8 @@ pub struct TransportStats {
     pub cut_off: u64,
     /// The latest refused connections, the newest last.
     pub refusals: Vec<RefusedConnection>,
+    /// The nodes that are being refused because a running node has their id.
+    pub twins: Vec<Twin>,
     /// The round-trip time of each connected peer, as estimated by QUIC.
     pub round_trips: Vec<(NodeId, Duration)>,
     /// Number of bytes in UDP packets that were received from each peer and sent to it since the start, also over

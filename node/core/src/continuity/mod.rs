@@ -42,6 +42,7 @@ use quoit_storage::planted::{PlantedBug, is_planted};
 pub use accepted_losses::AcceptedLosses;
 pub use document::{CONTINUITY_FILE, ContinuityState, Life};
 
+use crate::handshake::Twin;
 use crate::time::{Instant, Now};
 
 /// How long after its start a node waits for answers of all other members. After that, half of the members are enough.
@@ -119,6 +120,9 @@ pub(crate) struct Continuity {
     has_listened: bool,
     /// Whether [`FAR_LISTEN_MS`] have passed since the start.
     has_listened_far: bool,
+    /// Nodes that pose as members which are running. The transport keeps them from mixing their lives with those of
+    /// the members, and reports them for the node's status.
+    pub(crate) twins: Vec<Twin>,
     /// Whether a connected member follows a later cluster record than this node.
     is_behind: bool,
     /// Whether the record in force says that this node is dead.
@@ -167,6 +171,7 @@ impl Continuity {
             is_noted: false,
             has_listened: false,
             has_listened_far: false,
+            twins: Vec::new(),
             is_behind: false,
             is_declared_dead: false,
             retry_at: None,

@@ -295,6 +295,47 @@ async fn a_quick_restart_is_noticed_by_the_first_packet() {
 }
 
 #[tokio::test]
+async fn a_second_node_with_the_id_of_a_running_one_is_refused_until_that_one_stops() {
+    for names_same_address in [false, true] {
+        let authority = Authority::new();
+        let (mut one, two) = pair(&authority).await;
+        one.until(|stats| stats.peers_accepted == 1).await;
+        let mut copy = config(authority.node(2), 2, 0);
+        copy.limits.redial_refused_ms = 100;
+        let mut copy = Node::start(copy);
+        if names_same_address {
+            copy.transport.set_hello(PeerHello { address: two.address, ..copy.hello() });
+        }
+        copy.dial(&[&one]);
+        let twins = one.until(|stats| !stats.twins.is_empty()).await.twins;
+        assert_eq!((twins[0].running, twins[0].refused), (two.address, copy.address));
+        let stats = copy.until(|stats| !stats.refusals.is_empty()).await;
+        assert!(stats.refusals[0].reason.contains("a second node with the id n2"), "{stats:?}");
+        assert_eq!(stats.peers_connected, 0);
+        two.transport.send_peer(one.id, 7, &ping());
+        two.transport.flush();
+        assert_eq!(one.next().await, from(&two, 7, ping()));
+        two.transport.close(PATIENCE).await;
+        assert_eq!(copy.next().await, connected(one.id));
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_is_killed_and_starts_at_once_at_another_address_is_accepted() {
+    let authority = Authority::new();
+    let mut one = Node::start(config(authority.node(1), 1, 0));
+    let doomed = Doomed::start(authority.node(2), 0, vec![(one.id, one.address)]);
+    one.transport.set_members(&[(NodeId(2), doomed.address)]);
+    assert_eq!(one.next().await, connected(NodeId(2)));
+    one.until(|stats| stats.peers_accepted == 1).await;
+    let mut moved = Node::start(config(authority.node(2), 2, 0));
+    doomed.kill();
+    moved.dial(&[&one]);
+    assert_eq!(moved.next().await, connected(one.id));
+    assert_eq!((one.transport.stats().twins, moved.transport.stats().refused), (Vec::new(), 0));
+}
+
+#[tokio::test]
 async fn different_initial_members_are_refused_with_the_reason_on_both_sides() {
     let authority = Authority::new();
     let one = Node::start(config(authority.node(1), 1, 0));
