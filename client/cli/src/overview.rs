@@ -158,7 +158,7 @@ impl ClusterOverview {
             "slow_keys": slow_keys.collect::<Vec<_>>(),
             "hints": self.hints_json(),
             "exchanges": self.exchanges_json(),
-            "changes": self.view.changes.json(),
+            "changes": self.view.changes_json(),
         })
     }
 

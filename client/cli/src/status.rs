@@ -7,6 +7,7 @@
 mod cluster_view;
 mod datacenters;
 mod problems;
+mod waits;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -173,7 +174,7 @@ impl ClusterView {
             "problems": problems.iter().map(|problem| problem.what.as_str()).collect::<Vec<_>>(),
             "remedies": problems.iter().map(|problem| problem.remedy.as_deref()).collect::<Vec<_>>(),
             "nodes": nodes.collect::<Vec<_>>(),
-            "changes": self.changes.json(),
+            "changes": self.changes_json(),
         })
     }
 }

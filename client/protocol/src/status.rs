@@ -9,6 +9,9 @@ pub use crate::exchange::{ExchangeStatus, RunningExchange};
 /// Number of equal parts of the ring for which a node counts requests separately. A power of two.
 pub const RING_PARTS: usize = 64;
 
+/// The beginning of each of [`NodeStatus::problems`] that says why a plan for changes of members cannot go on.
+pub const PLAN_WAITS: &str = "the plan waits";
+
 /// Name of the counter of a table's reads or writes. A node that knows these counters includes them in an answer
 /// with [`Activity`].
 pub fn table_counter(table: TableId, is_write: bool) -> String {

@@ -12,14 +12,15 @@ use serde_json::json;
 
 use super::addresses::check_addresses;
 use super::answers::Present;
-use super::changes::{Changes, Learner};
+use super::changes::{Changes, KnownChanges, Learner};
 use super::plan::Proposal;
 use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, confirm, note};
+use crate::problem::Problem;
 use crate::progress::Lines;
 use crate::render::{count_text, list_text, uptime_text};
-use crate::status::STATUS_PATIENCE;
+use crate::status::{ClusterView, STATUS_PATIENCE};
 
 /// The word that the user types to confirm that data is given up.
 const CONFIRMATION: &str = "remove";
@@ -34,6 +35,11 @@ const ESTIMATE_FROM_PERCENT: u64 = 5;
 const UNANSWERED_MAX: u32 = 60;
 /// Number of questions in a row after which a member that answers none of them is reported.
 const SILENT_FROM: u32 = 5;
+/// Time without a finished move after which the members are asked what the plan waits for.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// Time without a finished move after which that is reported, even if no member knows a reason and nothing is copied. It
+/// is longer than the pause after a move that was abandoned.
+const UNEXPLAINED_AFTER: Duration = Duration::from_secs(45);
 
 /// Start the plan that `quoit plan` shows.
 ///
@@ -189,6 +195,7 @@ async fn wait_for_moves(
     let totals = Changes::of(&proposal.started).learners();
     let (began, mut lines, mut unanswered) = (Instant::now(), Lines::new(), 0);
     let (mut last, mut silent) = (Changes::default(), BTreeMap::new());
+    let (mut moved_at, mut known) = (began, KnownChanges::default());
     loop {
         let changes = Changes::ask(client, STATUS_PATIENCE).await;
         match changes.filter(|changes| changes.epoch >= epoch) {
@@ -199,7 +206,18 @@ async fn wait_for_moves(
                 silent = changes.silent_learners().into_iter().map(counted).collect();
                 let is_silent = |node| silent.get(&node).is_some_and(|count| *count >= SILENT_FROM);
                 let changes = changes.with_progress_of(&last);
-                lines.set(&progress_text(&totals, &changes, is_silent, began.elapsed()));
+                if changes.moves_left() != last.moves_left() {
+                    moved_at = Instant::now();
+                }
+                let mut waits = Vec::new();
+                if moved_at.elapsed() >= STALLED_AFTER {
+                    let (view, _) = ClusterView::ask_reachable(client).await;
+                    waits = known.add_to(view, client, STATUS_PATIENCE).await.plan_waits();
+                }
+                let waits = waits_text(&waits, &changes, moved_at.elapsed());
+                // An estimate would assume that the moves go on as before.
+                let elapsed = waits.is_empty().then(|| began.elapsed());
+                lines.set(&(progress_text(&totals, &changes, is_silent, elapsed) + &waits));
                 last = changes;
             }
             None if unanswered >= UNANSWERED_MAX => {
@@ -215,12 +233,28 @@ async fn wait_for_moves(
     }
 }
 
-/// Returns a line for each member that gets data. `totals` are these members at the start of the plan.
+/// Returns the lines that say what the plan waits for and what to do, each after a line break. Empty while the plan goes on.
+/// `stalled` is the time since a move has ended.
+fn waits_text(waits: &[Problem], changes: &Changes, stalled: Duration) -> String {
+    let is_copying = changes.learners().iter().any(|learner| learner.bytes_per_second > 0);
+    if waits.is_empty() && !is_copying && stalled >= UNEXPLAINED_AFTER {
+        return format!(
+            "\nno move has ended for {}, and nothing is copied: see `{quoit} status` and the logs of the members, or run \
+             `{quoit} cancel`",
+            uptime_text(1_000 * stalled.as_secs()),
+            quoit = command::client()
+        );
+    }
+    waits.iter().flat_map(|wait| ["\n".to_owned(), wait.render().trim_end().to_owned()]).collect()
+}
+
+/// Returns a line for each member that gets data, and one for the removals of datacenters. `totals` are these members at the
+/// start of the plan. `elapsed` is the time since then; `None` if the remaining time is not to be estimated.
 fn progress_text(
     totals: &[Learner],
     changes: &Changes,
     is_silent: impl Fn(NodeId) -> bool,
-    elapsed: Duration,
+    elapsed: Option<Duration>,
 ) -> String {
     let learners = changes.learners();
     let line = |Learner { node, moves_left: total, .. }: &Learner| {
@@ -231,14 +265,15 @@ fn progress_text(
         let rest = if is_silent(*node) {
             format!("; it does not answer: see `{} status`", command::client())
         } else {
-            let time_left = time_left_ms(done, *total, elapsed);
+            let time_left = elapsed.and_then(|elapsed| time_left_ms(done, *total, elapsed));
             let time_left =
                 time_left.map(|left_ms| format!(", about {} left", uptime_text(left_ms)));
             format!(", {}{}", learner.copied_text(), time_left.unwrap_or_default())
         };
         format!("{node}  {} of {} vnodes{rest}", count_text(done), count_text(*total))
     };
-    totals.iter().map(line).collect::<Vec<_>>().join("\n")
+    let removals = Some(changes.removals_text().trim().to_owned()).filter(|it| !it.is_empty());
+    totals.iter().map(line).chain(removals).collect::<Vec<_>>().join("\n")
 }
 
 /// Estimates the remaining time, once enough moves have ended.
@@ -306,7 +341,7 @@ mod tests {
         };
         let text = |is_silent: bool| {
             let totals = [total(4, 12), total(5, 3)];
-            progress_text(&totals, &changes, |_| is_silent, Duration::from_secs(60))
+            progress_text(&totals, &changes, |_| is_silent, Some(Duration::from_secs(60)))
         };
         assert_eq!(
             text(false),
@@ -318,6 +353,19 @@ mod tests {
             "n4  8 of 12 vnodes; it does not answer: see `quoit status`\n\
              n5  all 3 vnodes"
         );
+    }
+
+    #[test]
+    fn a_plan_that_does_not_go_on_says_why_or_where_to_look() {
+        let changes = Changes::of(&proposal().started);
+        let down = changes.problem(|node| node == NodeId(2)).expect("n2 is a source");
+        assert_eq!(
+            waits_text(&[down], &changes, STALLED_AFTER),
+            "\nPROBLEM  n2 is down, and 4 moves wait for it\n         \
+             -> start n2. If it never comes back, run `quoit remove n2`"
+        );
+        assert_eq!(waits_text(&[], &changes, STALLED_AFTER), "");
+        assert!(waits_text(&[], &changes, UNEXPLAINED_AFTER).contains("no move has ended for 45s"));
     }
 
     #[test]

@@ -132,12 +132,12 @@ impl Changes {
     }
 
     /// Whether no move is left.
-    pub(super) fn are_over(&self) -> bool {
+    pub(crate) fn are_over(&self) -> bool {
         self.moves.is_empty() && self.removals.is_empty()
     }
 
     /// Number of moves that are left, those that remove datacenters included.
-    fn moves_left(&self) -> usize {
+    pub(super) fn moves_left(&self) -> usize {
         self.moves.len() + self.removals.len()
     }
 
@@ -208,6 +208,17 @@ impl Changes {
         self.dead.contains(&node) || self.staged.contains(&Staged::Remove(node))
     }
 
+    /// Whether a plan that declares this member dead was started.
+    pub(crate) fn is_dead(&self, node: NodeId) -> bool {
+        self.dead.contains(&node)
+    }
+
+    /// Whether this member takes part in a move that is left, and was not declared dead.
+    pub(crate) fn needs(&self, node: NodeId) -> bool {
+        let moves = self.moves.iter().any(|it| it.learner == node || it.source == Some(node));
+        !self.is_dead(node) && (moves || self.removals.iter().any(|it| it.owners.contains(&node)))
+    }
+
     /// Returns a line for the staged changes, one for the plan, and one for each learner. Empty without changes.
     pub(crate) fn render(&self) -> String {
         let mut text = String::new();
@@ -238,7 +249,12 @@ impl Changes {
             };
             text.push_str(&line);
         }
-        text + &removals_text(&self.removals)
+        text + &self.removals_text()
+    }
+
+    /// Returns a line about the removals of datacenters that are left; empty if there are none.
+    pub(super) fn removals_text(&self) -> String {
+        removals_text(&self.removals)
     }
 
     pub(crate) fn json(&self) -> Value {

@@ -112,6 +112,7 @@ impl ClusterView {
         let mut problems = self.unreachable_levels(&outage, &lost_datacenters);
         problems.extend(self.lost_datacenters_problem(&outage, &lost_datacenters));
         problems.extend(self.lost_voters(&outage));
+        problems.extend(self.returned_members());
         let of_nodes = troubles.shared.into_iter().chain(minor.shared);
         problems.extend(of_nodes.map(|(trouble, nodes)| self.problem(&trouble, &nodes, newest)));
         problems.extend(self.waiting_moves());
@@ -120,7 +121,7 @@ impl ClusterView {
     }
 
     /// Returns the problem that nobody can change members or tables, because too many voters are down.
-    fn lost_voters(&self, outage: &Outage<'_>) -> Option<Problem> {
+    pub(super) fn lost_voters(&self, outage: &Outage<'_>) -> Option<Problem> {
         let voters = &self.record.voters;
         let is_down = |voter: &NodeId| outage.down.contains(voter);
         let down: Vec<NodeId> = voters.iter().copied().filter(is_down).collect();
@@ -329,7 +330,7 @@ impl ClusterView {
     }
 
     /// Returns the problem that moves of a plan wait for members that are down.
-    fn waiting_moves(&self) -> Option<Problem> {
+    pub(super) fn waiting_moves(&self) -> Option<Problem> {
         // A member that has joined a moment ago was not asked, so it is neither in `answers` nor in `silent`.
         self.changes.problem(|node| self.silent.contains_key(&node) && self.is_down(node))
     }

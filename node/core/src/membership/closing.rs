@@ -25,11 +25,12 @@ use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::learner::{COMPLETE_AGAIN_MS, ENTER_AGAIN_MS, JOINT_AFTER_START_MS_MAX, JOINT_MS_MAX};
 use super::version::Version;
+use super::waits::Wait;
 use crate::quorum::Tally;
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId, Transfers};
 use crate::repair::recovery::Recovery;
 use crate::time::Instant;
-use crate::turn::Turn;
+use crate::turn::{Shared, Turn};
 
 /// The removals whose driver this node is.
 #[derive(Debug, Default)]
@@ -182,6 +183,26 @@ impl Closings {
         let enter = running.values().filter(|it| may_enter(it));
         let enter = enter.map(|it| (it.closing.planned(), it.closing.configuration));
         version.choose(finish, joint, enter, now);
+    }
+
+    /// Why these removals cannot go on, as far as the record and the connections show it.
+    pub(super) fn waits(
+        &self,
+        record: &ClusterRecord,
+        recovery: &Recovery,
+        shared: &Shared,
+    ) -> BTreeSet<Wait> {
+        let (own, kinds) = (shared.config.node, record.replications());
+        let mut waits = BTreeSet::new();
+        for progress in self.running.values() {
+            let vnode = progress.closing.vnode;
+            if record.has_seat(own, vnode) && recovery.distrust(vnode).is_some() {
+                waits.insert(Wait::Refill(own));
+            }
+            let owners = kinds.iter().flat_map(|it| progress.others(record, *it, own));
+            waits.extend(owners.filter(|it| !shared.liveness.is_connected(*it)).map(Wait::Member));
+        }
+        waits
     }
 
     /// When to look at the removals again, unless an event gives a reason before.

@@ -27,7 +27,7 @@ mod progress;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::Change;
 use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
@@ -39,7 +39,9 @@ pub(super) use self::progress::{
     COMPLETE_AGAIN_MS, ENTER_AGAIN_MS, JOINT_AFTER_START_MS_MAX, JOINT_MS_MAX,
 };
 use super::version::Version;
+use super::waits::Wait;
 use crate::event::{CoreTask, Effect, StorageRequest};
+use crate::liveness::Liveness;
 use crate::peer::{Refusal, TakeOver};
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, Transfers};
 use crate::repair::recovery::Recovery;
@@ -356,19 +358,24 @@ impl Learner {
         self.free_disk.is_some_and(|permille| permille < FREE_DISK_PERMILLE_MIN)
     }
 
-    /// Why nothing more is copied, as text for operators.
-    pub(super) fn problem(&self, record: &ClusterRecord) -> Option<String> {
-        let mut moves = self.moves.values();
-        if self.is_disk_full() && moves.clone().any(|it| !it.running.is_joint) {
-            let text = "less than 10 % of the disk is free, so this node copies no more virtual nodes: free some \
-                        space, or run quoit cancel";
-            return Some(text.to_owned());
+    /// Why moves to this node cannot go on, as far as the record and the connections show it.
+    pub(super) fn waits(&self, record: &ClusterRecord, liveness: &Liveness) -> BTreeSet<Wait> {
+        let mut waits = BTreeSet::new();
+        for progress in self.moves.values() {
+            if self.is_disk_full() && !progress.running.is_joint {
+                waits.insert(Wait::FreeDisk);
+            }
+            if progress.needs_accepted_loss(record) {
+                let dead = record.layout.iter().flat_map(|layout| &layout.dead).copied();
+                let mut owners = dead.filter(|node| record.has_seat(*node, progress.running.vnode));
+                let returned = owners.find(|node| liveness.is_connected(*node));
+                waits.insert(returned.map_or(Wait::AcceptedLoss, Wait::Returned));
+            } else {
+                let lacking = progress.lacking_owners(record, |node| liveness.is_up(node));
+                waits.extend(lacking.into_iter().map(Wait::Member));
+            }
         }
-        moves.any(|it| it.needs_accepted_loss(record)).then(|| {
-            "too few replicas are left of virtual nodes that this node is to get from removed members: run `quoit \
-             repair accept-loss --node NODE --all` with the name of this node, to give up what only they had"
-                .to_owned()
-        })
+        waits
     }
 }
 

@@ -26,7 +26,9 @@ use quoit_storage::layout::vnode_range;
 use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{Distrust, Range};
 
+use super::waits::Wait;
 use crate::event::{StorageAnswer, StorageRequest, Tag};
+use crate::liveness::Liveness;
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId, Transfers};
 use crate::repair::recovery::Recovery;
 use crate::time::Instant;
@@ -175,6 +177,27 @@ impl Leftovers {
         };
         let is_done = |it: &Leftover| it.to_send.iter().all(|kind| is_in_vain(it, *kind));
         self.is_searched(vnode) && self.held.get(&vnode).is_none_or(is_done)
+    }
+
+    /// The owners that final exchanges wait for, because none of them is up. Only the virtual nodes count that the plan
+    /// waits for.
+    pub(super) fn waits(
+        &self,
+        record: &ClusterRecord,
+        is_awaited: impl Fn(VnodeIndex) -> bool,
+        liveness: &Liveness,
+    ) -> BTreeSet<Wait> {
+        let mut waits = BTreeSet::new();
+        for (&vnode, leftover) in self.held.iter().filter(|(vnode, _)| is_awaited(**vnode)) {
+            for &replication in &leftover.to_send {
+                let owners = record.primaries(vnode, replication);
+                let living: Vec<NodeId> = owners.filter(|owner| !record.is_dead(*owner)).collect();
+                if !living.iter().any(|owner| liveness.is_up(*owner)) {
+                    waits.extend(living.into_iter().map(Wait::Member));
+                }
+            }
+        }
+        waits
     }
 
     /// Whether it is known which keys a virtual node holds.

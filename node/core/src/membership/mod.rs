@@ -13,7 +13,7 @@
 //! their changes again. So nothing has to be undone if another node has changed the record first, and a restart loses nothing.
 //!
 //! Learners and former owners copy data with [transfers](crate::repair::anti_entropy::transfer). [`version`] chooses which
-//! joint configurations begin and end together.
+//! joint configurations begin and end together. [`waits`] tells operators why a plan cannot go on.
 //!
 //! Without a [layout](quoit_ring::layout::Layout) in the record, nothing here has any effect.
 
@@ -26,6 +26,9 @@ mod leftovers;
 mod pings;
 mod upkeep;
 mod version;
+mod waits;
+
+use std::collections::BTreeSet;
 
 use quoit_protocol::members::CopyingStatus;
 use quoit_ring::layout::Change;
@@ -37,6 +40,7 @@ use self::learner::{Learner, forget_actor};
 use self::leftovers::Leftovers;
 use self::pings::Pings;
 use self::upkeep::Upkeep;
+use self::waits::{Setbacks, Wait};
 use crate::config::CoreConfig;
 use crate::event::{CoreTask, StorageAnswer, StorageRequest};
 use crate::peer::PeerMessage;
@@ -44,7 +48,7 @@ use crate::repair::anti_entropy::Merged;
 use crate::repair::anti_entropy::transfer::{Purpose, Transfers};
 use crate::repair::recovery::Recovery;
 use crate::time::Instant;
-use crate::turn::Turn;
+use crate::turn::{Shared, Turn};
 
 /// Maximum pause between two looks at the moves, in milliseconds.
 const LOOK_MS: u64 = 1_000;
@@ -59,6 +63,7 @@ pub(crate) struct Membership {
     pub(crate) pings: Pings,
     pub(crate) coordination: Coordination,
     transfers: Transfers,
+    setbacks: Setbacks,
     /// The virtual nodes that the store was asked to distrust, until it has answered.
     distrusting: Vec<VnodeIndex>,
     /// The last call of [`Membership::advance`].
@@ -85,6 +90,7 @@ impl Membership {
         self.looked_at = now;
         self.transfers.follow_record(turn);
         for ended in self.transfers.take_ended() {
+            self.setbacks.on_ended(&ended, now);
             match ended.purpose {
                 Purpose::Fill | Purpose::Complete => self.learner.on_ended(&ended, now),
                 Purpose::GiveUp => self.leftovers.on_ended(&ended, now),
@@ -98,6 +104,7 @@ impl Membership {
         if let Some(record) = turn.shared.consensus.current() {
             let learned = self.learner.to_distrust(recovery);
             to_distrust.extend(learned.filter(|vnode| self.leftovers.may_learn(*vnode, record)));
+            self.setbacks.follow(record, turn.own(), &turn.shared.unsent);
         }
         self.distrust(to_distrust, turn);
         // After `leftovers`, because a member must not depart while it has any.
@@ -231,8 +238,24 @@ impl Membership {
         self.learner.set_free_disk(permille);
     }
 
-    /// Why this node does not copy what it is to get, as text for operators.
-    pub(crate) fn problem(&self, record: &ClusterRecord) -> Option<String> {
-        self.learner.problem(record)
+    /// Why this node's part of the plan cannot go on, as texts for operators.
+    pub(crate) fn waits(
+        &self,
+        record: &ClusterRecord,
+        recovery: &Recovery,
+        shared: &Shared,
+    ) -> Vec<String> {
+        let own = shared.config.node;
+        // The plan waits for the data of a former owner only if this node is to leave, or to get a seat again.
+        let is_leaving = record.layout.as_ref().is_some_and(|layout| layout.is_leaving(own));
+        let is_awaited = |vnode: VnodeIndex| {
+            is_leaving || record.is_moving_to(own, vnode) || record.has_seat(own, vnode)
+        };
+        let mut waits: BTreeSet<Wait> = self.learner.waits(record, &shared.liveness);
+        waits.extend(self.closings.waits(record, recovery, shared));
+        waits.extend(self.leftovers.waits(record, is_awaited, &shared.liveness));
+        waits.extend(self.setbacks.waits(is_awaited, shared));
+        waits.extend(waits::of_member(record, shared));
+        waits.iter().map(|wait| wait.text(own)).collect()
     }
 }

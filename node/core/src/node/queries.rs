@@ -144,8 +144,10 @@ impl NodeCore {
         })
     }
 
-    /// Why this node does not copy the virtual nodes that it is to get, as text for operators.
-    pub(crate) fn copying_problem(&self) -> Option<String> {
-        self.membership.problem(self.record()?)
+    /// Why this node's part of a plan for changes of members cannot go on, and what to do, as texts for operators.
+    pub fn plan_waits(&self) -> Vec<String> {
+        // A node that is not confirmed takes no part in the plan, and says why in `problems`.
+        let record = self.record().filter(|_| self.shared.continuity.is_confirmed());
+        record.map_or_else(Vec::new, |it| self.membership.waits(it, &self.recovery, &self.shared))
     }
 }

@@ -41,6 +41,7 @@ mod settle;
 mod siblings;
 mod sloppy;
 mod storage;
+mod waits;
 mod wider_tables;
 mod world;
 mod writes;

@@ -41,7 +41,7 @@ fn single() -> TableOptions {
 }
 
 /// The nodes of the datacenter with most voters, and those of the other one.
-fn by_voters(world: &World) -> ([u64; 3], [u64; 3]) {
+pub fn by_voters(world: &World) -> ([u64; 3], [u64; 3]) {
     let voters = &world.record(node(1)).voters;
     match 2 * voters.iter().filter(|voter| voter.0 <= 3).count() > voters.len() {
         true => ([1, 2, 3], [4, 5, 6]),

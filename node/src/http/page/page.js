@@ -104,7 +104,7 @@ function showProblems(problems) {
   $("verdict").classList.toggle("bad", number > 0);
   $("verdict").textContent = number === 0 ? "\u2713 no problems" : `! ${count(number)} ${number === 1 ? "problem" : "problems"}`;
   const shown = problems.map((problem) => {
-    const words = [element("p", "", problem.what)];
+    const words = [element("p", "", ...withCommands(problem.what))];
     if (problem.remedy) words.push(element("p", "", ...withCommands(problem.remedy)));
     return element("div", "problem", ...words);
   });

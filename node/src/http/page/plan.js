@@ -55,7 +55,7 @@ function rowOf(learner, overview) {
 
 // Shows the changes, or hides their section if there are none. `now` is the time of the node's answer.
 export function show(overview, now) {
-  const { staged, joining, leaving, removed, moves_left: moves, learners } = overview.changes;
+  const { staged, joining, leaving, removed, moves_left: moves, learners, waits = [] } = overview.changes;
   const running = [
     ...sentence(joining, "joins", "join"),
     ...sentence(leaving, "leaves", "leave"),
@@ -70,7 +70,7 @@ export function show(overview, now) {
   const parts = [];
   if (isRunning) {
     const left = timeLeft(moves, now);
-    const until = left === null ? "" : `, about ${roughly(left)} left`;
+    const until = waits.length > 0 ? ". The plan waits: the problems above say for what, and what to do" : left === null ? "" : `, about ${roughly(left)} left`;
     const still = `${count(moves)} virtual ${moves === 1 ? "node" : "nodes"} still to move${until}`;
     parts.push(element("h2", "", running.join(", ") || "The ring is balanced"), element("p", "quiet", still));
     parts.push(element("ul", "learners", ...learners.map((learner) => rowOf(learner, overview))));

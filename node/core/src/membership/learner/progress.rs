@@ -374,6 +374,24 @@ impl Progress {
         self.is_ready(record) && !self.is_outdated(now) && can_complete
     }
 
+    /// The owners that are not up, and without which the move cannot end.
+    pub(super) fn lacking_owners(
+        &self,
+        record: &ClusterRecord,
+        is_up: impl Fn(NodeId) -> bool,
+    ) -> Vec<NodeId> {
+        let mut owners: Vec<NodeId> = match self.living_source(record) {
+            Some(source) => {
+                let needed = self.kinds(record).flat_map(|it| self.needed(record, it));
+                needed.chain([source]).collect()
+            }
+            None if self.is_enough(record, |peer, _| is_up(peer)) => Vec::new(),
+            None => self.kinds(record).flat_map(|it| self.others(record, it)).collect(),
+        };
+        owners.retain(|owner| !is_up(*owner) && !record.is_dead(*owner));
+        owners
+    }
+
     /// The transfers that complete the copy in the joint configuration, and are due.
     pub(super) fn to_complete(&self, record: &ClusterRecord, turn: &Turn<'_>) -> Vec<TransferId> {
         if !self.may_go_on(turn) {

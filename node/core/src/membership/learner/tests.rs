@@ -35,6 +35,10 @@ fn moving(number: ConfigurationNumber) -> ClusterRecord {
 }
 
 impl Node {
+    fn waits(&self) -> Vec<Wait> {
+        self.learner.waits(self.bench.record(), &self.bench.shared.liveness).into_iter().collect()
+    }
+
     fn new(record: ClusterRecord) -> Self {
         Self { bench: Bench::new(record), learner: Learner::default() }
     }
@@ -263,15 +267,16 @@ fn an_operator_is_asked_to_accept_a_loss_if_too_few_other_owners_are_left() {
     record.layout.as_mut().expect("it has one").dead = vec![SOURCE];
     let mut node = Node::new(record.clone());
     node.advance();
-    assert_eq!(node.learner.problem(&record), None);
+    assert_eq!(node.waits(), []);
     record.layout.as_mut().expect("it has one").dead = vec![NodeId(2), SOURCE];
     node.bench.follow(record.clone());
     node.advance();
-    let problem = node.learner.problem(&record).expect("only n1 has the data");
-    assert!(problem.contains("accept-loss"), "{problem}");
+    assert_eq!(node.waits(), [Wait::Returned(NodeId(2))]);
+    [NodeId(2), SOURCE].into_iter().for_each(|id| node.bench.shared.liveness.on_disconnected(id));
+    assert_eq!(node.waits(), [Wait::AcceptedLoss], "only n1 has the data");
     node.bench.accept_loss();
     node.advance();
-    assert_eq!(node.learner.problem(&record), None);
+    assert_eq!(node.waits(), []);
 }
 
 #[test]
@@ -433,7 +438,7 @@ fn a_version_begins_a_limited_number_of_joint_configurations() {
         let mut node = Node::new(record.clone());
         node.learner.set_free_disk(Some(FREE_DISK_PERMILLE_MIN - 1));
         assert_eq!(node.advance(), []);
-        assert!(node.learner.problem(&record).is_some());
+        assert_eq!(node.waits(), [Wait::FreeDisk]);
         assert_eq!(node.bench.asked(), [], "too little of the disk is free");
         let now = node.bench.now();
         for (vnode, progress) in &mut node.learner.moves {

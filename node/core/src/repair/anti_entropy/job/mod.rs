@@ -150,6 +150,9 @@ pub(crate) enum Failure {
     /// The peer or the storage worker refused a request.
     #[error("{0}")]
     Refused(String),
+    /// The peer does not count as a replica yet, so it neither gives data to a learner nor takes any from a former owner.
+    #[error("it is being refilled, or checks whether it has lost data")]
+    Refilling,
     /// The two replicas follow different versions of the cluster record.
     #[error("the two follow different versions of the cluster record")]
     OtherRecord,
@@ -162,8 +165,17 @@ impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::WrongConfiguration => Self::OtherRecord,
+            Refusal::Recovering => Self::Refilling,
+            Refusal::Storage(reason) => Self::Refused(reason),
             other => Self::Refused(format!("{other:?}")),
         }
+    }
+}
+
+impl Failure {
+    /// Whether the peer does not count as a replica yet.
+    pub(crate) fn is_of_refill(&self) -> bool {
+        *self == Self::Refilling
     }
 }
 

@@ -122,7 +122,7 @@ impl Job {
         }
         // A learner copies nothing from a peer that is being refilled: the peer may hold what was deleted long ago.
         if self.role == Role::Learner && !differences.is_trusted {
-            return Err(Failure::Refused("the peer is being refilled itself".to_owned()));
+            return Err(Failure::Refilling);
         }
         if self.role == Role::FormerOwner {
             let unmatched = differences.unmatched.iter().map(|at| items[*at as usize].0.clone());

@@ -1,0 +1,104 @@
+//! Plans that cannot go on: their nodes say what they wait for, and stop saying so when the plan goes on.
+
+use quoit_ring::layout::Staged;
+use quoit_ring::{ConflictPolicy, Level};
+
+use crate::closings::{begin, finish, often, write_keys};
+use crate::membership::{move_seat, others, vnode_of};
+use crate::removals::{accept_losses, begin_joining, with_removed_member};
+use crate::world::{WEST_AND_EAST, World, named, node, options};
+
+/// What the nodes that run wait for, a line each.
+fn waits(world: &World) -> String {
+    let running = world.ids().into_iter().filter(|id| world.is_running(*id));
+    running.flat_map(|id| world.core(id).plan_waits()).collect::<Vec<_>>().join("\n")
+}
+
+/// Waits until the plan has ended, after which nobody waits.
+fn check_end(world: &mut World, at: u64) {
+    finish(world, at, |_| {});
+    world.run_ms(5_000);
+    assert_eq!(waits(world), "");
+}
+
+#[test]
+fn a_plan_that_goes_on_waits_for_nothing() {
+    let mut world = World::sized(1, 3, 16, often);
+    world.form();
+    let table = world.table("t", options(ConflictPolicy::Register));
+    write_keys(&mut world, 1, table, 50, Level::All);
+    begin_joining(&mut world, 4..=5, "d");
+    finish(&mut world, 1, |world| assert_eq!(waits(world), ""));
+}
+
+#[test]
+fn a_move_of_a_register_table_names_a_third_owner_that_is_down() {
+    let mut world = World::with(1, 4, often);
+    world.form();
+    let table = world.table("t", options(ConflictPolicy::Register));
+    let (row, learner) = (world.primaries(table, named(0)), others(&world, table, named(0))[0]);
+    let third = row[..2].iter().copied().find(|id| *id != node(1)).expect("two differ");
+    world.crash(third, false);
+    let vnode = vnode_of(&world, named(0));
+    move_seat(&mut world, vnode, learner);
+    world.run_ms(5_000);
+    assert!(
+        waits(&world).starts_with(&format!("the plan waits for {third}, ")),
+        "{}",
+        waits(&world)
+    );
+    world.start(third);
+    check_end(&mut world, 1);
+}
+
+#[test]
+fn a_learner_asks_for_an_accepted_loss_and_offers_to_keep_a_removed_member_that_is_back() {
+    let (mut world, _) = with_removed_member();
+    assert!(
+        waits(&world).contains("`quoit repair accept-loss --node n1 --all`"),
+        "{}",
+        waits(&world)
+    );
+    assert!(!waits(&world).contains("cancel"));
+    world.start(node(4));
+    world.run_ms(2_000);
+    assert!(waits(&world).contains("n4 was removed, but is running again"), "{}", waits(&world));
+    accept_losses(&mut world, &[1, 2, 3]);
+    check_end(&mut world, 1);
+}
+
+/// The owner cannot be refilled, because most of the other replicas are lost.
+#[test]
+fn the_removal_of_a_lost_datacenter_names_an_owner_that_has_lost_data() {
+    let mut world = World::placed(3, &WEST_AND_EAST, 8, often);
+    world.form();
+    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (left, lost) = crate::removals::by_voters(&world);
+    write_keys(&mut world, 1, table, 40, Level::All);
+    lost.into_iter().for_each(|id| world.wipe(node(id)));
+    world.give_up(node(left[2]), table, named(0));
+    world.run_ms(3_000);
+    begin(&mut world, left[0], lost.map(node).map(Staged::Remove).to_vec());
+    world.run_ms(10_000);
+    let advice = format!("`quoit repair accept-loss --node n{} --all`", left[2]);
+    assert!(waits(&world).contains(&advice), "{}", waits(&world));
+    accept_losses(&mut world, &left[2..]);
+    check_end(&mut world, left[0]);
+}
+
+#[test]
+fn a_learner_says_that_its_disk_is_full_or_that_it_cannot_reach_the_voters() {
+    let mut world = World::sized(1, 3, 8, often);
+    world.form();
+    world.table("t", options(ConflictPolicy::Latest));
+    begin_joining(&mut world, 4..=4, "d");
+    world.core_mut(node(4)).set_free_disk(Some(50));
+    world.run_ms(3_000);
+    assert!(waits(&world).starts_with("the plan waits for disk space"), "{}", waits(&world));
+    world.isolate(node(4));
+    world.core_mut(node(4)).set_free_disk(Some(500));
+    world.run_ms(1_000);
+    assert!(waits(&world).starts_with("the plan waits for a majority"), "{}", waits(&world));
+    world.recover_all();
+    check_end(&mut world, 1);
+}
