@@ -1,7 +1,10 @@
-//! The losses that an operator has accepted for moves to this node (`quoit repair accept-loss`).
+//! The losses that an operator has accepted for moves to this node, and for removals of datacenters that it drives
+//! (`quoit repair accept-loss`).
 //!
 //! Such a move goes on without the data of dead owners. It may take hours until its turn comes, so the acceptance must
 //! survive a restart. It holds only for the owners that were dead when it was given.
+
+use std::collections::BTreeSet;
 
 use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
 use serde::{Deserialize, Serialize};
@@ -31,7 +34,7 @@ impl AcceptedLosses {
         let is_wanted = |vnode: &VnodeIndex| wanted.is_none_or(|wanted| wanted == *vnode);
         self.0.retain(|(vnode, _)| !is_wanted(vnode));
         let before = self.0.len();
-        let moving = record.moves_to(own).map(|it| it.vnode).filter(is_wanted);
+        let moving = moving(record, own).into_iter().filter(is_wanted);
         self.0.extend(moving.map(|vnode| (vnode, dead_owners(record, vnode).collect())));
         self.0.sort_unstable();
         self.0.len() - before
@@ -39,10 +42,19 @@ impl AcceptedLosses {
 
     /// Forgets the moves that have ended or were cancelled. Returns whether there were any.
     pub(super) fn follow(&mut self, record: &ClusterRecord, own: NodeId) -> bool {
-        let before = self.0.len();
-        self.0.retain(|(vnode, _)| record.is_moving_to(own, *vnode));
+        if self.0.is_empty() {
+            return false;
+        }
+        let (before, moving) = (self.0.len(), moving(record, own));
+        self.0.retain(|(vnode, _)| moving.contains(vnode));
         self.0.len() < before
     }
+}
+
+/// The virtual nodes with a move that this node carries out.
+fn moving(record: &ClusterRecord, own: NodeId) -> BTreeSet<VnodeIndex> {
+    let driven = record.closings().filter(|it| it.driver == own).map(|it| it.vnode);
+    record.moves_to(own).map(|it| it.vnode).chain(driven).collect()
 }
 
 fn dead_owners(record: &ClusterRecord, vnode: VnodeIndex) -> impl Iterator<Item = NodeId> {

@@ -3,9 +3,9 @@
 use quoit_ring::layout::Staged;
 use quoit_ring::{ConflictPolicy, Level};
 
-use crate::closings::{begin, finish, often, write_keys};
+use crate::closings::{at_level, begin, finish, often, write_keys};
 use crate::membership::{move_seat, others, vnode_of};
-use crate::removals::{accept_losses, begin_joining, with_removed_member};
+use crate::removals::{accept_losses, begin_joining, by_voters, with_removed_member};
 use crate::world::{WEST_AND_EAST, World, named, node, options};
 
 /// What the nodes that run wait for, a line each.
@@ -73,7 +73,7 @@ fn the_removal_of_a_lost_datacenter_names_an_owner_that_has_lost_data() {
     let mut world = World::placed(3, &WEST_AND_EAST, 8, often);
     world.form();
     let table = world.table("t", options(ConflictPolicy::Latest));
-    let (left, lost) = crate::removals::by_voters(&world);
+    let (left, lost) = by_voters(&world);
     write_keys(&mut world, 1, table, 40, Level::All);
     lost.into_iter().for_each(|id| world.wipe(node(id)));
     world.give_up(node(left[2]), table, named(0));
@@ -84,6 +84,44 @@ fn the_removal_of_a_lost_datacenter_names_an_owner_that_has_lost_data() {
     assert!(waits(&world).contains(&advice), "{}", waits(&world));
     accept_losses(&mut world, &left[2..]);
     check_end(&mut world, left[0]);
+}
+
+/// A damaged key is rebuilt from all other replicas, which is impossible before the plan has ended.
+#[test]
+fn a_damaged_key_delays_the_removal_of_dead_members_only_until_the_loss_is_accepted() {
+    for datacenters in [&["d"; 4][..], &WEST_AND_EAST] {
+        for damaged in 0..2 {
+            let mut world = World::placed(3, datacenters, 8, often);
+            world.form();
+            let table = world.table("t", options(ConflictPolicy::Latest));
+            let (left, lost) = match datacenters.len() {
+                4 => ([1, 2, 3], vec![4]),
+                _ => (by_voters(&world).0, by_voters(&world).1.to_vec()),
+            };
+            let keys = write_keys(&mut world, 1, table, 20, Level::All);
+            let is_of_lost = |key: &&str| world.primaries(table, key).contains(&node(lost[0]));
+            let key = keys.into_iter().find(is_of_lost).expect("it has most keys");
+            let mut living = world.primaries(table, key);
+            living.retain(|id| !lost.contains(&id.0));
+            lost.iter().for_each(|id| world.wipe(node(*id)));
+            world.damage(living[damaged], table, key);
+            // The damage is found when the key is next written.
+            world
+                .put(living[1 - damaged], table, at_level(key, Level::One))
+                .expect("one is enough");
+            world.run_ms(3_000);
+            begin(
+                &mut world,
+                left[0],
+                lost.iter().copied().map(node).map(Staged::Remove).collect(),
+            );
+            world.run_ms(20_000);
+            assert!(waits(&world).contains("what is left of damaged keys"), "{}", waits(&world));
+            accept_losses(&mut world, &left);
+            check_end(&mut world, left[0]);
+            assert_eq!(world.read(node(left[0]), table, key), ["v"]);
+        }
+    }
 }
 
 #[test]

@@ -369,7 +369,8 @@ impl Transfers {
             return Ok(());
         }
         let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
-        let job = Job::new(id.vnode, id.replication, floor, result).with_role(role);
+        let mut job = Job::new(id.vnode, id.replication, floor, result).with_role(role);
+        job.is_damage_accepted = transfer.is_damage_accepted(id, turn);
         let step = transfer.job.insert(job).begin(record);
         self.execute(id, step, turn);
         Ok(())
@@ -485,6 +486,23 @@ impl Transfer {
             }
         };
         is_wanted && record.configuration(id.vnode) == self.configuration
+    }
+
+    /// Whether the transfer counts although keys are damaged at an owner. A rebuild needs all other owners, so it is
+    /// impossible while one is dead, and the plan would never end. An operator must have accepted the loss, and the data of
+    /// all living owners must be merged: that holds for removals of datacenters, and for moves without a living source.
+    fn is_damage_accepted(&self, id: TransferId, turn: &Turn<'_>) -> bool {
+        let Some(record) = turn.shared.consensus.current() else { return false };
+        let merges_all = || match self.purpose {
+            Purpose::Close => true,
+            Purpose::GiveUp => false,
+            Purpose::Fill | Purpose::Complete => record.moves_to(turn.own()).any(|it| {
+                it.vnode == id.vnode && it.source.is_none_or(|source| record.is_dead(source))
+            }),
+        };
+        turn.shared.continuity.accepted_losses().has(record, id.vnode)
+            && record.primaries(id.vnode, id.replication).any(|owner| record.is_dead(owner))
+            && merges_all()
     }
 
     /// The common fields of a request to the peer.

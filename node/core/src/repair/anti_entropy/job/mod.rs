@@ -60,6 +60,8 @@ pub(super) struct Job {
     authority: Option<HybridTime>,
     /// Whether the part of a range that is being compared has keys that are incomplete here.
     has_incomplete: bool,
+    /// Whether an operator has accepted that nobody can rebuild damaged keys. What is left of them is merged all the same.
+    pub(super) is_damage_accepted: bool,
     /// Keys that need a rebuild at one of the two replicas, and whether that is the peer. They are incomplete there, or
     /// a promise keeps the replica from merging them.
     pub(super) unknown: Vec<(bool, StoredKey)>,
@@ -199,6 +201,7 @@ impl Job {
             result,
             authority: None,
             has_incomplete: false,
+            is_damage_accepted: false,
             unknown: Vec::new(),
             is_blocked: false,
             transferred: Transferred::default(),

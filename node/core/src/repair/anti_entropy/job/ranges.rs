@@ -65,8 +65,8 @@ impl Job {
         let to = survey.until.or(end);
         // Damaged keys of a former owner cannot be sent, now or later, so they do not keep it from giving up its data.
         if self.role != Role::FormerOwner {
-            self.result.is_scattered &=
-                survey.is_trusted && survey.unknown.keys.is_empty() && !survey.unknown.hides_keys;
+            let is_whole = survey.unknown.keys.is_empty() && !survey.unknown.hides_keys;
+            self.result.is_scattered &= survey.is_trusted && (is_whole || self.is_damage_accepted);
         }
         self.authority = (survey.is_trusted && self.role == Role::Owner).then_some(survey.floor);
         self.has_incomplete = !survey.unknown.keys.is_empty();
@@ -112,8 +112,9 @@ impl Job {
         }
         self.result.is_trusted &= differences.is_trusted;
         // A learner copies such keys after the job, because rebuilds do not reach it.
-        self.result.is_gathered &= (differences.unknown.is_empty() || self.role == Role::Learner)
+        let is_whole = (differences.unknown.is_empty() || self.role == Role::Learner)
             && !differences.hides_keys;
+        self.result.is_gathered &= is_whole || self.is_damage_accepted;
         let unknown: BTreeSet<Bytes> = differences.unknown.into_iter().collect();
         let unknown_keys = unknown.iter().filter_map(|key| StoredKey::from_bytes(key.clone()).ok());
         self.unknown.extend(unknown_keys.map(|key| (true, key)));
@@ -226,7 +227,7 @@ impl Job {
                 MutationOutcome::Older(_) => to_push.push_back(key),
                 // This replica may have lost writes of the key. What is left of it can still be news to the peer.
                 MutationOutcome::Incomplete => {
-                    self.result.is_scattered = false;
+                    self.result.is_scattered &= self.is_damage_accepted;
                     self.has_incomplete = true;
                     if was_here {
                         to_push.push_back(key);

@@ -171,7 +171,9 @@ impl Transfers {
                     self.on_refused(id, refusal, turn.instant())
                 }
                 _ => {
-                    self.end_set(id, false, turn);
+                    let is_given_up = refusal == Refusal::Unreadable
+                        && self.running.get(&id).is_some_and(|it| it.is_damage_accepted(id, turn));
+                    self.end_set(id, is_given_up, turn);
                     Ok(())
                 }
             },
