@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use quoit_protocol::members::MembersChange;
+use quoit_protocol::members::{ChangeMembers, MembersChange};
 use quoit_protocol::{AcceptLoss, ClientResponse};
 use quoit_ring::layout::Staged;
 use quoit_ring::{ConflictPolicy, Level, Member, NodeId, TableId, Zone};
@@ -217,4 +217,53 @@ fn another_datacenter_takes_the_place_of_one_that_has_burnt_with_most_voters() {
     check_keys(&mut world, [7, 8, 9], table, &keys, Level::LocalQuorum);
     check_keys(&mut world, left, table, &keys, Level::LocalQuorum);
     assert_eq!(world.record(node(left[0])).members.len(), 6, "the dead members are gone");
+}
+
+#[test]
+fn members_do_not_leave_the_first_datacenter_too_small_while_the_second_one_joins() {
+    let (mut world, _) = world(20, &["west"; 3], ConflictPolicy::Latest);
+    let mut staged = joins(&[(4, "east"), (5, "east"), (6, "east")]);
+    staged.extend([2, 3].map(node).map(Staged::Leave));
+    let change = ChangeMembers { change: MembersChange::Stage(staged), deadline_ms: 10_000 };
+    let request = world.send(node(1), change);
+    let ClientResponse::Failure(failure) = world.wait(request) else { panic!("it was staged") };
+    assert!(format!("{failure:?}").contains("would stay in datacenter west"), "{failure:?}");
+    world.end();
+}
+
+#[test]
+fn the_first_of_three_datacenters_gives_up_its_majority_of_the_voters() {
+    let (mut world, _) = world(21, &["west"; 5], ConflictPolicy::Latest);
+    for members in [[(6, "east"), (7, "east")], [(8, "north"), (9, "north")]] {
+        begin_joining(&mut world, 1, &members, Vec::new());
+        finish(&mut world, 1, |_| {});
+        world.run_until("there are seven voters", |world| world.record(node(1)).voters.len() == 7);
+    }
+    world.run_until("the voters are spread", |world| {
+        world.record(node(6)).voters.iter().filter(|voter| voter.0 <= 5).count() == 3
+    });
+    (1..=5).for_each(|id| world.crash(node(id), false));
+    change(&mut world, 6, MembersChange::Stage(joins(&[(10, "east")])));
+}
+
+#[test]
+fn two_members_go_on_without_the_larger_datacenter_and_an_older_node_can_follow() {
+    let zones = ["west", "west", "west", "east", "east"];
+    let (mut world, table) = world(22, &zones, ConflictPolicy::Latest);
+    let keys = write_keys(&mut world, 1, table, 10, Level::All);
+    world.set_peer_version(node(5), 6);
+    (1..=3).for_each(|id| world.wipe(node(id)));
+    world.run_ms(10_000);
+    recover_without(&mut world, &[1, 2, 3], &[4, 5]);
+    begin(&mut world, 4, Vec::new());
+    finish(&mut world, 4, |_| {});
+    world.run_ms(10_000);
+    for key in &keys {
+        assert_eq!(read(&mut world, 4, table, key, Level::Quorum), ["v"]);
+    }
+    assert_eq!(world.record(node(4)).members.len(), 3, "n5 would refuse a record with two");
+
+    world.set_peer_version(node(5), 7);
+    world.run_until("the last lost member departs", |it| it.record(node(5)).members.len() == 2);
+    world.put(node(5), table, at_level("k", Level::Quorum)).expect("both are up");
 }
