@@ -157,17 +157,18 @@ impl RackRule {
         let required = (0..per_vnode.len()).filter(|&rack| per_vnode[rack].least > 0).collect();
         Self { racks, per_vnode, required }
     }
+}
 
-    /// Whether the owners are as even over the racks as they can be.
-    pub(crate) fn allows(&self, row: &[u16]) -> bool {
-        let count = |rack: usize| self.racks.count(row, rack);
-        let has_enough = |&rack: &usize| count(rack) >= self.per_vnode[rack].least;
-        let is_within = |&member: &u16| {
-            let rack = self.racks.rack_of(member);
-            count(rack) <= self.per_vnode[rack].most
-        };
-        self.required.iter().all(has_enough) && row.iter().all(is_within)
-    }
+/// For each member its number of seats in `vnodes` rows of `width` owners, as in [`assign`]. Fair shares are rounded in favour
+/// of the seats that the members have `held` so far.
+pub(crate) fn shares(
+    members: &[Member],
+    vnodes: usize,
+    width: usize,
+    held: &[usize],
+) -> Vec<usize> {
+    let rule = RackRule::new(members, width);
+    share::places_near(members, &rule.racks, &rule.per_vnode, vnodes, width, held)
 }
 
 fn check(members: &[Member], replication: u8) -> Result<(), AssignmentError> {

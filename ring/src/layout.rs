@@ -24,6 +24,9 @@
 //! The first membership change makes each row as long as the greatest N, with the same replicas in the same order. From
 //! then on, the replicas of a virtual node depend on its own row only, and a move elsewhere cannot change them.
 //!
+//! **Racks.** For each N in use, plans and new tables make the first N seats of a row as even over the racks as they can
+//! ([`ClusterRecord::rack_counts`]). Moves out of a rack go before moves into it ([`ClusterRecord::is_next`]).
+//!
 //! **Datacenters.** If they count separately ([`Layout::is_separate`]), a row has owners in each datacenter, and a table
 //! uses the first N of each. Then a seat moves only within its datacenter. Two further kinds of moves change the
 //! datacenters of a row; [`Move`] describes them. They begin to count separately when a member of a second datacenter
@@ -33,28 +36,35 @@ mod changes;
 mod datacenters;
 mod draft;
 mod groups;
+mod levelling;
 mod numbers;
 mod planner;
+mod rack_order;
+mod racks;
 mod recovery;
+mod rules;
 mod running;
 mod seating;
 mod separate;
+mod spreading;
 mod staging;
 mod voters;
+mod widths;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 pub use self::changes::{MOVES_PER_CHANGE_MAX, Rejected, apply};
-pub use self::draft::widen;
 pub use self::numbers::changed_without_number;
 pub use self::planner::plan;
+pub use self::racks::RackCount;
 pub use self::recovery::{recover, recover_accepted};
 pub use self::running::{Closing, RunningMove, apply_valid};
 pub(crate) use self::separate::moved_row;
-pub use self::separate::{planned_owners, rows_after, separated};
+pub use self::separate::{after_moves, planned_owners, rows_after, separated};
 pub use self::voters::{choose_voters, dominant_datacenter};
+pub use self::widths::{narrow, widen};
 use crate::table::PLACEMENT_MIN;
 use crate::{
     ClusterRecord, ConfigurationNumber, Epoch, Member, NodeId, REPLICAS_MAX, RecordError,

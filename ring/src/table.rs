@@ -65,8 +65,8 @@ impl FromStr for ConflictPolicy {
 /// The options of a table, as a client names them when it creates the table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableOptions {
-    /// N, the number of replicas of each key. Only as many of them as a virtual node has owners (the cluster's
-    /// `replication`, 3 by default) are placed on distinct racks.
+    /// N, the number of replicas of each key. They are as even over the racks as possible. Until the first plan of a
+    /// cluster, that holds only for as many as a virtual node has owners (the cluster's `replication`, 3 by default).
     ///
     /// The number is also the name of a **placement**: all tables with the same N have the same replicas. If datacenters
     /// count separately, 1 to 127 is the number of replicas in each datacenter. 128 and more are names only: these

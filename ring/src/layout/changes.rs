@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::draft::{Draft, index_of, insert};
 use super::numbers::changed_without_number;
+use super::rules::Rules;
 use super::{Change, MEMBERS_MAX, Move, MoveKind, Plan, PlannedMove, Staged};
-use crate::assignment::RackRule;
 use crate::{
     ClusterRecord, ConfigurationNumber, Member, Misspelling, NodeId, REPLICAS_MAX, RecordError,
     UnmetLevel, VOTERS_MAX, VnodeIndex,
@@ -112,7 +112,7 @@ pub enum Rejected {
         "seat {} of virtual node {} is not to move to {}: follow the present record", .0.seat, .0.vnode, .0.to
     )]
     NoMove(PlannedMove),
-    /// Datacenters count separately, and other moves of the virtual node come first.
+    /// Other moves of the virtual node come first (see [`ClusterRecord::is_next`]).
     #[error("other moves of virtual node {0} come first: wait until they have ended")]
     OutOfOrder(VnodeIndex),
     /// In each virtual node, one seat moves at a time.
@@ -242,7 +242,8 @@ impl Draft {
         if !plan.staged.is_empty() {
             self.layout.roster = self.record.epoch;
         }
-        self.replace_moves(&plan.moves)?;
+        let moves = self.drop_seats_in_the_way(&plan.moves)?;
+        self.replace_moves(&moves)?;
         self.check_targets()?;
         self.end_plan_without_moves();
         Ok(())
@@ -301,7 +302,7 @@ impl Draft {
     fn check_targets(&self) -> Result<(), Rejected> {
         let rows = self.rows_after(self.layout.moves.iter());
         for group in self.groups() {
-            let racks = RackRule::new(&group.staying, group.width);
+            let racks = Rules::new(self, &group, group.width);
             for row in &rows {
                 let owners = group.seats(row).map(|seat| row[usize::from(seat)]);
                 let owners: Option<Vec<u16>> = owners.map(|owner| group.index_of(owner)).collect();
@@ -315,7 +316,7 @@ impl Draft {
                 if self.layout.is_separate && owners.len() < group.width {
                     return Err(Rejected::OutdatedPlan("a datacenter would have too few seats"));
                 }
-                if !racks.allows(&owners) {
+                if !racks.accepts(&owners) {
                     return Err(Rejected::OutdatedPlan("owners are not spread over the racks"));
                 }
             }

@@ -101,6 +101,9 @@ impl Layout {
     pub(super) fn is_next(&self, record: &ClusterRecord, vnode: VnodeIndex, seat: u8) -> bool {
         let moves = self.moves_of(vnode);
         let Some(it) = moves.iter().find(|it| it.seat == seat) else { return false };
+        if self.waits_for_rack(record, it) {
+            return false;
+        }
         if !self.is_separate {
             return true;
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::datacenters::adds_datacenter;
-use super::separate::{moved_rows, widen_datacenters};
+use super::separate::moved_rows;
 use super::{Layout, Move, Rejected, Staged};
 use crate::{ClusterRecord, Epoch, Member, NodeId, REPLICAS_MAX, VnodeIndex};
 
@@ -24,7 +24,7 @@ impl Draft {
             None => {
                 let initial = next.owners.iter().map(Vec::len).max().unwrap_or(0);
                 let used = next.replication_max().map_or(0, usize::from);
-                next.owners = wide_rows(&next, initial.max(used), |_, _| true);
+                next.owners = wide_rows(&next, initial.max(used));
                 Layout { roster: next.epoch, ..Layout::default() }
             }
         };
@@ -101,56 +101,9 @@ impl Draft {
     }
 }
 
-/// Gives each row the seats that a new table with this N needs. Call it for the record to which the table was added, as the
-/// last one; the epoch stays the same. No other table uses the new seats yet, so no data moves.
-///
-/// A record without a layout is returned as it is, and so is one whose rows are long enough.
-///
-/// # Errors
-///
-/// [`Rejected::PlanRunning`] while moves are left, because a wider row could contain a learner already.
-/// [`Rejected::TooFewMembers`] if fewer members stay than the table needs. [`Rejected::TooManyReplicas`] if datacenters
-/// count separately, and would have too many replicas together.
-pub fn widen(record: &ClusterRecord, replication: u8) -> Result<ClusterRecord, Rejected> {
-    let width = usize::from(replication);
-    let Some(layout) = &record.layout else { return Ok(record.clone()) };
-    if layout.is_separate {
-        return widen_datacenters(record, layout, replication);
-    }
-    if record.owners.iter().all(|row| row.len() >= width) {
-        return Ok(record.clone());
-    }
-    if !layout.moves.is_empty() {
-        return Err(Rejected::PlanRunning);
-    }
-    let staying = record.members.len() - layout.leaving.len() - layout.dead.len();
-    if staying < width {
-        return Err(Rejected::TooFewMembers { staying, needed: width });
-    }
-    // Without the layout, the walk around the ring includes the members that own nothing yet.
-    let mut next = ClusterRecord { layout: None, ..record.clone() };
-    // Lost members keep their seats until a plan moves them. Other owners must not take these seats now: they lack the
-    // data of the tables that use them.
-    let may_own = |vnode: VnodeIndex, index: u16| {
-        record.owners[vnode.0 as usize].contains(&index)
-            || !layout.is_leaving(record.members[usize::from(index)].id)
-    };
-    next.owners = wide_rows(&next, width, may_own);
-    next.layout = Some(layout.clone());
-    Ok(next)
-}
-
-/// For each virtual node the first `width` members of the walk around the ring that may own it. `record` is without a
-/// layout.
-fn wide_rows(
-    record: &ClusterRecord,
-    width: usize,
-    may_own: impl Fn(VnodeIndex, u16) -> bool,
-) -> Vec<Vec<u16>> {
-    let row = |vnode: VnodeIndex| {
-        record.walk_indexes(vnode).filter(|&index| may_own(vnode, index)).take(width).collect()
-    };
-    record.vnodes.all().map(row).collect()
+/// For each virtual node the first `width` members of the walk around the ring. `record` is without a layout.
+fn wide_rows(record: &ClusterRecord, width: usize) -> Vec<Vec<u16>> {
+    record.vnodes.all().map(|vnode| record.walk_indexes(vnode).take(width).collect()).collect()
 }
 
 /// The index of a member in a list that ascends by id.

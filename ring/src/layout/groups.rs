@@ -2,11 +2,11 @@
 //!
 //! A seat moves only within its group. So the owners of each group are planned and checked on their own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::Rejected;
-use super::draft::Draft;
-use crate::{Member, Table};
+use super::draft::{Draft, index_of};
+use super::{Move, PlannedMove, Rejected};
+use crate::{Member, Table, VnodeIndex};
 
 /// Members that may replace each other.
 pub(super) struct Group {
@@ -14,6 +14,8 @@ pub(super) struct Group {
     pub(super) staying: Vec<Member>,
     /// Number of seats that the group is to have in each row. 0 if all its members are to leave.
     pub(super) width: usize,
+    /// The numbers of seats that the tables use in the group if it has enough members, ascending, each once.
+    pub(super) replications: Vec<usize>,
     /// The greatest number of seats that the group has in a row now.
     present: usize,
     /// For each member of the record whether it belongs to the group.
@@ -27,6 +29,11 @@ impl Group {
     pub(super) fn seats(&self, row: &[u16]) -> impl Iterator<Item = u8> {
         let seats = (0..=u8::MAX).zip(row);
         seats.filter(move |(_, owner)| self.has(**owner)).map(|(seat, _)| seat)
+    }
+
+    /// Number of seats that the tables use in the group if it has enough members. They are the first ones.
+    pub(super) fn seats_used(&self) -> usize {
+        self.replications.last().copied().unwrap_or(0)
     }
 
     /// Whether a member of the record belongs to the group.
@@ -47,18 +54,20 @@ impl Draft {
     /// It keeps further seats that it has already.
     pub(super) fn groups(&self) -> Vec<Group> {
         if !self.layout.is_separate {
-            return vec![self.group(|_| true)];
+            return vec![self.group(|_| true, Table::replicas_max)];
         }
         let group = |name: &str| {
-            let group = self.group(|member| member.zone.datacenter == name);
-            let wanted = self.seats_used_in(name).max(group.present).max(1);
+            let group = self.group(|it| it.zone.datacenter == name, |it| it.replicas_in(name));
+            let wanted = group.seats_used().max(group.present).max(1);
             Group { width: wanted.min(group.staying.len()), ..group }
         };
         let groups = self.record.datacenters().into_iter().map(group);
         groups.filter(|group| group.width > 0 || group.present > 0).collect()
     }
 
-    fn group(&self, belongs: impl Fn(&Member) -> bool) -> Group {
+    fn group(&self, belongs: impl Fn(&Member) -> bool, replicas: impl Fn(&Table) -> u8) -> Group {
+        let replications: BTreeSet<u8> = self.record.tables.iter().map(replicas).collect();
+        let replications = replications.into_iter().map(usize::from).collect();
         let members = &self.record.members;
         let belongs: Vec<bool> = members.iter().map(belongs).collect();
         let (mut staying, mut indexes, mut next) = (Vec::new(), Vec::new(), 0);
@@ -71,7 +80,7 @@ impl Draft {
                 indexes.push(None);
             }
         }
-        let group = Group { staying, width: 0, present: 0, belongs, indexes };
+        let group = Group { staying, width: 0, replications, present: 0, belongs, indexes };
         let widths = self.record.owners.iter().map(|row| group.seats(row).count());
         let present = widths.max().unwrap_or(0);
         Group { width: present, present, ..group }
@@ -114,43 +123,70 @@ impl Draft {
     pub(super) fn drop_seats(&mut self) -> Result<(), Rejected> {
         let mut groups = self.groups();
         groups.retain(|group| (1..group.present).contains(&group.staying.len()));
-        if !self.layout.is_separate {
-            for group in groups {
-                self.record.owners.iter_mut().for_each(|row| row.truncate(group.staying.len()));
-            }
-            return Ok(());
-        }
+        self.keep_first_seats(&groups, |group| group.staying.len(), &[]).map(drop)
+    }
+
+    /// Removes the seats that no table uses from each group in which the plan needs an owner of such a seat as a learner.
+    /// Returns the moves of the plan with the new numbers of their seats.
+    pub(super) fn drop_seats_in_the_way(
+        &mut self,
+        planned: &[PlannedMove],
+    ) -> Result<Vec<PlannedMove>, Rejected> {
+        let mut groups = self.groups();
+        groups.retain(|group| self.has_seats_in_the_way(group, planned));
+        self.keep_first_seats(&groups, Group::seats_used, planned)
+    }
+
+    /// Whether one of these moves gives a seat that tables use to the owner of a seat that they do not use.
+    pub(super) fn has_seats_in_the_way(&self, group: &Group, planned: &[PlannedMove]) -> bool {
+        let used = group.seats_used();
+        let is_in_the_way = |it: &PlannedMove| {
+            let row = self.record.owners.get(it.vnode.0 as usize)?;
+            let learner = index_of(&self.record.members, it.to)?;
+            let mut unused = group.seats(row).skip(used).map(|seat| row[usize::from(seat)]);
+            Some(
+                unused.any(|owner| owner == learner)
+                    && group.seats(row).take(used).any(|seat| seat == it.seat),
+            )
+        };
+        used < group.present && planned.iter().any(|it| is_in_the_way(it) == Some(true))
+    }
+
+    /// Removes all but the first `count` seats of these groups. The last seats of a datacenter may be in the middle of the
+    /// row. So the seats behind them get other numbers, also in the moves of an earlier plan. Returns `planned` with these
+    /// numbers, and without the moves of removed seats.
+    fn keep_first_seats(
+        &mut self,
+        groups: &[Group],
+        count: impl Fn(&Group) -> usize,
+        planned: &[PlannedMove],
+    ) -> Result<Vec<PlannedMove>, Rejected> {
         if groups.is_empty() {
-            return Ok(());
+            return Ok(planned.to_vec());
         }
-        // The last seats of a datacenter may be in the middle of the row. So the seats behind them get other numbers, also
-        // in the moves of an earlier plan.
-        let is_dropped = |row: &[u16], seat: u8| {
-            let mut dropped =
-                groups.iter().flat_map(|group| group.seats(row).skip(group.staying.len()));
-            dropped.any(|dropped| dropped == seat)
+        let dropped_of = |row: &Vec<u16>| -> Vec<u8> {
+            groups.iter().flat_map(|group| group.seats(row).skip(count(group))).collect()
         };
-        let kept_of = |row: &Vec<u16>| -> Vec<u8> {
-            (0..=u8::MAX).take(row.len()).filter(|seat| !is_dropped(row, *seat)).collect()
+        let dropped: Vec<Vec<u8>> = self.record.owners.iter().map(dropped_of).collect();
+        let renumbered = |vnode: VnodeIndex, seat: u8| {
+            let dropped = dropped.get(vnode.0 as usize).map_or(&[][..], Vec::as_slice);
+            let before = dropped.iter().fold(0, |before, it| before + u8::from(*it < seat));
+            (!dropped.contains(&seat)).then(|| seat - before)
         };
-        let kept: Vec<Vec<u8>> = self.record.owners.iter().map(kept_of).collect();
-        for mut it in std::mem::take(&mut self.layout.moves) {
-            let (row, kept) =
-                (&self.record.owners[it.vnode.0 as usize], &kept[it.vnode.0 as usize]);
-            let seat = match usize::from(it.seat).checked_sub(row.len()) {
-                Some(behind) => Some(kept.len() + behind),
-                None => kept.iter().position(|seat| *seat == it.seat),
-            };
-            if let Some(seat) = seat.and_then(|seat| u8::try_from(seat).ok()) {
-                it.seat = seat;
-                self.layout.moves.push(it);
-            } else if it.is_joint {
-                self.advance(it.vnode)?;
+        for it in std::mem::take(&mut self.layout.moves) {
+            match renumbered(it.vnode, it.seat) {
+                Some(seat) => self.layout.moves.push(Move { seat, ..it }),
+                None if it.is_joint => self.advance(it.vnode)?,
+                None => {}
             }
         }
-        for (row, kept) in self.record.owners.iter_mut().zip(kept) {
-            *row = kept.into_iter().map(|seat| row[usize::from(seat)]).collect();
+        for (row, dropped) in self.record.owners.iter_mut().zip(&dropped) {
+            let seats = (0..=u8::MAX).zip(row.iter().copied());
+            *row = seats.filter(|(seat, _)| !dropped.contains(seat)).map(|(_, it)| it).collect();
         }
-        Ok(())
+        let planned = planned
+            .iter()
+            .filter_map(|it| Some(PlannedMove { seat: renumbered(it.vnode, it.seat)?, ..*it }));
+        Ok(planned.collect())
     }
 }

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use super::datacenters::{closings, number_new_seats};
 use super::draft::Draft;
 use super::groups::Group;
+use super::rules::Rules;
 use super::seating::{LearningSeat, seat_owners};
 use super::{Plan, PlannedMove, Rejected, Staged};
 use crate::ClusterRecord;
-use crate::assignment::nearest_rows;
 
 /// The plan for these staged changes, which ascend by node as in [`Layout::staged`](super::Layout::staged). Without
 /// any, the moves balance the ring.
 ///
 /// After the plan:
 /// - Members that are to leave own nothing.
-/// - The owners of each virtual node are as even over the racks as they can be. The shares of the members follow their
-///   capacities (see [`assign`](crate::assignment::assign)).
+/// - For each N in use, the first N owners of each virtual node are as even over the racks as they can be, and so are all
+///   its owners. The shares of the members follow their capacities (see [`assign`](crate::assignment::assign)).
 /// - Each owner that stays has the seat that it had.
 /// - Of each new member's seats, about one in N is a first one, because tables with N = 1 use only these.
 ///
@@ -26,8 +26,9 @@ use crate::assignment::nearest_rows;
 /// seats open in datacenters that have fewer than their tables use. If all members of a datacenter are to leave, its seats
 /// are closed.
 ///
-/// The rule for racks holds for whole rows. If there are fewer racks than seats in a row, a table with a smaller N may
-/// have two replicas of a key in one rack.
+/// A member cannot move to another seat of its row. If there are fewer racks than seats, a row may therefore stay uneven for
+/// some N ([`ClusterRecord::rack_counts`]); the smaller N has priority. Further plans make it even, unless every member is in
+/// the row. Seats that no table uses never stand in the way: the plan removes them then.
 ///
 /// # Errors
 ///
@@ -51,43 +52,24 @@ pub fn plan(record: &ClusterRecord, staged: &[Staged]) -> Result<Plan, Rejected>
 /// The moves of the seats that a group of members shares. New seats have the numbers behind their rows, also if other
 /// groups have new ones.
 fn moves_in(draft: &Draft, group: &Group) -> Vec<PlannedMove> {
-    let rows = &draft.record.owners;
-    let present_owners = |row: &Vec<u16>| {
-        let owners = group.seats(row).map(|seat| group.index_of(row[usize::from(seat)]));
-        let mut owners: Vec<Option<u16>> = owners.collect();
-        owners.resize(group.width, None);
-        owners
-    };
-    let present: Vec<Vec<Option<u16>>> = rows.iter().map(present_owners).collect();
-    // Learners of an earlier plan have some data already. They count as owners, so that their moves continue.
-    let mut kept = present.clone();
-    let mut learning: BTreeMap<usize, Vec<LearningSeat>> = BTreeMap::new();
-    for it in &draft.layout.moves {
-        let vnode = it.vnode.0 as usize;
-        let mut seats = group.seats(&rows[vnode]);
-        let seat = match usize::from(it.seat) < rows[vnode].len() {
-            true => seats.position(|seat| seat == it.seat),
-            false => {
-                // New seats come behind the present ones, in the order of their numbers.
-                let present = seats.count();
-                let before = learning.get(&vnode).map_or(&[][..], Vec::as_slice).iter();
-                let seat = present + before.filter(|it| it.seat >= present).count();
-                Some(seat).filter(|seat| *seat < group.width)
-            }
-        };
-        if let (Some(seat), Some(learner)) = (seat, group.index_of(it.to)) {
-            kept[vnode][seat] = Some(learner);
-            let seats = learning.entry(vnode).or_default();
-            seats.push(LearningSeat { seat, learner, is_joint: it.is_joint });
-        }
+    let used = group.seats_used();
+    let (moves, uneven) = moves_of_first_seats(draft, group, group.width);
+    if uneven == 0 || !(1..group.width).contains(&used) {
+        return moves;
     }
-    let kept = kept.into_iter().map(|row| row.into_iter().flatten().collect()).collect();
-    let targets = nearest_rows(&group.staying, kept, group.width);
-    let seated = seat_owners(&group.staying, &present, &learning, &targets);
+    // The members that the first seats need may have seats that no table uses.
+    let (narrow, left) = moves_of_first_seats(draft, group, used);
+    if left < uneven && draft.has_seats_in_the_way(group, &narrow) { narrow } else { moves }
+}
+
+/// The moves of a group's first `width` seats, and the number of rows that stay uneven over the racks for some table.
+fn moves_of_first_seats(draft: &Draft, group: &Group, width: usize) -> (Vec<PlannedMove>, usize) {
+    let rules = Rules::new(draft, group, width);
+    let seated = seat_owners(&group.staying, &rules, &learning_seats(draft, group, width));
 
     let mut moves = Vec::new();
-    let vnodes = draft.record.vnodes.all().zip(rows);
-    for ((vnode, row), (owners, present)) in vnodes.zip(seated.iter().zip(&present)) {
+    let vnodes = draft.record.vnodes.all().zip(&draft.record.owners);
+    for ((vnode, row), (owners, present)) in vnodes.zip(seated.iter().zip(&rules.present)) {
         let seats = group.seats(row).chain((0..=u8::MAX).skip(row.len()));
         for (seat, (owner, present)) in seats.zip(owners.iter().zip(present)) {
             if *present != Some(*owner) {
@@ -96,7 +78,37 @@ fn moves_in(draft: &Draft, group: &Group) -> Vec<PlannedMove> {
             }
         }
     }
-    moves
+    let uneven = seated.iter().filter_map(|row| rules.uneven_width(row));
+    (moves, uneven.filter(|width| *width <= group.seats_used()).count())
+}
+
+/// For each virtual node the moves of an earlier plan that concern a group's first `width` seats, if their learners stay.
+fn learning_seats(
+    draft: &Draft,
+    group: &Group,
+    width: usize,
+) -> BTreeMap<usize, Vec<LearningSeat>> {
+    let mut learning: BTreeMap<usize, Vec<LearningSeat>> = BTreeMap::new();
+    for it in &draft.layout.moves {
+        let vnode = it.vnode.0 as usize;
+        let row = &draft.record.owners[vnode];
+        let mut seats = group.seats(row);
+        let seat = match usize::from(it.seat) < row.len() {
+            true => seats.position(|seat| seat == it.seat),
+            false => {
+                // New seats come behind the present ones, in the order of their numbers.
+                let present = seats.count();
+                let before = learning.get(&vnode).map_or(&[][..], Vec::as_slice).iter();
+                Some(present + before.filter(|it| it.seat >= present).count())
+            }
+        };
+        let seat = seat.filter(|seat| *seat < width);
+        if let (Some(seat), Some(learner)) = (seat, group.index_of(it.to)) {
+            let seats = learning.entry(vnode).or_default();
+            seats.push(LearningSeat { seat, learner, is_joint: it.is_joint });
+        }
+    }
+    learning
 }
 
 #[cfg(test)]

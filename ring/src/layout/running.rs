@@ -93,8 +93,8 @@ impl ClusterRecord {
         owners.filter(|owner| owner.zone.datacenter == *closed).map(|owner| owner.id).collect()
     }
 
-    /// Whether it is the turn of the move of this seat, or of the removal that begins with it. Without separate
-    /// datacenters, the moves of a virtual node may come in any order. Otherwise:
+    /// Whether it is the turn of the move of this seat, or of the removal that begins with it. In each virtual node, the
+    /// moves out of a rack go before those into it. If datacenters count separately, there is this order too:
     /// 1. Datacenters are removed whose owners are all dead, because `quorum` may be out of reach until then.
     /// 2. Seats move and open. Those of one datacenter open in the order of their numbers. So a table with N = 1 always
     ///    uses the seat that has its data.

@@ -6,8 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use super::rules::Rules;
+use super::spreading::spread_owners;
 use crate::Member;
-use crate::assignment::RackRule;
+use crate::assignment::nearest_rows;
 
 /// Maximum number of exchanges that are considered for one first seat. Without a limit, the search could take minutes
 /// in a large cluster. If none is found, a member keeps more or fewer first seats than its share.
@@ -24,28 +26,51 @@ pub(super) struct LearningSeat {
     pub(super) is_joint: bool,
 }
 
-/// The rows with these owners in their seats. `present` has the present owners, `None` for those that are to leave, and
-/// `targets` the future ones in any order. `learning` has the moves of an earlier plan for each virtual node. They
+/// The rows with their future owners in their seats. `learning` has the moves of an earlier plan for each virtual node. They
 /// continue if their learners are future owners.
 pub(super) fn seat_owners(
     members: &[Member],
-    present: &[Vec<Option<u16>>],
+    rules: &Rules<'_>,
     learning: &BTreeMap<usize, Vec<LearningSeat>>,
-    targets: &[Vec<u16>],
 ) -> Vec<Vec<u16>> {
-    let learning_of = |vnode: usize| learning.get(&vnode).map_or(&[][..], Vec::as_slice);
-    let kept = targets.iter().enumerate();
-    let kept = kept.map(|(vnode, row)| keep_seats(&present[vnode], learning_of(vnode), row));
-    let kept = kept.collect();
-    let rows = fill_seats(kept, targets, members.len());
-    let mut seating = Seating::new(members, present, rows);
-    // Seats of virtual nodes in joint configurations are not exchanged: that would abandon these.
-    let is_joint = |vnode: usize| learning_of(vnode).iter().any(|it| it.is_joint);
-    for vnode in (0..present.len()).filter(|vnode| !is_joint(*vnode)) {
-        seating.include(vnode);
+    let mut rows = match rules.is_order_relevant() {
+        true => spread_owners(members, rules, learning),
+        false => nearest_owners(members, rules, learning),
+    };
+    let joint =
+        |vnode: usize| learning.get(&vnode)?.iter().find(|it| it.is_joint).map(|it| it.seat);
+    for (vnode, row) in rows.iter_mut().enumerate() {
+        rules.pair(vnode, row, joint(vnode));
+    }
+    let mut seating = Seating::new(members, rules, rows);
+    for vnode in 0..rules.present.len() {
+        // An exchange would abandon a joint configuration, or undo what an uneven row prepares for the next plan.
+        if joint(vnode).is_none() && rules.uneven_width(&seating.rows[vnode]).is_none() {
+            seating.include(vnode);
+        }
     }
     seating.even_first_seats();
     seating.rows
+}
+
+/// The future owners in their seats, if their order does not matter for the racks.
+fn nearest_owners(
+    members: &[Member],
+    rules: &Rules<'_>,
+    learning: &BTreeMap<usize, Vec<LearningSeat>>,
+) -> Vec<Vec<u16>> {
+    let learning_of = |vnode: usize| learning.get(&vnode).map_or(&[][..], Vec::as_slice);
+    // Learners of an earlier plan have some data already. They count as owners, so that their moves continue.
+    let with_learners = |(vnode, present): (usize, &Vec<Option<u16>>)| {
+        let mut row = present.clone();
+        learning_of(vnode).iter().for_each(|it| row[it.seat] = Some(it.learner));
+        row.into_iter().flatten().collect()
+    };
+    let rows = rules.present.iter().enumerate().map(with_learners).collect();
+    let targets = nearest_rows(members, rows, rules.width());
+    let kept = targets.iter().enumerate();
+    let kept = kept.map(|(vnode, row)| keep_seats(&rules.present[vnode], learning_of(vnode), row));
+    fill_seats(kept.collect(), &targets, members.len())
 }
 
 /// The seats of the owners that stay, and of the learners that continue.
@@ -107,7 +132,7 @@ impl Seat {
 }
 
 struct Seating<'a> {
-    racks: RackRule,
+    rules: &'a Rules<'a>,
     present: &'a [Vec<Option<u16>>],
     rows: Vec<Vec<u16>>,
     /// For each member the number of its seats, and of its first seats.
@@ -123,15 +148,15 @@ struct Seating<'a> {
 }
 
 impl<'a> Seating<'a> {
-    fn new(members: &[Member], present: &'a [Vec<Option<u16>>], rows: Vec<Vec<u16>>) -> Self {
+    fn new(members: &[Member], rules: &'a Rules<'a>, rows: Vec<Vec<u16>>) -> Self {
         let mut counts = vec![(0, 0); members.len()];
         for row in &rows {
             row.iter().for_each(|&owner| counts[usize::from(owner)].0 += 1);
             row.iter().take(1).for_each(|&owner| counts[usize::from(owner)].1 += 1);
         }
         Self {
-            racks: RackRule::new(members, rows.first().map_or(0, Vec::len)),
-            present,
+            rules,
+            present: &rules.present,
             rows,
             counts,
             seats: vec![Vec::new(); members.len()],
@@ -299,7 +324,7 @@ impl<'a> Seating<'a> {
         }
         let mut row = self.rows[vnode].clone();
         row[at] = member;
-        self.racks.allows(&row)
+        self.rules.is_as_good(vnode, &row, &self.rows[vnode])
     }
 
     fn owner(&self, seat: Seat) -> u16 {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::datacenters::adds_datacenter;
-use super::{Layout, Move, Plan, Rejected, Staged, choose_voters};
+use super::{Layout, Move, Plan, Staged, choose_voters};
 use crate::assignment::{AssignmentError, assign};
 use crate::{ClusterRecord, Epoch, Member, NodeId, REPLICAS_MAX};
 
@@ -44,63 +44,13 @@ pub fn separated(record: ClusterRecord, replication: u8) -> Result<ClusterRecord
     Ok(record)
 }
 
-/// [`widen`](super::widen) if datacenters count separately. Each datacenter gets as many seats as a table with this
-/// `replication` uses there, or as it has members that are not to leave, if these are fewer.
-///
-/// A row stays as it is in a datacenter that lacks seats which other tables use: new owners would lack the data of these
-/// tables. A plan opens such seats.
-pub(super) fn widen_datacenters(
-    record: &ClusterRecord,
-    layout: &Layout,
-    replication: u8,
-) -> Result<ClusterRecord, Rejected> {
-    let stays = |member: &&Member| !layout.is_leaving(member.id);
-    let mut next = record.clone();
-    let others = match record.tables.split_last() {
-        Some((new, others)) if new.options.replication == replication => others,
-        _ => record.tables.as_slice(),
-    };
-    // Without the layout, the walk around the ring includes the members that own nothing yet.
-    let walked = ClusterRecord { layout: None, ..record.clone() };
-    for datacenter in record.datacenters() {
-        let is_near = |member: &&Member| member.zone.datacenter == datacenter;
-        let staying = record.members.iter().filter(stays).filter(is_near).count();
-        let wanted = record.replicas_in(datacenter, replication).min(staying);
-        let used = others.iter().map(|table| usize::from(table.replicas_in(datacenter))).max();
-        let used = used.unwrap_or(0).min(staying);
-        let is_near = |owner: &u16| is_near(&&record.members[usize::from(*owner)]);
-        for (vnode, row) in record.vnodes.all().zip(&mut next.owners) {
-            let present = row.iter().filter(|owner| is_near(owner)).count();
-            // A datacenter without seats is being added.
-            if present < used.max(1) || present >= wanted {
-                continue;
-            }
-            let may_own = |owner: &u16| {
-                is_near(owner)
-                    && !row.contains(owner)
-                    && stays(&&record.members[usize::from(*owner)])
-            };
-            let new = walked.walk_indexes(vnode).filter(may_own).take(wanted - present);
-            let new: Vec<u16> = new.collect();
-            let end = row.iter().rposition(is_near).map_or(row.len(), |last| last + 1);
-            row.splice(end..end, new);
-        }
+/// The record as it will be once its moves have finished, apart from its numbers.
+pub fn after_moves(record: &ClusterRecord) -> ClusterRecord {
+    let mut after = record.clone();
+    if let Some(layout) = &mut after.layout {
+        after.owners = rows_after(record, std::mem::take(&mut layout.moves).iter());
     }
-    if next.owners == record.owners {
-        return Ok(next);
-    }
-    if !layout.moves.is_empty() {
-        return Err(Rejected::PlanRunning);
-    }
-    let staying = record.members.iter().filter(stays).count();
-    let needed = usize::from(record.replicas_max(replication));
-    if staying < needed {
-        return Err(Rejected::TooFewMembers { staying, needed });
-    }
-    match next.owners.iter().map(Vec::len).max() {
-        Some(replicas) if replicas > REPLICAS_MAX => Err(Rejected::TooManyReplicas(replicas)),
-        _ => Ok(next),
-    }
+    after
 }
 
 /// The rows after these moves, which ascend by virtual node and seat. All programs that show or check a plan use it.

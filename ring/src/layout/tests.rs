@@ -487,8 +487,11 @@ fn an_inconsistent_record_gets_no_next_version() {
 
 mod datacenters;
 mod properties;
+mod racks;
 mod recovery;
 mod running;
 mod separate;
+mod sequences;
 mod staging;
+mod upgrades;
 mod voters;

@@ -19,7 +19,7 @@
 //! original options are then refused until the table is altered again.
 
 use quoit_protocol::TableChange;
-use quoit_ring::layout::{Change, widen};
+use quoit_ring::layout::{Change, narrow, widen};
 use quoit_ring::{
     ClusterRecord, ConflictPolicy, DatacentersError, Epoch, Level, REPLICAS_MAX, Table,
     TableAlteration, TableId, TableOptions,
@@ -358,6 +358,7 @@ impl<O> PendingChange<O> {
                     });
                 };
                 next.tables.retain(|table| table.id != doomed);
+                next = narrow(&next, record.table_by_id(doomed).expect("just found"));
             }
             Meaning::Members(change) => {
                 return change.next_record(record, self.is_proposed).map(Some);

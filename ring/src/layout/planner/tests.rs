@@ -38,8 +38,10 @@ fn change(record: &ClusterRecord, staged: Vec<Staged>) -> (ClusterRecord, usize)
         let moves: Vec<RunningMove> = next.running_moves().collect();
         // In each virtual node, one seat moves at a time.
         let by_vnode = moves.chunk_by(|a, b| a.vnode == b.vnode);
-        let firsts: Vec<RunningMove> =
-            by_vnode.take(MOVES_PER_CHANGE_MAX).map(|it| it[0]).collect();
+        let firsts: Vec<RunningMove> = by_vnode
+            .take(MOVES_PER_CHANGE_MAX)
+            .filter_map(|moves| moves.iter().copied().find(|it| next.is_next(it.vnode, it.seat)))
+            .collect();
         if firsts.is_empty() {
             break;
         }
