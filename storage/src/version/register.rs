@@ -10,6 +10,8 @@
 //! - A change that was made under its first dot, and has no id, needs no entry: the ballot names it. The next state
 //!   lists it. So most plain writes have nothing that is garbage-collected later. If the list has an entry with the time
 //!   of the ballot, it has all changes of this ballot.
+//! - A state lists the ballot before it if another actor has drawn that one. Two nodes may make the same change under
+//!   ballots of the same time, with different results. This entry tells them whose state is a part of the line.
 //! - The list is complete after the **base** of the vector. A change after this time that is not listed is not a part
 //!   of the line. When a change leaves the list, the base rises to its time. Garbage collection raises the base as well
 //!   (see `floor`).
@@ -94,8 +96,10 @@ impl SiblingSet {
         let has_time = |changes: &[(Actor, HybridTime)], time: HybridTime| {
             changes.iter().any(|(_, other)| *other == time)
         };
-        let unlisted = before.filter(|before| !has_time(&changes, before.time));
-        changes.extend(unlisted.map(|before| entry_of(ChangeName::of_dot(before), before.time)));
+        let needs_entry =
+            |before: &Dot| before.actor != dot.actor || !has_time(&changes, before.time);
+        let entry = before.filter(needs_entry).map(|it| entry_of(ChangeName::of_dot(it), it.time));
+        changes.extend(entry.filter(|entry| !changes.contains(entry)));
         // Another node may have drawn a ballot of the same time. Its entries must not look like those of this ballot.
         let own =
             (names.is_empty() && has_time(&changes, dot.time)).then(|| ChangeName::of_dot(dot));
@@ -139,6 +143,12 @@ impl SiblingSet {
             None if self.vector.base() <= begun => ChangeFate::NotDone,
             None => ChangeFate::Unknown,
         }
+    }
+
+    /// Whether this state proves that the state with this ballot is a part of its line: it is that state, or lists the
+    /// ballot. Of several successive ballots of one actor, only the last one is sure to be listed.
+    pub fn descends_from(&self, ballot: Dot) -> bool {
+        self.fate(ChangeName::of_dot(ballot), HybridTime::ZERO) == ChangeFate::Done(ballot.time)
     }
 
     /// Merges two states: that with the greater ballot stays as it is. `known_here` and `known_there` are the times up
@@ -212,12 +222,22 @@ mod tests {
             let third = second.after(version(20, 1), &[name(3)]);
             let last = third.after(version(30, 1), &[]);
             let unnamed = [version(10, 1), version(10, 2)].map(|it| ChangeName::of_dot(it.dot));
-            let listed = if names.is_empty() { vec![unnamed[0]] } else { names.clone() };
-            for name in listed.iter().chain([&unnamed[1]]) {
+            for name in names.iter().chain(&unnamed) {
                 assert_eq!(last.fate(*name, begun), ChangeFate::Done(HybridTime(10)));
             }
             assert_eq!(last.fate(name(3), begun), ChangeFate::Done(HybridTime(20)));
-            assert_eq!(last.changes().count(), listed.len() + 2);
+            assert_eq!(last.changes().count(), names.len() + 3);
+        }
+    }
+
+    #[test]
+    fn a_state_tells_which_of_two_ballots_of_the_same_time_it_descends_from() {
+        let first = SiblingSet::blind(version(5, 1), &[]);
+        let [one, two] = [1, 2].map(|actor| version(10, actor));
+        let made = first.after(two.clone(), &[name(1)]);
+        let later = made.after(version(20, 3), &[name(2)]);
+        for state in [made, later.after(version(30, 3), &[name(3)]), later] {
+            assert!(state.descends_from(two.dot) && !state.descends_from(one.dot));
         }
     }
 
