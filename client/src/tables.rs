@@ -68,7 +68,9 @@ impl Client {
         // Datacenters may have been added or removed since the table was created. So the nodes compare the numbers of a
         // table that exists.
         let replication = match record.table(name) {
-            Some(table) if record.is_separate() => table.replicas_max(),
+            Some(table) if record.is_separate() || table.has_replicas(&datacenters) => {
+                table.replicas_max()
+            }
             _ => {
                 let checked = record.check_datacenters(&datacenters);
                 checked.map_err(TableChangeError::Datacenters)?.0
