@@ -272,6 +272,15 @@ impl Client {
         self.status_after(node, NodeRequest::Activity).await
     }
 
+    /// Asks this node for its hybrid time. No write that the node has coordinated or stored is later.
+    #[doc(hidden)]
+    pub async fn time_of(&self, node: NodeId) -> Result<HybridTime, StatusError> {
+        match self.ask_node(node, NodeRequest::Time).await? {
+            Answer::Time(time) => Ok(time),
+            other => unreachable!("the session answers with a time, not {other:?}"),
+        }
+    }
+
     /// Accepts that a node has lost data which the other replicas cannot restore: the node's replica of this virtual
     /// node, or of all with `None`, counts again at once. Acknowledged writes that no other replica has are then
     /// lost for good.

@@ -115,10 +115,11 @@ impl Table {
     /// meantime, or, in a `register` table, if nodes had to write the value again after a failure. Then read the key
     /// again.
     ///
-    /// The context of a key that was never written is empty. In a `siblings` table, the write is refused if such a
+    /// In a `siblings` table, the context of a key that was never written is empty. The write is refused if such a
     /// context is too old to exclude that the key was written and deleted since. (A context that was created from
-    /// text or bytes has no time. If it is empty, it counts as recent.) In a `register` table, an empty context
-    /// stands for a key without a value and without traces of one.
+    /// text or bytes has no time. If it is empty, it counts as recent.) In a `register` table, the context of such a
+    /// key says when the key was read, also as text, and fits no more once the key has been written. There an empty
+    /// context stands for a key without a value and without traces of one.
     ///
     /// ```
     /// # quoit_sandbox::with_table(async |carts| {

@@ -48,7 +48,9 @@ impl Context {
 
     /// Whether nothing was read, or the key had never been written.
     pub fn is_none(&self) -> bool {
+        // In a `register` table, the context of such a key covers no version, but says when the key was read.
         self.bytes.is_empty()
+            || Seen::of_context(&self.bytes).is_some_and(|seen| seen.is_of_absent_key())
     }
 
     /// Whether the key has more siblings than the reading, because all of them are too large for one answer. The

@@ -82,9 +82,9 @@ impl Profile {
     /// Whether a write may be done twice (default: `false`). If so, it is sent again when its outcome is unknown.
     /// Its first coordinator recognises the repetition by a write id.
     ///
-    /// In a `register` table, an idempotent write is done once, because all nodes recognise the repetition. The only
-    /// exception is a write with [`Expiry::Never`] or [`Expiry::AtMs`]. An idempotent write takes one more round
-    /// between the nodes there.
+    /// In a `register` table, an idempotent write is done once, because all nodes recognise the repetition. It takes
+    /// one more round between the nodes there. Nodes that are older than client protocol 7 cannot recognise a write with
+    /// [`Expiry::Never`] or [`Expiry::AtMs`], so they get it only once, as if it were not idempotent.
     pub fn idempotent(mut self, idempotent: bool) -> Self {
         self.idempotent = Some(idempotent);
         self

@@ -1,8 +1,7 @@
 //! Plain writes of [`Table`]: they are done whatever the key holds.
 
 use bytes::Bytes;
-use quoit_protocol::change::{KeyAction, KeyCondition};
-use quoit_protocol::{Expiry, Key, expiry};
+use quoit_protocol::Key;
 use quoit_ring::ConflictPolicy;
 use quoit_session::{Answer, Request};
 
@@ -115,18 +114,6 @@ impl Table {
         let idempotent = self.profile.idempotent.unwrap_or(false);
         // A deletion does not expire. It states no expiry, so that nodes which do not know the field can do it too.
         let expiry = self.profile.expiry.filter(|_| value.is_some()).unwrap_or_default();
-        // In a `register` table, nodes recognise repeated changes, so an idempotent write is sent as a change and done
-        // once. A change can state a time to live, but no other expiry. A write with another expiry is sent as a plain
-        // write, and may be done twice.
-        let (ttl_ms, other_expiry) = expiry::fields(expiry);
-        if idempotent && self.is_register() && other_expiry == Expiry::TableDefault {
-            let action = match value {
-                Some(value) => KeyAction::Put { value, checksum: 0, ttl_ms },
-                None => KeyAction::Delete,
-            };
-            let condition = KeyCondition::Any;
-            return Request::ChangeKey { table, key, condition, action, repeats: None };
-        }
         let context = context.bytes.clone();
         Request::Write { table, key, value, context, expiry, idempotent }
     }
@@ -143,7 +130,6 @@ impl Table {
             .map_err(|error| WriteError::from_session(error, self.name()))?;
         let written = match done.answer {
             Answer::Written(written) => written,
-            Answer::Changed(changed) => (*changed).into(),
             other => unreachable!("a write is answered with `Written`, not {other:?}"),
         };
         if let (Some(session), Some(key)) = (&self.profile.session, of_session) {

@@ -222,6 +222,7 @@ pub(crate) fn administrative(message: &ClientRequest) -> Option<(&'static str, O
         | ClientRequest::Scan(_)
         | ClientRequest::Export(_)
         | ClientRequest::AskStatus(_)
+        | ClientRequest::AskTime(_)
         | ClientRequest::AskRecord(_) => None,
     }
 }

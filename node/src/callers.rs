@@ -99,7 +99,9 @@ impl Callers {
             ClientRequest::Write(write) if write.value.is_some() => Operation::Put,
             ClientRequest::Write(_) => Operation::Delete,
             ClientRequest::ChangeKey(change) => match change.action {
-                KeyAction::Put { .. } | KeyAction::Add(_) => Operation::Put,
+                KeyAction::Put { .. } | KeyAction::PutExpiring { .. } | KeyAction::Add(_) => {
+                    Operation::Put
+                }
                 KeyAction::Delete => Operation::Delete,
                 KeyAction::Keep => Operation::Get,
             },
@@ -112,7 +114,9 @@ impl Callers {
             | ClientRequest::AskSnapshots(_)
             | ClientRequest::AskMembers(_)
             | ClientRequest::ChangeMembers(_) => Operation::Status,
-            ClientRequest::Hello(_) | ClientRequest::AskRecord(_) => return,
+            ClientRequest::Hello(_) | ClientRequest::AskRecord(_) | ClientRequest::AskTime(_) => {
+                return;
+            }
         };
         let action = administrative(message)
             .map(|(action, target)| Box::new(self.entry(connection, action, target)));
@@ -144,8 +148,8 @@ impl Callers {
         let Some(InFlight { operation, began, trace, action }) =
             self.in_flight.remove(&(connection, request))
         else {
-            // `Hello` and `AskRecord` are not tracked. A client that is refused even these has no role at all: audit
-            // it as a refused connection.
+            // `Hello`, `AskRecord` and `AskTime` are not tracked. A client that is refused even these has no role at
+            // all: audit it as a refused connection.
             return self.note_forbidden(connection, "connect", failure);
         };
         match action {

@@ -356,6 +356,24 @@ impl EventLoop {
             self.service.status(&format!("joining: {}", reasons.join("; ")));
             self.health.set_unready(reasons);
         }
+        if self.ready {
+            self.report_disk();
+        }
+    }
+
+    /// Makes a node that has been ready unready while its disk hangs.
+    fn report_disk(&mut self) {
+        let problem = self.core.hanging_disk();
+        if problem.is_none() == self.health.is_ready() {
+            return;
+        }
+        if let Some(problem) = problem {
+            tracing::error!("{problem}");
+            self.health.set_unready(vec![problem.to_owned()]);
+        } else {
+            tracing::info!("the disk answers again");
+            self.health.set_ready();
+        }
     }
 
     async fn shut_down(self) {

@@ -43,7 +43,11 @@ impl Tally {
             Ok(Answer::Written(_) | Answer::Changed(_)) => "written",
             Ok(Answer::Page(_)) => "scanned",
             Ok(
-                Answer::Record(_) | Answer::Status(_) | Answer::Snapshots(_) | Answer::Members(_),
+                Answer::Record(_)
+                | Answer::Status(_)
+                | Answer::Snapshots(_)
+                | Answer::Members(_)
+                | Answer::Time(_),
             ) => "fetched",
             Err(OperationError::Unknown { .. }) => "unknown",
             Err(OperationError::Timeout { .. }) => "timed out",

@@ -12,10 +12,18 @@ use bytes::Bytes;
 use quoit_ring::HybridTime;
 use serde::{Deserialize, Serialize};
 
+use crate::expiry::{self, Expiry};
 use crate::message::{Head, Key, Sibling, WriteId, Written};
 
 /// The oldest client protocol with changes.
 pub const CHANGES_SINCE: u16 = 6;
+/// The oldest client protocol with [`KeyAction::PutExpiring`] and [`AskTime`].
+pub const EXACT_CHANGES_SINCE: u16 = 7;
+
+/// Asks a node for its hybrid time, so that a change does not [begin](ChangeId::begun) long before it is sent. Answered
+/// by a [`RecordAnswer`](crate::RecordAnswer) without the record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AskTime {}
 
 /// Changes one key of a `register` table. Answered by [`Changed`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,8 +95,8 @@ pub enum KeyCondition {
     Present,
     /// This value.
     Value(Bytes),
-    /// The state that a reading with this context has returned. An empty context stands for a key that was never
-    /// written.
+    /// The state that a reading with this context has returned. An empty context stands for a key without a value
+    /// and without traces of one.
     Context(Bytes),
 }
 
@@ -112,6 +120,16 @@ pub enum KeyAction {
     /// Changes nothing, and returns what the key holds. Nodes forward a read in this way if no majority of the
     /// replicas holds the same state.
     Keep,
+    /// Writes a value with an expiry that [`KeyAction::Put`] cannot state. Since client protocol 7, and in forwarded
+    /// changes since peer protocol 7.
+    PutExpiring {
+        /// The value.
+        value: Bytes,
+        /// As in [`KeyAction::Put`].
+        checksum: u64,
+        /// When the value expires.
+        expiry: Expiry,
+    },
 }
 
 impl KeyAction {
@@ -121,10 +139,27 @@ impl KeyAction {
         Self::Put { value: value.into(), checksum: 0, ttl_ms: None }
     }
 
+    /// Writes a value with this expiry, in the form that the oldest nodes understand. The client library computes the
+    /// checksum.
+    pub fn put_expiring(value: Bytes, expiry: Expiry) -> Self {
+        match expiry::fields(expiry) {
+            (ttl_ms, Expiry::TableDefault) => Self::Put { value, checksum: 0, ttl_ms },
+            (_, expiry) => Self::PutExpiring { value, checksum: 0, expiry },
+        }
+    }
+
+    /// The oldest client protocol that has this action.
+    pub fn version_min(&self) -> u16 {
+        match self {
+            Self::Put { .. } | Self::Delete | Self::Add(_) | Self::Keep => CHANGES_SINCE,
+            Self::PutExpiring { .. } => EXACT_CHANGES_SINCE,
+        }
+    }
+
     /// The value that the action writes; `None` if the action brings none.
     pub fn value(&self) -> Option<&Bytes> {
         match self {
-            Self::Put { value, .. } => Some(value),
+            Self::Put { value, .. } | Self::PutExpiring { value, .. } => Some(value),
             Self::Delete | Self::Add(_) | Self::Keep => None,
         }
     }
@@ -195,7 +230,8 @@ mod tests {
             assert_eq!(decode::<KeyCondition>(&bytes), Ok(condition));
         }
         let put = KeyAction::Put { value: value(), checksum: 7, ttl_ms: Some(9) };
-        for action in [put, KeyAction::Delete, KeyAction::Add(-3), KeyAction::Keep] {
+        let exact = KeyAction::put_expiring(value(), Expiry::AtMs(9));
+        for action in [put, exact, KeyAction::Delete, KeyAction::Add(-3), KeyAction::Keep] {
             let bytes = rmp_serde::to_vec(&action).expect("plain data");
             assert_eq!(decode::<KeyAction>(&bytes), Ok(action));
         }

@@ -1,7 +1,7 @@
 //! All messages between clients and nodes, with their kinds.
 
 use crate::activity::AskActivity;
-use crate::change::{ChangeKey, Changed};
+use crate::change::{AskTime, ChangeKey, Changed};
 use crate::hello::{Hello, Welcome};
 use crate::members::{AskMembers, ChangeMembers, Members};
 use crate::message::{
@@ -31,6 +31,7 @@ crate::messages! {
         AskMembers(AskMembers) = 22,
         ChangeMembers(ChangeMembers) = 23,
         ChangeKey(Box<ChangeKey>) = 24,
+        AskTime(AskTime) = 25,
     }
 }
 
@@ -47,6 +48,7 @@ impl ClientRequest {
             | Self::ChangeTables(_)
             | Self::AskStatus(_)
             | Self::AskRecord(_)
+            | Self::AskTime(_)
             | Self::AcceptLoss(_)
             | Self::AskRepair(_)
             | Self::AskSnapshots(_)

@@ -164,7 +164,8 @@ pub struct Got {
     pub time: HybridTime,
     /// The live values; empty if the key is absent.
     pub siblings: Vec<Sibling>,
-    /// Context of all that was read, including deletions; empty if the key was never written.
+    /// Context of all that was read, including deletions; empty if the key was never written. In a
+    /// `register` table it is never empty: the context of an absent key has the floor under which the key was read.
     pub context: Bytes,
     /// Number of replicas that answered.
     pub answered: u8,

@@ -11,6 +11,8 @@ use bytes::{Buf, BufMut, BytesMut};
 use quoit_ring::HybridTime;
 use serde::{Deserialize, Serialize};
 
+use crate::condition::TRACE_MS_BITS;
+
 const FORMAT: u8 = 1;
 const FORMAT_BASE: u8 = 2;
 /// Length of the hash at the end of a context.
@@ -40,6 +42,15 @@ impl Seen {
     /// Whether nothing was seen.
     pub fn is_empty(&self) -> bool {
         self.base == HybridTime::ZERO && self.entries.is_empty()
+    }
+
+    /// Whether this is the context of an absent key in a `register` table. It covers no version. Its base is the time
+    /// directly after the floor under which the key was read, whereas other bases are floors.
+    pub fn is_of_absent_key(&self) -> bool {
+        let floor = self.base.previous();
+        let is_floor = floor == HybridTime::at(floor.wall())
+            && floor.wall().0.trailing_zeros() >= TRACE_MS_BITS;
+        self.entries.is_empty() && self.base > floor && is_floor
     }
 
     /// Reads the version vector of a context, without checking the hash; `None` if the bytes are not a context.
@@ -143,6 +154,15 @@ mod tests {
         }
         assert_eq!(Seen::of_context(&[]), Some(Seen::default()));
         assert_eq!(Seen::of_context(&[3; 30]), None);
+    }
+
+    #[test]
+    fn the_context_of_an_absent_key_differs_from_that_of_a_value_below_a_floor() {
+        let floor = HybridTime::ZERO.plus_ms(3 << TRACE_MS_BITS).0;
+        assert!(seen(1, &[]).is_of_absent_key() && seen(floor + 1, &[]).is_of_absent_key());
+        for other in [seen(0, &[]), seen(floor, &[]), seen(floor + 1, &[(1, floor + 9)])] {
+            assert!(!other.is_of_absent_key(), "{other:?}");
+        }
     }
 
     #[test]

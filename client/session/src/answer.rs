@@ -22,7 +22,7 @@ impl Session {
             return; // Closed in the meantime.
         };
         // From every response, also from late ones: the next write must be later than all that was seen.
-        self.observe_time(now, check::time_of(&response));
+        let has_time = self.observe_time(now, id, &response);
         let peer = self.peers.get_mut(id).expect("a link's peer is known");
         peer.on_answer();
         match (peer.state, id) {
@@ -39,6 +39,9 @@ impl Session {
                 peer.record_request = None;
                 self.on_own_record(now, link, node, response, effects);
             }
+            (LinkState::Up { .. }, PeerId::Node(_)) if peer.time_request == Some(request) => {
+                peer.time_request = None;
+            }
             (LinkState::Up { .. }, PeerId::Node(_)) => {
                 // A response to a forgotten attempt is ignored.
                 if self.attempts.get(&request).is_some_and(|attempt| attempt.link == link) {
@@ -46,6 +49,9 @@ impl Session {
                 }
             }
             _ => self.break_off(now, link, "it sent an answer without a request", effects),
+        }
+        if has_time {
+            self.dispatch_waiting_for_time(now, effects);
         }
     }
 
@@ -138,7 +144,12 @@ impl Session {
             }
             (Request::ChangeKey { .. }, ClientResponse::Changed(changed)) => {
                 let routing = pending.routing.expect("the operation was sent");
-                check::verify_changed(&changed, asked, routing).map(|()| Answer::Changed(changed))
+                check::verify_changed(&changed, asked, routing).map(|()| {
+                    match pending.plain_write {
+                        Some(_) => Answer::Written((*changed).into()),
+                        None => Answer::Changed(changed),
+                    }
+                })
             }
             (Request::Scan { .. } | Request::Export { .. }, ClientResponse::Page(page)) => {
                 let routing = pending.routing.expect("the operation was sent");

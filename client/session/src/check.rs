@@ -1,6 +1,6 @@
 //! Checks of requests before they are sent, and of answers before they are used.
 
-use quoit_protocol::change::{Changed, KeyAction, KeyCondition};
+use quoit_protocol::change::{Changed, KeyCondition};
 use quoit_protocol::frame::BODY_BYTES_MAX;
 use quoit_protocol::{ClientResponse, Got, Key, Limits, Page, Sibling, value_checksum};
 use quoit_ring::{ClusterRecord, HybridTime, Token};
@@ -57,10 +57,7 @@ pub(crate) fn verify_size(request: &Request, limits: &Limits) -> Result<(), Oper
                 KeyCondition::Value(bytes) | KeyCondition::Context(bytes) => bytes.len(),
                 KeyCondition::Any | KeyCondition::Absent | KeyCondition::Present => 0,
             };
-            let value = match action {
-                KeyAction::Put { value, .. } => value.len(),
-                KeyAction::Delete | KeyAction::Add(_) | KeyAction::Keep => 0,
-            };
+            let value = action.value().map_or(0, |value| value.len());
             bounded("the key", key_bytes(key), key_bytes_max)?
                 + bounded("the value", value, limits.value_bytes_max as usize)?
                 + bounded("the expected value", expected, limits.value_bytes_max as usize)?
@@ -96,11 +93,7 @@ pub(crate) fn verify_changed(
 ) -> Result<(), AnswerFault> {
     let is_unconditional = matches!(
         request,
-        Request::ChangeKey {
-            condition: KeyCondition::Any,
-            action: KeyAction::Put { .. } | KeyAction::Delete,
-            ..
-        }
+        Request::ChangeKey { condition: KeyCondition::Any, action, .. } if action.replaces()
     );
     if is_unconditional && !changed.is_done {
         return Err(AnswerFault::Wrong("it answered that a condition is false, but none was set"));

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quoit_protocol::activity::AskActivity;
-use quoit_protocol::change::{CHANGES_SINCE, ChangeId, Changed, KeyAction, KeyCondition};
+use quoit_protocol::change::{ChangeId, Changed, KeyAction, KeyCondition};
 use quoit_protocol::members::{AskMembers, ChangeMembers, MEMBERS_SINCE, Members, MembersChange};
 use quoit_protocol::snapshot::{AskSnapshots, NodeSnapshots, SnapshotAction};
 use quoit_protocol::{
-    AcceptLoss, AskRepair, AskStatus, ClientRequest, ClientResponse, Expiry, Failure, Got, Key,
-    PROTOCOL_VERSION_MIN, Page, Seen, Stage, TableChange, TraceId, Written, expiry,
+    AcceptLoss, AskRecord, AskRepair, AskStatus, ClientRequest, ClientResponse, Expiry, Failure,
+    Got, Key, PROTOCOL_VERSION_MIN, Page, Seen, Stage, TableChange, TraceId, Written, expiry,
     status::NodeStatus,
 };
-use quoit_ring::{ClusterRecord, Level, LevelError, NodeId, TableId, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridTime, Level, LevelError, NodeId, TableId, VnodeIndex};
 
 use crate::{DatacenterError, Instant, Trail};
 
@@ -89,7 +89,7 @@ pub enum Request {
         /// When the value expires.
         expiry: Expiry,
         /// Whether the write may be done twice. If so, it is sent again under the same write id when its outcome is
-        /// unknown.
+        /// unknown. In a `register` table, it is done once all the same.
         idempotent: bool,
     },
     /// Changes one key of a `register` table.
@@ -155,6 +155,8 @@ pub enum NodeRequest {
     Status,
     /// Asks for the node's status with its current load.
     Activity,
+    /// Asks for the node's hybrid time.
+    Time,
     /// Accepts that data which the node has lost cannot be restored. Answered by the node's status.
     AcceptLoss {
         /// The virtual node whose data is lost; `None` for all virtual nodes of the node.
@@ -244,7 +246,7 @@ impl Request {
                 PROTOCOL_VERSION_MIN
             }
             Self::Members | Self::ChangeMembers(_) => MEMBERS_SINCE,
-            Self::ChangeKey { .. } => CHANGES_SINCE,
+            Self::ChangeKey { action, .. } => action.version_min(),
             Self::Node { request, .. } => request.version_min(),
         }
     }
@@ -289,6 +291,7 @@ impl NodeRequest {
             Self::ChangeMembers(_) => true,
             Self::Status
             | Self::Activity
+            | Self::Time
             | Self::Members
             // The node's status or its list of snapshots shows whether one of these orders was carried out.
             | Self::AcceptLoss { .. }
@@ -302,6 +305,7 @@ impl NodeRequest {
         match self {
             Self::Status
             | Self::Activity
+            | Self::Time
             | Self::AcceptLoss { .. }
             | Self::Repair(_)
             | Self::Snapshots(_) => PROTOCOL_VERSION_MIN,
@@ -314,6 +318,8 @@ impl NodeRequest {
         match self {
             Self::Status => AskStatus {}.into(),
             Self::Activity => AskActivity {}.into(),
+            // Nodes of all versions tell their time with the record.
+            Self::Time => AskRecord {}.into(),
             Self::AcceptLoss { vnode } => AcceptLoss { vnode }.into(),
             Self::Repair(ask) => ask.into(),
             Self::Snapshots(action) => AskSnapshots { action }.into(),
@@ -339,6 +345,7 @@ impl NodeRequest {
                 Self::Status | Self::Activity | Self::AcceptLoss { .. } | Self::Repair(_),
                 ClientResponse::Status(status),
             ) if status.node == node => Some(Answer::Status(status)),
+            (Self::Time, ClientResponse::Record(answer)) => Some(Answer::Time(answer.time)),
             _ => None,
         }
     }
@@ -363,6 +370,8 @@ pub enum Answer {
     Snapshots(Box<NodeSnapshots>),
     /// The members and their changes, with a consistent record. After a change, this record includes the change.
     Members(Box<Members>),
+    /// Answer to [`NodeRequest::Time`].
+    Time(HybridTime),
 }
 
 /// Why an operation failed. After any error but [`OperationError::Unknown`], the data has certainly not changed.

@@ -65,6 +65,10 @@ pub(crate) struct Peer {
     pub(crate) window: Window,
     /// Number of the unanswered request by which the session itself asks for the record, if there is one.
     pub(crate) record_request: Option<u64>,
+    /// Number of the unanswered request for the node's hybrid time, if there is one.
+    pub(crate) time_request: Option<u64>,
+    /// When the last response with the node's hybrid time has arrived.
+    pub(crate) time_told_at: Option<Instant>,
     pub(crate) timer: Option<Instant>,
 }
 
@@ -82,6 +86,8 @@ impl Peer {
             in_flight: 0,
             window: Window::default(),
             record_request: None,
+            time_request: None,
+            time_told_at: None,
             timer: None,
         }
     }
@@ -153,6 +159,7 @@ impl Peer {
         self.act_at = retry_at;
         self.problem = problem;
         self.record_request = None;
+        self.time_request = None;
         self.in_flight = 0;
         self.window.reset();
     }

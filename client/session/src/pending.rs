@@ -4,7 +4,7 @@ use quoit_protocol::change::ChangeId;
 use quoit_protocol::{Failure, Stage, WriteId};
 use quoit_ring::{NodeId, Token, VnodeIndex};
 
-use crate::{Instant, LinkId, Operation, OperationId, Trail};
+use crate::{Instant, LinkId, Operation, OperationId, Request, Trail};
 
 /// Default for the maximum number of attempts.
 pub(crate) const ATTEMPTS_MAX: u32 = 6;
@@ -29,6 +29,8 @@ const OVERLOAD_WAIT_DIVISOR: u64 = 10;
 pub(crate) enum Phase {
     /// The cluster record, or a connection to a node that can be asked.
     WaitingForNode,
+    /// The hybrid time of the key's primaries, at which a change can begin (see [`crate::beginning`]).
+    WaitingForTime,
     /// Answers to the attempts in `open`.
     InFlight,
     /// A pause before the next attempt. If the last one failed because the session's record is outdated
@@ -70,6 +72,13 @@ pub(crate) struct Pending {
     pub(crate) write_id: Option<WriteId>,
     /// Id of a change, chosen before each attempt that is no repetition. Nodes recognise repetitions by it.
     pub(crate) change_id: Option<ChangeId>,
+    /// Since when a change waits in [`Phase::WaitingForTime`].
+    pub(crate) time_asked_at: Option<Instant>,
+    /// The caller's request, if that is an idempotent write in a `register` table (see [`crate::idempotent`]). It is not
+    /// marked as idempotent here.
+    pub(crate) plain_write: Option<Box<Request>>,
+    /// Whether a node has refused to forward that write as a change, because the key's nodes are too old.
+    pub(crate) is_change_unknown_to_nodes: bool,
     /// Whether a node has answered that nobody can find out any more if the change was made.
     pub(crate) is_forgotten: bool,
     /// Request numbers of the attempts that are not answered yet.
@@ -114,6 +123,9 @@ impl Pending {
             routing: None,
             write_id: None,
             change_id,
+            time_asked_at: None,
+            plain_write: None,
+            is_change_unknown_to_nodes: false,
             is_forgotten: false,
             open: Vec::new(),
             tried: Vec::new(),

@@ -40,6 +40,10 @@ impl Session {
             // A node with a wrong clock had set the session's time too far ahead. Going back is safe: with strict
             // quorums, the order of writes does not depend on the session's time.
             (self.time, self.time_observed_at) = (failure.time, now);
+            // Nodes refuse the beginning of a change for the same reason. An earlier one only makes them search further.
+            if let Some(change) = &mut pending.change_id {
+                change.begun = change.begun.min(failure.time);
+            }
         }
         let in_doubt = is_write && failure.unknown;
         if is_write && !failure.unknown {
@@ -60,6 +64,11 @@ impl Session {
         // If a node cannot find out any more whether a change was made, it answers with a permanent failure.
         let is_change = matches!(pending.operation.request, Request::ChangeKey { .. });
         pending.is_forgotten |= is_change && in_doubt && failure.code == FailureCode::Invalid;
+        let needs_plain_write = is_change
+            && failure.code == FailureCode::Protocol
+            && pending.plain_write.is_some()
+            && pending.uncertain == 0;
+        pending.is_change_unknown_to_nodes |= needs_plain_write;
         let again = if in_doubt && !is_change {
             pending.operation.request.is_repeatable()
         } else {
@@ -79,7 +88,10 @@ impl Session {
         // The node may be cut off from the others. A primary that was not asked may reach more of them.
         let goes_elsewhere = !again && !in_doubt && code == FailureCode::Unavailable;
         let may_retry_now = self.operations[&id].may_retry_now();
-        if may_retry_now && (begins_again || goes_elsewhere && self.has_untried_primary(now, id)) {
+        if needs_plain_write
+            || may_retry_now
+                && (begins_again || goes_elsewhere && self.has_untried_primary(now, id))
+        {
             self.dispatch(now, id, effects);
         } else if again {
             self.back_off(now, id, retry_after_us, wants_record, effects);

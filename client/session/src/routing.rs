@@ -29,6 +29,7 @@ impl Session {
             self.wait_for_node(id, effects);
             return;
         };
+        self.reform_idempotent_write(id, &record);
         let table = match self.prepare(now, id, &record) {
             Ok(table) => table,
             Err(error) => {
@@ -36,6 +37,9 @@ impl Session {
                 return;
             }
         };
+        if table.is_some_and(|table| self.waits_for_time(now, id, (&record, table), effects)) {
+            return;
+        }
         let coordinator = table
             .filter(|table| table.options.policy == ConflictPolicy::Register)
             .and_then(|table| self.choose_coordinator(now, id, &record, table));
@@ -151,7 +155,6 @@ impl Session {
         id: OperationId,
         record: &'a ClusterRecord,
     ) -> Result<Option<&'a Table>, OperationError> {
-        let present_time = self.present_time(now);
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
         let request = &pending.operation.request;
         let table = match request.table() {
@@ -182,12 +185,8 @@ impl Session {
             // While no earlier attempt can have made the change, each attempt gets a new id with the current time. A
             // node refuses a change if the key's list of changes does not go back to the time in the id.
             let repeated = pending.change_id.filter(|_| pending.uncertain > 0);
-            let new = || ChangeId { write: self.random.write_id(), begun: present_time };
-            let mut change = repeated.unwrap_or_else(new);
-            // Nodes rely on `begun` being earlier than the ballots of all attempts. Each ballot is later than the time
-            // in the request, which may have gone back since the first attempt (see `on_failure`).
-            change.begun = change.begun.min(present_time);
-            pending.change_id = Some(change);
+            let new = || ChangeId { write: self.random.write_id(), begun: self.time };
+            pending.change_id = Some(repeated.unwrap_or_else(new));
         }
         if is_separate {
             self.confine(now, id, record, table)?;
@@ -285,7 +284,9 @@ fn message(
         Request::ChangeKey { table, key, condition, mut action, .. } => {
             let routing = pending.routing.expect("prepare has computed the routing");
             let token = routing.token.expect("a change has a key");
-            if let KeyAction::Put { value, checksum, .. } = &mut action {
+            if let KeyAction::Put { value, checksum, .. }
+            | KeyAction::PutExpiring { value, checksum, .. } = &mut action
+            {
                 *checksum = value_checksum(token, value);
             }
             let id = pending.change_id.expect("prepare has chosen an id");

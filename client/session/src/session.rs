@@ -145,9 +145,6 @@ pub(crate) enum Timer {
     Operation(OperationId),
 }
 
-/// The clocks of a client and of the nodes differ by at most one part in this number.
-const CLOCK_DEVIATION: u64 = 1_000;
-
 /// The state of one client: cluster record, connections and operations.
 #[derive(Debug)]
 pub struct Session {
@@ -157,12 +154,14 @@ pub struct Session {
     pub(crate) limits: Option<Limits>,
     /// Greatest hybrid time in any response.
     pub(crate) time: HybridTime,
-    /// When `time` was last set.
+    /// When the last response with a time has arrived, apart from those with records or with the time alone.
     pub(crate) time_observed_at: Instant,
     pub(crate) peers: Peers,
     pub(crate) operations: BTreeMap<OperationId, Box<Pending>>,
     /// Number of operations in [`Phase::Queued`].
     pub(crate) queued: usize,
+    /// The operations in [`Phase::WaitingForTime`], and some that have left it since.
+    pub(crate) waiting_for_time: BTreeSet<OperationId>,
     /// Unanswered requests of operations, by request number.
     pub(crate) attempts: BTreeMap<u64, Attempt>,
     /// The last request number that was used.
@@ -183,6 +182,7 @@ impl Session {
             time_observed_at: Instant(0),
             operations: BTreeMap::new(),
             queued: 0,
+            waiting_for_time: BTreeSet::new(),
             attempts: BTreeMap::new(),
             request_last: 0,
             timers: BTreeSet::new(),
@@ -229,22 +229,6 @@ impl Session {
     /// Greatest hybrid time in any response.
     pub fn time(&self) -> HybridTime {
         self.time
-    }
-
-    pub(crate) fn observe_time(&mut self, now: Instant, time: HybridTime) {
-        if time > self.time {
-            (self.time, self.time_observed_at) = (time, now);
-        }
-    }
-
-    /// An estimate of the nodes' present hybrid time, which is hardly ever too late. It matters after a pause: a node
-    /// compares the time at which a change was begun with the latest changes of its key.
-    pub(crate) fn present_time(&self, now: Instant) -> HybridTime {
-        let elapsed_ms = now.since_us(self.time_observed_at) / 1_000;
-        match self.time {
-            HybridTime::ZERO => HybridTime::ZERO,
-            time => time.plus_ms(elapsed_ms - elapsed_ms.div_ceil(CLOCK_DEVIATION)),
-        }
     }
 
     /// Number of operations in flight.
@@ -316,7 +300,9 @@ impl Session {
             Phase::WaitingForNode => {
                 unreachable!("an operation that waits for a node has no timer but its deadline")
             }
-            Phase::BackingOff { .. } | Phase::Queued => self.dispatch(now, id, effects),
+            Phase::WaitingForTime | Phase::BackingOff { .. } | Phase::Queued => {
+                self.dispatch(now, id, effects)
+            }
             Phase::InFlight => self.on_second_node_due(now, id, effects),
         }
     }
@@ -362,6 +348,7 @@ impl Session {
         );
         let pending = self.operations.remove(&id).expect("an operation completes once");
         self.timers.remove(&(pending.timer, Timer::Operation(id)));
+        self.waiting_for_time.remove(&id);
         for request in pending.open {
             self.forget_attempt(request);
         }

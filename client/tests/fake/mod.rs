@@ -442,6 +442,7 @@ impl State {
                 record.epoch = Epoch(record.epoch.0 + 1);
                 Box::new(RecordAnswer { record: Some(record.clone().into()), time }).into()
             }
+            ClientRequest::AskTime(_) => Box::new(RecordAnswer { record: None, time }).into(),
             ClientRequest::AskRecord(_) => {
                 let outdated = self.outdated.lock().unwrap().pop();
                 let record = outdated.unwrap_or_else(|| self.record.lock().unwrap().clone());

@@ -91,7 +91,8 @@ impl Registers {
             return Box::new(changed).into();
         }
         let (new, is_shown) = match action {
-            KeyAction::Put { value, checksum, .. } => (Some((value, checksum)), false),
+            KeyAction::Put { value, checksum, .. }
+            | KeyAction::PutExpiring { value, checksum, .. } => (Some((value, checksum)), false),
             KeyAction::Delete => (None, false),
             KeyAction::Add(amount) => {
                 let number = value.map_or("0", |value| std::str::from_utf8(value).unwrap());

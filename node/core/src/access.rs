@@ -173,7 +173,9 @@ impl Rights {
             record.and_then(|record| record.table_by_id(table)).map(|table| table.name.as_str())
         };
         let need = match message {
-            ClientRequest::Hello(_) | ClientRequest::AskRecord(_) => Need::Connect,
+            ClientRequest::Hello(_) | ClientRequest::AskRecord(_) | ClientRequest::AskTime(_) => {
+                Need::Connect
+            }
             ClientRequest::Get(get) => name_of(get.head.table).map_or(Need::Connect, Need::Read),
             ClientRequest::Scan(scan) => name_of(scan.head.table).map_or(Need::Connect, Need::Read),
             ClientRequest::Export(export) => {

@@ -10,11 +10,11 @@ use std::hash::Hasher;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_protocol::seen::CONTEXT_HASH_BYTES;
 use quoit_protocol::{Failure, FailureCode, Seen};
-use quoit_ring::{ClusterId, RingKey};
+use quoit_ring::{ClusterId, HybridTime, RingKey};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::planted::{PlantedBug, is_planted};
-use quoit_storage::version::{Actor, VersionVector};
+use quoit_storage::version::{Actor, Dot, VersionVector};
 use siphasher::sip::SipHasher13;
 
 use crate::operation::not_done;
@@ -88,6 +88,18 @@ pub(crate) fn writes_of(seen: &VersionVector) -> VersionVector {
     writes
 }
 
+/// What the context of a key in a `register` table covers: the present version or, if the key is absent, the floor under
+/// which it was read. Without the floor, the context would fit again once the key has been written, deleted and
+/// garbage-collected.
+pub(crate) fn of_register(version: Option<Dot>, floor: HybridTime) -> VersionVector {
+    let mut seen = VersionVector::new(version.map(|dot| (dot.actor, dot.time)));
+    if version.is_none() {
+        // The time after the floor, so that the context is never empty (see [`Seen::is_of_absent_key`]).
+        seen.raise_base(floor.next().unwrap_or(floor));
+    }
+    seen
+}
+
 /// Converts the versions of a message into a version vector.
 fn vector_of(seen: Seen) -> VersionVector {
     let entries = seen.entries.into_iter().map(|(actor, time)| (Actor(actor), time));
@@ -108,7 +120,7 @@ fn hash(cluster: ClusterId, ring_key: RingKey, key: &StoredKey, sealed: &[u8]) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quoit_ring::{HybridTime, TableId, Token};
+    use quoit_ring::{TableId, Token};
 
     const CLUSTER: ClusterId = ClusterId(7);
     const RING_KEY: RingKey = RingKey(1, 2);

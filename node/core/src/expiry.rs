@@ -1,10 +1,11 @@
 //! When a written value expires, and the clock that decides it.
 //!
 //! This is the corrected clock, on which the nodes agree even if one wall clock is wrong. Hybrid time would not do by
-//! itself, because it follows the fastest clock. It is used only as long as it is near the corrected clock.
+//! itself, because it follows the fastest clock. It is used only as long as it is near the corrected clock, and only as
+//! far as a wall clock explains its lead: restarts and reserved keys put it ahead while all clocks are right.
 
 use quoit_protocol::{ClientResponse, Expiry, Failure, FailureCode, Sibling, Write};
-use quoit_ring::{HybridTime, NodeId, TableOptions, WallTime};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableOptions, WallTime};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
 use crate::operation::not_done;
@@ -15,6 +16,10 @@ use crate::turn::{Shared, Turn};
 /// Sessions carry hybrid time from node to node. So a value that has expired on one node is not live again on the
 /// next one, whose clock may be a little behind.
 const AHEAD_MS_MAX: u64 = 250;
+/// A peer's clock counts as ahead of this node's only beyond this difference, in milliseconds. Readings are rounded.
+const ROUNDING_MS: u64 = 2;
+/// How much further than its reading a peer's clock may be ahead, in milliseconds: pings take time to arrive.
+const PING_DELAY_MS: u64 = 25;
 /// The first version of the peer protocol in which a forwarded write has the field `expiry`.
 const EXPIRY_SINCE: u16 = 6;
 
@@ -71,22 +76,40 @@ impl Shared {
         }
         HybridTime::at(self.corrected.read(now.instant.0 / 1_000))
     }
+
+    /// The latest time that the wall clock of any node may show.
+    fn fastest_wall(&self, now: Now) -> HybridTime {
+        let ahead_ms = self.fastest_ahead_ms.saturating_sub(now.wall_ahead_ms());
+        let ahead_ms = u64::try_from(ahead_ms).ok().filter(|it| *it > ROUNDING_MS);
+        HybridTime::at(now.wall).plus_ms(ahead_ms.map_or(0, |it| it + PING_DELAY_MS))
+    }
 }
 
 impl Turn<'_> {
     /// The time at which what a read returns is judged to be live or expired.
-    pub(crate) fn judging_time(&self) -> HybridTime {
+    pub(crate) fn judging_time(&self, policy: ConflictPolicy) -> HybridTime {
         if is_planted(PlantedBug::ExpireByWall) {
             return HybridTime::at(self.now.wall);
         }
-        self.expiry_time()
+        match policy {
+            // A round deletes an expired value, so no node with a slower clock can return it.
+            ConflictPolicy::Register => self.shared.corrected_time(self.now),
+            ConflictPolicy::Latest | ConflictPolicy::Siblings => self.expiry_time(),
+        }
     }
 
     /// The time that decides whether a value has expired, and from which a new time to live counts: hybrid time,
-    /// limited to [`AHEAD_MS_MAX`] after the corrected clock.
+    /// as far as a wall clock explains it, and limited to [`AHEAD_MS_MAX`] after the corrected clock.
     pub(crate) fn expiry_time(&self) -> HybridTime {
         let corrected = self.shared.corrected_time(self.now);
-        self.time().clamp(corrected, corrected.plus_ms(AHEAD_MS_MAX))
+        // Restarts and reserved keys put hybrid time ahead by about a lease. A far greater lead comes from a wrong clock,
+        // which may have jumped between two pings, and by which its node has judged.
+        let is_of_wrong_clock = self.time() > corrected.plus_ms(2 * self.shared.config.lease_ms);
+        let time = match is_of_wrong_clock {
+            true => self.time(),
+            false => self.time().min(self.shared.fastest_wall(self.now)),
+        };
+        time.clamp(corrected, corrected.plus_ms(AHEAD_MS_MAX))
     }
 
     /// The time to store with a value that is written now; `None` if the value never expires.

@@ -86,6 +86,7 @@
 //! - `membership` moves virtual nodes from one member to another.
 //! - [`handshake`] decides whether two nodes may talk to each other.
 //! - [`liveness`] rates the peers: connected, slow, suspected dead. `datacenters` tells near nodes from far ones.
+//! - `disk_watch` notices that this node's own disk hangs.
 //! - `relays` sends a write only once to each other datacenter.
 //! - [`context`] seals and opens the contexts that clients carry.
 //!
@@ -103,6 +104,7 @@ pub mod coordinator;
 mod counters;
 mod datacenters;
 pub mod decoding;
+mod disk_watch;
 mod document;
 pub mod event;
 mod expiry;
@@ -128,6 +130,7 @@ mod repair;
 pub mod replica;
 mod reserved_keys;
 mod slow_keys;
+mod states_in_transit;
 mod status;
 mod storage;
 mod tag;

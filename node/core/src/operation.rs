@@ -27,6 +27,11 @@ pub enum Origin {
         /// The peer's id for the request.
         request: u64,
     },
+    /// A scan of this node, which reads one of its keys separately.
+    Scan {
+        /// The scan's id for the request.
+        request: u64,
+    },
     /// None: the node itself reads a key, to rebuild it at a replica.
     Nobody,
 }

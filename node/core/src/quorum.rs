@@ -140,6 +140,11 @@ impl Tally {
         self.nodes().filter(|node| !self.is_learner(*node))
     }
 
+    /// All nodes of the list but the source of a joint configuration.
+    pub fn new_list(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes().filter(|node| self.joint.as_ref().is_none_or(|it| it.lists.new.contains(node)))
+    }
+
     /// Number of replicas of the key; in a joint configuration, of the old list.
     pub fn replica_count(&self) -> usize {
         match &self.joint {

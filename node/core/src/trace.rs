@@ -119,7 +119,9 @@ impl TracedRequest {
             ClientRequest::Write(write) if write.value.is_some() => TracedOperation::Put,
             ClientRequest::Write(_) => TracedOperation::Delete,
             ClientRequest::ChangeKey(change) => match change.action {
-                KeyAction::Put { .. } | KeyAction::Add(_) => TracedOperation::Put,
+                KeyAction::Put { .. } | KeyAction::PutExpiring { .. } | KeyAction::Add(_) => {
+                    TracedOperation::Put
+                }
                 KeyAction::Delete => TracedOperation::Delete,
                 KeyAction::Keep => TracedOperation::Get,
             },

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quoit_protocol::{ClientResponse, Failure, FailureCode, Key, Limits, StageKind, Traced};
+use quoit_protocol::{ClientResponse, Failure, FailureCode, Get, Key, Limits, StageKind, Traced};
 use quoit_ring::{
     ClusterRecord, CorrectedClock, HybridClock, HybridTime, NodeId, VnodeIndex, WallTime,
 };
@@ -16,6 +16,7 @@ use crate::config::CoreConfig;
 use crate::context;
 use crate::continuity::Continuity;
 use crate::counters::Counters;
+use crate::disk_watch::{DISK_HANGS, DiskWatch};
 use crate::event::{ConnectionId, CoreTask, Effect, Effects, StorageAnswer, StorageRequest, Tag};
 use crate::foreground::Foreground;
 use crate::hedge_delay::HedgeDelay;
@@ -35,6 +36,7 @@ use crate::repair::hints::Hints;
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
 use crate::reserved_keys::ReservedKeys;
 use crate::slow_keys::SlowKeys;
+use crate::states_in_transit::StatesInTransit;
 use crate::time::{Instant, Now};
 use crate::trace::Traces;
 use crate::two_step_keys::TwoStepKeys;
@@ -72,6 +74,8 @@ pub(crate) struct Shared {
     pub(crate) slow_keys: SlowKeys,
     pub(crate) two_step_keys: TwoStepKeys,
     pub(crate) reserved_keys: ReservedKeys,
+    pub(crate) states_in_transit: StatesInTransit,
+    pub(crate) disk_watch: DiskWatch,
     pub(crate) load: Load,
     pub(crate) foreground: Foreground,
     pub(crate) hedge_delay: HedgeDelay,
@@ -85,6 +89,11 @@ pub(crate) struct Shared {
     /// Requests that this node's own replica has refused without asking the storage worker: request id and answer.
     /// The answers are delivered at the end of the event.
     pub(crate) own_refusals: VecDeque<(u64, ReplicaAnswer)>,
+    /// Reads of single keys that scans need, with the numbers of their requests. They begin at the end of the event.
+    pub(crate) scan_reads: VecDeque<(u64, Get)>,
+    /// Answers of the reads that scans have begun for single keys, with the numbers of their requests. They are delivered
+    /// at the end of the event.
+    pub(crate) scan_answers: VecDeque<(u64, ClientResponse)>,
     /// Rebuilds that have not begun, and the number of those that run.
     pub(crate) rebuild_queue: VecDeque<Rebuild>,
     pub(crate) rebuilds_running: usize,
@@ -102,6 +111,8 @@ pub(crate) struct Shared {
     /// Why this node coordinates neither writes nor reads of values that expire, as text for people: its clock is
     /// wrong. `None` if it coordinates them.
     pub(crate) clock_problem: Option<String>,
+    /// The fastest known wall clock minus this node's monotonic clock, in ms.
+    pub(crate) fastest_ahead_ms: i64,
     /// The latest failure of the storage, as text for people; `None` once a write has succeeded again.
     pub(crate) storage_problem: Option<String>,
     /// Whether this node holds data of virtual nodes in which it has no seat any more, and the present owners may lack
@@ -149,11 +160,15 @@ impl Shared {
             slow_keys: SlowKeys::default(),
             two_step_keys: TwoStepKeys::default(),
             reserved_keys: ReservedKeys::default(),
+            states_in_transit: StatesInTransit::default(),
+            disk_watch: DiskWatch::default(),
             load: Load::default(),
             foreground: Foreground::default(),
             hints,
             actors: Actors::default(),
             own_refusals: VecDeque::new(),
+            scan_answers: VecDeque::new(),
+            scan_reads: VecDeque::new(),
             rebuild_queue: VecDeque::new(),
             rebuilds_running: 0,
             in_flight: InFlight::default(),
@@ -162,6 +177,7 @@ impl Shared {
             lease_wanted: HybridTime::ZERO,
             clock_correction_ms: 0,
             clock_problem: None,
+            fastest_ahead_ms: i64::MIN,
             storage_problem: None,
             has_leftovers: false,
             unsent: BTreeSet::new(),
@@ -193,8 +209,19 @@ impl Shared {
         HybridTime::at(wall).plus_ms(self.config.clock_offset_ms_max)
     }
 
+    /// Makes a disk that hangs the problem of the storage, until the disk answers. A failure says more, so it stays.
+    pub(crate) fn note_hanging_disk(&mut self) {
+        if self.disk_watch.hangs() {
+            self.storage_problem.get_or_insert_with(|| DISK_HANGS.to_owned());
+        } else {
+            self.storage_problem.take_if(|problem| problem == DISK_HANGS);
+        }
+    }
+
     /// Notes that the storage worker has answered.
     pub(crate) fn on_storage_answered(&mut self, tag: Tag, answer: &StorageAnswer) {
+        self.disk_watch.on_answered(tag, answer);
+        self.note_hanging_disk();
         // Not counted: requests for the cluster record, of which there is one at a time, and `Prepared`, which
         // another answer to the same request follows.
         let counted = !matches!(tag, Tag::Core(CoreTask::Vote | CoreTask::Record))
@@ -302,6 +329,7 @@ impl Turn<'_> {
             _ if !self.shared.continuity.is_confirmed() => Err(Refusal::Recovering),
             Some(record) => {
                 replica::admit(record, self.own(), message, self.shared.config.message_bytes_max)
+                    .and_then(|storage| self.verify_disk(storage))
             }
             None => Err(Refusal::WrongConfiguration),
         };
@@ -315,6 +343,15 @@ impl Turn<'_> {
                 let answer = message.refused(refusal);
                 self.shared.own_refusals.push_back((request, answer));
             }
+        }
+    }
+
+    /// Refuses a request that has to write while the disk hangs. Its coordinator can then turn to others at once, and the
+    /// storage worker's queue keeps room for reads.
+    pub(crate) fn verify_disk(&self, request: StorageRequest) -> Result<StorageRequest, Refusal> {
+        match self.shared.disk_watch.hangs() && !request.is_read() {
+            true => Err(Refusal::Storage(DISK_HANGS.to_owned())),
+            false => Ok(request),
         }
     }
 
@@ -346,6 +383,7 @@ impl Turn<'_> {
     /// Sends a request to the storage worker, which drops it after `until`.
     pub(crate) fn ask_storage(&mut self, tag: Tag, mut request: StorageRequest, until: Instant) {
         self.shared.in_storage += 1;
+        self.shared.disk_watch.on_asked(tag, &request);
         if let StorageRequest::FallbackWrite { write, .. } = &mut request {
             let time = self.time();
             self.shared.hints.before_stand_in(write, time);
@@ -356,6 +394,7 @@ impl Turn<'_> {
     /// Sends a request of the core itself to the storage worker. It has no deadline.
     pub(crate) fn ask_storage_for_core(&mut self, task: CoreTask, request: StorageRequest) {
         self.shared.in_storage += 1;
+        self.shared.disk_watch.on_asked(Tag::Core(task), &request);
         self.effects.push(Effect::ToStorage { tag: Tag::Core(task), request, until: None });
     }
 
@@ -393,7 +432,7 @@ impl Turn<'_> {
             | ClientResponse::Traced(_) => {}
         }
         self.send_trace(origin, &response);
-        if origin != Origin::Nobody {
+        if matches!(origin, Origin::Client { .. } | Origin::Peer { .. }) {
             self.shared.counters.on_response(&response);
         }
         match origin {
@@ -418,6 +457,7 @@ impl Turn<'_> {
                 };
                 self.effects.push(Effect::ToPeer { to: node, request, message });
             }
+            Origin::Scan { request } => self.shared.scan_answers.push_back((request, response)),
             Origin::Nobody => {}
         }
     }
@@ -453,7 +493,7 @@ impl Turn<'_> {
             Origin::Peer { node, request } => {
                 self.effects.push(Effect::ToPeer { to: node, request, message: report.into() });
             }
-            Origin::Nobody => {}
+            Origin::Scan { .. } | Origin::Nobody => {}
         }
     }
 

@@ -51,6 +51,11 @@ impl NodeHealth {
         self.replace(reasons);
     }
 
+    /// Whether the event loop has last noted that the node serves.
+    pub fn is_ready(&self) -> bool {
+        self.unready.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+
     /// The reasons why the node does not serve; empty while it serves.
     pub fn unready_reasons(&self) -> Vec<String> {
         let mut reasons = self.unready.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -13,9 +13,11 @@ use quoit_ring::{
 use super::*;
 use crate::{NodeRequest, Request, Retry, Trail, TrailEntry};
 
+mod beginnings;
 mod chaos;
 mod connections;
 mod datacenters;
+mod idempotent;
 mod limits;
 mod members;
 mod overload;
@@ -123,6 +125,11 @@ impl World {
     fn open(&mut self, link: u64, node: u64, members: u64) -> Vec<Effect> {
         let (link, request) = (LinkId(link), self.hello(LinkId(link)));
         self.handle(Event::Received { link, request, response: welcome(node, record(1, members)) })
+    }
+
+    /// Makes all nodes speak this client protocol.
+    fn set_version(&mut self, version: u16) {
+        self.session.peers.nodes.values_mut().for_each(|peer| peer.version = version);
     }
 
     fn hello(&mut self, link: LinkId) -> u64 {

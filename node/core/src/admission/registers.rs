@@ -10,10 +10,14 @@ use quoit_storage::version::ChangeName;
 use super::{RoutedWrite, rebuild_head};
 use crate::coordinator::register::{Action, Condition, NewValue, RegisterRequest, RegisterTask};
 use crate::expiry::ValueExpiry;
+use crate::handshake::LAYOUT_SINCE;
 use crate::operation::{Origin, Routing, not_done};
 use crate::peer::{Forward, ForwardChange, PeerMessage};
 use crate::time::Instant;
 use crate::turn::{Rebuild, Turn};
+
+/// The first version of the peer protocol in which a forwarded change may have [`KeyAction::PutExpiring`].
+const PUT_EXPIRING_SINCE: u16 = 7;
 
 /// A client's request to write or to change one key. Only `register` tables have changes.
 #[derive(Debug)]
@@ -37,15 +41,36 @@ impl KeyMessage {
         }
     }
 
+    /// The oldest peer protocol in which the request can be forwarded.
+    pub(crate) fn peer_version_min(&self) -> u16 {
+        match self {
+            Self::Change(ChangeKey { action: KeyAction::PutExpiring { .. }, .. }) => {
+                PUT_EXPIRING_SINCE
+            }
+            Self::Write(_) | Self::Change(_) => LAYOUT_SINCE,
+        }
+    }
+
     /// The message that forwards the request to another node, with these common fields.
     pub(crate) fn into_forward(self, head: Head) -> PeerMessage {
         match self {
-            Self::Write(write) => Box::new(Forward { write: Write { head, ..write } }).into(),
+            Self::Write(write) => {
+                // This node's time would hide that the request has waited here for long.
+                let head = Head { time: begin_of(&write).unwrap_or(head.time), ..head };
+                Box::new(Forward { write: Write { head, ..write } }).into()
+            }
             Self::Change(change) => {
                 Box::new(ForwardChange { change: ChangeKey { head, ..change } }).into()
             }
         }
     }
+}
+
+/// The time at which the client has sent an idempotent write, if it has seen any. Clients with an older protocol send such
+/// a write to several nodes, and one of them may get to it long after the answer. Like a change, it is made only if the
+/// key's list of changes goes back to this time. Otherwise it could replace later writes.
+fn begin_of(write: &Write) -> Option<HybridTime> {
+    write.write_id.map(|_| write.head.time).filter(|time| *time > HybridTime::ZERO)
 }
 
 impl RoutedWrite {
@@ -111,9 +136,10 @@ impl Turn<'_> {
             KeyMessage::Write(write) => {
                 let context = self.open_context(&routed.stored_key, &write.context)?;
                 let expiry = ValueExpiry::of(&write, &routed.options)?;
+                let begun = begin_of(&write);
                 let value = self.new_value(routed, write.value, write.checksum, expiry)?;
                 self.adopt_context_time(&context)?;
-                (None, false, RegisterTask::Write(value))
+                (begun, false, RegisterTask::Write(value))
             }
             KeyMessage::Change(change) => {
                 self.adopt_begin(change.id.begun, change.is_repeated)?;
@@ -155,7 +181,10 @@ impl Turn<'_> {
             KeyCondition::Context(context) => {
                 let context = self.open_context(key, &context)?;
                 self.adopt_context_time(&context)?;
-                Condition::Version(context.greatest_dot())
+                match context.greatest_dot() {
+                    None if !context.is_empty() => Condition::Unwritten { floor: context.base() },
+                    dot => Condition::Version(dot),
+                }
             }
         })
     }
@@ -165,6 +194,10 @@ impl Turn<'_> {
             KeyAction::Put { value, checksum, ttl_ms } => {
                 let stated = ttl_ms.map_or(Expiry::TableDefault, Expiry::AfterMs);
                 let expiry = ValueExpiry::of_stated(stated, &routed.options)?;
+                Action::Write(self.new_value(routed, Some(value), checksum, expiry)?)
+            }
+            KeyAction::PutExpiring { value, checksum, expiry } => {
+                let expiry = ValueExpiry::of_stated(expiry, &routed.options)?;
                 Action::Write(self.new_value(routed, Some(value), checksum, expiry)?)
             }
             KeyAction::Delete => {

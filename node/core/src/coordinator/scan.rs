@@ -13,22 +13,23 @@
 //! a queue. The range is read in **stretches**: the first one has as many rows as the client wants items, and
 //! while a stretch holds no item, the next one has several times as many rows.
 //!
-//! **`register` tables** are scanned like `latest` ones, so a scan may return a change that is still in progress. Only
-//! reads of single keys are linearizable.
+//! **`register` tables** have no read repair. A key in which the replicas differ is read separately (see `registers`).
 //!
 //! **Joint configurations** (see [`crate::quorum`]). A learner may lack any row, so it is not asked for a page. If the
 //! staying owners are too few for the new list, the scan waits for the end of the move (see `repetition`).
 
 mod merging;
 mod read_repair;
+mod registers;
 mod repetition;
 
 use bytes::Bytes;
-use quoit_protocol::{Item, Key, Page};
+use quoit_protocol::{Got, Item, Key, Page};
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId};
 use quoit_storage::layout::StoredKey;
 
 use self::merging::{MergedRow, Merging, Unmerged};
+use self::registers::KeyReads;
 use super::floors::Floors;
 use super::portion;
 use super::{Repetition, describe_refusal, live_siblings};
@@ -81,8 +82,10 @@ pub(crate) struct ScanOperation {
     merged: Vec<MergedRow>,
     /// The key bytes after which the next stretch or page begins; `None` at the range's end.
     after: Option<Bytes>,
-    /// Whether the pages are merged and read repair has begun.
+    /// Whether the pages are merged and read repair or the reads of single keys have begun.
     writing_back: bool,
+    /// In a `register` table: the reads of the rows in which the replicas differ.
+    key_reads: KeyReads,
     /// Whether all replicas are asked for their out-of-line values, because one was missing.
     wants_all_values: bool,
     /// The latest problem with a replica, for the error message.
@@ -128,6 +131,7 @@ impl ScanOperation {
             merged: Vec::new(),
             after: None,
             writing_back: false,
+            key_reads: KeyReads::default(),
             wants_all_values: false,
             trouble: None,
             is_other_record: false,
@@ -272,6 +276,9 @@ impl ScanOperation {
                 self.give_up(turn)
             };
         }
+        if self.parts.policy == ConflictPolicy::Register {
+            return self.continue_key_reads(turn);
+        }
         self.write_back_to_both_lists(turn);
         let is_short = |row: &&MergedRow| self.lacks_holders(row);
         let mut short = self.merged.iter().filter(is_short).peekable();
@@ -295,7 +302,7 @@ impl ScanOperation {
             floors: &self.floors,
             policy: self.parts.policy,
             items_max: usize::try_from(self.parts.limit).unwrap_or(usize::MAX),
-            at: turn.judging_time(),
+            at: turn.judging_time(self.parts.policy),
             message_bytes_max: turn.shared.config.message_bytes_max,
         };
         let (merged, after) = match merging.merge(pages) {
@@ -306,7 +313,11 @@ impl ScanOperation {
                 return self.give_up(turn);
             }
         };
-        self.writing_back = true;
+        (self.writing_back, self.after) = (true, after);
+        if self.parts.policy == ConflictPolicy::Register {
+            self.merged = merged.into_iter().map(|(row, _)| row).collect();
+            return self.begin_key_reads(turn);
+        }
         for (row, behind) in merged {
             self.merged.push(row);
             let row = self.merged.len() - 1;
@@ -316,7 +327,6 @@ impl ScanOperation {
             }
             behind.into_iter().for_each(|(node, has)| self.write_back(row, node, Some(&has), turn));
         }
-        self.after = after;
         self.conclude(turn)
     }
 
@@ -358,9 +368,14 @@ impl ScanOperation {
 
     /// Answers the client or, if no item was found and time is left, begins the next stretch.
     fn answer_client(&mut self, turn: &mut Turn<'_>) -> Progress {
-        let at = turn.judging_time();
+        let at = turn.judging_time(self.parts.policy);
         let mut items = Vec::with_capacity(self.merged.len());
-        for row in &self.merged {
+        for row in &mut self.merged {
+            if let Some(Got { siblings, context, .. }) = row.reading.take() {
+                let key = Key { partition: row.key.partition(), sort: row.key.sort() };
+                items.extend((!siblings.is_empty()).then_some(Item { key, siblings, context }));
+                continue;
+            }
             let returned = portion::siblings_until(&row.set, row.last_returned);
             let siblings = live_siblings(returned, &row.values, at);
             // The next write erases what the context covers, so a majority must hold the siblings that did not fit.
@@ -414,7 +429,9 @@ impl ScanOperation {
 
     /// The connection to a peer is lost. As in a read of one key, its answers no longer count.
     pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) -> Progress {
-        if self.repetition != Repetition::No {
+        // A state of a `register` table that a majority has held stays decided, whatever happens to the replicas.
+        let is_decided = self.writing_back && self.parts.policy == ConflictPolicy::Register;
+        if self.repetition != Repetition::No || is_decided {
             return Progress::Continue;
         }
         if self.writing_back {
@@ -456,6 +473,9 @@ impl ScanOperation {
         }
         if turn.instant() >= self.wake_at {
             self.wake_at = self.parts.deadline;
+            if self.writing_back && self.parts.policy == ConflictPolicy::Register {
+                return self.continue_key_reads(turn);
+            }
             turn.shared.counters.hedged_reads += 1;
             if self.writing_back {
                 for row in 0..self.merged.len() {

@@ -1,6 +1,8 @@
 //! Handlers for the requests of clients. Also starts writes that a peer has forwarded.
 
-use quoit_protocol::{ChangeTables, ClientRequest, Failure, FailureCode, Get, StageKind, Write};
+use quoit_protocol::{
+    ChangeTables, ClientRequest, Failure, FailureCode, Get, RecordAnswer, StageKind, Write,
+};
 use quoit_ring::NodeId;
 use quoit_storage::planted::{PlantedBug, is_planted};
 
@@ -52,6 +54,11 @@ impl NodeCore {
                 let turn = Self::turn(&mut self.shared, now, effects);
                 let message = turn.tell_record();
                 turn.effects.push(Effect::ToClient { connection, request, message });
+            }
+            ClientRequest::AskTime(_) => {
+                let time = self.shared.clock.read(now.wall);
+                let message = Box::new(RecordAnswer { record: None, time }).into();
+                effects.push(Effect::ToClient { connection, request, message });
             }
             ClientRequest::AskStatus(_) => {
                 self.on_ask_status((connection, request), StatusDetail::Nothing, now, effects);
@@ -260,7 +267,13 @@ impl NodeCore {
                 || !tally.primaries().any(|node| {
                     turn.is_reachable(node) && turn.may_coordinate(node, routed.level)
                 }));
-        if !may_coordinate && !stands_in {
+        // The client may reach no other node, so a node whose disk hangs passes its writes on.
+        let passes_on = turn.shared.disk_watch.hangs()
+            && matches!(origin, Origin::Client { .. })
+            && tally.old_list().any(|node| {
+                node != own && turn.is_reachable(node) && turn.may_coordinate(node, routed.level)
+            });
+        if passes_on || (!may_coordinate && !stands_in) {
             return self.forward(id, origin, write, (&routed, &tally), now, effects);
         }
         let problem = self.coordination_problem();
@@ -308,6 +321,7 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
+        let avoided: Vec<NodeId> = tally.nodes().filter(|it| self.is_avoided(*it, now)).collect();
         let mut turn = Self::turn(&mut self.shared, now, effects);
         let Routing { vnode, configuration, .. } = routed.routing;
         let is_handed_over = self.membership.coordination.is_handed_over(vnode, configuration);
@@ -333,6 +347,7 @@ impl NodeCore {
         let primaries = tally.primaries().filter(may_coordinate);
         let mut order = turn.by_responsiveness(primaries, rotation);
         order.retain(|node| turn.is_reachable(*node));
+        order.sort_by_key(|node| avoided.contains(node));
         if order.is_empty() && tally.is_sloppy() {
             let may_stand_in = |node: &NodeId| {
                 tally.is_fallback(*node)

@@ -34,6 +34,8 @@ impl NodeCore {
         if self.next_ping <= now.instant {
             self.next_ping = now.instant.plus_ms(PING_EVERY_MS);
             self.check_clock(now);
+            self.shared.disk_watch.check();
+            self.shared.note_hanging_disk();
             self.ask_durable_sequence(now, effects);
             self.send_pings(now, effects);
         }
@@ -77,7 +79,9 @@ impl NodeCore {
         let offset = self.shared.liveness.median_offset_ms(now);
         let is_wrong = offset.unsigned_abs() > self.shared.config.clock_offset_ms_max;
         self.checked_ahead_ms = now.wall_ahead_ms();
-        self.shared.corrected.correct(self.shared.liveness.walls_ahead_ms(now));
+        let walls_ahead_ms = self.shared.liveness.walls_ahead_ms(now);
+        self.shared.fastest_ahead_ms = walls_ahead_ms.iter().copied().max().unwrap_or(i64::MIN);
+        self.shared.corrected.correct(walls_ahead_ms);
         self.shared.clock_correction_ms = if is_wrong { offset } else { 0 };
         self.shared.clock_problem = is_wrong.then(|| {
             format!(
@@ -97,19 +101,23 @@ impl NodeCore {
             && self.shared.liveness.offsets_ms(now).count() < OUTVOTING_PEERS
     }
 
-    /// Completes an event: passes on the refusals of this node's own replica, starts queued rebuilds of keys, and asks
-    /// for a longer lease of hybrid time if the present one runs out.
+    /// Completes an event: passes on the refusals of this node's own replica, starts queued rebuilds of keys and
+    /// the reads that scans need, and asks for a longer lease of hybrid time if the present one runs out.
     pub(super) fn finish_event(&mut self, now: Now, effects: &mut Effects) {
         if let Some(at) = self.shared.hints.save_at() {
             self.handoff.wake_at(at);
         }
         // A refusal may queue a rebuild, and this replica may refuse requests of a rebuild. The loop ends, because the
-        // read or the round that rebuilds a key never queues another rebuild.
+        // read or the round that rebuilds a key never queues another rebuild, and a scan reads each of its keys once.
         loop {
             if let Some((request, answer)) = self.shared.own_refusals.pop_front() {
                 self.on_answer(self.shared.config.node, request, answer, now, effects);
             } else if let Some(rebuild) = self.shared.rebuild_queue.pop_front() {
                 self.begin_rebuild(&rebuild, now, effects);
+            } else if let Some((request, get)) = self.shared.scan_reads.pop_front() {
+                self.begin_scan_read(request, get, now, effects);
+            } else if let Some((request, response)) = self.shared.scan_answers.pop_front() {
+                self.on_scan_read(request, response, now, effects);
             } else {
                 break;
             }

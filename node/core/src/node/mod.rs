@@ -33,6 +33,7 @@ use crate::continuity::{Continuity, ContinuityState};
 use quoit_storage::store::{CountedHints, Distrust};
 
 use crate::coordinator::unacknowledged::UnacknowledgedWrites;
+use crate::disk_watch::DISK_HANGS;
 use crate::event::{Effects, Event, Tag};
 use crate::membership::Membership;
 use crate::operation::{OperationId, Origin, Progress, not_done};
@@ -137,7 +138,7 @@ pub struct NodeCore {
     known_writes: KnownWrites,
     /// Requests for keys of `register` tables that wait for a round.
     key_queues: KeyQueues,
-    /// Peers that have refused to coordinate such requests for now, and until when this node forwards none to them.
+    /// Peers that have refused to coordinate requests for now, and until when this node forwards none to them.
     avoided: BTreeMap<NodeId, Instant>,
     anti_entropy: AntiEntropy,
     settling: Settling,
@@ -354,6 +355,11 @@ impl NodeCore {
     /// succeeds. The node's status shows the reason, because the former certificates stay in use until they expire.
     pub fn set_reload_refusal(&mut self, reason: Option<String>) {
         self.reload_refusal = reason;
+    }
+
+    /// Why the node is not ready although it may have been before: its disk hangs. `None` as soon as the disk answers.
+    pub fn hanging_disk(&self) -> Option<&'static str> {
+        self.shared.disk_watch.hangs().then_some(DISK_HANGS)
     }
 
     pub(crate) fn reload_problem(&self) -> Option<String> {

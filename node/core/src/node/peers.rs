@@ -171,6 +171,7 @@ impl NodeCore {
             Ok(record) => {
                 replica::admit(record, turn.own(), message, turn.shared.config.message_bytes_max)
                     .and_then(|storage| turn.verify_ballot(storage))
+                    .and_then(|storage| turn.verify_disk(storage))
             }
         };
         match admitted {
@@ -246,7 +247,7 @@ impl NodeCore {
         let kind = message.kind();
         let distrust = |vnode| self.recovery.distrust(vnode);
         let refusal = match turn.record() {
-            _ if turn.is_storage_full() => Refusal::Overloaded,
+            _ if turn.is_storage_full() || turn.shared.disk_watch.hangs() => Refusal::Overloaded,
             _ if !turn.shared.continuity.is_confirmed() => Refusal::Recovering,
             Err(_) => Refusal::WrongConfiguration,
             Ok(record) => match message.admit(record, turn.own(), from, distrust) {
@@ -335,6 +336,7 @@ impl NodeCore {
         self.shared.traces.on_answered(from, request, now.instant);
         let (id, slot) = OperationId::of_request(request);
         if self.operations.get_mut(id).is_none() {
+            self.shared.states_in_transit.on_answer(request);
             let mut turn = Self::turn(&mut self.shared, now, effects);
             return self.unacknowledged_writes.on_answer((id, slot), from, &answer, &mut turn);
         }
@@ -345,6 +347,7 @@ impl NodeCore {
 
     pub(super) fn on_peer_lost(&mut self, node: NodeId, now: Now, effects: &mut Effects) {
         self.shared.liveness.on_disconnected(node);
+        self.shared.states_in_transit.on_peer_lost(node);
         for id in self.operations.ids() {
             self.with_operation(id, now, effects, |operation, turn| {
                 operation.on_peer_lost(node, turn)

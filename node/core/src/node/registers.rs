@@ -6,12 +6,13 @@
 //! key for a while, if they do not reach the same nodes. Then some rounds are repeated, but no result is wrong.
 
 use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
-use quoit_protocol::{ClientResponse, Failure, FailureCode, TableChange, WriteId};
+use quoit_protocol::{ClientResponse, Failure, FailureCode, Get, TableChange, WriteId};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableId};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::ChangeName;
 use smallvec::SmallVec;
 
+use super::clients::overloaded;
 use super::key_queues::KeyRequest;
 use super::{NodeCore, Operation, known_writes};
 use crate::admission::{KeyMessage, RoutedWrite};
@@ -62,7 +63,9 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let coordinator = self.coordinator_of(routed.routing, &routed.stored_key, origin, now);
+        let version = message.peer_version_min();
+        let coordinator =
+            self.coordinator_of(routed.routing, &routed.stored_key, origin, version, now);
         let mut turn = Self::turn(&mut self.shared, now, effects);
         let to = match coordinator {
             Ok(node) => node,
@@ -100,7 +103,13 @@ impl NodeCore {
     ) {
         let RegisterRequest { origin, deadline, .. } = asked.request;
         let own = self.shared.config.node;
-        let to = match self.coordinator_of(asked.routing, &asked.stored_key, origin, now) {
+        let to = match self.coordinator_of(
+            asked.routing,
+            &asked.stored_key,
+            origin,
+            LAYOUT_SINCE,
+            now,
+        ) {
             Ok(node) if node == own => return self.coordinate(asked, now, effects),
             Ok(node) => node,
             Err(failure) => {
@@ -125,6 +134,38 @@ impl NodeCore {
         let forward = ForwardOperation { origin, to, deadline, is_read: true };
         let message = Box::new(ForwardChange { change }).into();
         self.send_forward(id, forward, message, now, effects);
+    }
+
+    /// Begins the read of a key whose replicas differ in the pages of a scan.
+    pub(super) fn begin_scan_read(
+        &mut self,
+        request: u64,
+        get: Get,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let (origin, is_full) = (Origin::Scan { request }, self.is_full());
+        let id = self.operations.new_id();
+        let mut turn = Self::turn(&mut self.shared, now, effects);
+        match if is_full { Err(overloaded()) } else { turn.admit_get(id, origin, get) } {
+            Ok(parts) => self.begin_read(parts, now, effects),
+            Err(failure) => turn.refuse(origin, failure),
+        }
+    }
+
+    /// Passes the answer of such a read to its scan.
+    pub(super) fn on_scan_read(
+        &mut self,
+        request: u64,
+        response: ClientResponse,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let (id, slot) = OperationId::of_request(request);
+        self.with_operation(id, now, effects, |operation, turn| match operation {
+            Operation::Scan(scan) => scan.on_key_read(slot, response, turn),
+            _ => Progress::Continue,
+        });
     }
 
     /// Rebuilds a key of a `register` table: a round brings it into one state on a majority of the replicas. If it is
@@ -154,12 +195,13 @@ impl NodeCore {
         }
     }
 
-    /// The node that coordinates a request for a key.
+    /// The node that coordinates a request for a key. Another node must speak this version of the peer protocol.
     fn coordinator_of(
         &self,
         routing: Routing,
         key: &StoredKey,
         origin: Origin,
+        version: u16,
         now: Now,
     ) -> Result<NodeId, Failure> {
         let (own, liveness) = (self.shared.config.node, &self.shared.liveness);
@@ -180,18 +222,27 @@ impl NodeCore {
         nodes.retain(|node| {
             *node == own || liveness.is_connected(*node) && liveness.speaks(*node, LAYOUT_SINCE)
         });
+        let is_any_reachable = !nodes.is_empty();
+        nodes.retain(|node| *node == own || liveness.speaks(*node, version));
+        if is_any_reachable && nodes.is_empty() {
+            let reason = "the key's nodes run an older version, whose changes know only times to live and no \
+                          other expiry: upgrade them first";
+            return Err(not_done(FailureCode::Protocol, reason));
+        }
         // The first one that answers and serves or, if none seems to, the first one.
         let may_serve = |node: &NodeId| match *node == own {
             true => self.coordination_problem().is_none(),
-            false => {
-                let avoided = self.avoided.get(node).is_some_and(|until| now.instant < *until);
-                self.shared.penalty(*node, now.instant) == 0 && !avoided
-            }
+            false => self.shared.penalty(*node, now.instant) == 0 && !self.is_avoided(*node, now),
         };
         let serving = nodes.iter().copied().find(may_serve);
         serving.or(nodes.first().copied()).ok_or_else(|| {
             not_done(FailureCode::Unavailable, "no primary of the key can be reached")
         })
+    }
+
+    /// Whether a peer has lately refused a forwarded request because it does not serve.
+    pub(super) fn is_avoided(&self, node: NodeId, now: Now) -> bool {
+        self.avoided.get(&node).is_some_and(|until| now.instant < *until)
     }
 
     /// A peer has answered a forwarded request. If it does not serve now, other nodes coordinate in its place for a
@@ -205,6 +256,9 @@ impl NodeCore {
         result: &Result<ClientResponse, Failure>,
         now: Now,
     ) {
+        if matches!(result, Err(failure) if failure.code == FailureCode::NotServing) {
+            self.avoided.insert(from, now.instant.plus_ms(AVOID_MS));
+        }
         if !self.shared.consensus.has_registers() {
             return;
         }
@@ -215,9 +269,6 @@ impl NodeCore {
             Err(failure) => failure.time,
         };
         self.shared.adopt_peer_time(time, now);
-        if matches!(result, Err(failure) if failure.code == FailureCode::NotServing) {
-            self.avoided.insert(from, now.instant.plus_ms(AVOID_MS));
-        }
     }
 
     /// Whether a table has the policy `register`.

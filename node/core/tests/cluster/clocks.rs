@@ -15,6 +15,10 @@ fn without_a_durable_lease_no_write_is_coordinated() {
     // An fsync takes an hour, so nothing becomes durable, and the lease is not extended.
     world.machines.get_mut(&node(1)).expect("it is there").sync_us = 3_600_000_000;
     world.run_ms(15_000);
+    world.put(node(1), table, put("k", "v")).expect("another node coordinates it");
+    assert_eq!(world.core(node(1)).counters().forwards, 1);
+    world.isolate(node(1));
+    world.run_ms(10);
     let failure = world.put(node(1), table, put("k", "v")).expect_err("its lease is over");
     assert_eq!((failure.code, failure.unknown), (FailureCode::NotServing, false));
     world.put(node(2), table, put("k", "v")).expect("the others go on");

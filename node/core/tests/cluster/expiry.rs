@@ -236,3 +236,27 @@ fn a_write_that_expires_in_the_past_replaces_values_and_leaves_none() {
     assert_lives_everywhere(&mut world, table, "k", false);
     world.end();
 }
+
+/// A restart puts hybrid time several seconds ahead of the clocks.
+#[test]
+fn no_value_expires_early_or_late_after_a_restart_while_all_clocks_are_right() {
+    const TTL_MS: u64 = 3_000;
+    for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings, ConflictPolicy::Register] {
+        let (mut world, table) = World::with_table(1, 3, options(policy));
+        // The first value is written before the restart, and the second one while hybrid time is ahead.
+        for name in ["before", "after"] {
+            let sent_us = world.time_us();
+            world.put(node(1), table, with_ttl(name, TTL_MS)).expect("all are up");
+            world.crash(node(3), false);
+            world.start(node(3));
+            while !world.read(node(1), table, name).is_empty() {
+                world.run_ms(1);
+            }
+            let lived_ms = (world.time_us() - sent_us) / 1_000;
+            assert!(
+                (TTL_MS - 1..TTL_MS + 50).contains(&lived_ms),
+                "{policy}, {name}: {lived_ms} ms"
+            );
+        }
+    }
+}

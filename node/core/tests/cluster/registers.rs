@@ -1,6 +1,10 @@
 //! Tables with the policy `register`: each change takes effect once, on the state that it was computed from, and reads
 //! never go back, whatever fails meanwhile.
 
+mod contexts;
+mod rebuilds;
+mod rivals;
+
 use bytes::Bytes;
 use quoit_core::CoreConfig;
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
@@ -8,7 +12,7 @@ use quoit_protocol::{AcceptLoss, ClientResponse, FailureCode, WriteId, value_che
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId, TableId, TableOptions};
 
 use crate::membership::{finish, move_seat, neighbours, others, vnode_of};
-use crate::world::{Put, World, key, node, options, put};
+use crate::world::{Put, World, key, named, node, options, put};
 
 /// How often a client sends a change whose outcome is unknown.
 const ATTEMPTS: usize = 100;
@@ -34,7 +38,11 @@ impl Client {
 
     /// A client of a table with this N.
     fn with_replicas(seed: u64, nodes: u64, replication: u8) -> Self {
-        let mut world = World::with(seed, nodes, often);
+        Self::of(World::with(seed, nodes, often), replication)
+    }
+
+    /// A client of a new table with this N in a cluster that has just started.
+    fn of(mut world: World, replication: u8) -> Self {
         world.form();
         let of_table = TableOptions { replication, ..options(ConflictPolicy::Register) };
         let table = world.table("t", of_table);
@@ -127,6 +135,25 @@ impl Client {
     fn outcome(&mut self, request: u64, change: ChangeKey) -> Changed {
         let outcome = self.repeat(request, change, ATTEMPTS);
         outcome.expect("the key lists its latest changes, so the outcome can be found out")
+    }
+
+    /// Waits for the answer to a change, without repeating it. `None` if the change has failed.
+    fn answer(&mut self, request: u64) -> Option<Changed> {
+        let (time, changed) = match self.world.wait(request) {
+            ClientResponse::Changed(changed) => (changed.time, Some(*changed)),
+            ClientResponse::Failure(failure) => (failure.time, None),
+            other => panic!("{other:?} answers no change"),
+        };
+        self.seen = self.seen.max(time);
+        changed
+    }
+
+    /// Writes a value to the key "k" at one node, if the condition is true. The node must answer.
+    fn put_at(&mut self, at: NodeId, condition: KeyCondition, value: &str) -> Changed {
+        let action = self.put("k", value);
+        let change = self.change("k", condition, action);
+        let request = self.send(at, &change);
+        self.answer(request).expect("a majority is up")
     }
 
     /// Makes a change. Returns whether the condition was true.

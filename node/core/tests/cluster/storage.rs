@@ -1,4 +1,4 @@
-//! Nodes whose disks are full or fail.
+//! Nodes whose disks are full, fail or hang.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use quoit_ring::ConflictPolicy;
 use quoit_storage::store::Change;
 use quoit_storage::version::Actor;
 
-use crate::world::{World, node, options, put};
+use crate::world::{World, named, node, options, put};
 
 #[test]
 fn a_full_disk_stops_a_coordinator_until_there_is_space() {
@@ -118,4 +118,53 @@ fn after_a_failed_sync_nothing_is_acknowledged_until_the_restart() {
         world.put(node(1), table, put("j", "b")).expect("it was restarted");
         world.end();
     }
+}
+
+#[test]
+fn a_node_whose_disk_hangs_says_so_and_all_keys_take_writes_until_the_disk_answers() {
+    for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings, ConflictPolicy::Register] {
+        let (mut world, table) = World::with_table(1, 4, options(policy));
+        let hung = node(1);
+        // The next sync takes between 30 and 90 s.
+        world.machines.get_mut(&hung).expect("it is there").sync_us = 60_000_000;
+        world.run_ms(10_000);
+        world.machines.get_mut(&hung).expect("it is there").sync_us = 500;
+        let problem = world.core(hung).hanging_disk().expect("an idle node notices it too");
+        for number in 0..40 {
+            let (name, at) = (named(number), node(1 + number as u64 % 4));
+            if let Err(failure) = world.put(at, table, put(name, "v")) {
+                // Another node has forwarded the write to this one, and does not do that again.
+                assert_ne!(at, hung, "{policy}: {failure:?}");
+                assert_eq!((failure.code, failure.unknown), (FailureCode::NotServing, false));
+                world.put(at, table, put(name, "v")).expect("two replicas work");
+            }
+            assert_eq!(world.read(at, table, name), ["v"], "{policy}");
+        }
+        let request = world.send(hung, AskStatus {});
+        let ClientResponse::Status(status) = world.wait(request) else { panic!("no status") };
+        assert!(status.problems.iter().any(|it| it == problem), "{status:?}");
+
+        world.run_ms(90_000);
+        assert_eq!((world.core(hung).hanging_disk(), world.core(hung).problems()), (None, vec![]));
+        world.isolate(node(2));
+        for number in 0..8 {
+            world
+                .put(hung, table, put(named(100 + number), "v"))
+                .expect("its replicas count again");
+        }
+        world.end();
+    }
+}
+
+#[test]
+fn a_process_that_was_paused_does_not_blame_its_disk() {
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Latest));
+    world.machines.get_mut(&node(1)).expect("it is there").sync_us = 1_000_000;
+    world.put(node(1), table, put("k", "v")).expect("the two others are enough");
+    world.pause(node(1), 20_000);
+    let end_us = world.time_us() + 25_000_000;
+    world.run_until("the pause is over", |world| {
+        assert_eq!(world.core(node(1)).hanging_disk(), None);
+        world.time_us() >= end_us
+    });
 }

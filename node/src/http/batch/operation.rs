@@ -235,7 +235,7 @@ fn put_change(line: &mut Json, change: &KeyChange) {
             line["op"] = "add".into();
             line["amount"] = (*amount).into();
         }
-        KeyAction::Keep => unreachable!("no line keeps what a key holds"),
+        KeyAction::Keep | KeyAction::PutExpiring { .. } => unreachable!("no line has this action"),
     }
 }
 

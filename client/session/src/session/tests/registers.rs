@@ -15,7 +15,7 @@ fn coordinators() -> Vec<LinkId> {
     nodes.into_iter().map(|node| LinkId(node.0)).collect()
 }
 
-fn change_in(sent: &Sent) -> &ChangeKey {
+pub(super) fn change_in(sent: &Sent) -> &ChangeKey {
     match &sent.message {
         ClientRequest::ChangeKey(change) => change,
         other => panic!("no change: {other:?}"),
@@ -114,20 +114,6 @@ fn the_creation_of_a_table_leaves_a_silent_node_in_the_same_way() {
     let first = sent(world.submit(Request::ChangeTables(create)).1);
     let second = sent(world.next());
     assert!(second.link != first.link && matches!(second.message, ClientRequest::ChangeTables(_)));
-}
-
-#[test]
-fn a_change_after_a_pause_begins_at_the_present_time_of_the_nodes() {
-    let mut world = World::connected(3);
-    let (_, effects) = world.submit(get());
-    let time = HybridTime::ZERO.plus_ms(5_000);
-    world.answer(&sent(effects), Got { time, ..got(b"v", false) });
-    world.now = world.now.plus_us(60_000_000);
-    let (_, effects) = world.submit(change(KeyCondition::Absent, None));
-    let sent = sent(effects);
-    let change = change_in(&sent);
-    assert_eq!(change.id.begun, time.plus_ms(59_940), "the clocks may differ a little");
-    assert_eq!(change.head.time, change.id.begun);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use quoit_storage::version::{Dot, SiblingSet};
 
 use super::super::{encode_to_send, live_siblings, portion};
 use super::{LATE_ANSWERS_MS, Phase, ReadOperation};
+use crate::context;
 use crate::operation::{Origin, Progress};
 use crate::turn::Turn;
 
@@ -115,7 +116,11 @@ impl ReadOperation {
         if self.is_rebuild() {
             return None;
         }
-        portion::last_that_fits(set, turn.judging_time(), turn.shared.config.message_bytes_max)
+        portion::last_that_fits(
+            set,
+            turn.judging_time(self.policy),
+            turn.shared.config.message_bytes_max,
+        )
     }
 
     /// Requires one answer more than there are, from any datacenter. If no replica is left to give it, the read fails with
@@ -169,7 +174,12 @@ impl ReadOperation {
             turn.shared.slow_keys.note(&self.stored_key, false, self.began, now);
         }
         let returned = portion::siblings_until(&set, self.last_returned);
-        let seen = portion::context_until(&set, self.last_returned, self.policy);
+        let seen = match self.policy {
+            ConflictPolicy::Register => {
+                context::of_register(set.ballot(), self.floors.greatest(self.tally.nodes()))
+            }
+            policy => portion::context_until(&set, self.last_returned, policy),
+        };
         let answered = match self.policy {
             // Replicas that hold another state have answered too, but are no sources of this one.
             ConflictPolicy::Register => self.sources.len() + self.answers.len(),
@@ -177,7 +187,7 @@ impl ReadOperation {
         };
         let got = Got {
             time: HybridTime::ZERO,
-            siblings: live_siblings(returned, &self.values, turn.judging_time()),
+            siblings: live_siblings(returned, &self.values, turn.judging_time(self.policy)),
             context: turn.seal_context(&self.stored_key, &seen),
             answered: u8::try_from(answered).unwrap_or(u8::MAX),
             repaired,

@@ -45,7 +45,7 @@ impl ReadOperation {
         let Some(state) = agreed(&answers, &self.tally) else {
             return self.wait_for_others(turn);
         };
-        let judged_at = turn.judging_time();
+        let judged_at = turn.judging_time(self.policy);
         if state.versions().iter().any(|it| has_expired(it, judged_at)) {
             // A majority has answered, so a round takes the place of the read.
             return self.give_up(turn);

@@ -2,16 +2,17 @@
 
 use quoit_protocol::change::Changed;
 use quoit_protocol::{ClientResponse, Failure, FailureCode, Got, Written};
-use quoit_ring::{ConflictPolicy, HybridTime};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
 use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{Change, Mutation};
-use quoit_storage::version::{SiblingSet, VersionVector};
+use quoit_storage::version::{Dot, SiblingSet};
 use smallvec::SmallVec;
 
 use super::super::ValueMissing;
 use super::compute::{Basis, NextState, Outcome, Verdict};
 use super::{PerRequest, RegisterOperation, RegisterRequest, RegisterTask, Step, WaitingRequest};
+use crate::context;
 use crate::event::{StorageRequest, Tag};
 use crate::operation::{Origin, Progress, not_done};
 use crate::peer::{PeerAccept, wire_values};
@@ -25,6 +26,8 @@ enum Missing {
     Value,
     /// The promises of a majority, because the latest state was taken from memory.
     Promises,
+    /// The promises of further replicas, which may show that a majority holds the latest state.
+    Agreement,
 }
 
 impl From<ValueMissing> for Missing {
@@ -45,6 +48,7 @@ impl RegisterOperation {
             Ok(computed) => computed,
             Err(Missing::Value) => return self.ask_for_value(turn),
             Err(Missing::Promises) => return self.ask_for_promises(turn),
+            Err(Missing::Agreement) => return self.wait_for_agreement(turn),
         };
         if outcomes.iter().any(|outcome| outcome.verdict == Verdict::Outdated) {
             turn.shared.two_step_keys.add(&self.stored_key, turn.now.instant);
@@ -84,7 +88,7 @@ impl RegisterOperation {
             value: value.map(|value| value.bytes.clone()),
             ballot: self.ballot,
             token: self.stored_key.token(),
-            judged_at: turn.judging_time(),
+            judged_at: turn.judging_time(ConflictPolicy::Register),
             expires: &|expiry| turn.expires(expiry),
         };
         let mut computed = basis.compute(&self.requests)?;
@@ -105,10 +109,15 @@ impl RegisterOperation {
             && results.any(|(waiting, it)| !waiting.request.task.may_change() || is_found(it));
         if !computed.must_be_written(self.ballot)
             && !may_be_missed
-            && latest.is_some_and(|latest| self.is_agreed(latest))
             && (!may_take_effect || is_planted(PlantedBug::FalseAfterAccept))
+            && let Some(latest) = latest
         {
-            return Ok((computed.outcomes, None));
+            if self.is_agreed(latest) {
+                return Ok((computed.outcomes, None));
+            }
+            if self.may_become_agreed(latest) {
+                return Err(Missing::Agreement);
+            }
         }
         let next = computed.next_state(&basis)?;
         Ok((computed.outcomes, Some(next)))
@@ -130,18 +139,19 @@ impl RegisterOperation {
 
     fn send_state(&mut self, next: NextState, turn: &mut Turn<'_>) -> Progress {
         for waiting in &mut self.requests {
-            waiting.note_sent(self.ballot.time);
+            waiting.note_sent(self.ballot);
         }
         self.first_sent.get_or_insert(self.ballot.time);
         self.step = Step::Acceptance;
-        self.wake_at = None;
+        (self.wake_at, self.patience_ends) = (None, None);
         self.tally.restart();
         if self.tally.is_joint() {
             self.tally = self.tally.clone().for_write();
         }
         let (set, values) = (codec::encode(&next.set), wire_values(next.value.clone()));
         let reserved_until = self.reserve(&set, turn);
-        let mut nodes = self.ask_replicas(turn);
+        self.may_be_overtaken = turn.may_be_overtaken(set.len(), next.value.is_some());
+        let mut nodes = self.ask_replicas(&[], turn);
         let (head, epoch, key) = (self.head(turn), self.epoch, self.key.clone());
         // Under the attempt's own record, `replica::admit` cannot refuse. So this node's replica gets the state without
         // decoding it.
@@ -193,12 +203,25 @@ impl RegisterOperation {
             for node in std::mem::take(&mut self.incomplete) {
                 turn.request_rebuild(self.routing, self.key.clone(), node);
             }
-        } else if self.tally.has_counted(turn.own()) {
+            return Progress::Done;
+        }
+        self.note_states_in_transit(turn);
+        if self.tally.has_counted(turn.own()) {
             let replicas = self.tally.old_list();
             let missed: Vec<_> = replicas.filter(|node| !turn.is_reachable(*node)).collect();
             missed.into_iter().for_each(|node| turn.note_hint(node, &self.stored_key));
         }
         Progress::Done
+    }
+
+    /// Notes the replicas that have not answered the accepted state yet, so that the next round does not overtake it.
+    fn note_states_in_transit(&self, turn: &mut Turn<'_>) {
+        let (own, now) = (turn.own(), turn.instant());
+        let is_open = |node: &NodeId| *node != own && self.tally.is_waiting(*node);
+        for node in self.tally.nodes().filter(|node| self.may_be_overtaken && is_open(node)) {
+            let request = self.id.request(self.slot(node));
+            turn.shared.states_in_transit.add(request, &self.stored_key, node, now);
+        }
     }
 
     fn answer(&self, requests: Vec<WaitingRequest>, turn: &mut Turn<'_>) {
@@ -240,7 +263,7 @@ impl RegisterOperation {
                 return not_done(FailureCode::Conflict, reason).into();
             }
         };
-        let seen = VersionVector::new(version.map(|dot| (dot.actor, dot.time)));
+        let seen = context::of_register(version, self.greatest_floor());
         let context = turn.seal_context(&self.stored_key, &seen);
         let dot = version.map_or((0, HybridTime::ZERO), |dot| (dot.actor.0, dot.time));
         let time = HybridTime::ZERO;
@@ -267,15 +290,13 @@ impl WaitingRequest {
 
     /// Notes that the next state is sent. From now on the change may take effect, whatever the replicas answer. So later
     /// attempts must search for it.
-    fn note_sent(&mut self, ballot: HybridTime) {
+    fn note_sent(&mut self, ballot: Dot) {
         let name = self.name();
         let Some(outcome) = &self.outcome else { return };
         let Some(made_at) = outcome.made_at else { return };
         self.request.name = Some(name);
         self.request.tried_since.get_or_insert(made_at.previous());
         self.request.may_be_done = true;
-        if made_at == ballot {
-            self.made.push((ballot, outcome.clone()));
-        }
+        self.made.push((ballot, outcome.clone()));
     }
 }

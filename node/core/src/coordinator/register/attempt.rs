@@ -22,10 +22,12 @@ impl RegisterOperation {
             Err(failure) => return self.refuse_all(&failure, turn),
         };
         let is_rebuild = |it: &WaitingRequest| matches!(it.request.task, RegisterTask::Rebuild);
+        let replica_count = tally.replica_count();
         let tally = match self.requests.iter().all(is_rebuild) {
             true => turn.rebuild_tally(routing.vnode, tally),
             false => tally,
         };
+        self.has_all_replicas = tally.replica_count() == replica_count;
         let own = turn.own();
         if !tally.old_list().any(|node| node == own) {
             let reason = "the owners of the key have changed: ask for the cluster record";
@@ -33,7 +35,7 @@ impl RegisterOperation {
         }
         (self.routing, self.tally) = (routing, tally);
         self.epoch = turn.shared.consensus.epoch();
-        self.wake_at = None;
+        (self.wake_at, self.patience_ends, self.is_patient) = (None, None, true);
         let reachable = || self.tally.nodes().filter(|node| turn.is_reachable(*node));
         if !self.tally.can_reach(reachable()) {
             let reachable = self.tally.count_nodes(reachable());
@@ -71,6 +73,12 @@ impl RegisterOperation {
 
     /// Decides how the present step goes on, after every answer.
     pub(super) fn conclude(&mut self, turn: &mut Turn<'_>) -> Progress {
+        if self.step == Step::Promises
+            && self.has_spared()
+            && !(self.is_patient && self.tally.can_reach(self.promising()))
+        {
+            self.ask_unasked(&[], turn);
+        }
         let is_reached = self.tally.is_reached();
         let is_promised = is_reached
             || (is_planted(PlantedBug::PromiseOfOldList) && self.tally.is_reached_in_old_list());
@@ -79,14 +87,23 @@ impl RegisterOperation {
             Step::Promises if is_promised => self.on_majority_promised(turn),
             Step::Acceptance if is_reached => self.answer_all(turn),
             Step::Promises | Step::Acceptance if self.tally.can_be_reached() => Progress::Continue,
+            Step::Promises if self.can_rebuild_from(self.promised()) => {
+                self.rebuild_from_promised(turn)
+            }
+            Step::Promises if self.can_rebuild_from(self.promising()) => Progress::Continue,
             Step::Promises | Step::Acceptance => self.repeat(turn),
         }
     }
 
-    /// The replicas that can be reached, this node's own one among them. The caller sends each of them the request of the
-    /// present step.
-    pub(super) fn ask_replicas(&mut self, turn: &Turn<'_>) -> SmallVec<[NodeId; 3]> {
-        let replicas = self.tally.primaries();
+    /// The replicas that can be reached and were not asked in this step, without those in `spared`. The caller sends each
+    /// of them the request of the present step.
+    pub(super) fn ask_replicas(
+        &mut self,
+        spared: &[NodeId],
+        turn: &Turn<'_>,
+    ) -> SmallVec<[NodeId; 3]> {
+        let is_due = |node: &NodeId| self.tally.is_unasked(*node) && !spared.contains(node);
+        let replicas = self.tally.primaries().filter(is_due);
         let (reachable, others): (SmallVec<_>, SmallVec<_>) =
             replicas.partition(|node| turn.is_reachable(*node));
         reachable.iter().for_each(|node| self.tally.ask(*node));
@@ -128,7 +145,7 @@ impl RegisterOperation {
             }
         };
         self.pause_ms_max = (2 * self.pause_ms_max).min(PAUSE_MS_MAX);
-        self.step = Step::Pause;
+        (self.step, self.patience_ends) = (Step::Pause, None);
         self.wake_at = Some(turn.instant().plus_ms(pause_ms));
         Progress::Continue
     }
@@ -161,6 +178,11 @@ impl RegisterOperation {
             false => failure.code,
         };
         let failure = Failure { code, ..failure };
+        if !self.is_rebuild() {
+            for node in &self.incomplete {
+                turn.request_rebuild(self.routing, self.key.clone(), *node);
+            }
+        }
         let is_needing = |waiting: &WaitingRequest| waiting.request.task.needs_value();
         let is_mixed =
             self.requests.iter().any(is_needing) && !self.requests.iter().all(is_needing);

@@ -161,8 +161,10 @@ impl Basis<'_> {
 
     /// The outcome of a change that was made under the ballot with this time.
     fn found(latest: &SiblingSet, waiting: &WaitingRequest, made_at: HybridTime) -> Outcome {
-        // This round has made the change itself, so it knows the outcome.
-        if let Some((_, outcome)) = waiting.made.iter().find(|(time, _)| *time == made_at) {
+        // This round knows the outcome if a state that it has sent is a part of the line. The time does not prove that:
+        // another node may have made the same change under a ballot of the same time, with another result.
+        let mut sent = waiting.made.iter().rev();
+        if let Some((_, outcome)) = sent.find(|(ballot, _)| latest.descends_from(*ballot)) {
             return outcome.clone();
         }
         let done = Outcome { made_at: Some(made_at), ..Outcome::of(Verdict::Done) };
@@ -273,6 +275,12 @@ impl Computed {
             Condition::Absent => self.live(basis).is_none(),
             Condition::Present => self.live(basis).is_some(),
             Condition::Version(dot) => self.version.as_ref().map(|version| version.dot) == *dot,
+            // The base of an absent key is the floor. A write since the reading was later than the floor of that time,
+            // so its traces can only have been garbage-collected under a higher one.
+            Condition::Unwritten { floor } => {
+                self.version.is_none()
+                    && basis.latest.is_some_and(|it| it.vector().base() <= *floor)
+            }
             Condition::Value(expected) => match self.live(basis) {
                 Some(Version { content: Content::Value { bytes, .. }, .. }) => bytes == expected,
                 // The checksum of another value may be the same, so the bytes decide.

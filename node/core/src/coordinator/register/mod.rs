@@ -129,8 +129,12 @@ pub(crate) enum Condition {
     Absent,
     Present,
     Value(Bytes),
-    /// The version with this dot; `None` if the key must never have been written.
+    /// The version with this dot; `None` if the key must have neither a value nor traces of one.
     Version(Option<Dot>),
+    /// The key was absent under this floor, and has not been written since.
+    Unwritten {
+        floor: HybridTime,
+    },
 }
 
 /// What is done if the condition is true. See [`quoit_protocol::change::KeyAction`].
@@ -195,10 +199,18 @@ pub(crate) struct RegisterOperation {
     ballot: Dot,
     /// The answers to the present step.
     tally: Tally,
+    /// Whether `tally` has all replicas of the key. A rebuild may leave out members that were declared dead.
+    has_all_replicas: bool,
     step: Step,
     /// When the round goes on even if no answer comes: a pause has ended, or replicas have not answered although
     /// another attempt may succeed without them.
     wake_at: Option<Instant>,
+    /// When the round stops waiting for slow replicas, if it does so to spare the key a new ballot (see `promises`).
+    patience_ends: Option<Instant>,
+    /// Whether that wait has not ended in this attempt.
+    is_patient: bool,
+    /// Whether later messages to a replica may arrive before the state that was sent.
+    may_be_overtaken: bool,
     /// Longest pause before the next attempt.
     pause_ms_max: u64,
     /// The replicas that have promised, each with its floor and its state. The floor of a learner without all data is
@@ -246,8 +258,8 @@ struct WaitingRequest {
     dot: Dot,
     /// The result, once this attempt has computed it. It holds if a majority accepts the new state.
     outcome: Option<Outcome>,
-    /// The outcomes of attempts that have sent the change, each with the time of its ballot.
-    made: SmallVec<[(HybridTime, Outcome); 1]>,
+    /// The outcomes of attempts that have sent the change, each with its ballot.
+    made: SmallVec<[(Dot, Outcome); 1]>,
 }
 
 impl WaitingRequest {
@@ -284,8 +296,12 @@ impl RegisterOperation {
             epoch: Epoch(0),
             ballot: Dot { time: HybridTime::ZERO, actor: Actor(0) },
             tally: Tally::strict(std::iter::empty(), 0_u8),
+            has_all_replicas: true,
             step: Step::Pause,
             wake_at: None,
+            patience_ends: None,
+            is_patient: true,
+            may_be_overtaken: false,
             pause_ms_max: PAUSE_MS_FIRST,
             promises: Vec::new(),
             values: Vec::new(),
@@ -305,7 +321,7 @@ impl RegisterOperation {
     /// When [`RegisterOperation::on_deadline`] is to be called.
     pub(crate) fn next_deadline(&self) -> Instant {
         let deadlines = self.requests.iter().map(|waiting| waiting.request.deadline);
-        deadlines.chain(self.wake_at).min().unwrap_or_default()
+        deadlines.chain(self.wake_at).chain(self.patience_ends).min().unwrap_or_default()
     }
 
     /// The routing that all messages of this attempt have.
@@ -414,6 +430,10 @@ impl RegisterOperation {
         self.refuse_late_requests(turn);
         if self.requests.is_empty() {
             return Progress::Done;
+        }
+        if self.patience_ends.take_if(|at| *at <= turn.instant()).is_some() {
+            self.is_patient = false;
+            return self.conclude(turn);
         }
         if self.wake_at.is_none_or(|at| turn.instant() < at) {
             return Progress::Continue;

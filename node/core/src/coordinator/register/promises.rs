@@ -1,4 +1,11 @@
 //! The first step of an attempt: the replicas promise to accept no lower ballot, and return their states.
+//!
+//! **Unchanged states keep their ballot** while nothing fails, because clients hold contexts that name it. So a round
+//! does not let its request overtake the last state (`crate::states_in_transit`). And before it writes an unchanged state
+//! again, it waits for the replicas that may show that a majority holds the state.
+//!
+//! **Rebuilds** need only so many promises that every majority contains one of them (Howard, Malkhi and Spiegelman,
+//! "Flexible Paxos", 2016). With an even N that is half of the replicas, so one of two replicas can rebuild the other.
 
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
@@ -6,21 +13,40 @@ use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::version::{OutOfLineValue, SiblingSet};
 
 use super::super::agreement::agreed;
-use super::{RegisterOperation, Step};
+use super::{RegisterOperation, RegisterTask, Step};
 use crate::operation::Progress;
 use crate::peer::{PeerPromise, Refusal, WireSet, out_of_line_values};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;
 
+/// How long a round waits for slow replicas to spare the key a new ballot, in milliseconds.
+const PATIENCE_MS: u64 = 500;
+/// The same wait ends after the remaining time of the most urgent request divided by this number.
+const PATIENCE_DIVISOR: u64 = 4;
+
 impl RegisterOperation {
-    /// Asks all replicas for promises, this node's own one among them.
+    /// Asks the replicas for promises, this node's own one among them. Those to which the last state is still on its
+    /// way are asked later, and only if the others are not enough.
+    pub(super) fn ask_for_promises(&mut self, turn: &mut Turn<'_>) -> Progress {
+        self.step = Step::Promises;
+        let mut spared = turn.shared.states_in_transit.receivers(&self.stored_key, turn.instant());
+        if self.attempt > 1 || self.is_rebuild() {
+            spared.clear();
+        }
+        self.ask_unasked(&spared, turn);
+        if self.has_spared() {
+            self.begin_patience(turn);
+        }
+        self.conclude(turn)
+    }
+
+    /// Asks all replicas for promises that were not asked yet, but those in `spared`.
     ///
     /// At first only this node's replica is asked for the out-of-line value, because it usually has the latest one. If
     /// no request needs the value, no replica is asked for it: a replica whose copy is damaged would refuse to promise.
-    pub(super) fn ask_for_promises(&mut self, turn: &mut Turn<'_>) -> Progress {
-        self.step = Step::Promises;
+    pub(super) fn ask_unasked(&mut self, spared: &[NodeId], turn: &mut Turn<'_>) {
         let needs_value = self.requests.iter().any(|waiting| waiting.request.task.needs_value());
-        for node in self.ask_replicas(turn) {
+        for node in self.ask_replicas(spared, turn) {
             let promise = PeerPromise {
                 head: self.head(turn),
                 epoch: self.epoch,
@@ -30,7 +56,82 @@ impl RegisterOperation {
             };
             turn.ask(node, self.id.request(self.slot(node)), ReplicaRequest::Promise(promise));
         }
-        self.conclude(turn)
+    }
+
+    /// Whether a replica was not asked for its promise yet.
+    pub(super) fn has_spared(&self) -> bool {
+        self.tally.primaries().any(|node| self.tally.is_unasked(node))
+    }
+
+    /// The replicas that have promised.
+    pub(super) fn promised(&self) -> impl Iterator<Item = NodeId> + Clone {
+        self.promises.iter().map(|(node, ..)| *node)
+    }
+
+    /// The replicas that have promised or may still do so.
+    pub(super) fn promising(&self) -> impl Iterator<Item = NodeId> + Clone {
+        let tally = &self.tally;
+        tally.primaries().filter(|node| tally.has_counted(*node) || tally.is_waiting(*node))
+    }
+
+    /// Begins the wait for slow replicas, unless it has begun in this attempt.
+    fn begin_patience(&mut self, turn: &Turn<'_>) {
+        let now = turn.instant();
+        let deadline = self.requests.iter().map(|waiting| waiting.request.deadline).min();
+        let left_ms = deadline.unwrap_or(now).ms_since(now);
+        let wait_ms =
+            PATIENCE_MS.max(turn.patience_ms(&self.tally)).min(left_ms / PATIENCE_DIVISOR);
+        self.patience_ends.get_or_insert(now.plus_ms(wait_ms));
+    }
+
+    /// Whether the replicas that have not answered can still show that a majority holds the latest state.
+    pub(super) fn may_become_agreed(&self, latest: &SiblingSet) -> bool {
+        let holds = |(node, _, set): &(NodeId, HybridTime, SiblingSet)| {
+            (set.ballot() == latest.ballot()).then_some(*node)
+        };
+        let waiting = self.tally.primaries().filter(|node| self.tally.is_waiting(*node));
+        self.is_patient
+            && self.tally.has_waiting()
+            && self.tally.can_reach(self.promises.iter().filter_map(holds).chain(waiting))
+    }
+
+    /// Waits for further promises. Each answer leads back to [`RegisterOperation::on_majority_promised`].
+    pub(super) fn wait_for_agreement(&mut self, turn: &Turn<'_>) -> Progress {
+        // A majority has promised, so no refusal of another replica calls for a new attempt.
+        self.wake_at = None;
+        self.begin_patience(turn);
+        Progress::Continue
+    }
+
+    /// Whether one of the requests is a rebuild.
+    pub(super) fn is_rebuild(&self) -> bool {
+        self.requests.iter().any(|waiting| matches!(waiting.request.task, RegisterTask::Rebuild))
+    }
+
+    /// Whether this round is a rebuild that can succeed with the promises of these replicas, because those that have lost
+    /// the key accept a new state. Every majority must contain one of the promises: then they bring every state that a
+    /// majority has accepted, and no lower ballot reaches a majority any more.
+    pub(super) fn can_rebuild_from(&self, nodes: impl Iterator<Item = NodeId> + Clone) -> bool {
+        if self.incomplete.is_empty() || !self.is_rebuild() || !self.has_all_replicas {
+            return false;
+        }
+        let meets_majorities = |list: Vec<NodeId>| {
+            2 * nodes.clone().filter(|node| list.contains(node)).count() >= list.len()
+        };
+        meets_majorities(self.tally.old_list().collect())
+            && meets_majorities(self.tally.new_list().collect())
+            && self.tally.can_reach(nodes.clone().chain(self.incomplete.iter().copied()))
+    }
+
+    /// Goes on with a rebuild that has fewer promises than a majority. Requests that may change the key are refused, and
+    /// their clients try again: a replica that has lost all its data refuses the new state too, and their outcome would
+    /// then be unknown.
+    pub(super) fn rebuild_from_promised(&mut self, turn: &mut Turn<'_>) -> Progress {
+        let failure = turn.too_few_answers(&self.tally, "have agreed", self.trouble.clone(), false);
+        for waiting in self.requests.extract_if(.., |waiting| waiting.request.task.may_change()) {
+            waiting.refuse(&failure, turn);
+        }
+        self.on_majority_promised(turn)
     }
 
     /// A replica has promised, and has sent its state.
@@ -78,7 +179,7 @@ impl RegisterOperation {
         self.carry_out(Some(&latest), turn)
     }
 
-    fn greatest_floor(&self) -> HybridTime {
+    pub(super) fn greatest_floor(&self) -> HybridTime {
         self.promises.iter().map(|(_, floor, _)| *floor).max().unwrap_or_default()
     }
 

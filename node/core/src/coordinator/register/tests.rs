@@ -117,6 +117,8 @@ fn a_false_condition_is_answered_at_once_only_if_a_majority_holds_the_state() {
     key.replica(B).set = state(20, "ann");
     key.begin([replace("free", "ben")]);
     key.serve([OWN, B]);
+    assert_eq!(key.waits_for(), Some(Step::Promises), "C may hold the state too");
+    key.wait();
     assert_eq!(key.waits_for(), Some(Step::Acceptance));
     key.serve([OWN, B]);
     let answer = changed(key.response(0));
@@ -417,6 +419,7 @@ fn an_out_of_line_value_that_the_own_replica_lacks_comes_from_another_one() {
     let asked = asked.filter(|(_, it)| matches!(it, Message::Promise { with_values: true, .. }));
     assert_eq!(asked.count(), 3);
     key.serve([OWN, B]);
+    key.wait();
     key.serve([OWN, B]);
     let ClientResponse::Got(got) = key.response(0) else { panic!("another answer") };
     assert_eq!(got.siblings[0].value, long);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quoit_protocol::Got;
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
@@ -31,6 +32,8 @@ pub(super) struct MergedRow {
     pub(super) tried: Vec<NodeId>,
     /// Number of replicas in `tried` that have not answered.
     pub(super) unanswered: usize,
+    /// In a `register` table: the answer to a separate read of the key. It takes the place of the merged set.
+    pub(super) reading: Option<Got>,
 }
 
 /// A merged row, and the replicas that lack a part of it, with the set that each one holds.
@@ -147,6 +150,7 @@ impl Merging<'_> {
             holders: tried.clone(),
             tried,
             unanswered: 0,
+            reading: None,
         };
         Ok((row, behind))
     }

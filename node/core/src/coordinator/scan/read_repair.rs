@@ -2,7 +2,7 @@
 //! that lack a part of a row get the whole row.
 
 use quoit_protocol::Key;
-use quoit_ring::{ConflictPolicy, NodeId};
+use quoit_ring::NodeId;
 use quoit_storage::version::{OutOfLineValue, SiblingSet};
 
 use super::super::describe_refusal;
@@ -23,7 +23,7 @@ impl ScanOperation {
         self.trouble = Some(trouble.to_owned());
     }
 
-    fn key_of(&self, row: usize) -> Key {
+    pub(super) fn key_of(&self, row: usize) -> Key {
         let key = &self.merged[row].key;
         Key { partition: key.partition(), sort: key.sort() }
     }
@@ -118,12 +118,6 @@ impl ScanOperation {
             Err(Refusal::Older(time)) if self.may_begin_round() => {
                 self.floors.note_refusal(node, *time, turn);
                 return self.begin_round_with(node, turn);
-            }
-            // The replica has promised to accept no state as old as this row. A round will bring all replicas into one
-            // state. The scan does not wait for it, because promises are frequent while clients change keys.
-            Err(Refusal::Unreadable) if self.parts.policy == ConflictPolicy::Register => {
-                turn.request_rebuild(self.parts.routing, self.key_of(row), node);
-                self.merged[row].holders.push(node);
             }
             Err(refusal) => {
                 self.is_other_record |= *refusal == Refusal::WrongConfiguration;

@@ -261,7 +261,7 @@ fn a_change_is_made_only_if_the_list_goes_back_to_its_beginning() {
         // The plain write at the time 10 replaced everything before it, and perhaps a change of the same time.
         assert_eq!([10, 9, 5].map(begun), [Verdict::Done, unlisted, unlisted]);
     }
-    // A write of a released client has an id, but does not say when it was begun. It may be done twice.
+    // A write of a client that has seen no time has an id, but no beginning. It may be done twice.
     assert_eq!(outcome(&state("0"), Some(name(1)), add(1)).verdict, Verdict::Done);
 }
 

@@ -8,7 +8,10 @@ use super::*;
 /// Carries the operation on with these replicas until it ends.
 fn finish(key: &mut Coordinator, majority: [NodeId; 2]) {
     while key.waits_for().is_some() {
-        key.serve(majority);
+        match key.asked().iter().any(|(node, _)| majority.contains(node)) {
+            true => key.serve(majority),
+            false => key.wait(),
+        }
     }
 }
 

@@ -1,0 +1,51 @@
+//! Idempotent writes in `register` tables take effect once, whatever expiry they state.
+
+use super::registers::change_in;
+use super::*;
+
+fn write(expiry: Expiry) -> Request {
+    let (value, context) = (Some(Bytes::from_static(b"v")), Bytes::new());
+    Request::Write { table: REGISTERS, key: key(), value, context, expiry, idempotent: true }
+}
+
+fn is_plain(sent: &Sent) -> bool {
+    matches!(
+        &sent.message,
+        ClientRequest::Write(Write { write_id: None, expiry: Expiry::Never, .. })
+    )
+}
+
+#[test]
+fn a_second_node_gets_an_idempotent_write_as_a_repeated_change() {
+    for expiry in [Expiry::TableDefault, Expiry::AfterMs(5), Expiry::Never, Expiry::AtMs(5)] {
+        let mut world = World::connected(3);
+        let (id, effects) = world.submit(write(expiry));
+        let (first, second) = (sent(effects), sent(world.next()));
+        assert!(change_in(&second).is_repeated && change_in(&second).id == change_in(&first).id);
+        let stated = match change_in(&second).action {
+            KeyAction::Put { ttl_ms, .. } => ttl_ms.map_or(Expiry::TableDefault, Expiry::AfterMs),
+            KeyAction::PutExpiring { expiry, .. } => expiry,
+            ref other => panic!("{other:?}"),
+        };
+        assert_eq!(stated, expiry);
+        assert_eq!(ended(world.answer(&second, changed(true)), id), Ok(Answer::Written(written())));
+    }
+}
+
+#[test]
+fn older_nodes_get_a_write_with_an_exact_expiry_once() {
+    let mut world = World::connected(3);
+    world.set_version(6);
+    let (id, effects) = world.submit(write(Expiry::Never));
+    assert!(is_plain(&sent(effects)));
+    assert!(matches!(ended(world.next(), id), Err(OperationError::Unknown { .. })));
+}
+
+#[test]
+fn a_change_that_cannot_be_forwarded_to_older_nodes_becomes_a_plain_write() {
+    let mut world = World::connected(3);
+    let (id, effects) = world.submit(write(Expiry::Never));
+    let plain = sent(world.answer(&sent(effects), failure(FailureCode::Protocol, false)));
+    assert!(is_plain(&plain));
+    assert_eq!(ended(world.answer(&plain, written()), id), Ok(Answer::Written(written())));
+}

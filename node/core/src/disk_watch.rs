@@ -1,0 +1,86 @@
+//! Notices that the disk hangs. Such a disk reports no error, and its node still answers pings. So clients and peers would
+//! go on choosing the node, and their writes would wait there until their deadlines.
+//!
+//! One request to the thread that writes is watched at a time. An idle node has such requests too, because it extends
+//! the lease of hybrid time every few seconds.
+
+use crate::event::{StorageAnswer, StorageRequest, Tag};
+
+/// Number of checks without an answer from which on the disk counts as hanging. There is a check each second. Checks are
+/// counted in place of time, so that a process that was paused does not blame its disk.
+const CHECKS_MAX: u8 = 4;
+
+/// What a node whose disk hangs tells clients, peers and operators.
+pub(crate) const DISK_HANGS: &str = "the disk hangs: it has completed no write for several seconds; until it answers, \
+                                     this node stores and coordinates no writes, and the other replicas go on";
+
+/// Whether the thread that writes still answers.
+#[derive(Debug, Default)]
+pub(crate) struct DiskWatch {
+    /// An unanswered request to the thread that writes.
+    watched: Option<Tag>,
+    /// Number of checks since that request, or since the last answer of the thread.
+    checks: u8,
+}
+
+impl DiskWatch {
+    /// Notes a request to the storage worker.
+    pub(crate) fn on_asked(&mut self, tag: Tag, request: &StorageRequest) {
+        if self.watched.is_none() && !request.is_read() && !request.is_document() {
+            self.watched = Some(tag);
+        }
+    }
+
+    /// Notes an answer of the storage worker.
+    pub(crate) fn on_answered(&mut self, tag: Tag, answer: &StorageAnswer) {
+        match answer {
+            // These come without a sync, and may have the tag of the watched request.
+            StorageAnswer::Prepared(_) | StorageAnswer::Found(_) => {}
+            _ if self.watched == Some(tag) => *self = Self::default(),
+            // The watched request waits in a long queue, but the disk works.
+            StorageAnswer::Applied(_)
+            | StorageAnswer::AppliedMany(_)
+            | StorageAnswer::Promised(_) => {
+                self.checks = 0;
+            }
+            _ => {}
+        }
+    }
+
+    /// Call this once a second.
+    pub(crate) fn check(&mut self) {
+        self.checks = self.checks.saturating_add(u8::from(self.watched.is_some()));
+    }
+
+    /// Whether the disk hangs.
+    pub(crate) fn hangs(&self) -> bool {
+        self.checks >= CHECKS_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quoit_storage::store::MutationOutcome;
+
+    use super::*;
+
+    fn hangs_after(watch: &mut DiskWatch, checks: u8) -> bool {
+        (0..checks).for_each(|_| watch.check());
+        watch.hangs()
+    }
+
+    #[test]
+    fn a_disk_hangs_only_while_a_write_waits_and_no_other_one_ends() {
+        let (mut watch, tag) = (DiskWatch::default(), Tag::Operation(1));
+        watch.on_asked(Tag::Operation(2), &StorageRequest::Figures);
+        assert!(!hangs_after(&mut watch, CHECKS_MAX), "reads say nothing about writes");
+        watch.on_asked(tag, &StorageRequest::Barrier);
+        assert!(!hangs_after(&mut watch, CHECKS_MAX - 1));
+        watch.on_answered(Tag::Operation(3), &StorageAnswer::Applied(MutationOutcome::Lacks));
+        assert!(!hangs_after(&mut watch, CHECKS_MAX - 1));
+        watch.on_answered(tag, &StorageAnswer::Prepared(bytes::Bytes::new()));
+        assert!(hangs_after(&mut watch, 1));
+        watch.on_answered(tag, &StorageAnswer::Saved(Ok(())));
+        assert!(!hangs_after(&mut watch, CHECKS_MAX));
+    }
+}
