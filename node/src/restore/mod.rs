@@ -4,6 +4,7 @@
 //! key by key, as replicas merge. The results are written through the client library, as new writes: with their old
 //! dots, they would lose against everything that has replaced or deleted them since.
 
+mod exact;
 mod folders;
 mod merge;
 mod replicas;
@@ -158,13 +159,22 @@ async fn restore(
     timeout: Duration,
     report: &mut Report,
 ) -> Result<(), CommandError> {
-    let began = now();
+    let began = match arguments.exact {
+        true => Some(Beginning { of_nodes: exact::beginning(client).await?, of_host: now() }),
+        false => None,
+    };
     let mut targets = BTreeMap::new();
     for table in &report.tables {
         let name = arguments.into.as_deref().unwrap_or(&table.name);
         let target = open_table(client, name, table, timeout).await?;
         report.created |= target.is_new;
         targets.insert(table.id, target);
+    }
+    let is_first =
+        |(_, target): &(&TableId, &Target)| exact::is_cleared_first(target.restoration.table());
+    let (cleared_first, cleared_last): (Vec<_>, Vec<_>) = targets.iter().partition(is_first);
+    if let Some(began) = began {
+        delete_others(client, contents, &cleared_first, began, report).await?;
     }
     let wanted: BTreeSet<TableId> = targets.keys().copied().collect();
     let (sender, mut rows) = mpsc::channel(BATCHES_MAX);
@@ -188,8 +198,8 @@ async fn restore(
         Ok(Err(error)) => return Err(merge_failed(error)),
         Err(error) => return Err(CommandError::NotDone(format!("the merge has died: {error}"))),
     }
-    if arguments.exact {
-        delete_others(client, contents, &targets, began, report).await?;
+    if let Some(began) = began {
+        delete_others(client, contents, &cleared_last, began, report).await?;
     }
     Ok(())
 }
@@ -217,22 +227,32 @@ fn send_rows(
     Ok(merge.counts)
 }
 
+/// When a restore with `--exact` has begun.
+#[derive(Clone, Copy)]
+struct Beginning {
+    /// The hybrid time of the nodes, with which the times of values are compared.
+    of_nodes: HybridTime,
+    /// This host's clock, by which the values in the snapshot expire.
+    of_host: HybridTime,
+}
+
 /// Deletes the keys that are not in the snapshot, for `--exact`.
 async fn delete_others(
     client: &Client,
     contents: &Contents,
-    targets: &BTreeMap<TableId, Target>,
-    began: HybridTime,
+    targets: &[(&TableId, &Target)],
+    began: Beginning,
     report: &mut Report,
 ) -> Result<(), CommandError> {
-    for (id, target) in targets.iter().filter(|(_, target)| !target.is_new) {
+    for &(id, target) in targets.iter().filter(|(_, target)| !target.is_new) {
         let table = contents.record.table_by_id(*id).expect("targets are of the record's tables");
         let mut is_wanted = |key: &Key| {
-            merge::is_live(&contents.sources, &contents.record, table, key, began)
+            merge::is_live(&contents.sources, &contents.record, table, key, began.of_host)
                 .map_err(merge_failed)
         };
         let handle = target.restoration.table();
-        report.deleted += write::delete_others(client, handle, began, &mut is_wanted).await?;
+        report.deleted +=
+            exact::delete_others(client, handle, began.of_nodes, &mut is_wanted).await?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quoit_cli::{CommandError, Progress, Restoration};
-use quoit_client::{Client, HybridTime, Table};
+use quoit_client::HybridTime;
 use quoit_ring::{TableId, WallTime};
 use tokio::sync::mpsc;
 
@@ -139,32 +139,4 @@ impl<'a> Writer<'a> {
 pub(super) fn now() -> HybridTime {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     HybridTime::at(WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
-}
-
-/// Deletes the keys that `is_wanted` refuses, if they were last written before `began`. Returns the number of deleted
-/// keys.
-pub(super) async fn delete_others(
-    client: &Client,
-    table: &Table,
-    began: HybridTime,
-    is_wanted: &mut dyn FnMut(&quoit_client::Key) -> Result<bool, CommandError>,
-) -> Result<u64, CommandError> {
-    // The client's cluster record may be older than the table.
-    let _ = client.refresh_record().await;
-    let (mut pages, mut deleted) = (table.export(), 0);
-    let incomplete = |error: CommandError| {
-        error.prefixed(table.name()).advised("some keys that are not in the snapshot may remain")
-    };
-    while let Some(items) = pages.next().await.map_err(|error| incomplete(error.into()))? {
-        for item in items {
-            let is_newer = item.siblings.iter().any(|value| value.written >= began);
-            if is_newer || is_wanted(&item.key)? {
-                continue;
-            }
-            let gone = table.delete(&item.key, &item.context).await;
-            gone.map_err(|error| incomplete(error.into()))?;
-            deleted += 1;
-        }
-    }
-    Ok(deleted)
 }

@@ -203,3 +203,35 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     let listed = up.run(&["snapshot", "list"]);
     assert!(listed.contains("partly") && !listed.contains("nightly"), "{listed}");
 }
+
+#[test]
+fn an_exact_restore_deletes_earlier_keys_although_hybrid_time_is_ahead_of_the_clocks() {
+    let scratch = tempfile::tempdir().expect("a directory");
+    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let tables = ["latest", "siblings", "register"];
+    for table in tables {
+        up.run(&["tables", "create", table, "--policy", table]);
+        up.run(&["put", table, "kept", "v"]);
+    }
+    up.run(&["snapshot", "create", "s"]);
+    let folders = carry(&up, "s", &scratch.path().join("backup"));
+    // Nodes adopt the time at which a change has begun.
+    let since_1970 = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    let now_ms =
+        u64::try_from(since_1970.expect("the clock is right").as_millis()).expect("a time");
+    let ahead = quoit_ring::HybridTime::at(quoit_ring::WallTime(now_ms + 120_000));
+    up.run(&["add", "register", "counter", "--repeats", &format!("{:032x}{:016x}", 1, ahead.0)]);
+    let client = client(&up);
+    let counter = client.table("register").expect("made").get("counter").expect("read");
+    assert!(counter.siblings[0].written > ahead);
+    for table in tables {
+        client.table(table).expect("made").put("later", "v", &Context::none()).expect("written");
+    }
+    up.run(&args(&["restore", "--exact"], &folders));
+    for table in tables {
+        let keys: Vec<_> =
+            held(&client, table).into_keys().map(|(partition, _)| partition).collect();
+        assert_eq!(keys, [b"kept"], "{table}");
+    }
+    up.stop();
+}
