@@ -32,6 +32,7 @@ use super::gateway::Gateway;
 use super::lines::{Line, Lines};
 use super::problem::{Kind, Problem, WriteOutcome};
 use super::query::Query;
+use super::repetition::Repetition;
 use super::representation::reading_json;
 use super::requester::Requester;
 use super::response::{self, Response};
@@ -74,17 +75,24 @@ struct InProgress {
     answer: JoinHandle<String>,
 }
 
-/// Answers `POST .../batch`.
-pub(super) async fn serve(
+/// A batch whose lines can be carried out.
+pub(super) struct Admitted {
+    table: Table,
+    line_bytes_max: usize,
+    /// Reserved memory for the lines.
+    reserved: OwnedSemaphorePermit,
+}
+
+/// Checks `POST .../batch` and finds its table, without reading the body.
+pub(super) async fn admit(
     gateway: &Gateway,
     table: &str,
-    requester: Requester,
-    request: Request<Incoming>,
-) -> Result<Response, Problem> {
+    request: &Request<Incoming>,
+) -> Result<Admitted, Problem> {
     let query = Query::parse(request.uri().query(), &["r", "w", "timeout"])?;
     let (read, write) = (query.level("r")?, query.level("w")?);
     check_headers(request.headers())?;
-    check_type(&request)?;
+    check_type(request)?;
     let timeout = query.timeout()?;
     let target = gateway.table(table, timeout).await?;
     let mut table = target.table.with_timeout(timeout);
@@ -97,24 +105,27 @@ pub(super) async fn serve(
     // Base64 makes a value a third longer. Escapes in text may make it longer still: such a value must go as base64.
     let value_bytes_max = target.limits.value_bytes_max as usize;
     let line_bytes_max = value_bytes_max / 2 * 3 + LINE_OVERHEAD_BYTES;
-    let body = request.into_body();
-    let reserved = body
-        .size_hint()
-        .exact()
-        .map_or(LINES_BYTES_MAX as u64, |length| length.min(LINES_BYTES_MAX as u64));
-    let batch = Batch {
-        _reserved: gateway.body_memory.reserve(reserved)?,
-        lines: Lines::new(body, line_bytes_max),
-        table: Arc::new(table),
-        requester: Arc::new(requester),
-        in_progress: VecDeque::new(),
-        line_bytes: 0,
-        line: 0,
-        deadline: Instant::now() + LIFETIME,
-        problem: None,
-        ended: false,
-    };
-    Ok(response::json_lines(answers(batch)))
+    let length = request.body().size_hint().exact();
+    let reserved = length.map_or(LINES_BYTES_MAX as u64, |it| it.min(LINES_BYTES_MAX as u64));
+    Ok(Admitted { table, line_bytes_max, reserved: gateway.body_memory.reserve(reserved)? })
+}
+
+impl Admitted {
+    /// Answers the batch, while its lines arrive.
+    pub(super) fn serve(self, requester: Requester, request: Request<Incoming>) -> Response {
+        response::json_lines(answers(Batch {
+            _reserved: self.reserved,
+            lines: Lines::new(request.into_body(), self.line_bytes_max),
+            table: Arc::new(self.table),
+            requester: Arc::new(requester),
+            in_progress: VecDeque::new(),
+            line_bytes: 0,
+            line: 0,
+            deadline: Instant::now() + LIFETIME,
+            problem: None,
+            ended: false,
+        }))
+    }
 }
 
 /// Accepts only JSON lines. This also keeps out web pages of other sites, which cannot send this type: see `access`.
@@ -178,19 +189,26 @@ impl Batch {
             Ok(None) => self.ended = true,
             Err(problem) => {
                 self.line += 1;
-                (self.ended, self.problem) = (true, Some(problem));
+                self.end_early(problem);
             }
             Ok(Some(Line::Whole(bytes))) if bytes.trim_ascii().is_empty() => self.line += 1,
             Ok(Some(line)) => {
                 self.line += 1;
                 if self.line > OPERATIONS_MAX {
                     let detail = format!("a batch may have at most {OPERATIONS_MAX} lines");
-                    (self.ended, self.problem) = (true, Some(Problem::invalid(detail)));
-                    return;
+                    return self.end_early(Problem::invalid(detail));
                 }
                 self.start(line);
             }
         }
+    }
+
+    /// Reads no more lines. In a `register` table, some of the unread ones may repeat changes.
+    fn end_early(&mut self, mut problem: Problem) {
+        if self.table.definition().options.policy == ConflictPolicy::Register {
+            problem = Repetition::unread().convert(problem);
+        }
+        (self.ended, self.problem) = (true, Some(problem));
     }
 
     fn start(&mut self, line: Line) {
@@ -203,7 +221,12 @@ impl Batch {
         self.line_bytes += line_bytes;
         let answer = tokio::spawn(async move {
             let done = match line {
-                Line::Whole(bytes) => run(&table, &requester, &bytes).await,
+                Line::Whole(bytes) => run(&table, &requester, &bytes).await.map_err(|problem| {
+                    match Repetition::of_line(&bytes) {
+                        Some(repetition) => repetition.convert(problem),
+                        None => problem,
+                    }
+                }),
                 Line::TooLong => Err(Problem::new(Kind::TooLarge, "the line is too long")
                     .with_outcome(WriteOutcome::NotDone)),
             };

@@ -17,7 +17,7 @@ use super::problem::{Kind, Problem, WriteOutcome};
 use super::tag::{self, Preconditions, Tag};
 
 /// Header with the id of the change that a request repeats.
-const REPEATS: HeaderName = HeaderName::from_static("quoit-repeats");
+pub(super) const REPEATS: HeaderName = HeaderName::from_static("quoit-repeats");
 
 /// The conditions of a request that the coordinator of the key checks.
 #[derive(Debug, Clone)]
@@ -132,7 +132,10 @@ fn if_met(reading: Reading, preconditions: &Preconditions) -> Result<Reading, Pr
 /// The problem of a change that has failed. The request itself was right. So if a node calls it invalid, the reason is
 /// what the key holds (a number cannot be added to it), or a context of another key.
 pub(super) fn problem_of(error: ConditionError) -> Problem {
+    // The library reports all other failures of a repetition as unknown.
+    let is_searched = matches!(error, ConditionError::NotMet(_) | ConditionError::Write(_));
     let mut problem = Problem::from(error);
+    problem.is_searched = is_searched;
     if problem.kind == Kind::Invalid {
         problem.kind = Kind::CannotBeHad;
     }

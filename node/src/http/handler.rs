@@ -14,6 +14,7 @@ use super::gateway::Gateway;
 use super::health::{self, NodeHealth};
 use super::page::ClusterDocument;
 use super::problem::{Kind, Problem, WriteOutcome};
+use super::repetition::Repetition;
 use super::requester::{self, Requester};
 use super::response::{self, JSON, Response};
 use super::route::{DataRoute, Route};
@@ -49,24 +50,51 @@ pub(super) struct DataHandler {
     pub(super) telemetry: Telemetry,
 }
 
+/// A request, until the module that serves its route takes it. So the body of a batch is still there if the batch is
+/// refused.
+struct Received(Option<Request<Incoming>>);
+
+impl Received {
+    fn request(&self) -> &Request<Incoming> {
+        self.0.as_ref().expect("a request is taken last")
+    }
+
+    fn take(&mut self) -> Request<Incoming> {
+        self.0.take().expect("a request is taken once")
+    }
+}
+
 impl Handler {
     /// Answers a request.
     pub(super) async fn answer(&self, caller: &Caller, request: Request<Incoming>) -> Response {
         let is_write = !matches!(*request.method(), Method::GET | Method::HEAD);
-        let answering = self.route(caller, request);
-        let mut response = match tokio::time::timeout(ANSWER_TIMEOUT, answering).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(problem)) => problem.into_response(),
+        let repetition = Repetition::of_headers(request.headers()).filter(|_| is_write);
+        let mut received = Received(Some(request));
+        let answering = self.route(caller, &mut received);
+        let answered = match tokio::time::timeout(ANSWER_TIMEOUT, answering).await {
+            Ok(answered) => answered,
             Err(_) if is_write => {
                 let detail = "the request was not answered in time; it may be done, now or later";
-                Problem::new(Kind::UnknownOutcome, detail)
+                Err(Problem::new(Kind::UnknownOutcome, detail)
                     .with_outcome(WriteOutcome::Unknown)
-                    .closing()
-                    .into_response()
+                    .closing())
             }
-            Err(_) => Problem::new(Kind::TimedOut, "the request was not answered in time")
-                .closing()
-                .into_response(),
+            Err(_) => {
+                Err(Problem::new(Kind::TimedOut, "the request was not answered in time").closing())
+            }
+        };
+        let mut response = match answered {
+            Ok(response) => response,
+            Err(problem) => {
+                let in_lines = match received.0.filter(is_batch) {
+                    Some(batch) => Repetition::of_batch(batch).await,
+                    None => None,
+                };
+                match repetition.or(in_lines) {
+                    Some(repetition) => repetition.convert(problem).into_response(),
+                    None => problem.into_response(),
+                }
+            }
         };
         // A browser must not guess that a stored value is HTML, and run its scripts.
         response.headers_mut().insert(
@@ -76,12 +104,9 @@ impl Handler {
         response
     }
 
-    async fn route(
-        &self,
-        caller: &Caller,
-        request: Request<Incoming>,
-    ) -> Result<Response, Problem> {
-        check_host(&request)?;
+    async fn route(&self, caller: &Caller, received: &mut Received) -> Result<Response, Problem> {
+        let request = received.request();
+        check_host(request)?;
         let route = Route::of(request.uri().path())?;
         if !route.methods().contains(request.method()) {
             return Err(method_not_allowed(&route));
@@ -97,7 +122,7 @@ impl Handler {
                 Ok(asset.response())
             }
             Route::Cluster => {
-                self.cluster.as_ref().ok_or_else(no_page)?.answer(caller, &request).await
+                self.cluster.as_ref().ok_or_else(no_page)?.answer(caller, request).await
             }
             Route::Data(route) => {
                 let serves = |data: &&DataHandler| data.is_served || !route.holds_data();
@@ -105,7 +130,7 @@ impl Handler {
                     let detail = "this node serves no data by HTTP: set http.data = true";
                     return Err(Problem::new(Kind::NoSuchPath, detail).closing());
                 };
-                data.answer(caller, route, request).await
+                data.answer(caller, route, received).await
             }
         }
     }
@@ -116,8 +141,9 @@ impl DataHandler {
         &self,
         caller: &Caller,
         route: DataRoute,
-        request: Request<Incoming>,
+        received: &mut Received,
     ) -> Result<Response, Problem> {
+        let request = received.request();
         let authentication = Arc::clone(&self.authentication.borrow());
         let rights = authentication.check(caller, request.headers(), request.uri())?;
         let (rights, audit) = (Arc::new(rights), self.audit.clone());
@@ -125,13 +151,13 @@ impl DataHandler {
         requester.check_request(requester::need(&route, request.method()), request.method())?;
         let parent = self.telemetry.is_on().then(|| TraceParent::sampled(request.headers()));
         let Some(parent) = parent.flatten() else {
-            return self.dispatch(&self.gateway, route, requester, request).await;
+            return self.dispatch(&self.gateway, route, requester, received).await;
         };
         let (began, clock) = (SystemTime::now(), Instant::now());
         let (template, table) = (route.template(), route.table().map(ToOwned::to_owned));
         let method = request.method().to_string();
         let gateway = self.gateway.traced(parent.trace);
-        let answered = self.dispatch(&gateway, route, requester, request).await;
+        let answered = self.dispatch(&gateway, route, requester, received).await;
         self.telemetry.record(|| {
             let status = match &answered {
                 Ok(response) => response.status(),
@@ -158,38 +184,47 @@ impl DataHandler {
         gateway: &Gateway,
         route: DataRoute,
         requester: Requester,
-        request: Request<Incoming>,
+        received: &mut Received,
     ) -> Result<Response, Problem> {
         let permit = gateway.admit()?;
         let response = match route {
-            DataRoute::Tables => tables::list(gateway, request).await?,
+            DataRoute::Tables => tables::list(gateway, received.take()).await?,
             DataRoute::Table { table }
-                if matches!(*request.method(), Method::PUT | Method::PATCH) =>
+                if matches!(*received.request().method(), Method::PUT | Method::PATCH) =>
             {
-                let method = request.method().clone();
-                let changed = tables::serve(gateway, &table, request).await;
+                let method = received.request().method().clone();
+                let changed = tables::serve(gateway, &table, received.take()).await;
                 requester.note_change(&method, &table, &changed);
                 changed?
             }
-            DataRoute::Table { table } => tables::serve(gateway, &table, request).await?,
-            DataRoute::Keys { table } => listing::serve(gateway, &table, request).await?,
+            DataRoute::Table { table } => tables::serve(gateway, &table, received.take()).await?,
+            DataRoute::Keys { table } => listing::serve(gateway, &table, received.take()).await?,
             DataRoute::Key { table, partition } => {
-                keys::serve(gateway, &table, partition, request).await?
+                keys::serve(gateway, &table, partition, received.take()).await?
             }
             DataRoute::Add { table, partition } => {
-                addition::add(gateway, &table, partition, request).await?
+                addition::add(gateway, &table, partition, received.take()).await?
             }
             DataRoute::Items { table, partition } => {
-                items::serve(gateway, &table, partition, request).await?
+                items::serve(gateway, &table, partition, received.take()).await?
             }
             DataRoute::Owners { table, partition } => {
-                owners::serve(gateway, &table, partition, request).await?
+                owners::serve(gateway, &table, partition, received.take()).await?
             }
-            DataRoute::Batch { table } => batch::serve(gateway, &table, requester, request).await?,
+            DataRoute::Batch { table } => {
+                let admitted = batch::admit(gateway, &table, received.request()).await?;
+                admitted.serve(requester, received.take())
+            }
         };
         // The answer takes memory until it is sent: keep the permit until then.
         Ok(response::holding(response, permit))
     }
+}
+
+/// Whether a request is a batch.
+fn is_batch(request: &Request<Incoming>) -> bool {
+    request.method() == Method::POST
+        && matches!(Route::of(request.uri().path()), Ok(Route::Data(DataRoute::Batch { .. })))
 }
 
 /// Refuses a request with no `Host`, several, or a malformed one (RFC 9112, section 3.2). A proxy may have understood

@@ -50,6 +50,7 @@ mod owners;
 mod page;
 mod problem;
 mod query;
+mod repetition;
 mod representation;
 mod requester;
 mod response;

@@ -138,6 +138,8 @@ pub(super) enum WriteOutcome {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Problem {
     pub(super) kind: Kind,
+    /// Whether a node has searched the key for the change, so that the outcome holds for its earlier attempts too.
+    pub(super) is_searched: bool,
     detail: String,
     outcome: Option<WriteOutcome>,
     answered: Option<u8>,
@@ -169,6 +171,7 @@ impl Problem {
     pub(super) fn new(kind: Kind, detail: impl Into<String>) -> Self {
         Self {
             kind,
+            is_searched: false,
             detail: detail.into(),
             outcome: None,
             answered: None,
@@ -209,6 +212,19 @@ impl Problem {
     pub(super) fn with_change_id(mut self, id: ChangeId) -> Self {
         self.change_id = Some(id);
         self
+    }
+
+    /// The problem of a request that repeats the change with this id (see `repetition`).
+    pub(super) fn of_repetition(mut self, id: Option<ChangeId>) -> Self {
+        if self.is_searched {
+            return self;
+        }
+        if !self.is_unknown() {
+            self.detail.push_str(
+                "; this says nothing about an earlier attempt: whether a repeated change is done is still unknown",
+            );
+        }
+        Self { outcome: Some(WriteOutcome::Unknown), change_id: id.or(self.change_id), ..self }
     }
 
     /// Adds a header to the answer.

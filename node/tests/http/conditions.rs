@@ -127,3 +127,47 @@ async fn a_line_of_a_batch_whose_condition_is_false_shows_what_the_key_holds() {
     assert_eq!((&sum["status"], &sum["value"]), (&200.into(), &"7".into()));
     nodes.stop().await;
 }
+
+#[tokio::test]
+async fn a_repetition_that_fails_is_unknown_unless_a_node_has_searched_the_key() {
+    let nodes = Nodes::start().await;
+    nodes.table("locks", r#"{"policy": "register"}"#).await;
+    let written = nodes.ask("PUT", KEY, &[("if-none-match", "*")], b"text").await;
+    assert_eq!(written.status, 201);
+    let since_1970 = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    let began_ms = u64::try_from(since_1970.expect("the clock is right").as_millis());
+    let began = quoit_ring::HybridTime::at(quoit_ring::WallTime(began_ms.expect("it is a time")));
+    let id = format!("{:032x}{:016x}", 1, began.0);
+    let (add, repeats) = (format!("{KEY}/add"), ("quoit-repeats", id.as_str()));
+    let missing = "/v1/tables/missing/keys/door";
+    for (method, path, headers, status) in [
+        ("POST", &*format!("{missing}/add"), &[JSON, repeats][..], 404),
+        ("POST", &add, &[repeats], 415),
+        ("PUT", missing, &[repeats], 404),
+        ("DELETE", &format!("{KEY}?timeout=never"), &[repeats], 400),
+    ] {
+        let refused = nodes.ask(method, path, headers, b"").await;
+        assert_eq!((refused.status, &refused.json()["outcome"]), (status, &"unknown".into()));
+        assert_eq!(refused.header("quoit-change-id"), id);
+    }
+    for (headers, status) in
+        [(&[JSON, repeats][..], 422), (&[JSON, repeats, ("if-none-match", "*")], 412)]
+    {
+        let searched = nodes.ask("POST", &add, headers, b"1").await;
+        assert_eq!((searched.status, &searched.json()["outcome"]), (status, &"not_done".into()));
+    }
+
+    let line = |more: &str| format!(r#"{{"op":"add","key":"door","repeats":"{id}"{more}}}"#);
+    let lines = [line(r#","ttl":1"#), line(""), r#"{"op":"add","key":"door","ttl":1}"#.to_owned()];
+    let answer =
+        nodes.ask("POST", "/v1/tables/locks/batch", &LINES, lines.join("\n").as_bytes()).await;
+    let problems: Vec<_> = answer.lines().into_iter().map(|line| line["problem"].clone()).collect();
+    let outcomes: Vec<_> = problems.iter().map(|problem| &problem["outcome"]).collect();
+    assert_eq!(outcomes, ["unknown", "not_done", "not_done"]);
+    assert_eq!(problems[0]["change_id"], id);
+    for (body, is_unknown) in [(lines.join("\n"), true), (lines[2].clone(), false)] {
+        let refused = nodes.ask("POST", "/v1/tables/missing/batch", &LINES, body.as_bytes()).await;
+        assert_eq!((refused.status, refused.json()["outcome"] == "unknown"), (404, is_unknown));
+    }
+    nodes.stop().await;
+}
