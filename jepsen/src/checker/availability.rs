@@ -28,6 +28,9 @@ pub(super) fn check(calls: &[Call<'_>], history: &[Operation], verdict: &mut Ver
         if completion.kind == Kind::Ok || call.found().is_some() {
             continue;
         }
+        if completion.kind == Kind::Info && may_be_forgotten(call, calls) {
+            continue;
+        }
         let error = completion.error.as_deref().unwrap_or("no reason is known");
         verdict.add(Anomaly {
             name: "request failed",
@@ -40,6 +43,17 @@ pub(super) fn check(calls: &[Call<'_>], history: &[Operation], verdict: &mut Ver
     if marks.iter().any(|mark| mark.f == AVAILABLE) {
         verdict.notes.push(format!("{demanded} requests had to succeed"));
     }
+}
+
+/// Whether a plain write of its key overlaps a compare-and-set. The key then forgets its changes, so the nodes may answer
+/// that the outcome is unknown (`node/docs/promises.md`), although all of them work.
+fn may_be_forgotten(call: &Call<'_>, calls: &[Call<'_>]) -> bool {
+    let key = |call: &Call<'_>| call.invoke.value.as_pair().map(|(key, _)| key);
+    let overlaps =
+        |write: &Call<'_>| write.began() < call.completed() && call.began() < write.completed();
+    let is_rival =
+        |other: &Call<'_>| other.invoke.f == "write" && other.is_ok() && key(other) == key(call);
+    call.invoke.f == "cas" && calls.iter().any(|other| is_rival(other) && overlaps(other))
 }
 
 #[cfg(test)]
@@ -62,6 +76,19 @@ mod tests {
         assert!(found(Model::Register, refused).iter().all(|(name, _)| *name != failed));
         let later = format!("nemesis info available\nnemesis info final{failing}");
         assert_eq!(found(Model::Set, &later), []);
+    }
+
+    #[test]
+    fn a_change_may_end_as_unknown_only_beside_a_plain_write_of_its_key() {
+        let fails = |lines: &str| {
+            let found = found(Model::Register, &format!("nemesis info available\n{lines}"));
+            found.iter().any(|(name, _)| *name == "request failed")
+        };
+        let (begin, end) = ("0 invoke cas [3 [1 2]]", "0 info cas [3 [1 2]]");
+        let write = |key| format!("1 invoke write [{key} 7]\n1 ok write [{key} 7]");
+        assert!(!fails(&format!("{begin}\n{}\n{end}", write(3))));
+        assert!(fails(&format!("{begin}\n{}\n{end}", write(4))));
+        assert!(fails(&format!("{}\n{begin}\n{end}", write(3))));
     }
 
     #[test]
