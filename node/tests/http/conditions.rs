@@ -157,6 +157,8 @@ async fn a_repetition_that_fails_is_unknown_unless_a_node_has_searched_the_key()
         assert_eq!((searched.status, &searched.json()["outcome"]), (status, &"not_done".into()));
     }
 
+    // The key lists the first change as refused, so the batch repeats another one.
+    let id = format!("{:032x}{:016x}", 2, began.0);
     let line = |more: &str| format!(r#"{{"op":"add","key":"door","repeats":"{id}"{more}}}"#);
     let lines = [line(r#","ttl":1"#), line(""), r#"{"op":"add","key":"door","ttl":1}"#.to_owned()];
     let answer =
