@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use quoit_ring::layout::rows_after;
-use quoit_ring::{ClusterRecord, Epoch, NodeId};
+use quoit_ring::{ClusterRecord, Epoch, NodeId, Table};
 
 use super::Verdict;
 use crate::plan::Schedule;
@@ -36,6 +36,8 @@ impl Owners {
             return;
         }
         self.verdict.expect(record.check().is_ok(), || format!("{:?}", record.check()));
+        let shown = record.for_clients().check();
+        self.verdict.expect(shown.is_ok(), || format!("clients refuse the record: {shown:?}"));
         if record.layout.is_some() {
             return self.check_rows_after_plan(record);
         }
@@ -75,7 +77,10 @@ impl Owners {
                     .filter_map(|node| record.member(*node));
                 members.map(|member| &member.zone).collect::<BTreeSet<_>>().len()
             };
-            let possible = racks(&everyone);
+            // A member gets another seat of a row only by leaving the row first. That needs a member outside of it.
+            let near = everyone.iter().filter(|node| is_near(node)).count();
+            let uses_all = |table: &Table| usize::from(table.replicas_in(datacenter)) >= near;
+            let possible = if record.tables.iter().any(uses_all) { 1 } else { racks(&everyone) };
             for (table, vnode) in record
                 .tables
                 .iter()

@@ -12,6 +12,8 @@ use crate::plan::Command;
 
 /// Maximum time until all moves have ended, in seconds.
 const ENDED_S: u32 = 600;
+/// Maximum number of plans that balance the ring in the end.
+const PLANS_MAX: u32 = 11;
 /// Interval at which the operator accepts losses in runs that expect some, in seconds. By then, all
 /// replicas have been refilled whose data is left.
 const ACCEPT_LOSS_S: u32 = 30;
@@ -32,10 +34,17 @@ impl World {
         if !self.wait_for_moves() {
             return false;
         }
-        // Cancelled plans may have left the ring unbalanced.
-        self.order(Command::Apply);
-        if !self.wait_for_moves() {
-            return false;
+        // Cancelled plans may have left the ring unbalanced. No member changes its seat within a row, so the racks may
+        // need several plans.
+        for _ in 0..PLANS_MAX {
+            self.order(Command::Apply);
+            if !self.wait_for_moves() {
+                return false;
+            }
+            let counts = self.record.iter().flat_map(|record| record.rack_counts());
+            if counts.into_iter().all(|count| count.uneven == 0) {
+                break;
+            }
         }
         if let Some(record) = &self.record {
             self.checks.owners.on_balanced(record);
