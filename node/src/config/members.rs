@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use quoit_ring::{ClusterId, Member, VnodeCount, Zone};
+use quoit_ring::{ClusterId, Member, VnodeCount, Zone, check_spelling};
 
 use super::document::Section;
 use super::values::{address, address_or, non_empty, parse_address, positive};
@@ -100,6 +100,10 @@ pub(super) fn read_cluster(
             draft.settings.advertise = own.address;
         }
         check_own(section, &members, &draft.settings);
+        // A cluster that was founded with two spellings has both datacenters, and its nodes must still start.
+        if !has_data(&draft.settings.data_directory) {
+            check_datacenters(section, &members);
+        }
     }
     let count = u8::try_from(members.len()).unwrap_or(u8::MAX).max(1);
     let replication = section.number("replication", 1..=255, REPLICATION.min(count).into());
@@ -245,6 +249,25 @@ fn check_members(section: &mut Section<'_>, members: &[Member]) {
     }
 }
 
+/// Whether a node has run in this data directory.
+fn has_data(directory: &Path) -> bool {
+    let mut entries = directory.read_dir().into_iter().flatten().flatten();
+    // An empty file system has this folder.
+    entries.any(|entry| entry.file_name() != "lost+found")
+}
+
+/// Reports datacenters whose names differ only in their spelling.
+fn check_datacenters(section: &mut Section<'_>, members: &[Member]) {
+    let names: BTreeSet<&str> = members.iter().map(|it| it.zone.datacenter.as_str()).collect();
+    for name in &names {
+        if let Err(misspelling) =
+            check_spelling(name, names.iter().copied().take_while(|it| it < name))
+        {
+            section.wrong("members", misspelling);
+        }
+    }
+}
+
 /// Reports if this node is not among the members, or has another address there.
 fn check_own(section: &mut Section<'_>, members: &[Member], node: &NodeSettings) {
     if !section.file_has("members") {
@@ -274,4 +297,33 @@ fn zone_name(section: &mut Section<'_>, key: &'static str, name: String) -> Opti
         return None;
     }
     Some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use crate::config::Config;
+
+    #[test]
+    fn two_spellings_of_a_datacenter_are_refused_unless_the_node_has_run_with_them() {
+        let mut text = format!(
+            "[node]\nid = \"n1\"\ndata_directory = \"data\"\n[tls]\nauthority = \"a\"\ncertificate = \"c\"\n\
+             key = \"k\"\n[cluster]\nid = \"{}\"\n",
+            quoit_ring::ClusterId(7)
+        );
+        for (id, zone) in [(1, "east/r1"), (2, "East/r2"), (3, "west/r3")] {
+            text += &format!(
+                "[[cluster.members]]\nid = \"n{id}\"\naddress = \"127.0.0.1:710{id}\"\nzone = \"{zone}\"\n"
+            );
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let parse = || Config::parse(&text, directory.path(), &BTreeMap::new());
+        std::fs::create_dir(directory.path().join("data")).unwrap();
+        let problems = parse().expect_err("the node is new");
+        assert_eq!(problems.len(), 1);
+        assert!(problems[0].to_string().contains("\"east\" and \"East\""), "{}", problems[0]);
+        std::fs::write(directory.path().join("data/record"), "").unwrap();
+        assert!(parse().is_ok());
+    }
 }
