@@ -6,6 +6,7 @@
 
 mod cluster_view;
 mod datacenters;
+mod placement;
 mod problems;
 mod waits;
 mod watch;
@@ -25,6 +26,7 @@ use crate::output::Output;
 use crate::render::{Grid, bytes_text, uptime_text};
 
 pub(crate) use cluster_view::{ClusterView, STATUS_PATIENCE};
+pub(crate) use placement::{rack_json, rack_text};
 pub(crate) use problems::tables_text;
 
 /// Show the state of every node, and problems with what to do about them.
@@ -175,6 +177,7 @@ impl ClusterView {
             "remedies": problems.iter().map(|problem| problem.remedy.as_deref()).collect::<Vec<_>>(),
             "nodes": nodes.collect::<Vec<_>>(),
             "changes": self.changes_json(),
+            "racks": self.racks_json(),
         })
     }
 }

@@ -56,6 +56,9 @@ pub struct ApplyArguments {
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
+    /// Start the plan even if a rack may hold more replicas of a key meanwhile than before and after it.
+    #[arg(long)]
+    force: bool,
 }
 
 pub(crate) async fn apply(
@@ -63,8 +66,9 @@ pub(crate) async fn apply(
     arguments: &ApplyArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let approve = |proposal: &Proposal| match proposal.new_loss_text() {
-        Some(loss) if !arguments.yes => confirm_loss(&loss),
+    let approve = |proposal: &Proposal| match (proposal.force_text(), proposal.new_loss_text()) {
+        (Some(risk), _) if !arguments.force => Err(force_refused(&risk)),
+        (_, Some(loss)) if !arguments.yes => confirm_loss(&loss),
         _ => Ok(()),
     };
     let started = start(client, arguments.plan.as_deref(), arguments.wait, approve).await?;
@@ -119,9 +123,10 @@ pub async fn start_plan(
     wanted: Option<&str>,
     wait: bool,
 ) -> Result<(), CommandError> {
-    let approve = |proposal: &Proposal| match proposal.new_loss_text() {
-        Some(loss) => Err(loss_refused(&loss)),
-        None => {
+    let approve = |proposal: &Proposal| match (proposal.force_text(), proposal.new_loss_text()) {
+        (Some(risk), _) => Err(force_refused(&risk)),
+        (None, Some(loss)) => Err(loss_refused(&loss)),
+        (None, None) => {
             note(&proposal.title());
             Ok(())
         }
@@ -177,6 +182,13 @@ fn confirm_loss(loss: &str) -> Result<(), CommandError> {
         }
         None => Err(loss_refused(loss)),
     }
+}
+
+fn force_refused(risk: &str) -> CommandError {
+    CommandError::BadInput(format!(
+        "nothing was started. {risk}. To accept that, run `{} apply --force`",
+        command::client()
+    ))
 }
 
 fn loss_refused(loss: &str) -> CommandError {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::layout::rows_after;
+use quoit_ring::layout::after_moves;
 use quoit_ring::{ClusterRecord, ConflictPolicy, Level, NodeId, TableOptions, VnodeIndex};
 
 use crate::command;
@@ -12,7 +12,7 @@ use crate::status::tables_text;
 /// What a plan changes for whole datacenters. Empty if they do not count separately.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DatacenterChanges {
-    /// Whether datacenters count separately from the start of the plan on, and did not before.
+    /// Whether clients must name their datacenter from the start of the plan on, and did not have to before.
     pub(super) is_first: bool,
     /// Datacenters that will have replicas of all keys, and do not have them yet.
     pub(super) added: Vec<String>,
@@ -29,11 +29,9 @@ impl DatacenterChanges {
         if !started.is_separate() {
             return Self::default();
         }
-        let mut after = started.clone();
-        if let Some(layout) = &mut after.layout {
-            after.owners = rows_after(started, std::mem::take(&mut layout.moves).iter());
-        }
+        let after = after_moves(started);
         let (before, future) = (datacenters_of_rows(present), datacenters_of_rows(&after));
+        let has_several = |it: &ClusterRecord| it.is_separate() && it.datacenters().len() > 1;
         let rows = started.owners.len();
         let added = future.iter().filter(|(name, count)| {
             **count == rows && before.get(*name).is_none_or(|count| *count < rows)
@@ -46,7 +44,7 @@ impl DatacenterChanges {
             do_levels_meet(options, replicas(present)) && !do_levels_meet(options, replicas(&after))
         });
         Self {
-            is_first: !present.is_separate(),
+            is_first: !has_several(present) && has_several(started),
             added: added.map(|(name, _)| (*name).to_owned()).collect(),
             removed: removed.map(|name| (*name).to_owned()).collect(),
             tables: stop_meeting.map(|table| table.name.clone()).collect(),
@@ -151,7 +149,7 @@ pub(super) fn removals_text(removals: &[Removal]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quoit_ring::layout::{Change, Staged, apply, plan};
+    use quoit_ring::layout::{Change, Staged, apply, plan, rows_after};
     use quoit_ring::{Member, Zone};
 
     use super::*;

@@ -2,16 +2,19 @@
 //!
 //! The sizes are estimates: the keys and values of a member, divided by the number of its virtual nodes (`disks`).
 
+mod racks;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use futures_util::future::join;
 use quoit_client::Client;
 use quoit_protocol::members::plan_name;
-use quoit_ring::layout::{Change, Plan, Rejected, Staged, apply, plan, rows_after};
+use quoit_ring::layout::{Change, Plan, Rejected, Staged, after_moves, apply, plan, rows_after};
 use quoit_ring::{ClusterRecord, Member, NodeId};
 use serde_json::{Value, json};
 
+use self::racks::RackChanges;
 use super::answers::Answers;
 use super::changes::{staged_in, staged_json, staged_text};
 use super::datacenters::DatacenterChanges;
@@ -74,13 +77,20 @@ pub(crate) async fn show(
     let answers = Answers::ask_until(client, Answers::have_newest);
     let (answers, disks) = join(answers, Disks::ask(client)).await;
     let rates = CopyRates::lowest(&answers.members);
-    let proposal = match Proposal::of(&answers.into_record()?) {
+    let record = answers.into_record()?;
+    let proposal = match Proposal::of(&record) {
         Ok(proposal) => proposal,
         Err(Rejected::NothingToDo) if output.is_json() => {
-            return output.json(&json!({ "plan": null, "staged": [], "moves": 0, "nodes": [] }));
+            let racks = RackChanges::of(&record, &record).json();
+            let json =
+                json!({ "plan": null, "staged": [], "moves": 0, "nodes": [], "racks": racks });
+            return output.json(&json);
         }
         Err(Rejected::NothingToDo) => {
-            return output.text("no change of members is staged, and the ring is balanced\n");
+            let racks = RackChanges::of(&record, &record).render();
+            return output.text(&format!(
+                "no change of members is staged, and the ring is balanced\n{racks}"
+            ));
         }
         Err(rejected) => return Err(CommandError::BadInput(rejected.to_string())),
     };
@@ -118,12 +128,45 @@ impl Proposal {
     /// Describes the plan: `plan 7c41: n4 joins, n2 leaves`.
     pub(super) fn title(&self) -> String {
         let is_running = self.record.layout.as_ref().is_some_and(|layout| !layout.moves.is_empty());
-        let what = match staged_text(&self.plan.staged) {
-            staged if !staged.is_empty() => staged,
+        let what = match (staged_text(&self.plan.staged), staged_text(&self.unplanned())) {
+            (staged, _) if !staged.is_empty() => staged,
+            (_, unplanned) if !unplanned.is_empty() => unplanned,
             _ if is_running => "the running plan continues".to_owned(),
             _ => "the ring is balanced".to_owned(),
         };
         format!("plan {}: {what}", self.name)
+    }
+
+    /// The members that are to go, but would keep seats without this plan. `quoit recover` leaves such members.
+    fn unplanned(&self) -> Vec<Staged> {
+        let Some(layout) = &self.record.layout else { return Vec::new() };
+        let after = after_moves(&self.record);
+        let leaving = layout.leaving.iter().copied().map(Staged::Leave);
+        let going = leaving.chain(layout.dead.iter().copied().map(Staged::Remove));
+        going.filter(|change| after.owned_vnodes(change.node()) > 0).collect()
+    }
+
+    /// Why the plan starts only with `--force`, if it does.
+    pub(super) fn force_text(&self) -> Option<String> {
+        self.racks().force_text()
+    }
+
+    fn racks(&self) -> RackChanges {
+        RackChanges::of(&self.record, &self.started)
+    }
+
+    /// Says that older nodes cannot follow to the end of the plan, if that is so.
+    fn versions_text(&self) -> &'static str {
+        let mut after = self.started.clone();
+        let layout = self.started.layout.as_ref();
+        after.members.retain(|member| layout.is_none_or(|it| !it.is_leaving(member.id)));
+        match after.needs_version_7() && !self.record.needs_version_7() {
+            true => {
+                "Fewer members stay than a table's N. The last of the others departs only when all members are up and \
+                 speak version 7 of the protocol.\n"
+            }
+            false => "",
+        }
     }
 
     /// Number of virtual nodes of each member once all moves have finished.
@@ -200,15 +243,18 @@ impl Proposal {
         let next = if self.is_running() {
             format!("This plan runs already: `{} status` shows its progress", command::client())
         } else {
-            format!("To start this plan: {} apply {}", command::client(), self.name)
+            let force = if self.force_text().is_some() { " --force" } else { "" };
+            format!("To start this plan: {} apply {}{force}", command::client(), self.name)
         };
         format!(
-            "{}\n{}{}, {copied}. {}\n{}{}{}{next}\n",
+            "{}\n{}{}, {copied}. {}\n{}{}{}{}{}{next}\n",
             self.title(),
             grid.render(),
             count_of(self.moves() as u64, "move"),
             self.replicas_text(),
             self.datacenters().render(),
+            self.versions_text(),
+            self.racks().render(),
             time_text(copy_seconds(&rows, rates)),
             space_text(&rows),
         )
@@ -280,6 +326,8 @@ impl Proposal {
             "busy_copy_seconds_estimate": seconds.map(|(_, busy)| busy),
             "nodes": nodes.collect::<Vec<_>>(),
             "tables_at_risk": self.tables_at_risk(),
+            "racks": self.racks().json(),
+            "needs_force": self.force_text().is_some(),
         });
         if self.started.is_separate() {
             let DatacenterChanges { added, removed, tables, .. } = self.datacenters();
@@ -420,6 +468,15 @@ mod tests {
         let continued = Proposal::of(&proposal.started).expect("the plan runs");
         assert!(continued.loss_text().is_some());
         assert_eq!(continued.new_loss_text(), None, "the loss was accepted with the first plan");
+    }
+
+    #[test]
+    fn the_plan_after_a_recovery_names_the_members_that_it_removes() {
+        let mut record = sample::record();
+        record.tables.iter_mut().for_each(|table| table.options.replication = 2);
+        let recovered = quoit_ring::layout::recover(&record, &[NodeId(2)], &[]);
+        let proposal = Proposal::of(&recovered.expect("two are left")).expect("a possible plan");
+        assert_eq!(proposal.title(), format!("plan {}: n2 is removed", proposal.name));
     }
 
     #[test]
