@@ -15,6 +15,7 @@
 //!
 //! **Modules**
 //! - [`plan`]: the schedule of a run as a plain value, and how it is drawn from a seed;
+//! - [`features`]: what a run can have, and how often each pair of features occurs;
 //! - `world`: the simulated machines, network, clients and faults around one queue of events;
 //! - [`workloads`]: which operations clients make;
 //! - `ledger`: the history of a run, as clients saw it;
@@ -26,10 +27,9 @@
 //! of the world that uses them. Simulated code has no clock, no threads and no maps with a random
 //! order. A test plays 200 seeds in two processes and compares the traces.
 //!
-//! **No run loses data by its faults alone.** Otherwise a checker could not tell a bug from a loss that
-//! no store can prevent. Lasting damage strikes only one machine of a run, and only if every write is
-//! on at least two replicas. A disk is wiped or replaced only while all other replicas count. Runs that
-//! expect loss ignore these limits; their checkers do not judge missing data.
+//! **Losses that no store can prevent are no bugs.** Lasting damage strikes only one machine of a run, and
+//! a disk is wiped or replaced only while all other replicas count. If the levels of a table allow that
+//! the lost machines alone had a write, the checkers do not judge what this table lacks.
 //!
 //! **Rare branches.** The limits of the nodes (queues, batches, leases, memory) are drawn very low in
 //! some runs, so that branches for full queues and expired leases run often ([`plan::Rarities`]). The
@@ -39,7 +39,8 @@
 //! [`PlantedBug::ALL`](quoit_storage::planted::PlantedBug::ALL) violates an invariant within 2,000 seeds.
 //! It also looks for those bugs in changes of members (`PlantedBug::OF_MEMBERSHIP`) that few runs are
 //! enough to find, and for those in `register` tables (`PlantedBug::OF_REGISTERS`). To try one bug, use
-//! `run --plant NAME --seeds 2000`, for those in changes of members with `--kind members` or `recovery`,
+//! `run --plant NAME --seeds 2000` with `--profile swarm`, for those in changes of members with
+//! `--kind members` or `recovery`,
 //! for those in `register` tables with `--kind registers`, and for those in clusters over several
 //! datacenters with `--kind datacenters`.
 //!
