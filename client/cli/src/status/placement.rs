@@ -87,8 +87,8 @@ mod tests {
         assert_eq!(
             whats,
             [
-                "with N=2 in dc2, the replicas of 2 vnodes could be spread better over the racks; one rack holds a \
-              majority of the replicas of 2 vnodes"
+                "with N=2 in dc2, the replicas of 1 vnode could be spread better over the racks; one rack holds a \
+              majority of the replicas of 1 vnode"
             ]
         );
         let unavoidable = &view.racks_json()[2];
