@@ -18,8 +18,6 @@ pub(crate) struct Owners {
     pub(crate) verdict: Verdict,
     owners: usize,
     racks: usize,
-    /// The least number of members that any plan has left. Rows are not longer than that.
-    fewest_members: usize,
     judged: BTreeSet<Epoch>,
 }
 
@@ -27,8 +25,7 @@ impl Owners {
     pub(crate) fn new(schedule: &Schedule) -> Self {
         let owners = schedule.initial_members().min(3);
         let racks = owners.min(schedule.zones as usize);
-        let fewest_members = owners;
-        Self { verdict: Verdict::default(), owners, racks, fewest_members, judged: BTreeSet::new() }
+        Self { verdict: Verdict::default(), owners, racks, judged: BTreeSet::new() }
     }
 
     pub(crate) fn on_record(&mut self, record: &ClusterRecord) {
@@ -52,13 +49,12 @@ impl Owners {
     /// Checks the owners as they will be when all moves have ended.
     fn check_rows_after_plan(&mut self, record: &ClusterRecord) {
         let moves = record.layout.iter().flat_map(|layout| &layout.moves);
-        let layout = record.layout.as_ref().expect("members have changed");
-        let staying = record.members.iter().filter(|member| !layout.is_leaving(member.id));
-        self.fewest_members = self.fewest_members.min(staying.count());
         for row in &rows_after(record, moves) {
             let distinct: BTreeSet<_> = row.iter().collect();
             // If datacenters count separately, a small one may be the only one that is left.
-            let least = if record.is_separate() { 1 } else { self.owners.min(self.fewest_members) };
+            // A plan may remove seats that no table uses.
+            let used = record.tables.iter().map(Table::replicas_max).max().map_or(1, usize::from);
+            let least = if record.is_separate() { 1 } else { used };
             let holds = distinct.len() == row.len() && row.len() >= least;
             self.verdict.expect(holds, || format!("owners {row:?} after the plan"));
         }
