@@ -119,9 +119,9 @@ impl<'a> Rules<'a> {
                 && joint != Some(seat)
                 && sources[seat] != Some(self.racks.rack_of(row[seat]))
         };
-        for seat in 0..row.len() {
+        for (seat, source) in sources.iter().enumerate().take(row.len()) {
             for other in 0..row.len() {
-                let fits = sources[seat] == Some(self.racks.rack_of(row[other]));
+                let fits = *source == Some(self.racks.rack_of(row[other]));
                 if !fits || !is_unpaired(row, seat) || !is_unpaired(row, other) {
                     continue;
                 }
