@@ -63,11 +63,19 @@ impl ConnectionOptions {
         if let Some(timeout) = self.timeout() {
             builder = builder.request_timeout(timeout).connect_timeout(timeout);
         }
-        if let Some(datacenter) = self.datacenter.as_ref().filter(|name| !name.is_empty()) {
+        let datacenter = self.datacenter.as_deref().filter(|name| !name.is_empty());
+        if let Some(datacenter) = datacenter {
             builder = builder.datacenter(datacenter);
         }
         let client = builder.connect().await?;
         command::suggest_client(self.program());
+        let record = client.record();
+        let present = record.datacenters();
+        if let Some(unknown) = datacenter.filter(|name| !present.contains(name)) {
+            crate::output::note(&format!(
+                "the cluster has no datacenter {unknown:?}, only {present:?}: correct --datacenter or {DATACENTER_VARIABLE}"
+            ));
+        }
         Ok(client)
     }
 

@@ -5,7 +5,7 @@
 //! until its deadline, or goes to another datacenter if its caller has allowed that.
 //!
 //! If the cluster has only one datacenter, that is the local one, and the client need not name it. A client that names a
-//! datacenter without members is refused in every cluster: its caller relies on a place that does not exist.
+//! datacenter without members is refused only if datacenters count separately. Other clusters serve it, as programs expect.
 
 use quoit_ring::{ClusterRecord, ConflictPolicy, Level, NodeId, Table};
 

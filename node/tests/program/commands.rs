@@ -20,6 +20,9 @@ fn a_user_meets_clear_errors_and_resolves_siblings() {
 
     up.run(&["put", "plain", "hello", "world"]);
     assert_eq!(up.run(&["get", "plain", "hello"]).trim_end(), "world");
+    let elsewhere =
+        ["get", "plain", "hello", "--level", "local-quorum", "--datacenter", "frankfurt"];
+    up.fails(&elsewhere, 0, "no datacenter \"frankfurt\"");
     up.run(&["delete", "plain", "hello"]);
     up.fails(&["get", "plain", "hello"], 1, "");
     up.run(&["put", "plain", "brief", "x", "--ttl", "1ms"]);
