@@ -36,8 +36,10 @@ impl Seen {
         let before = self.ended.partition_point(|(ended, ..)| *ended < began);
         if let Some((_, seen, greatest)) = before.checked_sub(1).map(|at| &self.ended[at]) {
             let holds = match policy {
-                ConflictPolicy::Latest | ConflictPolicy::Register => {
-                    vector.greatest().max(floor) >= *greatest
+                ConflictPolicy::Latest => vector.greatest().max(floor) >= *greatest,
+                // The context of an absent key has the time just after the floor of its reading.
+                ConflictPolicy::Register => {
+                    vector.greatest().max(floor.next().unwrap_or(floor)) >= *greatest
                 }
                 ConflictPolicy::Siblings => {
                     let mut known = vector.clone();
