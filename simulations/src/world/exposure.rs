@@ -172,7 +172,12 @@ impl World {
 
     /// Whether the levels of a table can be met for every key, and in every datacenter, without one node.
     pub(super) fn can_do_without(&self, table: u32, node: NodeId) -> bool {
-        let (read, write) = self.levels_of_table(table);
+        // An alteration may have raised the planned levels.
+        let present = self.record.as_ref().zip(self.tables.get(table));
+        let Some(present) = present.and_then(|(record, id)| record.table_by_id(id)) else {
+            return false;
+        };
+        let (read, write) = (present.options.read_level, present.options.write_level);
         !self.any_replicas(table, |replicas| {
             let held = self.held_by_datacenter(replicas, |other| other != node);
             let fails = |level| {
