@@ -6,6 +6,7 @@ use quoit_ring::layout::choose_voters;
 use quoit_ring::{ConfigurationNumber, HybridTime, NodeId, VnodeIndex};
 use quoit_storage::digest::leaves_of;
 
+use super::machine::Standing;
 use super::{World, node_id};
 use crate::invariants::moves::JOINT_MS_MAX;
 use crate::plan::Command;
@@ -71,7 +72,9 @@ impl World {
                 }
             }
             // While the operator is still busy with lost members, the cluster may be unable to decide anything.
-            if self.operator.is_idle() {
+            let is_lost =
+                |at: usize| self.is_member(at) && self.machines[at].standing == Standing::Gone;
+            if self.operator.is_idle() || !(0..self.machines.len()).any(is_lost) {
                 self.check_joint_configurations(&mut joint_since);
             } else {
                 joint_since.clear();
