@@ -387,7 +387,7 @@ async fn read_single_replica(
     let client = cluster.client_of(at).await?;
     let table = table_of(&client, options).await?;
     let record = client.record();
-    let replication = table.definition().options.replication;
+    let replication = table.definition().replicas_max();
     let is_held = |key: &i64| {
         let vnode = record.vnodes.vnode_of(record.token(name(*key).as_bytes()));
         record.is_primary(node, vnode, replication)

@@ -65,7 +65,7 @@ pub(crate) use self::separate::moved_row;
 pub use self::separate::{after_moves, planned_owners, rows_after, separated};
 pub use self::voters::{choose_voters, dominant_datacenter};
 pub use self::widths::{narrow, widen};
-use crate::table::PLACEMENT_MIN;
+use crate::placement::PLACEMENT_MIN;
 use crate::{
     ClusterRecord, ConfigurationNumber, Epoch, Member, NodeId, REPLICAS_MAX, RecordError,
     VnodeIndex, Zone,

@@ -38,7 +38,7 @@ pub use node::{
     ClusterId, Member, NodeId, ParseClusterIdError, ParseNodeIdError, ParseZoneError, Zone,
     canonical,
 };
-pub use placement::DatacentersError;
+pub use placement::{DatacentersError, Placement};
 pub use quorum::{Quorum, QuorumError, QuorumPart};
 pub use record::{
     ClusterRecord, JointLists, Preference, REPLICAS_MAX, RecordError, VOTERS_MAX, voter_count,

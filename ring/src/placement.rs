@@ -1,12 +1,58 @@
-//! Numbers of replicas that a table has in single datacenters, if datacenters count separately.
+//! Placements, and the numbers of replicas that a table has in single datacenters.
 //!
-//! Tables with the same numbers share a placement: the same keys have the same replicas (see
-//! [`TableOptions::replication`](crate::TableOptions::replication)).
+//! Tables with the same numbers share a placement: the same keys have the same replicas. Digests, distrust and repair
+//! distinguish tables by their placement.
 
 use std::collections::BTreeMap;
 
-use crate::table::PLACEMENT_MIN;
+use serde::{Deserialize, Serialize};
+
 use crate::{ClusterRecord, REPLICAS_MAX, Table};
+
+/// The least id of a placement with a number of replicas for each datacenter.
+pub(crate) const PLACEMENT_MIN: u8 = 128;
+
+/// Names the tables whose keys have the same replicas ([`Table::placement`]).
+///
+/// A placement is no number of replicas: tables with a number for each datacenter have ids from 128 on, and the others
+/// have N replicas in each datacenter. [`ClusterRecord::replica_count`] and [`ClusterRecord::quorum`] count replicas.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Placement(u8);
+
+impl Placement {
+    /// The placement of no table.
+    pub const NONE: Self = Self(0);
+
+    /// The placement of the tables with this N, or the placement that [`Placement::to_byte`] has encoded.
+    pub const fn new(id: u8) -> Self {
+        Self(id)
+    }
+
+    /// Encodes the placement for files and messages.
+    pub const fn to_byte(self) -> u8 {
+        self.0
+    }
+
+    /// The N of the tables; `None` if they have a number for each datacenter.
+    pub fn replicas(self) -> Option<u8> {
+        Some(self.0).filter(|id| *id < PLACEMENT_MIN)
+    }
+}
+
+/// The methods of [`ClusterRecord`] also accept [`TableOptions::replication`](crate::TableOptions::replication), as in
+/// earlier releases.
+impl From<u8> for Placement {
+    fn from(id: u8) -> Self {
+        Self(id)
+    }
+}
+
+impl std::fmt::Debug for Placement {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 /// Why a table cannot have these numbers of replicas. Most messages end with an example of what to write.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -120,9 +166,10 @@ impl ClusterRecord {
     }
 
     /// Number of replicas of a key in all datacenters together, if datacenters count separately. While a datacenter is
-    /// being added, some keys have fewer. `replication` is that of [`TableOptions`](crate::TableOptions).
-    pub fn replicas_in_all(&self, replication: u8) -> usize {
-        self.total_of(|name| self.replicas_in(name, replication))
+    /// being added, some keys have fewer.
+    pub fn replicas_in_all(&self, placement: impl Into<Placement>) -> usize {
+        let placement = placement.into();
+        self.total_of(|name| self.replicas_in(name, placement))
     }
 
     /// The sum over all datacenters. None has more replicas than members.

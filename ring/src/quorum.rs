@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{ClusterRecord, Level, LevelError, NodeId};
+use crate::{ClusterRecord, Level, LevelError, NodeId, Placement};
 
 /// The answers that a request needs from the replicas of a key: a total, and a least number of some of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,19 +113,20 @@ fn majority(replicas: usize) -> usize {
 
 impl ClusterRecord {
     /// What a level requires of `replicas`, which are the [primaries](ClusterRecord::primaries) of a key in tables with
-    /// this `replication`, or one of the lists of a joint configuration. `near` is the datacenter of the coordinator.
+    /// this placement, or one of the lists of a joint configuration. `near` is the datacenter of the coordinator.
     ///
     /// # Errors
     /// [`QuorumError`] says why the level is not possible.
     pub fn quorum(
         &self,
         level: Level,
-        replication: u8,
+        placement: impl Into<Placement>,
         replicas: &[NodeId],
         near: &str,
     ) -> Result<Quorum, QuorumError> {
+        let placement = placement.into();
         if !self.is_separate() {
-            return Ok(level.required(replication)?.into());
+            return Ok(level.required(self.replicas_max(placement))?.into());
         }
         let near_part = |count_of: fn(usize) -> usize| {
             let is_near = |node: &NodeId| self.datacenter(*node) == Some(near);
@@ -137,7 +138,7 @@ impl ClusterRecord {
         };
         match level {
             Level::One | Level::Two | Level::Three | Level::Exactly(_) => {
-                let asked = level.required(self.replicas_max(replication))?;
+                let asked = level.required(self.replicas_max(placement))?;
                 if usize::from(asked) > replicas.len() {
                     let replication = u8::try_from(replicas.len()).unwrap_or(u8::MAX);
                     return Err(LevelError::MoreThanReplicas { asked, replication }.into());

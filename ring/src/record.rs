@@ -15,10 +15,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::layout::{Layout, moved_row};
-use crate::table::PLACEMENT_MIN;
 use crate::{
-    ClusterId, ConfigurationNumber, Epoch, Member, NodeId, RingKey, Table, TableId, Token,
-    VnodeCount, VnodeIndex,
+    ClusterId, ConfigurationNumber, Epoch, Member, NodeId, Placement, RingKey, Table, TableId,
+    Token, VnodeCount, VnodeIndex,
 };
 
 /// Maximum number of voters.
@@ -192,27 +191,26 @@ impl ClusterRecord {
         names.collect::<BTreeSet<&str>>().into_iter().collect()
     }
 
-    /// Number of replicas that a placement has in a datacenter if enough members are there. `replication` is that of
-    /// [`TableOptions`](crate::TableOptions), a number or the name of a placement. A placement that no table has uses all
-    /// owners.
-    pub fn replicas_in(&self, datacenter: &str, replication: u8) -> usize {
-        let table = self.table_with_placement(replication);
-        table.map_or(replication, |table| table.replicas_in(datacenter)).into()
+    /// Number of replicas that a placement has in a datacenter if enough members are there. A placement with numbers of
+    /// its own that no table has uses all owners.
+    pub fn replicas_in(&self, datacenter: &str, placement: impl Into<Placement>) -> usize {
+        let placement = placement.into();
+        let table = self.table_with_placement(placement);
+        table.map_or(placement.to_byte(), |table| table.replicas_in(datacenter)).into()
     }
 
     /// The greatest number of replicas that a placement has in one datacenter.
-    pub(crate) fn replicas_max(&self, replication: u8) -> u8 {
-        self.table_with_placement(replication).map_or(replication, Table::replicas_max)
+    pub(crate) fn replicas_max(&self, placement: Placement) -> u8 {
+        self.table_with_placement(placement).map_or(placement.to_byte(), Table::replicas_max)
     }
 
     /// A table whose placement has numbers of its own. All tables with this placement have the same ones.
-    fn table_with_placement(&self, replication: u8) -> Option<&Table> {
-        let has_placement = |table: &&Table| {
-            table.options.replication == replication && !table.datacenters.is_empty()
-        };
-        if replication < PLACEMENT_MIN {
+    fn table_with_placement(&self, placement: Placement) -> Option<&Table> {
+        if placement.replicas().is_some() {
             return None;
         }
+        let has_placement =
+            |table: &&Table| table.placement() == placement && !table.datacenters.is_empty();
         self.tables.iter().find(has_placement)
     }
 
@@ -249,21 +247,26 @@ impl ClusterRecord {
         self.configurations[vnode.0 as usize]
     }
 
-    /// The replicas of a virtual node's keys in tables with this N. Their answers count towards a strict quorum.
+    /// The replicas of a virtual node's keys in tables with this placement. Their answers count towards a strict quorum.
     ///
     /// Without a layout, a table whose N exceeds the number of owners gets its further replicas from the next virtual
     /// nodes. With a layout, all replicas are owners of this virtual node, because [`ClusterRecord::check`] refuses a
     /// table with a greater N. In a joint configuration, these replicas are the old list.
     ///
     /// If datacenters count separately, these are the first N owners of each datacenter.
-    pub fn primaries(&self, vnode: VnodeIndex, replication: u8) -> impl Iterator<Item = NodeId> {
+    pub fn primaries(
+        &self,
+        vnode: VnodeIndex,
+        placement: impl Into<Placement>,
+    ) -> impl Iterator<Item = NodeId> {
+        let placement = placement.into();
         let row = &self.owners[vnode.0 as usize];
         let is_separate = self.is_separate();
         let count = match is_separate {
             true => row.len(),
-            false => self.primary_count(vnode, replication),
+            false => self.primary_count(vnode, placement),
         };
-        let is_used = move |at: usize| !is_separate || self.is_used(row, at, replication);
+        let is_used = move |at: usize| !is_separate || self.is_used(row, at, placement);
         let of_row = row.iter().copied().enumerate().take(count);
         let of_row = of_row.filter(move |(at, _)| is_used(*at)).map(|(_, index)| index);
         let further = count.saturating_sub(row.len());
@@ -274,17 +277,18 @@ impl ClusterRecord {
     }
 
     /// Number of [`ClusterRecord::primaries`].
-    pub fn replica_count(&self, vnode: VnodeIndex, replication: u8) -> usize {
+    pub fn replica_count(&self, vnode: VnodeIndex, placement: impl Into<Placement>) -> usize {
+        let placement = placement.into();
         match self.is_separate() {
-            true => self.primaries(vnode, replication).count(),
-            false => self.primary_count(vnode, replication).min(self.members.len()),
+            true => self.primaries(vnode, placement).count(),
+            false => self.primary_count(vnode, placement).min(self.members.len()),
         }
     }
 
-    /// Whether tables with this `replication` use a seat of a row, if datacenters count separately.
-    fn is_used(&self, row: &[u16], seat: usize, replication: u8) -> bool {
+    /// Whether tables with this placement use a seat of a row, if datacenters count separately.
+    fn is_used(&self, row: &[u16], seat: usize, placement: Placement) -> bool {
         let datacenter = &self.members[usize::from(row[seat])].zone.datacenter;
-        self.rank(row, seat) < self.replicas_in(datacenter, replication)
+        self.rank(row, seat) < self.replicas_in(datacenter, placement)
     }
 
     /// Place of a seat among those of its datacenter in the same row.
@@ -295,18 +299,28 @@ impl ClusterRecord {
     }
 
     /// Whether a node is one of [`ClusterRecord::primaries`].
-    pub fn is_primary(&self, node: NodeId, vnode: VnodeIndex, replication: u8) -> bool {
-        self.primaries(vnode, replication).any(|primary| primary == node)
+    pub fn is_primary(
+        &self,
+        node: NodeId,
+        vnode: VnodeIndex,
+        placement: impl Into<Placement>,
+    ) -> bool {
+        self.primaries(vnode, placement).any(|primary| primary == node)
     }
 
-    /// Both lists of replicas for tables with this N, if the virtual node is in a joint configuration. `None` if it is
+    /// Both lists of replicas for tables with this placement, if the virtual node is in a joint configuration. `None` if it is
     /// not, or if such tables do not use the seat that moves: then [`ClusterRecord::primaries`] are all replicas.
-    pub fn joint_lists(&self, vnode: VnodeIndex, replication: u8) -> Option<JointLists> {
+    pub fn joint_lists(
+        &self,
+        vnode: VnodeIndex,
+        placement: impl Into<Placement>,
+    ) -> Option<JointLists> {
+        let placement = placement.into();
         let joint = self.layout.as_ref()?.joint_move(vnode)?;
-        let old: Vec<NodeId> = self.primaries(vnode, replication).collect();
+        let old: Vec<NodeId> = self.primaries(vnode, placement).collect();
         if self.is_separate() {
             let row = moved_row(&self.members, &self.owners[vnode.0 as usize], &[joint]);
-            let used = (0..row.len()).filter(|seat| self.is_used(&row, *seat, replication));
+            let used = (0..row.len()).filter(|seat| self.is_used(&row, *seat, placement));
             let new: Vec<NodeId> =
                 used.map(|seat| self.members[usize::from(row[seat])].id).collect();
             return (new != old).then_some(JointLists { old, new });
@@ -322,12 +336,13 @@ impl ClusterRecord {
     pub fn preference_list(
         &self,
         vnode: VnodeIndex,
-        replication: u8,
+        placement: impl Into<Placement>,
     ) -> impl Iterator<Item = Preference> {
+        let placement = placement.into();
         // If datacenters count separately, the primaries may be anywhere in the row.
         let (primaries, in_front): (Vec<NodeId>, usize) = match self.is_separate() {
-            true => (self.primaries(vnode, replication).collect(), 0),
-            false => (Vec::new(), self.primary_count(vnode, replication)),
+            true => (self.primaries(vnode, placement).collect(), 0),
+            false => (Vec::new(), self.primary_count(vnode, placement)),
         };
         let others = self.walk(vnode);
         let first = primaries.clone().into_iter().map(Preference::Primary);
@@ -337,8 +352,8 @@ impl ClusterRecord {
         }))
     }
 
-    fn primary_count(&self, vnode: VnodeIndex, replication: u8) -> usize {
-        let wanted = usize::from(replication);
+    fn primary_count(&self, vnode: VnodeIndex, placement: Placement) -> usize {
+        let wanted = usize::from(self.replicas_max(placement));
         match self.layout {
             Some(_) => wanted.min(self.owners[vnode.0 as usize].len()),
             None => wanted,
@@ -402,7 +417,12 @@ impl ClusterRecord {
         self.tables.iter().map(Table::replicas_max).max()
     }
 
-    /// The N of the tables, each once. Tables with the same N have the same replicas.
+    /// The placements of the tables, each once.
+    pub fn placements(&self) -> BTreeSet<Placement> {
+        self.tables.iter().map(Table::placement).collect()
+    }
+
+    /// The ids of [`ClusterRecord::placements`]. They are no numbers of replicas.
     pub fn replications(&self) -> BTreeSet<u8> {
         self.tables.iter().map(|table| table.options.replication).collect()
     }

@@ -1,6 +1,6 @@
 //! What the cluster record says about `register` tables.
 
-use crate::{ClusterRecord, ConflictPolicy, NodeId, Token, VnodeIndex};
+use crate::{ClusterRecord, ConflictPolicy, NodeId, Placement, Token, VnodeIndex};
 
 impl ClusterRecord {
     /// Whether any table has the policy `register`.
@@ -8,7 +8,7 @@ impl ClusterRecord {
         self.tables.iter().any(|table| table.options.policy == ConflictPolicy::Register)
     }
 
-    /// The nodes that may coordinate the writes of a key in a `register` table with this N: first the preferred
+    /// The nodes that may coordinate the writes of a key in a `register` table with this placement: first the preferred
     /// coordinator, then those that take its place, one after the other, if it cannot be reached. Clients and nodes use
     /// the same order, so that the writes of a key meet at one node and do not hinder each other.
     ///
@@ -16,13 +16,14 @@ impl ClusterRecord {
     pub fn register_coordinators(
         &self,
         vnode: VnodeIndex,
-        replication: u8,
+        placement: impl Into<Placement>,
         token: Token,
     ) -> impl Iterator<Item = NodeId> {
+        let placement = placement.into();
         // The highest bits are the number of the virtual node, so the lowest ones decide.
         let shift = usize::try_from(token.0 & 0xffff).expect("16 bits");
-        let shift = shift % self.replica_count(vnode, replication).max(1);
-        let primaries = || self.primaries(vnode, replication);
+        let shift = shift % self.replica_count(vnode, placement).max(1);
+        let primaries = || self.primaries(vnode, placement);
         primaries().skip(shift).chain(primaries().take(shift))
     }
 }

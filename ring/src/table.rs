@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Level, LevelError};
+use crate::placement::PLACEMENT_MIN;
+use crate::{Level, LevelError, Placement};
 
 /// The number of a table, never used again after a drop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -68,9 +69,9 @@ pub struct TableOptions {
     /// N, the number of replicas of each key. They are as even over the racks as possible. Until the first plan of a
     /// cluster, that holds only for as many as a virtual node has owners (the cluster's `replication`, 3 by default).
     ///
-    /// The number is also the name of a **placement**: all tables with the same N have the same replicas. If datacenters
-    /// count separately, 1 to 127 is the number of replicas in each datacenter. 128 and more are names only: these
-    /// placements have numbers of their own, which are in [`Table::datacenters`].
+    /// If datacenters count separately, this is the number of replicas in each of them. In the options of a [`Table`] with
+    /// numbers of its own ([`Table::datacenters`]), it is only the id of a [`Placement`]. So use [`Table::placement`] and
+    /// [`Table::replicas_max`] for a table that exists.
     pub replication: u8,
     /// R for requests that name no level.
     pub read_level: Level,
@@ -211,13 +212,15 @@ pub struct Table {
     pub datacenters: Vec<(String, u8)>,
 }
 
-/// The least [`TableOptions::replication`] that is only the name of a placement, if datacenters count separately.
-pub(crate) const PLACEMENT_MIN: u8 = 128;
-
 impl Table {
     /// A new table.
     pub fn new(id: TableId, name: impl Into<String>, options: TableOptions) -> Self {
         Self { id, name: name.into(), options, is_altered: false, datacenters: Vec::new() }
+    }
+
+    /// The placement of the table. Tables with the same placement have the same replicas.
+    pub fn placement(&self) -> Placement {
+        Placement::new(self.options.replication)
     }
 
     /// The greatest number of replicas in one datacenter, or in the whole cluster if datacenters do not count separately.

@@ -60,7 +60,7 @@ impl ClusterRecord {
 
     /// The least number of replicas that a key of a table has now.
     fn replicas_min(&self, table: &Table) -> usize {
-        let count = |vnode| self.replica_count(vnode, table.options.replication);
+        let count = |vnode| self.replica_count(vnode, table.placement());
         self.vnodes.all().map(count).min().unwrap_or(0)
     }
 }

@@ -324,6 +324,30 @@ fn pure_packages_use_no_clocks_files_threads_or_randomly_ordered_maps() {
     assert!(files > PURE.len(), "the sources were found");
 }
 
+/// For a table with a number for each datacenter, `options.replication` is an id, and code that counts with it is wrong.
+#[test]
+fn only_the_code_that_creates_tables_reads_their_replication() {
+    const CREATING: [&str; 4] = [
+        "node/core/src/record/changes.rs",
+        "client/cli/src/tables.rs",
+        "client/cli/src/sample.rs",
+        "client/src/tables.rs",
+    ];
+    for folder in ["node", "storage", "client", "jepsen", "simulations"] {
+        for path in rust_files(&top().join(folder)) {
+            let text = read(&path);
+            let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+            let name = path.strip_prefix(top()).unwrap_or(&path).to_string_lossy();
+            assert!(
+                !product.contains(".options.replication")
+                    || name.contains("tests")
+                    || CREATING.contains(&&*name),
+                "{name}: use Table::placement or Table::replicas_max",
+            );
+        }
+    }
+}
+
 fn rust_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display())) {

@@ -1,7 +1,7 @@
 //! Digests of the stored keys, which anti-entropy compares (DeCandia et al., "Dynamo", section 4.7), and the figures
 //! of the tables.
 //!
-//! For every replication factor there is an array of [`LEAVES`] leaves over the whole ring. A leaf is the XOR of a
+//! For every placement there is an array of [`LEAVES`] leaves over the whole ring. A leaf is the XOR of a
 //! 64-bit hash for each pair, computed from key and dot. So each mutation updates its leaf by the pairs that it
 //! adds and removes. The log has this change with the mutation, and checkpoints have the arrays. They are computed by
 //! a scan only after damage.
@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::ops::Range;
 
-use quoit_ring::{HybridTime, TableId, Token, VnodeCount, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, TableId, Token, VnodeCount, VnodeIndex};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::layout::StoredKey;
@@ -100,7 +100,7 @@ pub struct TableFigures {
     pub bytes: u64,
 }
 
-/// The leaves of one replication factor.
+/// The leaves of one placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Leaves {
     /// For each leaf the XOR of the pairs that garbage collection never removes.
@@ -112,8 +112,8 @@ struct Leaves {
 /// The digests and the figures of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Digests {
-    /// The leaves by replication factor.
-    leaves: BTreeMap<u8, Leaves>,
+    /// The leaves by placement.
+    leaves: BTreeMap<Placement, Leaves>,
     bucket_count: usize,
     /// The ends of all buckets are multiples of two to the power of this number.
     grid_bits: u32,
@@ -262,10 +262,10 @@ impl Default for Digests {
 }
 
 impl Digests {
-    /// Applies the change of one key. `replication` is the replication factor of its table.
-    pub fn apply(&mut self, key: &StoredKey, replication: u8, delta: &Delta) {
+    /// Applies the change of one key. `placement` is the placement of its table.
+    pub fn apply(&mut self, key: &StoredKey, placement: Placement, delta: &Delta) {
         let index = index_of(leaf_of(key.token()));
-        let leaves = self.leaves.entry(replication).or_insert_with(Leaves::new);
+        let leaves = self.leaves.entry(placement).or_insert_with(Leaves::new);
         leaves.permanent[usize::from(index)] ^= delta.permanent;
         for change in &delta.buckets {
             let end = on_grid(change.end, self.grid_bits);
@@ -280,10 +280,10 @@ impl Digests {
     }
 
     /// Loads leaves into the processor's cache, so that [`Digests::apply`] need not wait for each in turn. Each token
-    /// comes with the replication factor of its table.
-    pub(crate) fn prefetch(&self, tokens: impl Iterator<Item = (Token, u8)>) {
-        let digests = tokens.filter_map(|(token, replication)| {
-            Some(self.leaves.get(&replication)?.permanent[leaf_of(token)])
+    /// comes with the placement of its table.
+    pub(crate) fn prefetch(&self, tokens: impl Iterator<Item = (Token, Placement)>) {
+        let digests = tokens.filter_map(|(token, placement)| {
+            Some(self.leaves.get(&placement)?.permanent[leaf_of(token)])
         });
         black_box(digests.fold(0, |all, digest| all ^ digest));
     }
@@ -311,13 +311,13 @@ impl Digests {
         }
     }
 
-    /// Replaces a leaf by that of other digests, for every replication factor.
+    /// Replaces a leaf by that of other digests, for every placement.
     pub fn replace_leaf(&mut self, leaf: usize, other: &Self) {
         let index = index_of(leaf);
-        let known = other.replications().chain(self.replications());
-        for replication in known.collect::<std::collections::BTreeSet<_>>() {
-            let theirs = other.leaves.get(&replication);
-            let own = self.leaves.entry(replication).or_insert_with(Leaves::new);
+        let known = other.placements().chain(self.placements());
+        for placement in known.collect::<std::collections::BTreeSet<_>>() {
+            let theirs = other.leaves.get(&placement);
+            let own = self.leaves.entry(placement).or_insert_with(Leaves::new);
             own.permanent[usize::from(index)] =
                 theirs.map_or(0, |it| it.permanent[usize::from(index)]);
             let before = own.buckets.remove(&index).map_or(0, |buckets| buckets.len());
@@ -333,20 +333,20 @@ impl Digests {
         self.bound_buckets();
     }
 
-    /// The replication factors that have leaves, ascending.
-    pub fn replications(&self) -> impl Iterator<Item = u8> {
+    /// The placements that have leaves, ascending.
+    pub fn placements(&self) -> impl Iterator<Item = Placement> {
         self.leaves.keys().copied()
     }
 
     /// A leaf under a floor, without the pairs that may be garbage-collected.
-    pub fn leaf(&self, replication: u8, leaf: usize, floor: HybridTime) -> u64 {
-        let leaves = self.leaves.get(&replication);
+    pub fn leaf(&self, placement: Placement, leaf: usize, floor: HybridTime) -> u64 {
+        let leaves = self.leaves.get(&placement);
         leaves.map_or(0, |leaves| leaves.effective(index_of(leaf), floor))
     }
 
     /// The leaves of a virtual node under a floor.
-    pub fn leaves(&self, replication: u8, range: Range<usize>, floor: HybridTime) -> Vec<u64> {
-        let Some(leaves) = self.leaves.get(&replication) else { return vec![0; range.len()] };
+    pub fn leaves(&self, placement: Placement, range: Range<usize>, floor: HybridTime) -> Vec<u64> {
+        let Some(leaves) = self.leaves.get(&placement) else { return vec![0; range.len()] };
         let first = range.start;
         let mut effective = leaves.permanent[range.clone()].to_vec();
         for (leaf, buckets) in leaves.buckets_in(range) {

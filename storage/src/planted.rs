@@ -68,7 +68,7 @@ pub enum PlantedBug {
     RebuildOverBatch,
     /// A read fails where a key's siblings together are too large for one answer.
     AllSiblingsOrNone,
-    /// A virtual node counts for no table before it was refilled for every replication factor.
+    /// A virtual node counts for no table before it was refilled for every placement.
     TrustAllOrNothing,
     /// Expiry is judged by hybrid time, which one wrong clock pushes ahead.
     ExpireByHybrid,

@@ -1,10 +1,10 @@
 //! The envelope around a sibling set in the sorted tables. It detects damage, and says whether the set is complete.
 //!
 //! ```text
-//! u8 format, 1 | u8 flags (1: incomplete) | u8 N | u32 era | u64 checksum | the encoded set
+//! u8 format, 1 | u8 flags (1: incomplete) | u8 placement | u32 era | u64 checksum | the encoded set
 //! ```
 //! The checksum covers everything else and the key, so a set under a wrong key counts as damaged. N is the
-//! replication factor of the key's table. It selects the digests that count the key, so the digests can be computed
+//! placement of the key's table. It selects the digests that count the key, so the digests can be computed
 //! from the tables alone.
 //!
 //! **Incomplete** means that writes under this key may have been lost. The replica still merges sets, but it neither
@@ -16,6 +16,8 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use quoit_ring::Placement;
 
 use crate::codec;
 use crate::version::SiblingSet;
@@ -36,7 +38,7 @@ pub struct Standing {
     /// Whether writes may have been lost under the key.
     pub incomplete: bool,
     /// N of the key's table.
-    pub replication: u8,
+    pub placement: Placement,
     /// The era in which the key was last complete.
     pub era: Era,
 }
@@ -61,7 +63,7 @@ impl Standing {
         let start = out.len();
         out.put_u8(FORMAT);
         out.put_u8(if self.incomplete { INCOMPLETE } else { 0 });
-        out.put_u8(self.replication);
+        out.put_u8(self.placement.to_byte());
         out.put_u32_le(self.era.0);
         out.put_u64_le(0);
         codec::encode_into(set, out);
@@ -81,7 +83,7 @@ impl Stored {
         let mut header = &sealed[2..ENVELOPE_BYTES];
         let standing = Standing {
             incomplete: sealed[1] & INCOMPLETE != 0,
-            replication: header.get_u8(),
+            placement: Placement::new(header.get_u8()),
             era: Era(header.get_u32_le()),
         };
         if header.get_u64_le() != checksum(key, &sealed[..CHECKSUM_AT], &set) {
@@ -103,7 +105,7 @@ mod tests {
     use quoit_ring::HybridTime;
 
     fn sealed() -> (Stored, Bytes) {
-        let standing = Standing { incomplete: true, replication: 3, era: Era(7) };
+        let standing = Standing { incomplete: true, placement: Placement::new(3), era: Era(7) };
         let dot = Dot { time: HybridTime(1), actor: Actor(2) };
         let content = Content::Value { bytes: Bytes::from_static(b"a value"), checksum: 3 };
         let set = SiblingSet::of(Version { dot, content, expires: None });

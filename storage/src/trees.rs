@@ -10,7 +10,7 @@ use std::hash::Hasher;
 
 use merkle_light::hash::Algorithm;
 use merkle_light::merkle::MerkleTree;
-use quoit_ring::{HybridTime, VnodeCount, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, VnodeCount, VnodeIndex};
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use crate::digest::{Digests, LEAVES, leaves_of};
@@ -32,7 +32,7 @@ struct Tree {
 /// The trees that comparisons have needed so far.
 #[derive(Default)]
 pub struct Trees {
-    trees: BTreeMap<(u8, VnodeIndex), Tree>,
+    trees: BTreeMap<(Placement, VnodeIndex), Tree>,
 }
 
 /// The depth of a virtual node's leaves; the root has depth 0.
@@ -43,8 +43,8 @@ pub fn depth_of_leaves(vnodes: VnodeCount) -> u8 {
 
 impl Trees {
     /// Notes that a leaf of the virtual node may have changed.
-    pub fn on_changed(&mut self, replication: u8, vnode: VnodeIndex) {
-        if let Some(tree) = self.trees.get_mut(&(replication, vnode)) {
+    pub fn on_changed(&mut self, placement: Placement, vnode: VnodeIndex) {
+        if let Some(tree) = self.trees.get_mut(&(placement, vnode)) {
             tree.is_stale = true;
         }
     }
@@ -55,12 +55,12 @@ impl Trees {
         &mut self,
         digests: &Digests,
         vnodes: VnodeCount,
-        of: (u8, VnodeIndex),
+        of: (Placement, VnodeIndex),
         floor: HybridTime,
         depth: u8,
         indices: &[u32],
     ) -> Option<Vec<TreeHash>> {
-        let (replication, vnode) = of;
+        let (placement, vnode) = of;
         let width = 1u32.checked_shl(depth.into())?;
         if vnode.0 >= vnodes.get()
             || depth > depth_of_leaves(vnodes)
@@ -70,13 +70,13 @@ impl Trees {
         }
         if depth_of_leaves(vnodes) == 0 {
             // The library cannot build a tree of one leaf.
-            let only = digests.leaf(replication, leaves_of(vnodes, vnode).start, floor);
+            let only = digests.leaf(placement, leaves_of(vnodes, vnode).start, floor);
             return Some(vec![only; indices.len()]);
         }
         let under = (floor, digests.floor_step_ms());
         let is_right = |tree: &Tree| !tree.is_stale && tree.under == under;
         if !self.trees.get(&of).is_some_and(is_right) {
-            let leaves = digests.leaves(replication, leaves_of(vnodes, vnode), floor);
+            let leaves = digests.leaves(placement, leaves_of(vnodes, vnode), floor);
             match self.trees.get_mut(&of) {
                 Some(tree) if tree.leaves == leaves => {
                     (tree.is_stale, tree.under) = (false, under);
@@ -174,7 +174,7 @@ mod tests {
         let dot = Dot { time: HybridTime(1), actor: Actor(1) };
         let content = Content::Value { bytes: bytes::Bytes::new(), checksum: 0 };
         let set = SiblingSet::of(Version { dot, content, expires: None });
-        digests.apply(&key, 3, &delta(&key, &SiblingSet::default(), &set));
+        digests.apply(&key, Placement::new(3), &delta(&key, &SiblingSet::default(), &set));
     }
 
     #[test]
@@ -191,7 +191,7 @@ mod tests {
             for vnode in vnodes.all() {
                 let hashes = |trees: &mut Trees, digests| {
                     trees
-                        .hashes(digests, vnodes, (3, vnode), ALL, depth, &all)
+                        .hashes(digests, vnodes, (Placement::new(3), vnode), ALL, depth, &all)
                         .expect("they are there")
                 };
                 let (a, b) = (hashes(&mut before, &same), hashes(&mut after, &changed));
@@ -209,15 +209,16 @@ mod tests {
         let vnodes = VnodeCount::new(1024).expect("a power of two");
         let (mut trees, mut digests) = (Trees::default(), Digests::default());
         let root = |trees: &mut Trees, digests: &Digests| {
-            trees.hashes(digests, vnodes, (3, VnodeIndex(0)), ALL, 0, &[0]).expect("it has a root")
-                [0]
+            trees
+                .hashes(digests, vnodes, (Placement::new(3), VnodeIndex(0)), ALL, 0, &[0])
+                .expect("it has a root")[0]
         };
         let empty = root(&mut trees, &digests);
         add(&mut digests, 5);
-        trees.on_changed(3, VnodeIndex(0));
+        trees.on_changed(Placement::new(3), VnodeIndex(0));
         assert_ne!(root(&mut trees, &digests), empty);
         add(&mut digests, 5);
-        trees.on_changed(3, VnodeIndex(0));
+        trees.on_changed(Placement::new(3), VnodeIndex(0));
         assert_eq!(root(&mut trees, &digests), empty, "the same pair twice is none");
     }
 
@@ -226,8 +227,10 @@ mod tests {
         let vnodes = VnodeCount::new(1 << 16).expect("a power of two");
         let (mut trees, mut digests) = (Trees::default(), Digests::default());
         add(&mut digests, 7 << 48);
-        let mut root = |vnode| trees.hashes(&digests, vnodes, (3, VnodeIndex(vnode)), ALL, 0, &[0]);
-        assert_eq!(root(7), Some(vec![digests.leaf(3, 7, ALL)]));
+        let mut root = |vnode| {
+            trees.hashes(&digests, vnodes, (Placement::new(3), VnodeIndex(vnode)), ALL, 0, &[0])
+        };
+        assert_eq!(root(7), Some(vec![digests.leaf(Placement::new(3), 7, ALL)]));
         assert_eq!(root(8), Some(vec![0]));
     }
 
@@ -236,7 +239,7 @@ mod tests {
         let vnodes = VnodeCount::new(1024).expect("a power of two");
         let (mut trees, digests) = (Trees::default(), Digests::default());
         for (vnode, depth, index) in [(1024, 0, 0), (0, 7, 0), (0, 40, 0), (0, 2, 4)] {
-            let of = (3, VnodeIndex(vnode));
+            let of = (Placement::new(3), VnodeIndex(vnode));
             assert_eq!(trees.hashes(&digests, vnodes, of, ALL, depth, &[index]), None);
         }
     }

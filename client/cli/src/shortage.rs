@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{ClusterRecord, ConflictPolicy, Level, NodeId, Quorum, TableOptions, VnodeIndex};
+use quoit_ring::{
+    ClusterRecord, ConflictPolicy, Level, NodeId, Placement, Quorum, Table, TableOptions,
+    VnodeIndex,
+};
 
 /// A table that may lack acknowledged writes, because too many of its replicas are missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,12 +21,12 @@ pub struct Shortage {
 /// Returns the tables that may lack acknowledged writes.
 ///
 /// `is_available` says whether a node's replica of a virtual node is available, for the tables with the given
-/// `replication`. A write that was acknowledged at the table's level W is still there unless the missing replicas are
+/// placement. A write that was acknowledged at the table's level W is still there unless the missing replicas are
 /// enough for this level: then they may be the only ones that have it. In a sloppy table, fallbacks may have taken the
 /// write instead, so every member is needed.
 pub fn shortages(
     record: &ClusterRecord,
-    is_available: impl Fn(NodeId, VnodeIndex, u8) -> bool,
+    is_available: impl Fn(NodeId, VnodeIndex, Placement) -> bool,
 ) -> Vec<Shortage> {
     shortages_among(record, |_, _, _| true, is_available)
 }
@@ -32,18 +35,18 @@ pub fn shortages(
 /// which ones are not such nodes. The levels of the writes did not count the others.
 pub fn shortages_among(
     record: &ClusterRecord,
-    was_replica: impl Fn(NodeId, VnodeIndex, u8) -> bool,
-    is_available: impl Fn(NodeId, VnodeIndex, u8) -> bool,
+    was_replica: impl Fn(NodeId, VnodeIndex, Placement) -> bool,
+    is_available: impl Fn(NodeId, VnodeIndex, Placement) -> bool,
 ) -> Vec<Shortage> {
     let mut shortages = Vec::new();
     for table in &record.tables {
         let options = &table.options;
-        let was_replica = |node, vnode| was_replica(node, vnode, options.replication);
-        let is_available = |node, vnode| is_available(node, vnode, options.replication);
+        let was_replica = |node, vnode| was_replica(node, vnode, table.placement());
+        let is_available = |node, vnode| is_available(node, vnode, table.placement());
         let (mut vnodes, mut lacking) = (0, BTreeMap::new());
         for vnode in record.vnodes.all() {
             let replicas: Vec<NodeId> = match options.sloppy {
-                false => record.primaries(vnode, options.replication).collect(),
+                false => record.primaries(vnode, table.placement()).collect(),
                 true => record.members.iter().map(|member| member.id).collect(),
             };
             let replicas: Vec<NodeId> =
@@ -51,7 +54,7 @@ pub fn shortages_among(
             let absent = replicas.iter().copied().filter(|node| !is_available(*node, vnode));
             let absent: Vec<NodeId> = absent.collect();
             let is_short = match options.sloppy {
-                false => could_acknowledge(record, options, &replicas, &absent),
+                false => could_acknowledge(record, table, &replicas, &absent),
                 true => !absent.is_empty(),
             };
             if is_short {
@@ -69,16 +72,16 @@ pub fn shortages_among(
 /// Whether `some` of the replicas are enough to acknowledge a write at the level of the table.
 fn could_acknowledge(
     record: &ClusterRecord,
-    options: &TableOptions,
+    table: &Table,
     replicas: &[NodeId],
     some: &[NodeId],
 ) -> bool {
-    let level = counted_level(options, options.write_level);
+    let level = counted_level(&table.options, table.options.write_level);
     // A local level counts the datacenter of the coordinator, which may be any of them.
     let datacenters: BTreeSet<&str> =
         some.iter().filter_map(|node| record.datacenter(*node)).collect();
     datacenters.into_iter().any(|near| {
-        let quorum = record.quorum(level, options.replication, replicas, near);
+        let quorum = record.quorum(level, table.placement(), replicas, near);
         quorum.unwrap_or_else(|_| Quorum::of_count(1)).is_met(some.iter().copied())
     })
 }

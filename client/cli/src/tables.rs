@@ -302,9 +302,9 @@ pub fn answered_share(record: &ClusterRecord, answers: &BTreeMap<NodeId, NodeSta
 /// Number of replicas of a table's keys, on average: virtual nodes differ while a datacenter is added or removed.
 pub fn replicas_of(record: &ClusterRecord, table: &Table) -> f64 {
     if !record.is_separate() {
-        return f64::from(table.options.replication.max(1));
+        return f64::from(table.replicas_max().max(1));
     }
-    let replicas = |vnode| record.replica_count(vnode, table.options.replication);
+    let replicas = |vnode| record.replica_count(vnode, table.placement());
     let sum: usize = record.vnodes.all().map(replicas).sum();
     (sum as f64 / f64::from(record.vnodes.get())).max(1.0)
 }

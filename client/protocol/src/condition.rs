@@ -77,7 +77,7 @@ pub fn levels_in(
         return levels(options, read, write);
     }
     check_table(options)?;
-    let replicas = u8::try_from(record.replicas_in_all(options.replication)).unwrap_or(u8::MAX);
+    let replicas = u8::try_from(record.replicas_in_all(table.placement())).unwrap_or(u8::MAX);
     let raised = |level: Level| match level {
         Level::LocalOne | Level::LocalQuorum => Ok(Level::Quorum),
         Level::Quorum | Level::EachQuorum | Level::All => Ok(level),

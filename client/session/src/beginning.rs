@@ -68,7 +68,7 @@ impl Session {
             return false;
         }
         let vnode = pending.routing.expect("prepare has computed the routing").vnode;
-        let primaries = record.primaries(vnode, table.options.replication);
+        let primaries = record.primaries(vnode, table.placement());
         let peers = primaries.filter_map(|node| Some((node, self.peers.nodes.get(&node)?)));
         let (told, others): (Vec<_>, Vec<_>) = peers
             .filter(|(_, peer)| peer.up().is_some())

@@ -2,7 +2,7 @@
 //! coordinate (Dynamo, section 6.4). In `register` tables, each key has a preferred coordinator for its writes.
 
 use quoit_protocol::FailureCode;
-use quoit_ring::{ClusterRecord, NodeId, Table};
+use quoit_ring::{ClusterRecord, NodeId, Placement, Table};
 
 use crate::peer::Peer;
 use crate::pending::{Pending, Routing};
@@ -83,7 +83,7 @@ impl Session {
         let failure = pending.failure.as_ref();
         let is_asked_again = failure
             .is_some_and(|it| matches!(it.code, FailureCode::Overloaded | FailureCode::Conflict));
-        let nodes = record.register_coordinators(routing.vnode, table.options.replication, token);
+        let nodes = record.register_coordinators(routing.vnode, table.placement(), token);
         let mut able = nodes.filter_map(|node| {
             let peer = self.peers.nodes.get(&node)?;
             let penalty = self.rank(now, pending, node, peer, record)?.penalty;
@@ -103,16 +103,16 @@ impl Session {
     /// The first connected coordinator of a change's key. A node that reaches the same nodes as the client forwards the
     /// change to this one. `None` for requests that are not for a key.
     pub(crate) fn first_connected_coordinator(&self, id: OperationId) -> Option<NodeId> {
-        let (record, routing, replication) = self.placement(&self.operations[&id])?;
-        let mut nodes = record.register_coordinators(routing.vnode, replication, routing.token?);
+        let (record, routing, placement) = self.placement(&self.operations[&id])?;
+        let mut nodes = record.register_coordinators(routing.vnode, placement, routing.token?);
         nodes.find(|node| self.peers.nodes.get(node).and_then(Peer::up).is_some())
     }
 
     /// Whether a primary of the operation's key is connected and responsive, and was not asked yet.
     pub(crate) fn has_untried_primary(&self, now: Instant, id: OperationId) -> bool {
         let pending = &self.operations[&id];
-        let Some((record, routing, replication)) = self.placement(pending) else { return false };
-        record.primaries(routing.vnode, replication).into_iter().any(|node| {
+        let Some((record, routing, placement)) = self.placement(pending) else { return false };
+        record.primaries(routing.vnode, placement).into_iter().any(|node| {
             let peer = self.peers.nodes.get(&node);
             let rank = peer.and_then(|peer| self.rank(now, pending, node, peer, record));
             rank.is_some_and(|rank| rank.penalty == 0)
@@ -120,10 +120,10 @@ impl Session {
     }
 
     /// What determines the primaries of an operation: the cluster record, the routing and the table's N.
-    fn placement(&self, pending: &Pending) -> Option<(&ClusterRecord, Routing, u8)> {
+    fn placement(&self, pending: &Pending) -> Option<(&ClusterRecord, Routing, Placement)> {
         let record = self.record.as_deref()?;
         let table = record.table_by_id(pending.operation.request.table()?)?;
-        Some((record, pending.routing?, table.options.replication))
+        Some((record, pending.routing?, table.placement()))
     }
 
     /// The best node for the next attempt of an operation. Nodes with an unanswered attempt are left out.
@@ -157,7 +157,7 @@ impl Session {
         let pending = &self.operations[&id];
         let (mut best, mut full) = (Best::default(), Vec::new());
         if let (Some(routing), Some(table)) = (pending.routing, table) {
-            for node in record.primaries(routing.vnode, table.options.replication) {
+            for node in record.primaries(routing.vnode, table.placement()) {
                 if let Some(peer) = self.peers.nodes.get(&node) {
                     let rank = self.rank(now, pending, node, peer, record);
                     if is_hedge || peer.has_room() {

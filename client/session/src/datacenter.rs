@@ -82,7 +82,7 @@ impl Session {
         let (Some(table), Some(routing)) = (table, pending.routing) else { return Ok(()) };
         let is_separate = record.is_separate();
         if let Some(level) = pending.operation.level.filter(|_| is_separate) {
-            let replicas = record.replica_count(routing.vnode, table.options.replication);
+            let replicas = record.replica_count(routing.vnode, table.placement());
             let replicas = u8::try_from(replicas).unwrap_or(u8::MAX);
             level.required(replicas).map_err(OperationError::Level)?;
         }

@@ -41,7 +41,7 @@ impl Session {
         let vnode = record.vnodes.vnode_of(record.token(&key.partition));
         let needs_plain = pending.is_change_unknown_to_nodes
             || (self.peers.nodes.values().any(|peer| peer.is_older_than(version))
-                && !record.primaries(vnode, table.options.replication).any(knows_action));
+                && !record.primaries(vnode, table.placement()).any(knows_action));
         let (table, key, condition) = (table.id, key.clone(), KeyCondition::Any);
         pending.change_id = None;
         pending.operation.request = match needs_plain {

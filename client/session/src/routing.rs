@@ -165,7 +165,7 @@ impl Session {
         if let (Some(table), Some(level)) = (table, pending.operation.level)
             && !is_separate
         {
-            level.required(table.options.replication).map_err(OperationError::Level)?;
+            level.required(table.replicas_max()).map_err(OperationError::Level)?;
         }
         if let Some(node) = request.only_node() {
             let member = record.member(node).ok_or(OperationError::UnknownNode(node))?;

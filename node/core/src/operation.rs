@@ -3,7 +3,7 @@
 
 use quoit_protocol::{Failure, FailureCode, TraceId};
 use quoit_ring::{
-    ClusterRecord, ConfigurationNumber, HybridTime, NodeId, Table, TableId, VnodeIndex,
+    ClusterRecord, ConfigurationNumber, HybridTime, NodeId, Placement, Table, TableId, VnodeIndex,
 };
 
 use crate::peer::PeerHead;
@@ -82,7 +82,7 @@ pub struct Routing {
     /// The table.
     pub table: TableId,
     /// N, the number of replicas.
-    pub replication: u8,
+    pub placement: Placement,
     /// The virtual node.
     pub vnode: VnodeIndex,
     /// The virtual node's configuration number.
@@ -96,7 +96,7 @@ impl Routing {
     pub fn new(record: &ClusterRecord, table: &Table, vnode: VnodeIndex) -> Self {
         Self {
             table: table.id,
-            replication: table.options.replication,
+            placement: table.placement(),
             vnode,
             configuration: record.configuration(vnode),
             trace: None,

@@ -163,23 +163,23 @@ pub fn admit(
         return Err(Refusal::WrongConfiguration);
     }
     let table = record.table_by_id(head.table).ok_or(Refusal::UnknownTable)?;
-    let replication = table.options.replication;
-    let stands_in = table.options.sloppy && !record.is_primary(own, head.vnode, replication);
+    let placement = table.placement();
+    let stands_in = table.options.sloppy && !record.is_primary(own, head.vnode, placement);
     let learns = is_learner(record, own, head.vnode, table);
     match request {
         ReplicaRequest::Read(read) if stands_in => Ok(StorageRequest::ReadStandIns {
             key: stored_key(record, head, &read.key)?,
-            primaries: record.primaries(head.vnode, replication).collect(),
+            primaries: record.primaries(head.vnode, placement).collect(),
             policy: table.options.policy,
         }),
         ReplicaRequest::Read(read) => Ok(StorageRequest::Read {
             key: stored_key(record, head, &read.key)?,
-            replication,
+            placement,
             values: read.with_values.then(|| Portion { after: read.after.map(dot), bytes_max }),
         }),
         ReplicaRequest::Merge(merge) => match merge.stands_in_for {
             Some(_) if may_depart(record, own) => Err(Refusal::WrongConfiguration),
-            Some(primary) if stands_in && record.is_primary(primary, head.vnode, replication) => {
+            Some(primary) if stands_in && record.is_primary(primary, head.vnode, placement) => {
                 let mutation = mutation_of(record, table, merge)?;
                 let write = Box::new(FallbackWrite { primary, time: HybridTime::ZERO, mutation });
                 Ok(StorageRequest::FallbackWrite { write, wants_prepared: false })
@@ -211,7 +211,7 @@ pub fn admit(
         }
         ReplicaRequest::Promise(promise) => Ok(StorageRequest::Promise {
             key: stored_key(record, head, &promise.key)?,
-            replication,
+            placement,
             ballot: dot(promise.ballot),
             with_values: promise.with_values,
             learns,
@@ -219,7 +219,7 @@ pub fn admit(
         ReplicaRequest::Accept(accept) => {
             let mutation = Mutation {
                 key: stored_key(record, head, &accept.key)?,
-                replication,
+                placement,
                 policy: table.options.policy,
                 change: Change::Merge {
                     set: codec::decode(&accept.set).map_err(|_| Refusal::Invalid)?,
@@ -243,7 +243,7 @@ pub fn admit(
             }
             Ok(StorageRequest::Page {
                 table: head.table,
-                replication,
+                placement,
                 from: page.from.clone(),
                 to: page.to.clone(),
                 rows_max: (page.rows_max as usize).clamp(1, PAGE_ROWS_MAX),
@@ -257,8 +257,7 @@ pub fn admit(
 /// Whether a node serves the keys of a table as the learner of a joint configuration. The replicas of a sloppy table
 /// change only when the move has finished.
 fn is_learner(record: &ClusterRecord, own: NodeId, vnode: VnodeIndex, table: &Table) -> bool {
-    let learns =
-        |it: RunningMove| it.learner == own && record.uses_seat(&it, table.options.replication);
+    let learns = |it: RunningMove| it.learner == own && record.uses_seat(&it, table.placement());
     !table.options.sloppy && record.joint_move(vnode).is_some_and(learns)
 }
 
@@ -349,7 +348,7 @@ fn mutation_of(
 ) -> Result<Mutation, Refusal> {
     Ok(Mutation {
         key: stored_key(record, &merge.head, &merge.key)?,
-        replication: table.options.replication,
+        placement: table.placement(),
         policy: table.options.policy,
         change: Change::Merge {
             set: codec::decode(&merge.set).map_err(|_| Refusal::Invalid)?,

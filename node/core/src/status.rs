@@ -8,7 +8,7 @@ use quoit_protocol::activity::{Activity, Measured};
 use quoit_protocol::status::{
     HintStatus, MemberStatus, NodeStatus, RepairStatus, StorageStatus, TableStatus, VnodeRepair,
 };
-use quoit_ring::{NodeId, Table, VnodeIndex};
+use quoit_ring::{NodeId, Placement, Table, VnodeIndex};
 use quoit_storage::layout::HintKind;
 use quoit_storage::store::StoreFigures;
 
@@ -142,13 +142,14 @@ impl NodeCore {
     fn tables_lost(&self) -> Vec<&str> {
         let Some(record) = self.record() else { return Vec::new() };
         let (own, distrusted) = (self.shared().config.node, self.distrusted());
-        let is_lost = |replication: u8| {
+        let is_lost = |placement: Placement| {
             distrusted.iter().any(|(vnode, distrust)| {
-                distrust.concerns(replication) && record.primaries(*vnode, replication).eq([own])
+                distrust.concerns(placement) && record.primaries(*vnode, placement).eq([own])
             })
         };
-        let lost: Vec<u8> = record.replications().into_iter().filter(|it| is_lost(*it)).collect();
-        let alone = record.tables.iter().filter(|table| lost.contains(&table.options.replication));
+        let lost: Vec<Placement> =
+            record.placements().into_iter().filter(|it| is_lost(*it)).collect();
+        let alone = record.tables.iter().filter(|table| lost.contains(&table.placement()));
         alone.map(|table| table.name.as_str()).take(TABLES_NAMED_MAX).collect()
     }
 
@@ -193,22 +194,22 @@ impl NodeCore {
         let (own, recovering) = (self.shared().config.node, self.distrusted());
         let of_table = |table: &&Table| what.table.is_none_or(|wanted| wanted == table.id);
         let tables = record.tables.iter().filter(of_table);
-        let replications: BTreeSet<u8> = tables.map(|table| table.options.replication).collect();
+        let placements: BTreeSet<Placement> = tables.map(Table::placement).collect();
         let mut vnodes = Vec::new();
-        for replication in replications {
+        for placement in placements {
             let wanted = |vnode: &VnodeIndex| {
                 what.vnode.is_none_or(|wanted| wanted == *vnode)
-                    && record.is_primary(own, *vnode, replication)
+                    && record.is_primary(own, *vnode, placement)
             };
             vnodes.extend(record.vnodes.all().filter(wanted).map(|vnode| {
-                let others = record.primaries(vnode, replication).filter(|node| *node != own);
-                let known: BTreeMap<_, _> = self.compared(vnode, replication).into_iter().collect();
+                let others = record.primaries(vnode, placement).filter(|node| *node != own);
+                let known: BTreeMap<_, _> = self.compared(vnode, placement).into_iter().collect();
                 let since = |node| (node, known.get(&node).copied().unwrap_or_default());
                 VnodeRepair {
                     vnode,
-                    replication,
+                    replication: placement.to_byte(),
                     in_sync: others.map(since).collect(),
-                    is_trusted: !recovering.get(&vnode).is_some_and(|it| it.concerns(replication)),
+                    is_trusted: !recovering.get(&vnode).is_some_and(|it| it.concerns(placement)),
                 }
             }));
         }

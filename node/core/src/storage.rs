@@ -6,11 +6,11 @@ mod execution;
 use std::ops::Range as Span;
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableId, VnodeIndex};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId, VnodeIndex};
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::{
-    Collectible, Distrust, FallbackWrite, Hint, Hints, Mutation, MutationOutcome, PageRow, Portion,
-    Promised, Range, ReadResult, Reconciliation, ReplicationSet, Root, RootsCompared, Row,
+    Collectible, Distrust, FallbackWrite, Hint, Hints, Mutation, MutationOutcome, PageRow,
+    PlacementSet, Portion, Promised, Range, ReadResult, Reconciliation, Root, RootsCompared, Row,
     ScrubStep, Scrubbed, StoreFigures, Survey,
 };
 use quoit_storage::version::Dot;
@@ -42,7 +42,7 @@ pub enum StorageRequest {
         /// The key.
         key: StoredKey,
         /// N of the key's table.
-        replication: u8,
+        placement: Placement,
         /// Which out-of-line values to return with the set; `None`: none of them.
         values: Option<Portion>,
     },
@@ -51,7 +51,7 @@ pub enum StorageRequest {
         /// The table whose keys are read.
         table: TableId,
         /// N of the table.
-        replication: u8,
+        placement: Placement,
         /// Stored bytes of the first key (included).
         from: Bytes,
         /// Stored bytes of the key at which the page ends (excluded).
@@ -85,7 +85,7 @@ pub enum StorageRequest {
         /// The key.
         key: StoredKey,
         /// N of the key's table.
-        replication: u8,
+        placement: Placement,
         /// The ballot.
         ballot: Dot,
         /// Whether to return the out-of-line value as well.
@@ -124,15 +124,15 @@ pub enum StorageRequest {
     /// [`StorageAnswer::Saved`], which is an error if the store trusts one of these virtual nodes.
     Forget {
         /// The keys, each with N of its table.
-        keys: Vec<(StoredKey, u8)>,
+        keys: Vec<(StoredKey, Placement)>,
     },
     /// Trust a virtual node again, after the data of enough other replicas was merged. Answered by
     /// [`StorageAnswer::Saved`].
     Trust {
         /// The virtual node.
         vnode: VnodeIndex,
-        /// Replication factors of the tables that stay distrusted in this virtual node.
-        except: ReplicationSet,
+        /// Placements of the tables that stay distrusted in this virtual node.
+        except: PlacementSet,
     },
     /// Confirm that the core knows of the loss which [`StorageAnswer::Durable`] reported. Until then the store
     /// refuses [`StorageRequest::Trust`], because the core may have asked before it knew of the loss. Answered by
@@ -171,14 +171,14 @@ pub enum StorageRequest {
     /// Return the roots of the Merkle trees of virtual nodes. Answered by [`StorageAnswer::Roots`].
     Roots {
         /// N of the tables in the trees.
-        replication: u8,
+        placement: Placement,
         /// The virtual nodes.
         vnodes: Vec<VnodeIndex>,
     },
     /// Compare a peer's roots with those of this replica. Answered by [`StorageAnswer::RootsCompared`].
     CompareRoots {
         /// N of the tables in the trees.
-        replication: u8,
+        placement: Placement,
         /// The virtual nodes.
         vnodes: Vec<VnodeIndex>,
         /// The peer's roots, one for each virtual node, in the same order.
@@ -303,7 +303,7 @@ impl HintChanges {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TreeLevel {
     /// N of the tables in the tree.
-    pub replication: u8,
+    pub placement: Placement,
     /// The virtual node.
     pub vnode: VnodeIndex,
     /// Floor under which the hashes are computed: garbage up to this time is left out.

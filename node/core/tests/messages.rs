@@ -11,7 +11,7 @@ use quoit_protocol::{
 };
 use quoit_ring::{
     ClusterId, ClusterRecord, ConfigurationNumber, Epoch, HybridTime, Level, Member, NodeId,
-    RingKey, TableId, VnodeCount, VnodeIndex, WallTime, Zone, assignment,
+    Placement, RingKey, TableId, VnodeCount, VnodeIndex, WallTime, Zone, assignment,
 };
 
 fn record() -> ClusterRecord {
@@ -322,7 +322,7 @@ fn messages_without_floors_are_encoded_as_in_peer_protocol_5() {
 fn exchanges_without_configuration_numbers_are_encoded_as_in_peer_protocol_5() {
     let head = |configuration| RepairHead {
         epoch: Epoch(1),
-        replication: 3,
+        placement: Placement::new(3),
         time: HybridTime(5),
         deadline_ms: 9,
         configuration,

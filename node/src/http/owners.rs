@@ -33,7 +33,7 @@ pub(super) async fn serve(
 fn owners_json(record: &ClusterRecord, table: &Table, partition: &[u8]) -> Value {
     let token = record.token(partition);
     let vnode = record.vnodes.vnode_of(token);
-    let replicas = record.primaries(vnode, table.options.replication);
+    let replicas = record.primaries(vnode, table.placement());
     let replicas = replicas.filter_map(|node| record.member(node)).map(holder_json);
     let mut owners = Map::new();
     put_bytes(&mut owners, "key", partition);

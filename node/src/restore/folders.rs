@@ -144,13 +144,13 @@ impl Folders {
     ) -> Result<(), CommandError> {
         let records = self.snapshots.iter().map(|(node, it)| (*node, &it.manifest.record));
         let replicas = Replicas { latest: &self.record, records: records.collect() };
-        let is_there = |node, vnode, replication| {
-            let is_whole = |source: &Source| source.frozen.is_trusted(vnode, replication);
-            replicas.has((node, vnode, replication), |node| {
+        let is_there = |node, vnode, placement| {
+            let is_whole = |source: &Source| source.frozen.is_trusted(vnode, placement);
+            replicas.has((node, vnode, placement), |node| {
                 sources.iter().any(|source| source.node == node && is_whole(source))
             })
         };
-        let was_replica = |node, vnode, replication| !replicas.is_later((node, vnode, replication));
+        let was_replica = |node, vnode, placement| !replicas.is_later((node, vnode, placement));
         let short = shortages_among(&self.record, was_replica, is_there);
         if short.is_empty() {
             return Ok(());

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use quoit_cli::StoredValue;
 use quoit_client::{Key, NodeId};
-use quoit_ring::{ClusterRecord, HybridTime, TableId, TableOptions};
+use quoit_ring::{ClusterRecord, HybridTime, TableId};
 use quoit_storage::engine::EngineError;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{Frozen, FrozenRow, Known, Stream};
@@ -177,12 +177,12 @@ fn known(
     table: &quoit_ring::Table,
     gathered: &Gathered,
 ) -> Known {
-    let TableOptions { policy, replication, .. } = table.options;
+    let (policy, placement) = (table.options.policy, table.placement());
     let token = gathered.key.token();
     let vnode = record.vnodes.vnode_of(token);
     let mut all = Known::default();
     for (index, source) in sources.iter().enumerate() {
-        let is_primary = record.is_primary(source.node, vnode, replication);
+        let is_primary = record.is_primary(source.node, vnode, placement);
         let mut own = false;
         for (_, row) in gathered.rows.iter().filter(|(of, _)| *of == index) {
             let mut known = row.known.clone();
@@ -194,7 +194,7 @@ fn known(
             all = all.merge(&known, policy);
         }
         if is_primary && !own {
-            all = all.merge(&source.frozen.absent(token, replication), policy);
+            all = all.merge(&source.frozen.absent(token, placement), policy);
         }
     }
     all

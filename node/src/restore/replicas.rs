@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use quoit_client::NodeId;
-use quoit_ring::{ClusterRecord, VnodeIndex};
+use quoit_ring::{ClusterRecord, Placement, VnodeIndex};
 
 /// By how much the configuration number of a virtual node grows with one move: at its beginning and at its end.
 const CHANGES_PER_MOVE: u32 = 2;
@@ -23,12 +23,15 @@ pub(super) struct Replicas<'a> {
 impl Replicas<'_> {
     /// Whether a member has got a new seat of its datacenter while the folders were made, and so was no replica when the
     /// snapshot was begun. It needs no folder: the other replicas have all writes from before.
-    pub(super) fn is_later(&self, (node, vnode, replication): (NodeId, VnodeIndex, u8)) -> bool {
+    pub(super) fn is_later(
+        &self,
+        (node, vnode, placement): (NodeId, VnodeIndex, Placement),
+    ) -> bool {
         let earliest = self.records.values().min_by_key(|record| record.epoch);
         let Some(earliest) = earliest.filter(|_| self.latest.is_separate()) else { return false };
         let own = self.latest.datacenter(node);
         let replicas_in_own = |record: &ClusterRecord| -> Vec<NodeId> {
-            let replicas = record.primaries(vnode, replication);
+            let replicas = record.primaries(vnode, placement);
             replicas.filter(|other| record.datacenter(*other) == own).collect()
         };
         let rank = replicas_in_own(self.latest).iter().position(|other| *other == node);
@@ -40,29 +43,29 @@ impl Replicas<'_> {
     /// Ask this only about members for which [`Replicas::is_later`] is false.
     pub(super) fn has(
         &self,
-        (node, vnode, replication): (NodeId, VnodeIndex, u8),
+        (node, vnode, placement): (NodeId, VnodeIndex, Placement),
         is_whole: impl Fn(NodeId) -> bool,
     ) -> bool {
         let Some(record) = self.records.get(&node) else { return false };
         if self.latest.layout.is_none() {
             return is_whole(node);
         }
-        let mut owners = self.latest.primaries(vnode, replication);
+        let mut owners = self.latest.primaries(vnode, placement);
         // A member that is no replica has only writes that it holds for others. Its trust says nothing about these.
         let Some(seat) = owners.position(|owner| owner == node) else { return true };
-        if record.is_replica(node, vnode, replication) {
+        if record.is_replica(node, vnode, placement) {
             return is_whole(node);
         }
-        self.source(vnode, replication, seat).is_some_and(is_whole)
+        self.source(vnode, placement, seat).is_some_and(is_whole)
     }
 
     /// The node from which the present owner of a seat has got it, if that was the last change of the virtual node.
-    fn source(&self, vnode: VnodeIndex, replication: u8, seat: usize) -> Option<NodeId> {
+    fn source(&self, vnode: VnodeIndex, placement: Placement, seat: usize) -> Option<NodeId> {
         let present = self.latest.configuration(vnode).0;
         let had_seat = |(node, record): &(&NodeId, &&ClusterRecord)| {
             let changes = present.checked_sub(record.configuration(vnode).0);
             changes.is_some_and(|changes| changes <= CHANGES_PER_MOVE)
-                && record.primaries(vnode, replication).nth(seat) == Some(**node)
+                && record.primaries(vnode, placement).nth(seat) == Some(**node)
         };
         self.records.iter().find(had_seat).map(|(node, _)| *node)
     }
@@ -112,7 +115,7 @@ mod tests {
         let replicas = Replicas { latest, records };
         let is_whole = |node: NodeId| whole.contains(&node.0);
         let is_missing = |node: &u64| {
-            let replica = (NodeId(*node), VNODE, 3);
+            let replica = (NodeId(*node), VNODE, Placement::new(3));
             !replicas.is_later(replica) && !replicas.has(replica, is_whole)
         };
         (1..=4).filter(is_missing).collect()

@@ -174,14 +174,14 @@ mod tests {
 
     fn read() -> Request {
         let key = StoredKey::new(Token(1), TableId(1), b"k", b"").unwrap();
-        let request = StorageRequest::Read { key, replication: 3, values: None };
+        let request = StorageRequest::Read { key, placement: 3.into(), values: None };
         Request { tag: Tag::Operation(1), request, until: None, sent_at: quoit_core::Instant(0) }
     }
 
     fn page() -> Request {
         let request = StorageRequest::Page {
             table: TableId(1),
-            replication: 3,
+            placement: 3.into(),
             from: bytes::Bytes::new(),
             to: None,
             rows_max: 1,

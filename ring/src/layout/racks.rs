@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{ClusterRecord, Member, NodeId, Zone};
+use crate::{ClusterRecord, Member, NodeId, Placement, Zone};
 
 /// How the replicas of the tables with one N are spread over the racks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,13 +43,13 @@ impl ClusterRecord {
         let members: Vec<&Member> = members.map(|(_, member)| member).filter(is_near).collect();
         let racks = Racks::of(members.iter().copied());
 
-        let in_datacenter = |placement: u8| match datacenter {
+        let in_datacenter = |placement: Placement| match datacenter {
             Some(name) => (self.replicas_in(name, placement), placement),
-            None => (usize::from(placement), placement),
+            None => (usize::from(self.replicas_max(placement)), placement),
         };
-        let placements: BTreeMap<usize, u8> =
-            self.replications().into_iter().map(in_datacenter).filter(|(n, _)| *n > 1).collect();
-        let count = |(replication, placement): (usize, u8)| {
+        let placements: BTreeMap<usize, Placement> =
+            self.placements().into_iter().map(in_datacenter).filter(|(n, _)| *n > 1).collect();
+        let count = |(replication, placement): (usize, Placement)| {
             let (datacenter, least) =
                 (datacenter.map(str::to_owned), racks.least_weights(replication));
             let mut count =

@@ -1,7 +1,7 @@
 //! The unfinished moves of a record, as the nodes see them that take part in them.
 
 use super::{Change, Layout, Move, MoveKind, PlannedMove, apply};
-use crate::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
+use crate::{ClusterRecord, ConfigurationNumber, NodeId, Placement, VnodeIndex};
 
 /// An unfinished move of a seat to a learner: of a seat that has an owner, or of a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,12 +109,13 @@ impl ClusterRecord {
     }
 
     /// Whether tables with this `replication` use the seat that moves. Only their replicas change.
-    pub fn uses_seat(&self, it: &RunningMove, replication: u8) -> bool {
+    pub fn uses_seat(&self, it: &RunningMove, placement: impl Into<Placement>) -> bool {
+        let placement = placement.into();
         if !self.is_separate() {
-            return it.rank < replication;
+            return it.rank < self.replicas_max(placement);
         }
         let datacenter = self.datacenter(it.learner).unwrap_or_default();
-        usize::from(it.rank) < self.replicas_in(datacenter, replication)
+        usize::from(it.rank) < self.replicas_in(datacenter, placement)
     }
 
     /// Whether a node is the learner of an unfinished move of a virtual node.
@@ -132,9 +133,15 @@ impl ClusterRecord {
 
     /// Whether a node stores a virtual node's keys of tables with this N: as one of [`ClusterRecord::primaries`], or as
     /// the learner of a joint configuration.
-    pub fn is_replica(&self, node: NodeId, vnode: VnodeIndex, replication: u8) -> bool {
-        let learns = |it: RunningMove| it.learner == node && self.uses_seat(&it, replication);
-        self.is_primary(node, vnode, replication) || self.joint_move(vnode).is_some_and(learns)
+    pub fn is_replica(
+        &self,
+        node: NodeId,
+        vnode: VnodeIndex,
+        placement: impl Into<Placement>,
+    ) -> bool {
+        let placement = placement.into();
+        let learns = |it: RunningMove| it.learner == node && self.uses_seat(&it, placement);
+        self.is_primary(node, vnode, placement) || self.joint_move(vnode).is_some_and(learns)
     }
 
     /// Whether an operator has declared a member dead.

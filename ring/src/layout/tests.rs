@@ -1,6 +1,6 @@
 use super::*;
 use crate::assignment::initial_record;
-use crate::{ClusterId, RingKey, Table, TableId, TableOptions, VnodeCount};
+use crate::{ClusterId, Placement, RingKey, Table, TableId, TableOptions, VnodeCount};
 
 fn member(id: u64, rack: u64) -> Member {
     Member {
@@ -351,17 +351,17 @@ fn rows_become_shorter_when_few_members_stay_and_longer_for_a_new_table() {
     assert!(small.owners.iter().all(|row| row.len() == 2));
 
     // n1 has some first seats, which the table uses.
-    assert_eq!(widen(&small, 3), Err(Rejected::PlanRunning));
+    assert_eq!(widen(&small, Placement::new(3)), Err(Rejected::PlanRunning));
     let cancelled = ClusterRecord { layout: Some(Layout::default()), ..small.clone() };
-    let wide = widen(&cancelled, 3).expect("three members stay");
+    let wide = widen(&cancelled, Placement::new(3)).expect("three members stay");
     assert_eq!(wide.check(), Ok(()));
     for (row, before) in wide.owners.iter().zip(&small.owners) {
         assert_eq!((row.len(), &row[..2]), (3, before.as_slice()));
     }
-    assert_eq!(widen(&cancelled, 2).as_ref(), Ok(&cancelled));
+    assert_eq!(widen(&cancelled, Placement::new(2)).as_ref(), Ok(&cancelled));
     let too_few = Rejected::TooFewMembers { staying: 3, needed: 4 };
-    assert_eq!(widen(&cancelled, 4), Err(too_few));
-    assert_eq!(widen(&record, 3).as_ref(), Ok(&record));
+    assert_eq!(widen(&cancelled, Placement::new(4)), Err(too_few));
+    assert_eq!(widen(&record, Placement::new(3)).as_ref(), Ok(&record));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::racks::Racks;
 use super::{Layout, Rejected};
-use crate::{ClusterRecord, Member, REPLICAS_MAX, Table, VnodeIndex, Zone};
+use crate::{ClusterRecord, Member, Placement, REPLICAS_MAX, Table, VnodeIndex, Zone};
 
 /// Number of seats that a row keeps if tables are dropped. It is the default N, so the next table probably needs them.
 const SEATS_KEPT: usize = 3;
@@ -23,11 +23,11 @@ const SEATS_KEPT: usize = 3;
 /// If rows must become longer: [`Rejected::PlanRunning`] while moves are left, because a longer row could contain a learner
 /// already. [`Rejected::TooFewMembers`] if fewer members stay than the table needs. [`Rejected::TooManyReplicas`] if
 /// datacenters count separately, and would have too many replicas together.
-pub fn widen(record: &ClusterRecord, replication: u8) -> Result<ClusterRecord, Rejected> {
+pub fn widen(record: &ClusterRecord, placement: Placement) -> Result<ClusterRecord, Rejected> {
     let mut next = record.clone();
     let Some(layout) = &record.layout else { return Ok(next) };
     let others = match record.tables.split_last() {
-        Some((new, others)) if new.options.replication == replication => others,
+        Some((new, others)) if new.placement() == placement => others,
         _ => record.tables.as_slice(),
     };
     // Without the layout, the walk around the ring includes the members that own nothing yet.
@@ -37,8 +37,8 @@ pub fn widen(record: &ClusterRecord, replication: u8) -> Result<ClusterRecord, R
         let group = Seats::new(&walked, layout, datacenter);
         let used = seats_used(others, datacenter);
         let wanted = match datacenter {
-            Some(name) => record.replicas_in(name, replication).min(group.staying),
-            None => replication.into(),
+            Some(name) => record.replicas_in(name, placement).min(group.staying),
+            None => record.replicas_max(placement).into(),
         };
         for (vnode, row) in record.vnodes.all().zip(&mut next.owners) {
             let mut owners: Vec<u16> = row.iter().copied().filter(|it| group.has(*it)).collect();
@@ -60,7 +60,7 @@ pub fn widen(record: &ClusterRecord, replication: u8) -> Result<ClusterRecord, R
         return Err(Rejected::PlanRunning);
     }
     let staying = record.members.len() - layout.leaving.len() - layout.dead.len();
-    let needed = usize::from(record.replicas_max(replication));
+    let needed = usize::from(record.replicas_max(placement));
     if staying < needed {
         return Err(Rejected::TooFewMembers { staying, needed });
     }

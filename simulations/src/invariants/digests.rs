@@ -38,8 +38,8 @@ impl DigestCheck {
         // Each leaf combines all tables with the same N. All leaves at one position together must
         // therefore equal the combination of all tables.
         let mut held: BTreeMap<usize, u64> = BTreeMap::new();
-        for replication in digests.replications() {
-            let leaves = digests.leaves(replication, 0..LEAVES, HybridTime::ZERO);
+        for placement in digests.placements() {
+            let leaves = digests.leaves(placement, 0..LEAVES, HybridTime::ZERO);
             for (at, leaf) in leaves.iter().enumerate().filter(|(_, leaf)| **leaf != 0) {
                 *held.entry(at).or_default() ^= leaf;
             }

@@ -82,7 +82,7 @@ impl Owners {
                 .iter()
                 .flat_map(|it| record.vnodes.all().map(move |vnode| (it, vnode)))
             {
-                let replicas = record.primaries(vnode, table.options.replication);
+                let replicas = record.primaries(vnode, table.placement());
                 let replicas: Vec<NodeId> = replicas.filter(is_near).collect();
                 self.verdict.expect(racks(&replicas) >= possible.min(replicas.len()), || {
                     format!(

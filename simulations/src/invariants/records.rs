@@ -50,7 +50,7 @@ impl Records {
 
     fn check_replicas(&mut self, record: &ClusterRecord) {
         for table in &record.tables {
-            let placement = table.options.replication;
+            let placement = table.placement();
             for vnode in record.vnodes.all() {
                 let old: Vec<NodeId> = record.primaries(vnode, placement).collect();
                 let new = record.joint_lists(vnode, placement).map(|lists| lists.new);

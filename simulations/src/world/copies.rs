@@ -19,8 +19,8 @@ impl World {
         let Some(readers) = self.copies_after_load() else { return };
         for &(table, key) in keys {
             let stored = self.stored_key(table, key).expect("the cluster has a record");
-            let replication = self.tables.placement(table);
-            let copied = readers.iter().map(|reader| reader.for_replication(replication));
+            let placement = self.tables.placement(table);
+            let copied = readers.iter().map(|reader| reader.for_placement(placement));
             let copied: Vec<SiblingSet> =
                 copied.filter_map(|reader| set_of(&reader.read(&stored))).collect();
             let present = self.found(table, key).into_iter();

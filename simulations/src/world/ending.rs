@@ -270,7 +270,7 @@ impl World {
         let primaries = record.primaries(vnode, placement);
         let found = primaries.filter_map(|node| {
             let process = self.machines[index_of(node)].process.as_ref()?;
-            Some((node, process.worker.reader.for_replication(placement).read(&stored)))
+            Some((node, process.worker.reader.for_placement(placement).read(&stored)))
         });
         found.collect()
     }

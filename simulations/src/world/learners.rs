@@ -130,7 +130,7 @@ impl World {
     /// What a node holds of a key, whether it is an owner or not; `None` if that cannot be read.
     fn set_at(&self, node: usize, (table, key): (u32, u32)) -> Option<SiblingSet> {
         let reader = &self.machines[node].process.as_ref()?.worker.reader;
-        let reader = reader.for_replication(self.tables.placement(table));
+        let reader = reader.for_placement(self.tables.placement(table));
         set_of(&reader.read(&self.stored_key(table, key)?))
     }
 

@@ -2,7 +2,7 @@
 //! [`crate::invariants::lists`].
 
 use quoit_protocol::Written;
-use quoit_ring::{ConflictPolicy, NodeId};
+use quoit_ring::{ConflictPolicy, NodeId, Placement};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::Found;
@@ -85,7 +85,7 @@ impl World {
         &self,
         node: NodeId,
         key: &StoredKey,
-        (replication, policy): (u8, ConflictPolicy),
+        (placement, policy): (Placement, ConflictPolicy),
         dot: Dot,
         since_us: u64,
     ) -> bool {
@@ -97,7 +97,7 @@ impl World {
         }
         let reader = &process.worker.reader;
         let floor = reader.floor_at(key.bytes());
-        let stored = match reader.for_replication(replication).read(key) {
+        let stored = match reader.for_placement(placement).read(key) {
             Found::Set(bytes) => Some(bytes),
             Found::Unreadable => None,
         };

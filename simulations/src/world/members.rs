@@ -11,7 +11,7 @@ use std::sync::Arc;
 use quoit_core::handshake::Genesis;
 use quoit_core::record::{RECORD_FILE, RecordState};
 use quoit_ring::layout::{Layout, Staged};
-use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
@@ -168,7 +168,7 @@ impl World {
 
     /// Checks that a former owner deletes keys only where its store distrusts them. Otherwise a later
     /// record could make the node an owner that is trusted, but empty.
-    pub(super) fn check_forgotten(&mut self, node: usize, keys: &[(StoredKey, u8)]) {
+    pub(super) fn check_forgotten(&mut self, node: usize, keys: &[(StoredKey, Placement)]) {
         let Some(process) = &self.machines[node].process else { return };
         let distrusted = process.worker.reader.distrusted().into_iter().map(|(vnode, _)| vnode);
         let distrusted: BTreeSet<VnodeIndex> = distrusted.collect();

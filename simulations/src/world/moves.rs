@@ -150,8 +150,8 @@ impl World {
             let (own, digests) = (node_id(at), process.worker.writer.digests());
             for vnode in record.vnodes.all().filter(|vnode| !record.has_seat(own, *vnode)) {
                 let leaves = leaves_of(record.vnodes, vnode);
-                let holds_keys = digests.replications().any(|replication| {
-                    let held = digests.leaves(replication, leaves.clone(), HybridTime::ZERO);
+                let holds_keys = digests.placements().any(|placement| {
+                    let held = digests.leaves(placement, leaves.clone(), HybridTime::ZERO);
                     held.iter().any(|leaf| *leaf != 0)
                 });
                 if holds_keys {

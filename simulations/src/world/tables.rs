@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quoit_core::record::RecordState;
 use quoit_protocol::TableChange;
 use quoit_ring::{
-    ClusterRecord, ConflictPolicy, Epoch, Level, TableAlteration, TableId, TableOptions,
+    ClusterRecord, ConflictPolicy, Epoch, Level, Placement, TableAlteration, TableId, TableOptions,
 };
 use quoit_session::{Answer, OperationError, Request};
 
@@ -23,7 +23,7 @@ struct Made {
     plan: Table,
     id: TableId,
     /// `replication` in the record: N, or the name of a placement with a number for each datacenter.
-    placement: u8,
+    placement: Placement,
     /// The levels, if the run has datacenters. They take the place of the numbers in the plan.
     levels: Option<Levels>,
 }
@@ -61,7 +61,7 @@ impl Tables {
     }
 
     /// What the record and the stores call the replicas of a table.
-    pub(super) fn placement(&self, number: u32) -> u8 {
+    pub(super) fn placement(&self, number: u32) -> Placement {
         self.made[number as usize].placement
     }
 
@@ -156,7 +156,7 @@ impl World {
             self.tables.made.push(Made {
                 plan,
                 id: table.id,
-                placement: table.options.replication,
+                placement: table.placement(),
                 levels,
             });
             self.expose_to_earlier_losses(self.tables.len() as u32 - 1);

@@ -16,7 +16,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, HybridTime, TableId, Token};
+use quoit_ring::{ConflictPolicy, HybridTime, Placement, TableId, Token};
 use quoit_storage::engine::Pressure;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{
@@ -148,7 +148,13 @@ fn mutation(item: u64, time: u64) -> Mutation {
     let content = Content::Value { bytes, checksum };
     let set = SiblingSet::of(Version { dot, content, expires: None });
     let change = Change::Merge { set, rebuild: false, authority: None };
-    Mutation { key, replication: 3, policy: ConflictPolicy::Latest, change, values: Vec::new() }
+    Mutation {
+        key,
+        placement: Placement::new(3),
+        policy: ConflictPolicy::Latest,
+        change,
+        values: Vec::new(),
+    }
 }
 
 /// The CPU time of this thread.

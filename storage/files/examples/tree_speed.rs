@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, TableId, Token, VnodeCount};
+use quoit_ring::{HybridTime, Placement, TableId, Token, VnodeCount};
 use quoit_storage::digest::{Digests, delta};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::trees::Trees;
@@ -18,12 +18,19 @@ fn main() {
         let dot = Dot { time: HybridTime(1), actor: Actor(1) };
         let content = Content::Value { bytes: Bytes::new(), checksum: 0 };
         let set = SiblingSet::of(Version { dot, content, expires: None });
-        digests.apply(&key, 3, &delta(&key, &SiblingSet::default(), &set));
+        digests.apply(&key, Placement::new(3), &delta(&key, &SiblingSet::default(), &set));
     }
     for how in ["every tree built", "nothing changed"] {
         let began = Instant::now();
         for vnode in vnodes.all() {
-            let root = trees.hashes(&digests, vnodes, (3, vnode), HybridTime::ZERO, 0, &[0]);
+            let root = trees.hashes(
+                &digests,
+                vnodes,
+                (Placement::new(3), vnode),
+                HybridTime::ZERO,
+                0,
+                &[0],
+            );
             assert!(root.is_some(), "every virtual node has a root");
         }
         println!("{how}: {:?}", began.elapsed());

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, HybridTime, TableId, Token};
+use quoit_ring::{ConflictPolicy, HybridTime, Placement, TableId, Token};
 use quoit_storage::codec;
 use quoit_storage::engine::{Engine, Pressure};
 use quoit_storage::layout::StoredKey;
@@ -57,8 +57,13 @@ fn set(number: u64, time: u64) -> SiblingSet {
 fn merge(opened: &mut Opened, number: u64, time: u64, rebuild: bool) {
     let change = Change::Merge { set: set(number, time), rebuild, authority: None };
     let policy = ConflictPolicy::Latest;
-    let mutation =
-        Mutation { key: key(number), replication: 3, policy, change, values: Vec::new() };
+    let mutation = Mutation {
+        key: key(number),
+        placement: Placement::new(3),
+        policy,
+        change,
+        values: Vec::new(),
+    };
     let outcome = opened.writer.prepare(mutation);
     assert!(matches!(outcome, MutationOutcome::Merged(_)), "{outcome:?}");
 }

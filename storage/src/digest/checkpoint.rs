@@ -1,7 +1,7 @@
 //! The encoding of the digests in a checkpoint.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quoit_ring::{HybridTime, TableId};
+use quoit_ring::{HybridTime, Placement, TableId};
 
 use super::{
     BUCKET_BYTES, Bucket, Digests, GRID_BITS_MAX, GRID_BITS_MIN, Leaves, TableFigures, on_grid,
@@ -14,8 +14,8 @@ impl Digests {
     /// Encodes the digests for a checkpoint. Leaves out zeros, so a small store has a small checkpoint.
     ///
     /// ```text
-    /// u8 grid bits | u16 replication factors, for each:
-    ///     u8 N | u32 leaves, for each: u16 index, u64 digest without buckets
+    /// u8 grid bits | u16 placements, for each:
+    ///     u8 placement | u32 leaves, for each: u16 index, u64 digest without buckets
     ///     u32 leaves with buckets, for each: u16 index, u32 buckets, for each:
     ///         u64 end, u64 digest, u32 pairs
     /// u32 tables, for each: u32 id, u64 live, u64 tombstones, u64 bytes
@@ -26,15 +26,15 @@ impl Digests {
             .iter()
             .map(|(n, leaves)| (*n, held_leaves(&leaves.permanent), leaves))
             .collect();
-        let leaves_bytes = |(_, held, leaves): &(u8, Vec<_>, &Leaves)| {
+        let leaves_bytes = |(_, held, leaves): &(Placement, Vec<_>, &Leaves)| {
             9 + held.len() * LEAF_BYTES + leaves.buckets.len() * 6
         };
         let fixed = 7 + self.tables.len() * 28 + self.bucket_count * BUCKET_BYTES;
         let mut out = BytesMut::with_capacity(fixed + held.iter().map(leaves_bytes).sum::<usize>());
         out.put_u8(u8::try_from(self.grid_bits).expect("at most 63"));
-        out.put_u16_le(u16::try_from(held.len()).expect("at most 256 replication factors"));
-        for (replication, held, leaves) in held {
-            out.put_u8(replication);
+        out.put_u16_le(u16::try_from(held.len()).expect("at most 256 placements"));
+        for (placement, held, leaves) in held {
+            out.put_u8(placement.to_byte());
             out.put_u32_le(u32::try_from(held.len()).expect("there are 2^16 leaves"));
             for (index, leaf) in held {
                 out.put_u16_le(index);
@@ -68,9 +68,9 @@ impl Digests {
             return None;
         }
         for _ in 0..input.try_get_u16_le().ok()? {
-            let replication = input.try_get_u8().ok()?;
+            let placement = Placement::new(input.try_get_u8().ok()?);
             let leaves = digests.decode_leaves(&mut input)?;
-            digests.leaves.insert(replication, leaves);
+            digests.leaves.insert(placement, leaves);
         }
         for _ in 0..input.try_get_u32_le().ok()? {
             let table = TableId(input.try_get_u32_le().ok()?);

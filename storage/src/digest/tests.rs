@@ -31,7 +31,7 @@ fn in_bucket(number: u64) -> (u64, HybridTime) {
 }
 
 fn step(digests: &mut Digests, key: &StoredKey, before: &SiblingSet, after: &SiblingSet) {
-    digests.apply(key, 3, &delta(key, before, after));
+    digests.apply(key, Placement::new(3), &delta(key, before, after));
 }
 
 #[test]
@@ -50,9 +50,15 @@ fn equal_stores_have_equal_digests_whatever_the_order_of_their_writes() {
     assert_eq!(Digests::decode(&one.encode()), Some(one.clone()));
     step(&mut two, &key(5), &set(7), &set(8));
     let leaf = leaf_of(key(5).token());
-    assert_ne!(one.leaf(3, leaf, HybridTime::ZERO), two.leaf(3, leaf, HybridTime::ZERO));
-    assert_eq!(one.leaf(1, leaf, HybridTime::ZERO), 0);
-    assert_eq!(one.leaves(3, 0..leaf, HybridTime::ZERO), two.leaves(3, 0..leaf, HybridTime::ZERO));
+    assert_ne!(
+        one.leaf(Placement::new(3), leaf, HybridTime::ZERO),
+        two.leaf(Placement::new(3), leaf, HybridTime::ZERO)
+    );
+    assert_eq!(one.leaf(Placement::new(1), leaf, HybridTime::ZERO), 0);
+    assert_eq!(
+        one.leaves(Placement::new(3), 0..leaf, HybridTime::ZERO),
+        two.leaves(Placement::new(3), 0..leaf, HybridTime::ZERO)
+    );
 }
 
 /// Because of this property, each replica can garbage-collect at its own time.
@@ -68,10 +74,13 @@ fn digests_under_a_floor_are_equal_before_and_after_garbage_collection() {
     step(&mut collected, &key, &tombstone(time), &empty);
     assert_eq!(collected.tables()[&TableId(1)], TableFigures::default());
     let below = HybridTime(end.0 - 1);
-    assert_ne!(holds.leaf(3, leaf, below), 0);
-    assert_eq!(collected.leaf(3, leaf, below), 0);
-    assert_eq!(holds.leaf(3, leaf, end), 0);
-    assert_eq!(item_digest(&key, &tombstone(time), below), holds.leaf(3, leaf, below));
+    assert_ne!(holds.leaf(Placement::new(3), leaf, below), 0);
+    assert_eq!(collected.leaf(Placement::new(3), leaf, below), 0);
+    assert_eq!(holds.leaf(Placement::new(3), leaf, end), 0);
+    assert_eq!(
+        item_digest(&key, &tombstone(time), below),
+        holds.leaf(Placement::new(3), leaf, below)
+    );
     assert_eq!(item_digest(&key, &tombstone(time), end), 0);
     assert!(holds.collectible(0..LEAVES, end).eq([(leaf, 1)]));
     assert!(holds.collectible(leaf..leaf + 1, end).eq([(leaf, 1)]));
@@ -104,7 +113,7 @@ fn digests_with_too_many_buckets_merge_neighbouring_ones() {
     let fill = |digests: &mut Digests, pairs: i32| {
         for number in 0..9 {
             for leaf in 0..LEAVES as u64 {
-                digests.apply(&key(leaf), 3, &change(leaf, number, pairs));
+                digests.apply(&key(leaf), Placement::new(3), &change(leaf, number, pairs));
             }
         }
     };
@@ -115,15 +124,15 @@ fn digests_with_too_many_buckets_merge_neighbouring_ones() {
     assert!(bytes.len() < crate::small_file::DOCUMENT_BYTES_MAX - (4 << 20));
     assert_eq!(Digests::decode(&bytes), Some(digests.clone()));
     let all = (0..9).fold(0, |all, number| all ^ (5_000 + number));
-    assert_eq!(digests.leaf(3, 5, HybridTime::ZERO), all);
+    assert_eq!(digests.leaf(Placement::new(3), 5, HybridTime::ZERO), all);
     // The first two pairs are in the same bucket.
-    assert_eq!(digests.leaf(3, 5, in_bucket(0).1), all);
-    assert_eq!(digests.leaf(3, 5, in_bucket(1).1), all ^ 5_000 ^ 5_001);
+    assert_eq!(digests.leaf(Placement::new(3), 5, in_bucket(0).1), all);
+    assert_eq!(digests.leaf(Placement::new(3), 5, in_bucket(1).1), all ^ 5_000 ^ 5_001);
     assert!(digests.collectible(5..6, in_bucket(0).1).next().is_none());
     assert!(digests.collectible(5..6, in_bucket(1).1).eq([(5, 2)]));
     fill(&mut digests, -1);
     assert_eq!(digests.bucket_count, 0);
-    assert_eq!(digests.leaf(3, 5, HybridTime::ZERO), 0);
+    assert_eq!(digests.leaf(Placement::new(3), 5, HybridTime::ZERO), 0);
     assert_eq!(digests.floor_step_ms(), 1 << BUCKET_MS_BITS);
 }
 
@@ -133,7 +142,7 @@ fn a_checkpoint_is_golden_and_a_cut_or_senseless_one_is_refused() {
     let mut digests = Digests::default();
     let buckets = vec![BucketDelta { end: HybridTime(3 << 36), digest: 0x0b, pairs: 2 }];
     let delta = Delta { permanent: 0x0a, buckets, live: 1, tombstones: 1, bytes: 7 };
-    digests.apply(&key, 3, &delta);
+    digests.apply(&key, Placement::new(3), &delta);
     let bytes = digests.encode();
     #[rustfmt::skip]
     let golden = [
@@ -192,7 +201,7 @@ proptest! {
         for (key, set) in &held {
             folded[leaf_of(key.token())] ^= item_digest(key, set, floor);
         }
-        prop_assert_eq!(digests.leaves(3, 0..LEAVES, floor), folded);
+        prop_assert_eq!(digests.leaves(Placement::new(3), 0..LEAVES, floor), folded);
         prop_assert_eq!(Digests::decode(&digests.encode()), Some(digests));
     }
 }

@@ -5,7 +5,7 @@
 //! each key, in order with all other mutations.
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, VnodeIndex};
 
 use super::{Distrust, Writer};
 use crate::codec;
@@ -22,8 +22,8 @@ const BYTES_MAX: usize = 1 << 20;
 /// Keys to be garbage-collected.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Collectible {
-    /// The keys, ascending, each with its table's replication factor.
-    pub keys: Vec<(StoredKey, u8)>,
+    /// The keys, ascending, each with its table's placement.
+    pub keys: Vec<(StoredKey, Placement)>,
     /// Where the next step continues; `None` at the end of the virtual node.
     pub next: Option<Bytes>,
     /// Damage hides keys. Some of them may have to be collected once the damage is repaired.
@@ -108,10 +108,10 @@ impl Writer {
             }
             step.entries += 1;
             step.bytes += sealed.len();
-            if let Some((key, replication, count)) = step.collectible(key, &sealed) {
+            if let Some((key, placement, count)) = step.collectible(key, &sealed) {
                 assert_eq!(leaf_of(key.token()), leaf, "a leaf is one range of keys");
                 left = left.saturating_sub(count);
-                step.found.keys.push((key, replication));
+                step.found.keys.push((key, placement));
             }
             true
         });
@@ -134,14 +134,14 @@ impl Step {
             || self.bytes >= BYTES_MAX
     }
 
-    /// The key, its replication factor and the number of its pairs to collect; `None` if there are none, or if the key
+    /// The key, its placement and the number of its pairs to collect; `None` if there are none, or if the key
     /// is incomplete.
-    fn collectible(&self, key: Bytes, sealed: &Bytes) -> Option<(StoredKey, u8, u64)> {
+    fn collectible(&self, key: Bytes, sealed: &Bytes) -> Option<(StoredKey, Placement, u64)> {
         let key = StoredKey::from_bytes(key).ok().filter(|key| !key.is_out_of_line())?;
         let Stored { standing, set } = Stored::open(key.bytes(), sealed).ok()?;
-        let is_distrusted = self.distrust.is_some_and(|it| it.concerns(standing.replication));
+        let is_distrusted = self.distrust.is_some_and(|it| it.concerns(standing.placement));
         let set = codec::decode(&set).ok().filter(|_| !standing.incomplete && !is_distrusted)?;
         let count = set.count_collectible(self.floor);
-        (count > 0).then_some((key, standing.replication, count))
+        (count > 0).then_some((key, standing.placement, count))
     }
 }

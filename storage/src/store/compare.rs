@@ -5,7 +5,7 @@
 //! limited size and needs no state of earlier steps, so a peer may stop at any point.
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, VnodeIndex};
 
 use super::reader::READ_ATTEMPTS_MAX;
 use super::scan::after_damage;
@@ -21,14 +21,14 @@ use crate::version::OutOfLineValue;
 /// Maximum number of entries that a step reads.
 const ENTRIES_MAX: usize = 16_384;
 
-/// The root of a virtual node's Merkle tree, for one replication factor.
+/// The root of a virtual node's Merkle tree, for one placement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Root {
     /// The floor under which the tree was computed: it leaves out what may be garbage-collected there.
     pub floor: HybridTime,
     /// The hash of the root.
     pub hash: TreeHash,
-    /// Whether the virtual node is trusted for tables with this replication factor.
+    /// Whether the virtual node is trusted for tables with this placement.
     pub is_trusted: bool,
 }
 
@@ -42,13 +42,13 @@ pub struct RootsCompared {
     pub distrusted: Vec<u32>,
 }
 
-/// A range of a virtual node's keys, of the tables of one replication factor, under a floor.
+/// A range of a virtual node's keys, of the tables of one placement, under a floor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Range {
     /// The virtual node.
     pub vnode: VnodeIndex,
-    /// The replication factor.
-    pub replication: u8,
+    /// Only tables with this placement belong to the range.
+    pub placement: Placement,
     /// Pairs that may be garbage-collected under this floor are ignored.
     pub floor: HybridTime,
     /// The first key's bytes (included).
@@ -68,7 +68,7 @@ pub struct Survey {
     pub unknown: Unknown,
     /// The floor of the virtual node on this replica.
     pub floor: HybridTime,
-    /// Whether the virtual node is trusted for tables with this replication factor.
+    /// Whether the virtual node is trusted for tables with this placement.
     pub is_trusted: bool,
 }
 
@@ -105,18 +105,18 @@ pub struct Reconciliation {
     pub unknown: Unknown,
     /// The floor of the virtual node on this replica.
     pub floor: HybridTime,
-    /// Whether the virtual node is trusted for tables with this replication factor.
+    /// Whether the virtual node is trusted for tables with this placement.
     pub is_trusted: bool,
 }
 
 impl Writer {
     /// The roots of some virtual nodes, in the same order, each under its own floor. An unknown virtual node has the
     /// root of an empty one.
-    pub fn roots(&mut self, replication: u8, vnodes: &[VnodeIndex]) -> Vec<Root> {
+    pub fn roots(&mut self, placement: Placement, vnodes: &[VnodeIndex]) -> Vec<Root> {
         let root = |vnode: &VnodeIndex| {
             let floor = self.vnodes.floor(*vnode);
-            let is_trusted = !self.vnodes.is_distrusted(*vnode, Some(replication));
-            Root { floor, hash: self.root(replication, *vnode, floor), is_trusted }
+            let is_trusted = !self.vnodes.is_distrusted(*vnode, Some(placement));
+            Root { floor, hash: self.root(placement, *vnode, floor), is_trusted }
         };
         vnodes.iter().map(root).collect()
     }
@@ -124,7 +124,7 @@ impl Writer {
     /// Compares the roots of some virtual nodes with those of a peer.
     pub fn compare_roots(
         &mut self,
-        replication: u8,
+        placement: Placement,
         vnodes: &[VnodeIndex],
         theirs: &[Root],
     ) -> RootsCompared {
@@ -137,11 +137,11 @@ impl Writer {
             // does not serve any more. A peer that is being refilled must not miss it, so the roots count as different.
             if floor > theirs.floor
                 || self.batch.accepting.contains(vnode)
-                || self.root(replication, *vnode, floor) != theirs.hash
+                || self.root(placement, *vnode, floor) != theirs.hash
             {
                 compared.differ.push((at, floor));
             }
-            if self.vnodes.is_distrusted(*vnode, Some(replication)) {
+            if self.vnodes.is_distrusted(*vnode, Some(placement)) {
                 compared.distrusted.push(at);
             }
         }
@@ -152,18 +152,18 @@ impl Writer {
     /// exist.
     pub fn nodes(
         &mut self,
-        replication: u8,
+        placement: Placement,
         vnode: VnodeIndex,
         floor: HybridTime,
         depth: u8,
         indices: &[u32],
     ) -> Option<Vec<TreeHash>> {
-        let of = (replication, vnode);
+        let of = (placement, vnode);
         self.trees.hashes(&self.digests, self.options.vnodes, of, floor, depth, indices)
     }
 
-    fn root(&mut self, replication: u8, vnode: VnodeIndex, floor: HybridTime) -> TreeHash {
-        self.nodes(replication, vnode, floor, 0, &[0]).map_or(0, |hashes| hashes[0])
+    fn root(&mut self, placement: Placement, vnode: VnodeIndex, floor: HybridTime) -> TreeHash {
+        self.nodes(placement, vnode, floor, 0, &[0]).map_or(0, |hashes| hashes[0])
     }
 }
 
@@ -176,7 +176,7 @@ impl Reader {
     fn survey_with(&self, range: &Range, items_max: usize, trust: &Trust) -> Survey {
         let mut survey = Survey {
             floor: self.floor(range.vnode),
-            is_trusted: trust.covers_vnode(range.vnode, range.replication),
+            is_trusted: trust.covers_vnode(range.vnode, range.placement),
             ..Survey::default()
         };
         let (until, hides_keys) = self.visit_keys(range, |entry| {
@@ -258,7 +258,7 @@ impl Reader {
         let mut unmatched: Vec<u32> = unmatched.map(|((_, position), _)| *position).collect();
         unmatched.sort_unstable();
         let (rows, cut_at) = self.whole_rows(rows, bytes_max, &mut unknown);
-        let is_trusted = trust.covers_vnode(range.vnode, range.replication);
+        let is_trusted = trust.covers_vnode(range.vnode, range.placement);
         Reconciliation { rows, unmatched, until: cut_at.or(until), unknown, floor, is_trusted }
     }
 
@@ -303,7 +303,7 @@ impl Reader {
         (keys_read, rows)
     }
 
-    /// Calls `visit` for each key of the range whose table has the range's replication factor, until it returns
+    /// Calls `visit` for each key of the range whose table has the range's placement, until it returns
     /// `false`. Returns where to continue, and whether damage hides keys.
     fn visit_keys(
         &self,
@@ -388,7 +388,7 @@ struct HeldItem {
 }
 
 impl Entry {
-    /// Opens an entry of the tables; `None` if it is no key, or belongs to a table with another replication factor.
+    /// Opens an entry of the tables; `None` if it is no key, or belongs to a table with another placement.
     fn open(bytes: Bytes, sealed: &Bytes, range: &Range) -> Option<Self> {
         let key = StoredKey::from_bytes(bytes).ok().filter(|key| !key.is_out_of_line())?;
         let opened = Stored::open(key.bytes(), sealed).ok();
@@ -399,7 +399,7 @@ impl Entry {
         let Some((Stored { standing, set: encoded }, set)) = opened else {
             return Some(Self { key, held: None });
         };
-        if standing.replication != range.replication {
+        if standing.placement != range.placement {
             return None;
         }
         let mark = if standing.incomplete { mark_digest(&key) } else { 0 };

@@ -1,18 +1,20 @@
 //! Which tables of a virtual node are distrusted.
 //!
-//! Tables with the same replication factor have the same replicas, and are refilled together. So after a loss, a
-//! virtual node is trusted again for one replication factor at a time. Tables with N = 1 can never be refilled, because
+//! Tables with the same placement have the same replicas, and are refilled together. So after a loss, a
+//! virtual node is trusted again for one placement at a time. Tables with N = 1 can never be refilled, because
 //! no other replica has their data; they do not delay the others.
 
-/// Maximum number of replication factors in a [`ReplicationSet`]. A replica stays distrusted for all tables
-/// of a virtual node while more than these remain.
-const REPLICATIONS_MAX: usize = 4;
+use quoit_ring::Placement;
 
-/// A set of at most four replication factors.
+/// Maximum number of placements in a [`PlacementSet`]. A replica stays distrusted for all tables
+/// of a virtual node while more than these remain.
+const PLACEMENTS_MAX: usize = 4;
+
+/// A set of at most four placements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ReplicationSet {
+pub struct PlacementSet {
     /// Ascending, followed by zeros.
-    members: [u8; REPLICATIONS_MAX],
+    members: [u8; PLACEMENTS_MAX],
 }
 
 /// Which tables of a virtual node are distrusted.
@@ -20,20 +22,21 @@ pub struct ReplicationSet {
 pub enum Distrust {
     /// All of them.
     All,
-    /// Those with one of these replication factors.
-    Of(ReplicationSet),
+    /// Those with one of these placements.
+    Of(PlacementSet),
 }
 
-impl ReplicationSet {
-    /// No replication factor.
-    pub const EMPTY: Self = Self { members: [0; REPLICATIONS_MAX] };
+impl PlacementSet {
+    /// No placement.
+    pub const EMPTY: Self = Self { members: [0; PLACEMENTS_MAX] };
 
-    /// The set of some replication factors, in any order; `None` if there are too many.
-    pub fn of(replications: impl IntoIterator<Item = u8>) -> Option<Self> {
-        let mut found: Vec<u8> = replications.into_iter().filter(|n| *n > 0).collect();
+    /// The set of some placements, in any order; `None` if there are too many.
+    pub fn of(placements: impl IntoIterator<Item = Placement>) -> Option<Self> {
+        let found = placements.into_iter().filter(|it| *it != Placement::NONE);
+        let mut found: Vec<u8> = found.map(Placement::to_byte).collect();
         found.sort_unstable();
         found.dedup();
-        let mut members = [0; REPLICATIONS_MAX];
+        let mut members = [0; PLACEMENTS_MAX];
         members.get_mut(..found.len())?.copy_from_slice(&found);
         Some(Self { members })
     }
@@ -43,34 +46,34 @@ impl ReplicationSet {
         self == Self::EMPTY
     }
 
-    /// Whether a replication factor is in the set.
-    pub fn contains(self, replication: u8) -> bool {
-        replication > 0 && self.members.contains(&replication)
+    /// Whether a placement is in the set.
+    pub fn contains(self, placement: Placement) -> bool {
+        placement != Placement::NONE && self.members.contains(&placement.to_byte())
     }
 
-    /// The replication factors that are in both sets.
+    /// The placements that are in both sets.
     pub(super) fn and(self, other: Self) -> Self {
-        let both = self.members.into_iter().filter(|n| other.contains(*n));
+        let both = self.members.into_iter().map(Placement::new).filter(|it| other.contains(*it));
         Self::of(both).expect("an intersection is no larger than the sets")
     }
 
     /// Encodes the set for records and checkpoints.
-    pub(super) fn to_bytes(self) -> [u8; REPLICATIONS_MAX] {
+    pub(super) fn to_bytes(self) -> [u8; PLACEMENTS_MAX] {
         self.members
     }
 
-    /// Decodes the result of [`ReplicationSet::to_bytes`]; `None` for any other bytes.
-    pub(super) fn from_bytes(bytes: [u8; REPLICATIONS_MAX]) -> Option<Self> {
-        Self::of(bytes).filter(|set| set.members == bytes)
+    /// Decodes the result of [`PlacementSet::to_bytes`]; `None` for any other bytes.
+    pub(super) fn from_bytes(bytes: [u8; PLACEMENTS_MAX]) -> Option<Self> {
+        Self::of(bytes.map(Placement::new)).filter(|set| set.members == bytes)
     }
 }
 
 impl Distrust {
-    /// Whether tables with this replication factor are distrusted.
-    pub fn concerns(self, replication: u8) -> bool {
+    /// Whether tables with this placement are distrusted.
+    pub fn concerns(self, placement: Placement) -> bool {
         match self {
             Self::All => true,
-            Self::Of(replications) => replications.contains(replication),
+            Self::Of(placements) => placements.contains(placement),
         }
     }
 }
@@ -80,26 +83,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_of_replication_factors_has_only_one_encoding() {
-        let set = ReplicationSet::of([5, 1, 5, 0]).expect("two");
+    fn a_set_of_placements_has_only_one_encoding() {
+        let set = PlacementSet::of([5, 1, 5, 0].map(Placement::new)).expect("two");
         assert_eq!(set.to_bytes(), [1, 5, 0, 0]);
-        assert_eq!(ReplicationSet::from_bytes([1, 5, 0, 0]), Some(set));
+        assert_eq!(PlacementSet::from_bytes([1, 5, 0, 0]), Some(set));
         for other in [[5, 1, 0, 0], [1, 1, 5, 0], [0, 1, 5, 0], [1, 0, 5, 0]] {
-            assert_eq!(ReplicationSet::from_bytes(other), None, "{other:?}");
+            assert_eq!(PlacementSet::from_bytes(other), None, "{other:?}");
         }
-        assert_eq!(ReplicationSet::from_bytes([0; 4]), Some(ReplicationSet::EMPTY));
-        assert_eq!(ReplicationSet::of(1..=5), None);
+        assert_eq!(PlacementSet::from_bytes([0; 4]), Some(PlacementSet::EMPTY));
+        assert_eq!(PlacementSet::of((1..=5).map(Placement::new)), None);
     }
 
     #[test]
     fn a_distrust_of_some_tables_leaves_the_others_alone() {
-        let some = ReplicationSet::of([1, 3]).expect("two");
-        assert!(some.contains(3) && !some.contains(2) && !some.contains(0));
-        assert_eq!(
-            some.and(ReplicationSet::of([3, 4]).expect("two")),
-            ReplicationSet::of([3]).unwrap()
+        let some = PlacementSet::of([1, 3].map(Placement::new)).expect("two");
+        assert!(
+            some.contains(Placement::new(3))
+                && !some.contains(Placement::new(2))
+                && !some.contains(Placement::NONE)
         );
-        assert!(Distrust::Of(some).concerns(1) && !Distrust::Of(some).concerns(2));
-        assert!(Distrust::All.concerns(2));
+        assert_eq!(
+            some.and(PlacementSet::of([3, 4].map(Placement::new)).expect("two")),
+            PlacementSet::of([3].map(Placement::new)).unwrap()
+        );
+        assert!(
+            Distrust::Of(some).concerns(Placement::new(1))
+                && !Distrust::Of(some).concerns(Placement::new(2))
+        );
+        assert!(Distrust::All.concerns(Placement::new(2)));
     }
 }

@@ -17,8 +17,8 @@ use crate::version::{Dot, OutOfLineValue, SiblingSet};
 impl Writer {
     /// Stores values for a set that comes later. Values that are stored already are not written again.
     pub(super) fn keep_values(&mut self, mutation: Mutation) -> MutationOutcome {
-        let Mutation { key, replication, values, .. } = mutation;
-        let Ok(held) = self.held(&key, replication) else {
+        let Mutation { key, placement, values, .. } = mutation;
+        let Ok(held) = self.held(&key, placement) else {
             return MutationOutcome::Refused(UNREADABLE);
         };
         for OutOfLineValue { dot, bytes } in values {
@@ -29,7 +29,7 @@ impl Writer {
             }
             let is_there = self.value(&at).is_ok_and(|value| value.as_ref() == Some(&bytes));
             if !is_there && held.may_need(dot) {
-                self.put_value(at, replication, Some(bytes));
+                self.put_value(at, placement, Some(bytes));
             }
         }
         MutationOutcome::Merged(held.encoded.clone())
@@ -37,12 +37,12 @@ impl Writer {
 
     /// Removes a value that the scrub found to be a stray, if it still is one.
     pub(super) fn drop_value(&mut self, mutation: &Mutation, dot: Dot) -> MutationOutcome {
-        let Mutation { key, replication, .. } = mutation;
-        let Ok(held) = self.held(key, *replication) else {
+        let Mutation { key, placement, .. } = mutation;
+        let Ok(held) = self.held(key, *placement) else {
             return MutationOutcome::Refused(UNREADABLE);
         };
         if held.is_stray(dot, self.pending_vnodes().floor_of(key.token())) {
-            self.put_value(key.value_key(dot), *replication, None);
+            self.put_value(key.value_key(dot), *placement, None);
         }
         MutationOutcome::Merged(held.encoded.clone())
     }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Token, VnodeIndex};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, Token, VnodeIndex};
 
 use super::flushed::{Flushed, FlushedError};
 use super::stand_in_data::StandInData;
@@ -81,16 +81,16 @@ impl Frozen {
         Ok(Self { engine, vnodes: Flushed::decode(flushed)?.vnodes })
     }
 
-    /// Whether the node trusted its data of a virtual node, in tables with this replication factor.
-    pub fn is_trusted(&self, vnode: VnodeIndex, replication: u8) -> bool {
-        !self.vnodes.is_distrusted(vnode, Some(replication))
+    /// Whether the node trusted its data of a virtual node, in tables with this placement.
+    pub fn is_trusted(&self, vnode: VnodeIndex, placement: Placement) -> bool {
+        !self.vnodes.is_distrusted(vnode, Some(placement))
     }
 
-    /// What the node knew about a key without a row, if it was a primary of the key. `replication` is that of the key's
+    /// What the node knew about a key without a row, if it was a primary of the key. `placement` is that of the key's
     /// table.
-    pub fn absent(&self, token: Token, replication: u8) -> Known {
+    pub fn absent(&self, token: Token, placement: Placement) -> Known {
         let vnode = self.vnodes.vnode_of(token);
-        let is_trusted = self.is_trusted(vnode, replication);
+        let is_trusted = self.is_trusted(vnode, placement);
         let until = if is_trusted { self.vnodes.floor(vnode) } else { HybridTime::ZERO };
         Known { set: SiblingSet::default(), until }
     }
@@ -177,7 +177,7 @@ impl Frozen {
         let opened = Stored::open(key.bytes(), sealed).ok();
         let opened = opened.and_then(|it| Some((it.standing, codec::decode(&it.set).ok()?)));
         let Some((standing, set)) = opened else { return damaged_row(key, true) };
-        let trusted_from = self.vnodes.trusted_from(&key, Some(standing.replication));
+        let trusted_from = self.vnodes.trusted_from(&key, Some(standing.placement));
         let is_complete = !standing.incomplete && standing.era >= trusted_from;
         let until = if is_complete { self.vnodes.floor_of(key.token()) } else { HybridTime::ZERO };
         let known = Known { set, until };

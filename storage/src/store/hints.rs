@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, NodeId};
+use quoit_ring::{HybridTime, NodeId, Placement};
 
 use super::{Reader, Writer};
 use crate::engine::Pressure;
@@ -101,7 +101,7 @@ impl Writer {
             return Err(self.halt_reason());
         }
         for hint in added {
-            self.put_value(hint.at(), 0, Some(Bytes::from_static(FORMAT)));
+            self.put_value(hint.at(), Placement::NONE, Some(Bytes::from_static(FORMAT)));
         }
         for hint in removed {
             // Remove the data first: a crash may cut off the batch between the two. A hint without data does no harm,
@@ -109,7 +109,7 @@ impl Writer {
             if hint.kind == HintKind::StandIn {
                 self.forget_stand_in(&hint.key, hint.target);
             }
-            self.put_value(hint.at(), 0, None);
+            self.put_value(hint.at(), Placement::NONE, None);
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use quoit_ring::{VnodeCount, VnodeIndex};
 
-use super::distrust::{Distrust, ReplicationSet};
+use super::distrust::{Distrust, PlacementSet};
 use super::vnodes::token_of;
 use super::{Reader, Writer, lock};
 use crate::digest::leaf_of;
@@ -53,8 +53,8 @@ impl Writer {
             let is_hit = hit.contains(&vnode);
             if !is_hit {
                 match before.distrust(vnode) {
-                    None => self.trust_except(vnode, ReplicationSet::EMPTY),
-                    Some(Distrust::Of(replications)) => self.trust_except(vnode, replications),
+                    None => self.trust_except(vnode, PlacementSet::EMPTY),
+                    Some(Distrust::Of(placements)) => self.trust_except(vnode, placements),
                     Some(Distrust::All) => {}
                 }
             }

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quoit_ring::VnodeIndex;
+use quoit_ring::{Placement, VnodeIndex};
 
-/// The replication factor of tables that no other replica can refill.
-pub(super) const UNREPLICATED: u8 = 1;
+/// The placement of tables that no other replica can refill.
+pub(super) const UNREPLICATED: Placement = Placement::new(1);
 
 /// Maximum size of all encoded ranges together, because every checkpoint contains them. A virtual node whose ranges
 /// do not fit is distrusted as a whole.

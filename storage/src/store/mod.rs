@@ -84,7 +84,7 @@ use vnodes::Vnodes;
 
 pub use collect::Collectible;
 pub use compare::{Range, Reconciliation, Root, RootsCompared, Row, Survey, Unknown};
-pub use distrust::{Distrust, ReplicationSet};
+pub use distrust::{Distrust, PlacementSet};
 pub use flushed::FlushedError;
 pub use frozen::{Frozen, FrozenRow, Known, Stream};
 pub use hints::{CountedHints, Hint, HintFigures, Hints};

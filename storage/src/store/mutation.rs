@@ -1,7 +1,7 @@
 //! The requests that change a key, and their results.
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, HybridTime};
+use quoit_ring::{ConflictPolicy, HybridTime, Placement};
 
 use crate::layout::StoredKey;
 use crate::version::{Dot, OutOfLineValue, SiblingSet, Version, VersionVector};
@@ -15,7 +15,7 @@ pub struct Mutation {
     /// The key.
     pub key: StoredKey,
     /// N of the key's table: selects the digests that count the key. A table never changes its N.
-    pub replication: u8,
+    pub placement: Placement,
     /// The conflict policy of the key's table.
     pub policy: ConflictPolicy,
     /// What to do.

@@ -102,8 +102,8 @@ pub fn open(
         stand_in_bytes: 0,
         fallback_actors: BTreeMap::new(),
     };
-    for (key, replication) in found.incomplete {
-        writer.mark_incomplete(key, replication)?;
+    for (key, placement) in found.incomplete {
+        writer.mark_incomplete(key, placement)?;
     }
     writer.count_stand_ins();
     writer.commit()?;

@@ -11,7 +11,7 @@ mod prefetching;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, HybridTime};
+use quoit_ring::{ConflictPolicy, HybridTime, Placement};
 
 use super::heads::Head;
 use super::held::Held;
@@ -69,7 +69,7 @@ impl Writer {
         if let Some(outcome) = self.prepare_by_head(&mutation) {
             return outcome;
         }
-        let Ok(held) = self.held(&mutation.key, mutation.replication) else {
+        let Ok(held) = self.held(&mutation.key, mutation.placement) else {
             return MutationOutcome::Refused(UNREADABLE);
         };
         match self.new_state(&mutation, &held) {
@@ -100,7 +100,7 @@ impl Writer {
             | Change::KeepValues
             | Change::DropValue(_) => return None,
         }
-        let held = self.held_by_head(&mutation.key, mutation.replication, |head| head.is_whole)?;
+        let held = self.held_by_head(&mutation.key, mutation.placement, |head| head.is_whole)?;
         match self.new_state(mutation, &held) {
             // A pair that stays would have to be written again, with a value that is not in memory. So the head is
             // enough only if the new set replaces every pair that the key holds.
@@ -122,7 +122,7 @@ impl Writer {
 
     /// Computes the key's state after a mutation, or the reason why the mutation is rejected.
     fn new_state(&mut self, mutation: &Mutation, held: &Held) -> Result<NewState, MutationOutcome> {
-        let Mutation { key, replication, policy, change, values } = mutation;
+        let Mutation { key, placement, policy, change, values } = mutation;
         let floor = self.pending_vnodes().floor_of(key.token());
         match change {
             // A new dot claims all earlier dots of its actor, and garbage collection claims all dots up to the floor.
@@ -141,7 +141,7 @@ impl Writer {
                 if *policy == ConflictPolicy::Register {
                     self.sync_next();
                 }
-                let trusted_from = self.pending_vnodes().trusted_from(key, Some(*replication));
+                let trusted_from = self.pending_vnodes().trusted_from(key, Some(*placement));
                 let incoming = Incoming {
                     set,
                     policy: *policy,
@@ -164,12 +164,12 @@ impl Writer {
 
     /// Adds the new set to the batch unless nothing changed, and decides whether this replica counts for the request.
     fn stage(&mut self, mutation: &Mutation, held: &Held, new_state: NewState) -> MutationOutcome {
-        let Mutation { key, replication, policy, .. } = mutation;
+        let Mutation { key, placement, policy, .. } = mutation;
         // A replica with a complete key counts. With an incomplete key:
         // - In a `latest` table it does not count, because it cannot tell whether the new dot is the greatest.
         // - In a `siblings` table it counts, because it stores the new pair beside the others. But a replica that
         //   distrusts the whole virtual node never counts there.
-        let is_distrusted = held.era < self.pending_vnodes().trusted_from(key, Some(*replication));
+        let is_distrusted = held.era < self.pending_vnodes().trusted_from(key, Some(*placement));
         let may_count = !policy.keeps_one() && !is_distrusted;
         let counts = may_count || !held.is_incomplete || new_state.completes;
         let encoded = self.put_if_changed(mutation, held, new_state);
@@ -178,7 +178,7 @@ impl Writer {
 
     /// Adds the new set to the batch unless nothing changed. Returns the encoded set.
     fn put_if_changed(&mut self, mutation: &Mutation, held: &Held, new_state: NewState) -> Bytes {
-        let Mutation { key, replication, .. } = mutation;
+        let Mutation { key, placement, .. } = mutation;
         let floor = self.pending_vnodes().floor_of(key.token());
         let marked = new_state.is_marked.then(|| Held {
             is_marked: true,
@@ -194,7 +194,7 @@ impl Writer {
             || !held.seen(floor).covers(new_state.set.vector())
             || !new_state.new_values.is_empty();
         if changes {
-            self.put(key.clone(), *replication, marked.as_ref().unwrap_or(held), new_state)
+            self.put(key.clone(), *placement, marked.as_ref().unwrap_or(held), new_state)
         } else {
             held.encoded.clone()
         }
@@ -286,7 +286,7 @@ impl Writer {
         version: Version,
         floor: HybridTime,
     ) -> Result<SiblingSet, MutationOutcome> {
-        let Mutation { key, policy, replication, .. } = mutation;
+        let Mutation { key, policy, placement, .. } = mutation;
         let policy = *policy;
         if !version.is_intact(key.token()) {
             return Err(MutationOutcome::Corrupt);
@@ -305,7 +305,7 @@ impl Writer {
         let written = held.set.write(policy, context, version);
         let set = written.map_err(|Older(time)| MutationOutcome::Older(time))?;
         let set = set.without_collectible(floor).packed(floor);
-        let set = self.check_limits(held, set, *replication)?;
+        let set = self.check_limits(held, set, *placement)?;
         if claims {
             self.batch.actors.insert(actor);
         }
@@ -322,10 +322,10 @@ impl Writer {
     ///
     /// # Errors
     /// The tables cannot be read now. This says nothing about the key.
-    pub(super) fn held(&self, key: &StoredKey, replication: u8) -> Result<Held, EngineError> {
+    pub(super) fn held(&self, key: &StoredKey, placement: Placement) -> Result<Held, EngineError> {
         match self.batch.overlay.get(key) {
-            Some(held) => Ok(self.with_trust(key, replication, held.clone())),
-            None => self.held_in_tables(key, replication),
+            Some(held) => Ok(self.with_trust(key, placement, held.clone())),
+            None => self.held_in_tables(key, placement),
         }
     }
 
@@ -333,18 +333,18 @@ impl Writer {
     pub(super) fn held_in_tables(
         &self,
         key: &StoredKey,
-        replication: u8,
+        placement: Placement,
     ) -> Result<Held, EngineError> {
         let vnodes = self.pending_vnodes();
         let held = match self.engine.get(key.bytes()) {
-            Ok(None) => Held::nothing(false, vnodes.absent_era(key, replication)),
+            Ok(None) => Held::nothing(false, vnodes.absent_era(key, placement)),
             Ok(Some(sealed)) => {
                 Held::open(key, &sealed).unwrap_or_else(|| Held::damaged(vnodes.era()))
             }
             Err(EngineError::Damaged(_)) => Held::damaged(vnodes.era()),
             Err(error @ EngineError::Io(_)) => return Err(error),
         };
-        Ok(self.with_trust(key, replication, held))
+        Ok(self.with_trust(key, placement, held))
     }
 
     /// The state of a key without its values, from the cache of heads. `None` if no head is there that `is_enough`, or if
@@ -352,7 +352,7 @@ impl Writer {
     pub(super) fn held_by_head(
         &self,
         key: &StoredKey,
-        replication: u8,
+        placement: Placement,
         is_enough: impl Fn(&Head) -> bool,
     ) -> Option<Held> {
         // The cache has the last commit. A key that this batch has changed is newer in the overlay.
@@ -360,13 +360,13 @@ impl Writer {
             return None;
         }
         let head = self.heads.get(key).filter(|head| is_enough(head))?;
-        let held = self.with_trust(key, replication, Held::of_head(head));
+        let held = self.with_trust(key, placement, Held::of_head(head));
         (!held.is_incomplete).then_some(held)
     }
 
     /// Computes anew whether a key is incomplete: this batch may have changed the trust in its virtual node.
-    fn with_trust(&self, key: &StoredKey, replication: u8, held: Held) -> Held {
-        let trusted_from = self.pending_vnodes().trusted_from(key, Some(replication));
+    fn with_trust(&self, key: &StoredKey, placement: Placement, held: Held) -> Held {
+        let trusted_from = self.pending_vnodes().trusted_from(key, Some(placement));
         Held { is_incomplete: held.is_marked || held.era < trusted_from, ..held }
     }
 
@@ -376,7 +376,7 @@ impl Writer {
         &self,
         before: &Held,
         after: SiblingSet,
-        replication: u8,
+        placement: Placement,
     ) -> Result<SiblingSet, MutationOutcome> {
         let (count, before_count) = (after.versions().len(), before.set.versions().len());
         if count > self.options.siblings_max && count > before_count {
@@ -387,7 +387,8 @@ impl Writer {
         }
         let set_bytes = codec::encoded_bytes(&after);
         let coordinators = match self.shared.coordinators_max.load(Ordering::Relaxed) {
-            0 => usize::from(replication.max(1)),
+            // No driver has counted yet. Numbers for each datacenter are unknown here.
+            0 => placement.replicas().map_or(1, |replicas| usize::from(replicas.max(1))),
             count => count,
         };
         if set_bytes > MESSAGE_SET_BYTES_MAX / coordinators
@@ -406,7 +407,7 @@ impl Writer {
     pub(super) fn put(
         &mut self,
         key: StoredKey,
-        replication: u8,
+        placement: Placement,
         before: &Held,
         new_state: NewState,
     ) -> Bytes {
@@ -419,7 +420,7 @@ impl Writer {
         // Order matters if a crash cuts off the end of the batch: new values come before the set that refers to them,
         // and removals of old values after the set that no longer does. So no set on the disk lacks a value.
         for OutOfLineValue { dot, bytes } in new_values {
-            self.put_value(key.value_key(dot), replication, Some(bytes));
+            self.put_value(key.value_key(dot), placement, Some(bytes));
         }
         let is_marked = before.is_marked && !completes;
         let mut delta = digest::delta(&key, &before.set, &set);
@@ -434,21 +435,20 @@ impl Writer {
         // and its virtual node is distrusted: absent keys are unknown there.
         let is_gone = set.is_empty()
             && !is_marked
-            && (!completes
-                || self.pending_vnodes().trusted_from(&key, Some(replication)) == Era(0));
-        let standing = Standing { incomplete: is_marked, replication, era };
+            && (!completes || self.pending_vnodes().trusted_from(&key, Some(placement)) == Era(0));
+        let standing = Standing { incomplete: is_marked, placement, era };
         let record = KeyRecord::new(&key, &change, standing, &set, is_gone, &mut self.record_block);
         let encoded = record.set();
         self.batch.entries.push(BatchEntry {
             key: key.clone(),
             value: record.sealed(),
             record: record.bytes,
-            digest_change: Some((replication, change)),
+            digest_change: Some((placement, change)),
         });
         // In a head all values look out-of-line, but a key with real out-of-line values has no head.
         let old_values = before.set.out_of_line().filter(|_| !before.is_head);
         for version in old_values.filter(|version| !set.holds(version.dot)) {
-            self.put_value(key.value_key(version.dot), replication, None);
+            self.put_value(key.value_key(version.dot), placement, None);
         }
         let held = Held {
             set,
@@ -467,8 +467,8 @@ impl Writer {
 
     /// Adds an entry to the batch that is no key's set: an out-of-line value, a hint, or data that is kept for another
     /// node. `None` removes it.
-    pub(super) fn put_value(&mut self, at: StoredKey, replication: u8, value: Option<Bytes>) {
-        let record = value_record(&at, replication, value.as_ref());
+    pub(super) fn put_value(&mut self, at: StoredKey, placement: Placement, value: Option<Bytes>) {
+        let record = value_record(&at, placement, value.as_ref());
         // The tables get a slice of the record, so the value is in memory once.
         let value = value.map(|value| record.slice(record.len() - value.len()..));
         if at.is_out_of_line() && !at.is_for_others() {
@@ -481,12 +481,12 @@ impl Writer {
     pub(super) fn mark_incomplete(
         &mut self,
         key: StoredKey,
-        replication: u8,
+        placement: Placement,
     ) -> Result<(), EngineError> {
-        let held = Held { is_marked: true, is_incomplete: true, ..self.held(&key, replication)? };
+        let held = Held { is_marked: true, is_incomplete: true, ..self.held(&key, placement)? };
         // Written even if the key was absent: from now on it is unknown whether it exists.
         let new_state = NewState { completes: false, ..NewState::of(held.set.clone()) };
-        self.put(key, replication, &held, new_state);
+        self.put(key, placement, &held, new_state);
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, TableId, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, TableId, VnodeIndex};
 
 use super::access::Access;
 use super::distrust::Distrust;
@@ -84,8 +84,8 @@ pub struct Reader {
     pub(super) shared: Access<Shared>,
     /// The state by which reads are judged: that of `shared`, except in [`Reader::delayed`].
     pub(super) vnodes: Access<Published>,
-    /// See [`Reader::for_replication`].
-    pub(super) replication: Option<u8>,
+    /// See [`Reader::for_placement`].
+    pub(super) placement: Option<Placement>,
 }
 
 /// Figures for people and metrics.
@@ -117,18 +117,18 @@ pub struct StoreFigures {
 impl Reader {
     pub(super) fn new(engine: Arc<dyn Engine>, shared: Arc<Shared>) -> Self {
         let vnodes = Access(shared.vnodes.clone());
-        Self { engine: Access(engine), shared: Access(shared), vnodes, replication: None }
+        Self { engine: Access(engine), shared: Access(shared), vnodes, placement: None }
     }
 
-    /// Returns a reader for tables with one replication factor. It reports an absent key as absent if the virtual node
+    /// Returns a reader for tables with one placement. It reports an absent key as absent if the virtual node
     /// is trusted for these tables. Other readers do so only if it is trusted for all tables.
-    pub fn for_replication(&self, replication: u8) -> Self {
-        Self { replication: Some(replication), ..self.clone() }
+    pub fn for_placement(&self, placement: Placement) -> Self {
+        Self { placement: Some(placement), ..self.clone() }
     }
 
     /// Sets the greatest number of replicas that a key has in all datacenters together, if datacenters count separately.
     /// Each of them may coordinate writes. Before the first call, or with 0, a key has as many coordinators as its table's
-    /// replication factor says.
+    /// placement says.
     pub fn set_coordinators_max(&self, count: usize) {
         self.shared.coordinators_max.store(count, Ordering::Relaxed);
     }
@@ -152,7 +152,7 @@ impl Reader {
     fn find(&self, key: &StoredKey, trust: &Trust) -> Found {
         match self.engine.get(key.bytes()) {
             Ok(Some(sealed)) => open(key, &sealed, trust),
-            Ok(None) if trust.trusted_from(key, self.replication) > Era(0) => Found::Unreadable,
+            Ok(None) if trust.trusted_from(key, self.placement) > Era(0) => Found::Unreadable,
             Ok(None) => Found::Set(Bytes::new()),
             Err(_) if is_planted(PlantedBug::CorruptIsAbsent) => Found::Set(Bytes::new()),
             Err(error) => {
@@ -245,7 +245,7 @@ impl Reader {
         with_values: bool,
     ) -> Option<(Vec<PageRow>, bool)> {
         let (rows, more) = self.with_trust(|trust| {
-            if !trust.covers_range(from, to, self.replication) {
+            if !trust.covers_range(from, to, self.placement) {
                 return None;
             }
             let limits = (rows_max, bytes_max);
@@ -379,7 +379,7 @@ fn open(key: &StoredKey, sealed: &Bytes, trust: &Trust) -> Found {
     match Stored::open(key.bytes(), sealed) {
         Ok(Stored { standing, set })
             if !standing.incomplete
-                && standing.era >= trust.trusted_from(key, Some(standing.replication)) =>
+                && standing.era >= trust.trusted_from(key, Some(standing.placement)) =>
         {
             Found::Set(set)
         }

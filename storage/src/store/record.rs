@@ -3,13 +3,13 @@
 //! ```text
 //! record: u8 kind, then
 //!   2, lease:        u64 hybrid time
-//!   4, value:        u16 length | stored key | u8 N | u32 CRC-32C of everything before | the value
-//!   5, value's end:  u16 length | stored key | u8 N | u32 CRC-32C of everything before
+//!   4, value:        u16 length | stored key | u8 placement | u32 CRC-32C of everything before | the value
+//!   5, value's end:  u16 length | stored key | u8 placement | u32 CRC-32C of everything before
 //!   6, new era:      u32 era
 //!   7, trust:        u32 era | u32 virtual node
-//!                    | 4 bytes: replication factors that stay distrusted, ascending, then zeros
+//!                    | 4 bytes: placements that stay distrusted, ascending, then zeros
 //!   8, floor:        u32 virtual node | u64 floor | u32 zero
-//!   9, key's set:    u16 length | stored key | u8 N | u32 CRC-32C of everything before
+//!   9, key's set:    u16 length | stored key | u8 placement | u32 CRC-32C of everything before
 //!                    | u8 flags (1: over damage, 2: gone) | the change of the digests | envelope (see `stored`)
 //!   10, lost keys:   u32 era | u32 virtual node | ranges of keys (see `lost_keys`)
 //!   11, distrust:    u32 era | u32 number of virtual nodes, at least 1 | u64 zero
@@ -32,9 +32,9 @@
 mod check;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quoit_ring::{HybridTime, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, VnodeIndex};
 
-use super::distrust::ReplicationSet;
+use super::distrust::PlacementSet;
 use super::lost_keys::KeyRanges;
 use crate::codec;
 use crate::digest::{BUCKET_BYTES, BucketDelta, Delta};
@@ -74,7 +74,7 @@ pub(super) enum Record {
     /// The whole new set of a key.
     Key {
         key: StoredKey,
-        replication: u8,
+        placement: Placement,
         change: DigestChange,
         /// The envelope for the tables; `None` removes the key.
         sealed: Option<Bytes>,
@@ -85,8 +85,8 @@ pub(super) enum Record {
     Era(Era),
     /// A new era begins: these virtual nodes are distrusted, and the others stay as they are.
     Distrust(Era, Vec<VnodeIndex>),
-    /// In this era a virtual node is trusted again, except for tables with these replication factors.
-    Trust(Era, VnodeIndex, ReplicationSet),
+    /// In this era a virtual node is trusted again, except for tables with these placements.
+    Trust(Era, VnodeIndex, PlacementSet),
     /// In this era, tables with N = 1 are distrusted only for these keys of a virtual node.
     LostKeys(Era, VnodeIndex, KeyRanges),
     /// A virtual node's floor is raised.
@@ -109,7 +109,7 @@ pub(super) enum DamagedRecord {
     /// A record with a key: [`Record::Key`] or [`Record::Value`].
     Key {
         key: StoredKey,
-        replication: u8,
+        placement: Placement,
     },
     Lease,
     Trust,
@@ -149,7 +149,7 @@ impl KeyRecord {
         if out.capacity() < bytes {
             *out = BytesMut::with_capacity(BLOCK_BYTES);
         }
-        put_head(KIND_KEY, key, standing.replication, out);
+        put_head(KIND_KEY, key, standing.placement, out);
         out.put_u8(if *over_damage { OVER_DAMAGE } else { 0 } | if is_gone { GONE } else { 0 });
         put_delta(delta, out);
         assert_eq!(out.len(), envelope_at, "the record is laid out as it was counted");
@@ -203,23 +203,23 @@ fn take_delta(input: &mut Bytes) -> Option<Delta> {
 }
 
 /// Writes the beginning of a record that has a key.
-fn put_head(kind: u8, key: &[u8], replication: u8, out: &mut BytesMut) {
+fn put_head(kind: u8, key: &[u8], placement: Placement, out: &mut BytesMut) {
     out.put_u8(kind);
     out.put_u16_le(u16::try_from(key.len()).expect("keys are bounded by their layout"));
     out.put_slice(key);
-    out.put_u8(replication);
+    out.put_u8(placement.to_byte());
     out.put_u32_le(crc32c::crc32c(out));
 }
 
 /// Encodes the record of an entry that is no key's set, or (`None`) of its removal.
-pub(super) fn value_record(at: &StoredKey, replication: u8, value: Option<&Bytes>) -> Bytes {
+pub(super) fn value_record(at: &StoredKey, placement: Placement, value: Option<&Bytes>) -> Bytes {
     let mut out = BytesMut::with_capacity(16 + at.bytes().len() + value.map_or(0, Bytes::len));
     match value {
         Some(value) => {
-            put_head(KIND_VALUE, at.bytes(), replication, &mut out);
+            put_head(KIND_VALUE, at.bytes(), placement, &mut out);
             out.put_slice(value);
         }
-        None => put_head(KIND_VALUE_END, at.bytes(), replication, &mut out),
+        None => put_head(KIND_VALUE_END, at.bytes(), placement, &mut out),
     }
     out.freeze()
 }
@@ -256,7 +256,7 @@ pub(super) fn distrust_record(era: Era, vnodes: &[VnodeIndex]) -> Bytes {
 }
 
 /// Encodes the record of a virtual node that is trusted again.
-pub(super) fn trust_record(era: Era, vnode: VnodeIndex, except: ReplicationSet) -> Bytes {
+pub(super) fn trust_record(era: Era, vnode: VnodeIndex, except: PlacementSet) -> Bytes {
     let mut out = BytesMut::with_capacity(TRUST_BYTES);
     out.put_u8(KIND_TRUST);
     out.put_u32_le(era.0);
@@ -313,7 +313,7 @@ impl Record {
                 let era = Era(input.try_get_u32_le().ok()?);
                 let vnode = VnodeIndex(input.try_get_u32_le().ok()?);
                 let except = input.try_get_u32_le().ok()?.to_le_bytes();
-                let except = ReplicationSet::from_bytes(except).filter(|_| input.is_empty())?;
+                let except = PlacementSet::from_bytes(except).filter(|_| input.is_empty())?;
                 Some(Self::Trust(era, vnode, except))
             }
             KIND_LOST_KEYS => {
@@ -330,7 +330,7 @@ impl Record {
                 is_known.then_some(Self::Floor(vnode, floor))
             }
             KIND_KEY => {
-                let (key, replication, length) = record_key(payload)?;
+                let (key, placement, length) = record_key(payload)?;
                 let mut input = payload.slice(length..);
                 let flags = input.try_get_u8().ok()?;
                 if flags & !(OVER_DAMAGE | GONE) != 0 {
@@ -339,7 +339,7 @@ impl Record {
                 let delta = take_delta(&mut input)?;
                 let change = DigestChange { delta, over_damage: flags & OVER_DAMAGE != 0 };
                 let sealed = (flags & GONE == 0).then_some(input);
-                Some(Self::Key { key, replication, change, sealed })
+                Some(Self::Key { key, placement, change, sealed })
             }
             kind @ (KIND_VALUE | KIND_VALUE_END) => {
                 let (at, _, length) = record_key(payload).filter(|(at, ..)| at.is_out_of_line())?;
@@ -361,15 +361,15 @@ impl DamagedRecord {
             TRUST_BYTES => Self::Trust,
             FLOOR_BYTES => Self::Floor,
             _ => match record_key(payload) {
-                Some((key, replication, _)) => Self::Key { key, replication },
+                Some((key, placement, _)) => Self::Key { key, placement },
                 None => Self::Unknown,
             },
         }
     }
 }
 
-/// The key of a record that has one, the replication factor, and where their checksum ends.
-fn record_key(payload: &Bytes) -> Option<(StoredKey, u8, usize)> {
+/// The key of a record that has one, the placement, and where their checksum ends.
+fn record_key(payload: &Bytes) -> Option<(StoredKey, Placement, usize)> {
     let length = usize::from(u16::from_le_bytes([*payload.get(1)?, *payload.get(2)?]));
     let end = 3 + length + 1;
     let checksum = payload.get(end..end + 4)?;
@@ -377,7 +377,7 @@ fn record_key(payload: &Bytes) -> Option<(StoredKey, u8, usize)> {
         return None;
     }
     let key = StoredKey::from_bytes(payload.slice(3..end - 1)).ok()?;
-    Some((key, payload[end - 1], end + 4))
+    Some((key, Placement::new(payload[end - 1]), end + 4))
 }
 
 #[cfg(test)]

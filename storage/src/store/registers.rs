@@ -12,7 +12,7 @@
 //! ([`MutationOutcome::Blocked`]).
 
 use bytes::Bytes;
-use quoit_ring::HybridTime;
+use quoit_ring::{HybridTime, Placement};
 
 use super::held::Held;
 use super::mutation::UNREADABLE;
@@ -59,15 +59,15 @@ impl Writer {
     pub fn promise(
         &mut self,
         key: &StoredKey,
-        replication: u8,
+        placement: Placement,
         ballot: Dot,
         with_values: bool,
         learns: bool,
     ) -> Result<Promised, MutationOutcome> {
         self.check_serving()?;
         let held = match is_planted(PlantedBug::PromiseOverBatch) {
-            true => self.held_in_tables(key, replication).map_err(unreadable)?,
-            false => self.held_after_damage(key, replication)?,
+            true => self.held_in_tables(key, placement).map_err(unreadable)?,
+            false => self.held_after_damage(key, placement)?,
         };
         let floor = self.pending_vnodes().floor_of(key.token());
         let closed = floor.max(self.promises.found_lease());
@@ -112,11 +112,11 @@ impl Writer {
         reserved_until: Option<HybridTime>,
         learns: bool,
     ) -> MutationOutcome {
-        let Mutation { key, replication, change, values, .. } = mutation;
+        let Mutation { key, placement, change, values, .. } = mutation;
         let Change::Merge { set, .. } = change else {
             return MutationOutcome::Refused("only a state can be accepted");
         };
-        match self.accept_state(&key, replication, set, &values, reserved_until, learns) {
+        match self.accept_state(&key, placement, set, &values, reserved_until, learns) {
             Ok(encoded) => MutationOutcome::Merged(encoded),
             Err(outcome) => outcome,
         }
@@ -126,7 +126,7 @@ impl Writer {
     fn accept_state(
         &mut self,
         key: &StoredKey,
-        replication: u8,
+        placement: Placement,
         set: SiblingSet,
         values: &[OutOfLineValue],
         reserved_until: Option<HybridTime>,
@@ -138,9 +138,9 @@ impl Writer {
             _ => return Err(MutationOutcome::Corrupt),
         };
         // The new state replaces the old one, whose value and list are not needed.
-        let held = match self.held_by_head(key, replication, |_| true) {
+        let held = match self.held_by_head(key, placement, |_| true) {
             Some(held) => held,
-            None => self.held_after_damage(key, replication)?,
+            None => self.held_after_damage(key, placement)?,
         };
         if !held.is_incomplete && held.set.ballot() == Some(ballot) {
             // Accepted before, or copied from another replica. The log may not be synced yet.
@@ -157,12 +157,12 @@ impl Writer {
         self.sync_next();
         self.batch.accepting.push(self.options.vnodes.vnode_of(key.token()));
         let vnodes = self.pending_vnodes();
-        let is_distrusted = vnodes.trusted_from(key, Some(replication)) > Era(0)
+        let is_distrusted = vnodes.trusted_from(key, Some(placement)) > Era(0)
             && !self.has_kept_states(key, learns);
         // The accepted state is all that there is under the key, so it ends the key's own mark. But a replica that has
         // lost its data has lost its promises too. There the key counts only together with its virtual node.
         let before = if is_distrusted {
-            Held { is_marked: false, era: vnodes.absent_era(key, replication), ..held }
+            Held { is_marked: false, era: vnodes.absent_era(key, placement), ..held }
         } else {
             held
         };
@@ -175,7 +175,7 @@ impl Writer {
             is_accepted: true,
             ..NewState::of(set)
         };
-        let encoded = self.put(key.clone(), replication, &before, new_state);
+        let encoded = self.put(key.clone(), placement, &before, new_state);
         if is_distrusted && !learns { Err(MutationOutcome::Incomplete) } else { Ok(encoded) }
     }
 
@@ -238,14 +238,14 @@ impl Writer {
     fn held_after_damage(
         &mut self,
         key: &StoredKey,
-        replication: u8,
+        placement: Placement,
     ) -> Result<Held, MutationOutcome> {
-        let held = self.held(key, replication).map_err(unreadable)?;
+        let held = self.held(key, placement).map_err(unreadable)?;
         if !held.is_damaged {
             return Ok(held);
         }
-        self.mark_incomplete(key.clone(), replication).map_err(unreadable)?;
-        self.held(key, replication).map_err(unreadable)
+        self.mark_incomplete(key.clone(), placement).map_err(unreadable)?;
+        self.held(key, placement).map_err(unreadable)
     }
 
     /// Reads the out-of-line values of a set; `None` if one is missing or damaged.

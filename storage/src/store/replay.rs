@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use quoit_ring::Placement;
+
 use super::held::Held;
 use super::record::{DamagedRecord, Record};
 use super::report::{OpenError, StoreReport};
@@ -46,10 +48,10 @@ pub(super) struct Replay<'a> {
     had_checkpoint: bool,
     /// The loaded checkpoint, with the effects of all records so far.
     checkpoint: Checkpoint,
-    /// Keys whose last record is damaged, with their replication factors.
-    incomplete: BTreeMap<StoredKey, u8>,
-    /// Out-of-line values whose last record is damaged, with their replication factors.
-    lost_values: BTreeMap<StoredKey, u8>,
+    /// Keys whose last record is damaged, with their placements.
+    incomplete: BTreeMap<StoredKey, Placement>,
+    /// Out-of-line values whose last record is damaged, with their placements.
+    lost_values: BTreeMap<StoredKey, Placement>,
     /// Data was lost, and it is unknown under which keys.
     has_unknown_loss: bool,
     /// The last record of a lease is damaged.
@@ -66,8 +68,8 @@ pub(super) struct Replay<'a> {
 pub(super) struct Replayed {
     /// The state of the store after the last record.
     pub(super) checkpoint: Checkpoint,
-    /// Keys that lost writes, with their replication factors.
-    pub(super) incomplete: BTreeMap<StoredKey, u8>,
+    /// Keys that lost writes, with their placements.
+    pub(super) incomplete: BTreeMap<StoredKey, Placement>,
     /// The last lease is lost. That in the checkpoint is an earlier one.
     pub(super) is_lease_lost: bool,
     /// The findings are in no checkpoint yet. Save one before the store accepts a write.
@@ -200,11 +202,11 @@ impl<'a> Replay<'a> {
     fn take_record(&mut self, sequence: Sequence, record: Record) {
         self.report.replayed += 1;
         match record {
-            Record::Key { key, replication, change, sealed } => {
+            Record::Key { key, placement, change, sealed } => {
                 // The digests are a sum of changes, so each change must be applied exactly once. The checkpoint
                 // contains those up to its own sequence.
                 if sequence > self.checkpoint.sequence {
-                    self.checkpoint.digests.apply(&key, replication, &change.delta);
+                    self.checkpoint.digests.apply(&key, placement, &change.delta);
                     self.checkpoint.recount_due |= change.over_damage;
                 }
                 // A record has the key's whole set, so it repairs the damage of earlier records.
@@ -339,14 +341,14 @@ impl<'a> Replay<'a> {
                     .damage
                     .push(format!("{damaged}: it was a hint; anti-entropy repairs the replica"));
             }
-            DamagedRecord::Key { key, replication } => {
+            DamagedRecord::Key { key, placement } => {
                 self.report
                     .damage
                     .push(format!("{damaged}: its key is rebuilt from the other replicas"));
                 if key.is_out_of_line() {
-                    self.lost_values.insert(key, replication);
+                    self.lost_values.insert(key, placement);
                 } else {
-                    self.incomplete.insert(key, replication);
+                    self.incomplete.insert(key, placement);
                 }
             }
             DamagedRecord::Lease => {
@@ -418,7 +420,7 @@ impl<'a> Replay<'a> {
 
     /// Makes the keys incomplete whose sets still refer to a lost out-of-line value.
     fn find_keys_of_lost_values(&mut self) {
-        for (at, replication) in std::mem::take(&mut self.lost_values) {
+        for (at, placement) in std::mem::take(&mut self.lost_values) {
             let Some((key, dot)) = at.owner() else { continue };
             let is_needed = match self.engine.get(key.bytes()) {
                 Ok(Some(sealed)) => {
@@ -428,7 +430,7 @@ impl<'a> Replay<'a> {
                 Err(_) => true,
             };
             if is_needed {
-                self.incomplete.insert(key, replication);
+                self.incomplete.insert(key, placement);
             }
         }
     }

@@ -79,7 +79,7 @@ impl Scanned {
         if standing.incomplete {
             delta.permanent ^= digest::mark_digest(&key);
         }
-        self.digests.apply(&key, standing.replication, &delta);
+        self.digests.apply(&key, standing.placement, &delta);
         Some(())
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use quoit_ring::{TableId, VnodeIndex};
+use quoit_ring::{Placement, TableId, VnodeIndex};
 
 use super::scan::scan_range;
 use super::vnodes::token_of;
@@ -46,11 +46,11 @@ pub struct Scrubbed {
     pub damaged: Vec<StoredKey>,
     /// Leaves of the digests where damage hides keys.
     pub hidden: Option<Range<usize>>,
-    /// Keys of dropped tables, each with its replication factor.
-    pub dropped: Vec<(StoredKey, u8)>,
-    /// Keys and out-of-line values of the virtual nodes in [`ScrubStep::foreign`]. Intact keys have the replication
-    /// factor of their table.
-    pub foreign: Vec<(StoredKey, Option<u8>)>,
+    /// Keys of dropped tables, each with its placement.
+    pub dropped: Vec<(StoredKey, Placement)>,
+    /// Keys and out-of-line values of the virtual nodes in [`ScrubStep::foreign`]. Intact keys have the placement
+    /// of their table.
+    pub foreign: Vec<(StoredKey, Option<Placement>)>,
     /// Out-of-line values to which no set refers: the key and the dot of each.
     pub strays: Vec<(StoredKey, Dot)>,
     /// Approximate size of the whole store.
@@ -89,7 +89,7 @@ impl Reader {
                     true => None,
                     false => Stored::open(key.bytes(), &sealed).ok(),
                 };
-                found.foreign.push((key, stored.map(|stored| stored.standing.replication)));
+                found.foreign.push((key, stored.map(|stored| stored.standing.placement)));
                 return true;
             }
             if key.is_out_of_line() {
@@ -99,7 +99,7 @@ impl Reader {
             let is_dropped =
                 key.table() < step.table_id_next && !step.tables.contains(&key.table());
             match Stored::open(key.bytes(), &sealed) {
-                Ok(stored) if is_dropped => found.dropped.push((key, stored.standing.replication)),
+                Ok(stored) if is_dropped => found.dropped.push((key, stored.standing.placement)),
                 Ok(stored) if stored.standing.incomplete => found.damaged.push(key),
                 Ok(stored) if codec::has_out_of_line(&stored.set) => {
                     with_values.push((key, stored.set));
@@ -165,11 +165,11 @@ impl Writer {
         }
         let (from, to) = (leaf_range(leaves.start).0, leaf_range(leaves.end - 1).1);
         let scanned = scan_range(&*self.engine, &from, to.as_deref());
-        let replications: Vec<u8> = self.digests.replications().collect();
+        let placements: Vec<Placement> = self.digests.placements().collect();
         for leaf in leaves {
             self.digests.replace_leaf(leaf, &scanned.digests);
             let vnode = self.options.vnodes.vnode_of(first_token(leaf));
-            replications.iter().for_each(|it| self.trees.on_changed(*it, vnode));
+            placements.iter().for_each(|it| self.trees.on_changed(*it, vnode));
         }
         // The log has no record of this change, so a replay would not repeat it.
         self.recount_due = true;

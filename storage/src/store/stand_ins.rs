@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement};
 
 use super::compare::Row;
 use super::hints::{FORMAT, Hint};
@@ -77,9 +77,9 @@ impl Writer {
         self.count_growth(after - before)?;
         let hint = is_new.then(|| Hint { kind: HintKind::StandIn, target: primary, time, key });
         if let Some(hint) = &hint {
-            self.put_value(hint.at(), 0, Some(Bytes::from_static(FORMAT)));
+            self.put_value(hint.at(), Placement::NONE, Some(Bytes::from_static(FORMAT)));
         }
-        self.put_value(at.clone(), 0, Some(record));
+        self.put_value(at.clone(), Placement::NONE, Some(record));
         let set = codec::encode(&merged.set);
         self.batch.stand_ins.overlay.insert(at, Some((merged, after)));
         Ok((set, hint))
@@ -156,7 +156,7 @@ impl Writer {
         if let Ok(Some((_, bytes))) = self.kept(&at) {
             self.batch.stand_ins.grown -= bytes;
         }
-        self.put_value(at.clone(), 0, None);
+        self.put_value(at.clone(), Placement::NONE, None);
         self.batch.stand_ins.overlay.insert(at, None);
     }
 
@@ -279,7 +279,7 @@ impl Writer {
         self.shared.stand_in_bytes.store(u64::try_from(bytes).unwrap_or(0), Ordering::Relaxed);
         for ((target, key), time) in unhinted {
             let hint = Hint { kind: HintKind::StandIn, target, time, key };
-            self.put_value(hint.at(), 0, Some(Bytes::from_static(FORMAT)));
+            self.put_value(hint.at(), Placement::NONE, Some(Bytes::from_static(FORMAT)));
         }
     }
 }

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, HybridTime, TableId, Token, VnodeCount, VnodeIndex};
+use quoit_ring::{ConflictPolicy, HybridTime, Placement, TableId, Token, VnodeCount, VnodeIndex};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::*;
@@ -49,8 +49,8 @@ fn policy(key: &StoredKey) -> ConflictPolicy {
     if key.table() == TableId(1) { ConflictPolicy::Latest } else { ConflictPolicy::Siblings }
 }
 
-fn replication(key: &StoredKey) -> u8 {
-    if key.table() == TableId(1) { 3 } else { 1 }
+fn placement(key: &StoredKey) -> Placement {
+    if key.table() == TableId(1) { Placement::new(3) } else { Placement::new(1) }
 }
 
 fn options() -> StoreOptions {
@@ -88,7 +88,7 @@ fn set(key: &StoredKey, time: u64, value: &str) -> SiblingSet {
 fn mutation(key: &StoredKey, change: Change) -> Mutation {
     Mutation {
         key: key.clone(),
-        replication: replication(key),
+        placement: placement(key),
         policy: policy(key),
         change,
         values: Vec::new(),
@@ -204,7 +204,7 @@ impl Rig {
                 && Stored::open(key.bytes(), &sealed).unwrap().standing.incomplete
             {
                 let delta = Delta { permanent: digest::mark_digest(&key), ..Delta::default() };
-                digests.apply(&key, replication(&key), &delta);
+                digests.apply(&key, placement(&key), &delta);
             }
             true
         });
@@ -216,19 +216,18 @@ fn fold(held: &BTreeMap<StoredKey, SiblingSet>) -> Digests {
     let mut digests = Digests::default();
     for (key, set) in held {
         let delta = digest::delta(key, &SiblingSet::default(), set);
-        digests.apply(key, replication(key), &delta);
+        digests.apply(key, placement(key), &delta);
     }
     digests
 }
 
 /// The figures and leaves of digests that are not zero.
-type Counted = (Vec<(TableId, TableFigures)>, Vec<(u8, usize, u64)>);
+type Counted = (Vec<(TableId, TableFigures)>, Vec<(Placement, usize, u64)>);
 
 fn figures_and_leaves(digests: &Digests) -> Counted {
-    let leaves = [1, 3].into_iter().flat_map(|replication| {
-        let leaves =
-            digests.leaves(replication, 0..LEAVES, HybridTime::ZERO).into_iter().enumerate();
-        leaves.map(move |(index, leaf)| (replication, index, leaf))
+    let leaves = [1, 3].map(Placement::new).into_iter().flat_map(|placement| {
+        let leaves = digests.leaves(placement, 0..LEAVES, HybridTime::ZERO).into_iter().enumerate();
+        leaves.map(move |(index, leaf)| (placement, index, leaf))
     });
     let figures = digests.tables().iter().map(|(id, figures)| (*id, *figures));
     (

@@ -12,7 +12,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use quoit_ring::{HybridTime, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, VnodeIndex};
 
 use super::vnodes::Vnodes;
 use super::{Reader, lock};
@@ -73,19 +73,19 @@ pub(super) enum Trust {
 
 impl Trust {
     /// The first era whose records of a key are complete; era 0 if the key is trusted.
-    pub(super) fn trusted_from(&self, key: &StoredKey, replication: Option<u8>) -> Era {
+    pub(super) fn trusted_from(&self, key: &StoredKey, placement: Option<Placement>) -> Era {
         match self {
             Self::Everything => Era(0),
-            Self::Partly(vnodes) => vnodes.trusted_from(key, replication),
+            Self::Partly(vnodes) => vnodes.trusted_from(key, placement),
             Self::Nothing => Era(u32::MAX),
         }
     }
 
-    /// Whether a virtual node is trusted for tables with this replication factor.
-    pub(super) fn covers_vnode(&self, vnode: VnodeIndex, replication: u8) -> bool {
+    /// Whether a virtual node is trusted for tables with this placement.
+    pub(super) fn covers_vnode(&self, vnode: VnodeIndex, placement: Placement) -> bool {
         match self {
             Self::Everything => true,
-            Self::Partly(vnodes) => !vnodes.is_distrusted(vnode, Some(replication)),
+            Self::Partly(vnodes) => !vnodes.is_distrusted(vnode, Some(placement)),
             Self::Nothing => false,
         }
     }
@@ -95,11 +95,11 @@ impl Trust {
         &self,
         from: &[u8],
         to: Option<&[u8]>,
-        replication: Option<u8>,
+        placement: Option<Placement>,
     ) -> bool {
         match self {
             Self::Everything => true,
-            Self::Partly(vnodes) => !vnodes.distrusts_range(from, to, replication),
+            Self::Partly(vnodes) => !vnodes.distrusts_range(from, to, placement),
             Self::Nothing => false,
         }
     }

@@ -3,7 +3,7 @@
 //! **Eras.** After a loss of unknown extent a new era begins, and every virtual node is distrusted: its absent keys are
 //! unknown, and sets from earlier eras are incomplete. Trust returns in two ways:
 //! - A key that is rebuilt gets a record of the new era, and counts again at once.
-//! - A virtual node is trusted again after enough other replicas have been merged in, for one replication factor at a
+//! - A virtual node is trusted again after enough other replicas have been merged in, for one placement at a
 //!   time (see [`super::distrust`]). Until then merged sets keep the older era of their keys.
 //!
 //! A node that is about to copy a virtual node, or that has handed one over, distrusts this virtual node alone
@@ -22,9 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quoit_ring::{HybridTime, Token, VnodeCount, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, Token, VnodeCount, VnodeIndex};
 
-use super::distrust::{Distrust, ReplicationSet};
+use super::distrust::{Distrust, PlacementSet};
 use super::lost_keys::{KeyRanges, LostKeys, UNREPLICATED};
 use crate::layout::{StoredKey, vnode_range};
 use crate::stored::Era;
@@ -38,9 +38,9 @@ pub(super) struct Vnodes {
     era: Era,
     /// One bit for each virtual node: whether any of its tables is distrusted. Empty if none is.
     distrusted: Vec<u64>,
-    /// Virtual nodes that are distrusted for some of their tables only, with the replication factors of these tables.
+    /// Virtual nodes that are distrusted for some of their tables only, with the placements of these tables.
     /// No set is empty.
-    partly: BTreeMap<VnodeIndex, ReplicationSet>,
+    partly: BTreeMap<VnodeIndex, PlacementSet>,
     /// The keys that distrusted virtual nodes may have lost in tables with N = 1. Virtual nodes without an entry may
     /// have lost any key.
     lost_keys: LostKeys,
@@ -125,9 +125,9 @@ impl Vnodes {
         self.lost_power.contains(&self.vnode_of(key.token()))
     }
 
-    /// Trusts a virtual node again, except for tables with one of the replication factors in `except`. Tables that are
+    /// Trusts a virtual node again, except for tables with one of the placements in `except`. Tables that are
     /// trusted already stay trusted. Returns whether anything changed.
-    pub(super) fn trust(&mut self, vnode: VnodeIndex, except: ReplicationSet) -> bool {
+    pub(super) fn trust(&mut self, vnode: VnodeIndex, except: PlacementSet) -> bool {
         if !self.is_distrusted(vnode, None) {
             return false;
         }
@@ -175,12 +175,11 @@ impl Vnodes {
         &self.lost_keys
     }
 
-    /// Whether the tables of a virtual node with this replication factor are distrusted; with `None`, whether any of
+    /// Whether the tables of a virtual node with this placement are distrusted; with `None`, whether any of
     /// its tables is.
-    pub(super) fn is_distrusted(&self, vnode: VnodeIndex, replication: Option<u8>) -> bool {
-        self.distrust(vnode).is_some_and(|distrust| {
-            replication.is_none_or(|replication| distrust.concerns(replication))
-        })
+    pub(super) fn is_distrusted(&self, vnode: VnodeIndex, placement: Option<Placement>) -> bool {
+        self.distrust(vnode)
+            .is_some_and(|distrust| placement.is_none_or(|placement| distrust.concerns(placement)))
     }
 
     /// Which tables of a virtual node are distrusted; `None` if none is.
@@ -216,20 +215,20 @@ impl Vnodes {
         vnodes.filter_map(move |vnode| Some((vnode, self.distrust(vnode)?)))
     }
 
-    /// The first era whose records of a key are complete; era 0 if the key is trusted. `replication` is that of the
+    /// The first era whose records of a key are complete; era 0 if the key is trusted. `placement` is that of the
     /// key's table; with `None` the key is trusted only if all tables of its virtual node are.
-    pub(super) fn trusted_from(&self, key: &StoredKey, replication: Option<u8>) -> Era {
+    pub(super) fn trusted_from(&self, key: &StoredKey, placement: Option<Placement>) -> Era {
         let vnode = self.vnode_of(key.token());
         let is_distrusted = self.has_distrusted()
-            && self.is_distrusted(vnode, replication)
-            && (replication != Some(UNREPLICATED) || self.lost_keys.may_have(vnode, key.bytes()));
+            && self.is_distrusted(vnode, placement)
+            && (placement != Some(UNREPLICATED) || self.lost_keys.may_have(vnode, key.bytes()));
         if is_distrusted { self.era } else { Era(0) }
     }
 
     /// The era of a key without a record. It makes the key as complete as its virtual node: incomplete until the
     /// virtual node is trusted again, and complete from then on.
-    pub(super) fn absent_era(&self, key: &StoredKey, replication: u8) -> Era {
-        match self.trusted_from(key, Some(replication)) {
+    pub(super) fn absent_era(&self, key: &StoredKey, placement: Placement) -> Era {
+        match self.trusted_from(key, Some(placement)) {
             Era(0) => self.era,
             Era(from) => Era(from - 1),
         }
@@ -255,21 +254,20 @@ impl Vnodes {
     }
 
     /// Whether any key from `from` (included) to `to` (excluded; `None`: the end) may be distrusted in tables with this
-    /// replication factor; with `None`, in any table.
+    /// placement; with `None`, in any table.
     pub(super) fn distrusts_range(
         &self,
         from: &[u8],
         to: Option<&[u8]>,
-        replication: Option<u8>,
+        placement: Option<Placement>,
     ) -> bool {
         let first = self.vnode_of(token_of(from));
         self.distrusted().any(|(vnode, distrust)| {
             let begin = self.count.first_token(vnode).0.to_be_bytes();
             vnode >= first
                 && to.is_none_or(|to| begin[..] < *to)
-                && replication.is_none_or(|replication| distrust.concerns(replication))
-                && (replication != Some(UNREPLICATED)
-                    || self.lost_keys.may_have_any(vnode, from, to))
+                && placement.is_none_or(|placement| distrust.concerns(placement))
+                && (placement != Some(UNREPLICATED) || self.lost_keys.may_have_any(vnode, from, to))
         })
     }
 
@@ -299,7 +297,7 @@ impl Vnodes {
     /// unless all are distrusted: u64 for each 64 virtual nodes, one bit each; nothing if none is distrusted
     /// u32 number of floors, for each, ascending: u32 virtual node, u64 floor
     /// only if some are partly distrusted: u32 their number,
-    ///     for each, ascending: u32 virtual node, 4 bytes: the replication factors
+    ///     for each, ascending: u32 virtual node, 4 bytes: the placements
     /// ```
     /// The reader must know whether the last part exists ([`Vnodes::has_partly_distrusted`]). [`Vnodes::lost_keys`] are
     /// not included: without them, whole virtual nodes are distrusted.
@@ -320,9 +318,9 @@ impl Vnodes {
         }
         if self.has_partly_distrusted() {
             out.put_u32_le(u32::try_from(self.partly.len()).expect("at most Q"));
-            for (vnode, replications) in &self.partly {
+            for (vnode, placements) in &self.partly {
                 out.put_u32_le(vnode.0);
-                out.put_slice(&replications.to_bytes());
+                out.put_slice(&placements.to_bytes());
             }
         }
     }
@@ -356,9 +354,9 @@ impl Vnodes {
         if has_partly_distrusted {
             for _ in 0..input.try_get_u32_le().ok()? {
                 let vnode = VnodeIndex(input.try_get_u32_le().ok()?);
-                let replications =
-                    ReplicationSet::from_bytes(input.try_get_u32_le().ok()?.to_le_bytes())?;
-                (!replications.is_empty() && vnodes.trust(vnode, replications)).then_some(())?;
+                let placements =
+                    PlacementSet::from_bytes(input.try_get_u32_le().ok()?.to_le_bytes())?;
+                (!placements.is_empty() && vnodes.trust(vnode, placements)).then_some(())?;
             }
         }
         Some(vnodes)

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
-use quoit_ring::{HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{HybridTime, NodeId, Placement, VnodeIndex};
 
-use super::distrust::ReplicationSet;
+use super::distrust::PlacementSet;
 use super::heads::Heads;
 use super::held::Held;
 use super::lost_keys::KeyRanges;
@@ -70,8 +70,8 @@ pub(super) struct BatchEntry {
     pub(super) record: Bytes,
     /// The value for the tables; `None` removes the key.
     pub(super) value: Option<Bytes>,
-    /// The replication factor of the key's table and the change of its digests. `None` if the entry is no key's set.
-    pub(super) digest_change: Option<(u8, DigestChange)>,
+    /// The placement of the key's table and the change of its digests. `None` if the entry is no key's set.
+    pub(super) digest_change: Option<(Placement, DigestChange)>,
 }
 
 /// The single writer of a store.
@@ -188,11 +188,11 @@ impl Writer {
     /// Commit the merged data before this call: in a batch, the record of trust comes first, and a crash may cut off
     /// the rest.
     pub fn trust(&mut self, vnode: VnodeIndex) {
-        self.trust_except(vnode, ReplicationSet::EMPTY);
+        self.trust_except(vnode, PlacementSet::EMPTY);
     }
 
-    /// As [`Writer::trust`], but tables with one of the replication factors in `except` stay distrusted.
-    pub fn trust_except(&mut self, vnode: VnodeIndex, except: ReplicationSet) {
+    /// As [`Writer::trust`], but tables with one of the placements in `except` stay distrusted.
+    pub fn trust_except(&mut self, vnode: VnodeIndex, except: PlacementSet) {
         let vnodes = self.batch.vnodes.get_or_insert_with(|| self.vnodes.clone());
         if vnodes.trust(vnode, except) {
             self.batch.vnode_records.push(trust_record(vnodes.era(), vnode, except));
@@ -406,12 +406,12 @@ impl Writer {
         let leaf = |entry: &BatchEntry| Some((entry.key.token(), entry.digest_change.as_ref()?.0));
         self.digests.prefetch(batch.entries.iter().filter_map(leaf));
         for entry in &batch.entries {
-            if let Some((replication, change)) = &entry.digest_change
+            if let Some((placement, change)) = &entry.digest_change
                 && !is_planted(PlantedBug::SkipDigest)
             {
                 let vnode = self.options.vnodes.vnode_of(entry.key.token());
-                self.digests.apply(&entry.key, *replication, &change.delta);
-                self.trees.on_changed(*replication, vnode);
+                self.digests.apply(&entry.key, *placement, &change.delta);
+                self.trees.on_changed(*placement, vnode);
                 self.recount_due |= change.over_damage;
             }
         }

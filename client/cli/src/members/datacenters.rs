@@ -40,7 +40,7 @@ impl DatacenterChanges {
         let stop_meeting = present.tables.iter().filter(|table| {
             let options = &table.options;
             let replicas =
-                |record: &ClusterRecord| record.replica_count(VnodeIndex(0), options.replication);
+                |record: &ClusterRecord| record.replica_count(VnodeIndex(0), table.placement());
             do_levels_meet(options, replicas(present)) && !do_levels_meet(options, replicas(&after))
         });
         Self {

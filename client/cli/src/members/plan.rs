@@ -11,7 +11,7 @@ use futures_util::future::join;
 use quoit_client::Client;
 use quoit_protocol::members::plan_name;
 use quoit_ring::layout::{Change, Plan, Rejected, Staged, after_moves, apply, plan, rows_after};
-use quoit_ring::{ClusterRecord, Member, NodeId};
+use quoit_ring::{ClusterRecord, Member, NodeId, Table};
 use serde_json::{Value, json};
 
 use self::racks::RackChanges;
@@ -264,7 +264,7 @@ impl Proposal {
     fn replicas_text(&self) -> String {
         let removed = self.removed();
         if removed.is_empty() {
-            let tables = self.record.tables.iter().map(|table| table.options.replication);
+            let tables = self.record.tables.iter().map(Table::replicas_max);
             let replications: Vec<u8> = tables.collect::<BTreeSet<_>>().into_iter().collect();
             if !self.datacenters().removed.is_empty() {
                 return "Each key keeps all its replicas in the other datacenters.".to_owned();

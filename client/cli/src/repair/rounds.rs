@@ -218,7 +218,7 @@ fn running_text(exchange: &ExchangeStatus, now: HybridTime) -> Option<String> {
 
 /// Returns a table of the placement that a node has named. All tables of a placement have the same numbers of replicas.
 fn table_of<'a>(record: &'a ClusterRecord, vnode: &VnodeRepair) -> Option<&'a Table> {
-    record.tables.iter().find(|table| table.options.replication == vnode.replication)
+    record.tables.iter().find(|table| table.placement() == vnode.replication.into())
 }
 
 fn render_vnodes(answers: &Answers, record: &ClusterRecord) -> String {

@@ -60,14 +60,14 @@ impl Placement {
     fn of(record: &ClusterRecord, key: &[u8], table: Option<Table>) -> Self {
         let token = record.token(key);
         let vnode = record.vnodes.vnode_of(token);
-        let (replication, replicas_text, replicas_max) = match &table {
-            Some(table) => (table.options.replication, table.replicas_text(), table.replicas_max()),
+        let (placement, replicas_text, replicas_max) = match &table {
+            Some(table) => (table.placement(), table.replicas_text(), table.replicas_max()),
             None => {
                 let owners = owners_max(record, vnode);
-                (owners, owners.to_string(), owners)
+                (owners.into(), owners.to_string(), owners)
             }
         };
-        let preferences = record.preference_list(vnode, replication).collect();
+        let preferences = record.preference_list(vnode, placement).collect();
         Self { token, vnode, table, replicas_text, replicas_max, preferences }
     }
 

@@ -1,8 +1,6 @@
 //! What `quoit status` says about whole datacenters.
 
-use std::collections::BTreeSet;
-
-use quoit_ring::{Level, NodeId, TableOptions};
+use quoit_ring::{Level, NodeId};
 
 use super::ClusterView;
 use super::cluster_view::Outage;
@@ -67,11 +65,8 @@ impl ClusterView {
 
     /// Whether a level can be reached for all keys of all tables.
     fn is_possible_everywhere(&self, level: Level, outage: &Outage<'_>) -> bool {
-        let placements: BTreeSet<u8> =
-            self.record.tables.iter().map(|table| table.options.replication).collect();
-        placements.into_iter().all(|replication| {
-            let options = TableOptions { replication, ..TableOptions::default() };
-            self.record.vnodes.all().all(|vnode| self.is_possible(level, &options, vnode, outage))
+        self.record.placements().into_iter().all(|placement| {
+            self.record.vnodes.all().all(|vnode| self.is_possible(level, placement, vnode, outage))
         })
     }
 

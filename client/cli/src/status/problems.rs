@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use quoit_client::CERTIFICATE_REFUSED;
-use quoit_ring::{ConflictPolicy, Epoch, Level, NodeId, TableOptions, VnodeIndex};
+use quoit_ring::{ConflictPolicy, Epoch, Level, NodeId, Placement, VnodeIndex};
 
 use super::ClusterView;
 use super::cluster_view::{Opinion, Outage};
@@ -255,8 +255,10 @@ impl ClusterView {
         for table in &self.record.tables {
             let options = &table.options;
             let lost = |level: Level| {
-                let is_lost =
-                    |vnode: &VnodeIndex| !self.is_possible(level, options, *vnode, outage);
+                let level = counted_level(options, level);
+                let is_lost = |vnode: &VnodeIndex| {
+                    !self.is_possible(level, table.placement(), *vnode, outage)
+                };
                 self.record.vnodes.all().filter(is_lost).count()
             };
             let (level, vnodes) = match (lost(options.read_level), lost(options.write_level)) {
@@ -314,16 +316,15 @@ impl ClusterView {
     pub(super) fn is_possible(
         &self,
         level: Level,
-        options: &TableOptions,
+        placement: Placement,
         vnode: VnodeIndex,
         outage: &Outage<'_>,
     ) -> bool {
         let is_up = |node: &NodeId| !outage.down.contains(node);
-        let replicas: Vec<NodeId> = self.record.primaries(vnode, options.replication).collect();
+        let replicas: Vec<NodeId> = self.record.primaries(vnode, placement).collect();
         let up: Vec<NodeId> = replicas.iter().copied().filter(is_up).collect();
-        let level = counted_level(options, level);
         let is_met = |near: &str| {
-            let quorum = self.record.quorum(level, options.replication, &replicas, near);
+            let quorum = self.record.quorum(level, placement, &replicas, near);
             // The datacenter may be about to get its replicas.
             quorum.map_or(true, |quorum| quorum.is_met(up.iter().copied()))
         };

@@ -114,7 +114,7 @@ impl Turn<'_> {
     /// The present routing of requests that have waited, if this node may still coordinate them.
     pub(crate) fn coordinated_routing(&self, routing: Routing) -> Result<Routing, Failure> {
         let (routing, _) = self.present_routing(routing)?;
-        if self.record()?.is_primary(self.own(), routing.vnode, routing.replication) {
+        if self.record()?.is_primary(self.own(), routing.vnode, routing.placement) {
             return Ok(routing);
         }
         Err(not_done(

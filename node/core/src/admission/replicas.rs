@@ -21,8 +21,8 @@ impl Turn<'_> {
         }
         let quorum = self.primaries_quorum(routing, level)?;
         let record = self.record()?;
-        let count = record.replica_count(routing.vnode, routing.replication);
-        let list = record.preference_list(routing.vnode, routing.replication);
+        let count = record.replica_count(routing.vnode, routing.placement);
+        let list = record.preference_list(routing.vnode, routing.placement);
         if !record.is_separate() {
             return Ok(Tally::sloppy(list.take(2 * count), quorum));
         }
@@ -42,7 +42,7 @@ impl Turn<'_> {
         level: Level,
     ) -> Result<Tally, Failure> {
         // The replicas of a sloppy table change only when the move has finished.
-        let lists = self.record()?.joint_lists(routing.vnode, routing.replication);
+        let lists = self.record()?.joint_lists(routing.vnode, routing.placement);
         match lists.filter(|_| !options.sloppy) {
             Some(lists) => {
                 let old = self.quorum(routing, level, &lists.old)?;
@@ -59,15 +59,12 @@ impl Turn<'_> {
         quorum: Quorum,
     ) -> Result<Tally, Failure> {
         let record = self.record()?;
-        let Routing { vnode, replication, .. } = routing;
+        let Routing { vnode, placement, .. } = routing;
         if is_planted(PlantedBug::CountFallback) {
-            let count = record.replica_count(vnode, replication) + 1;
-            return Ok(Tally::strict(
-                record.preference_list(vnode, replication).take(count),
-                quorum,
-            ));
+            let count = record.replica_count(vnode, placement) + 1;
+            return Ok(Tally::strict(record.preference_list(vnode, placement).take(count), quorum));
         }
-        Ok(Tally::strict(record.primaries(vnode, replication).map(Preference::Primary), quorum))
+        Ok(Tally::strict(record.primaries(vnode, placement).map(Preference::Primary), quorum))
     }
 
     /// What a level requires of the primaries.
@@ -75,7 +72,7 @@ impl Turn<'_> {
         let record = self.record()?;
         // In one datacenter, the number of replicas says everything.
         let replicas: Vec<NodeId> = match record.is_separate() {
-            true => record.primaries(routing.vnode, routing.replication).collect(),
+            true => record.primaries(routing.vnode, routing.placement).collect(),
             false => Vec::new(),
         };
         self.quorum(routing, level, &replicas)
@@ -88,7 +85,7 @@ impl Turn<'_> {
         replicas: &[NodeId],
     ) -> Result<Quorum, Failure> {
         let near = self.near();
-        let quorum = self.record()?.quorum(level, routing.replication, replicas, near);
+        let quorum = self.record()?.quorum(level, routing.placement, replicas, near);
         quorum.map_err(|error| {
             let message = match error {
                 QuorumError::NoReplicas => format!(
@@ -136,7 +133,7 @@ impl Turn<'_> {
     /// Number of other replicas from whose answers a key is rebuilt: all of them, in all datacenters. Fewer would be enough
     /// for writes at the table's level, but a request may have named a lower level.
     pub(crate) fn rebuild_required(&self, routing: Routing) -> Result<usize, Failure> {
-        let count = self.record()?.replica_count(routing.vnode, routing.replication);
+        let count = self.record()?.replica_count(routing.vnode, routing.placement);
         Ok(count.saturating_sub(1))
     }
 }

@@ -20,7 +20,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::{Change, Closing};
-use quoit_ring::{ClusterRecord, NodeId, Preference, Quorum, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, Placement, Preference, Quorum, VnodeIndex};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::learner::{COMPLETE_AGAIN_MS, ENTER_AGAIN_MS, JOINT_AFTER_START_MS_MAX, JOINT_MS_MAX};
@@ -53,12 +53,12 @@ struct Progress {
     next_at: Instant,
     /// Whether an owner is being refilled. Then this joint configuration cannot be completed, and is given up.
     is_in_vain: bool,
-    /// The replication factors and owners of which everything is durable here.
-    gathered: BTreeSet<(u8, NodeId)>,
+    /// The placements and owners of which everything is durable here.
+    gathered: BTreeSet<(Placement, NodeId)>,
     /// The comparisons under way that began after everything was gathered.
-    sharing: BTreeSet<(u8, NodeId)>,
-    /// The replication factors and owners that have everything.
-    shared: BTreeSet<(u8, NodeId)>,
+    sharing: BTreeSet<(Placement, NodeId)>,
+    /// The placements and owners that have everything.
+    shared: BTreeSet<(Placement, NodeId)>,
 }
 
 impl Closings {
@@ -109,13 +109,13 @@ impl Closings {
 
     /// A comparison for a removal has ended.
     pub(super) fn on_ended(&mut self, ended: &Ended, now: Instant) {
-        let TransferId { vnode, replication, peer } = ended.id;
+        let TransferId { vnode, placement, peer } = ended.id;
         let is_compared = |it: &&mut Progress| {
             (it.closing.vnode, it.closing.configuration) == (vnode, ended.configuration)
                 && it.closing.is_joint
         };
         let Some(progress) = self.running.values_mut().find(is_compared) else { return };
-        let which = (replication, peer);
+        let which = (placement, peer);
         let is_sharing = progress.sharing.remove(&which);
         match &ended.result {
             Ok(result) if !result.is_trusted => progress.is_in_vain = true,
@@ -192,7 +192,7 @@ impl Closings {
         recovery: &Recovery,
         shared: &Shared,
     ) -> BTreeSet<Wait> {
-        let (own, kinds) = (shared.config.node, record.replications());
+        let (own, kinds) = (shared.config.node, record.placements());
         let mut waits = BTreeSet::new();
         for progress in self.running.values() {
             let vnode = progress.closing.vnode;
@@ -241,36 +241,35 @@ impl Progress {
     }
 
     /// The other owners that are not declared dead, in tables with this N.
-    fn others(&self, record: &ClusterRecord, replication: u8, own: NodeId) -> Vec<NodeId> {
-        let owners = record.primaries(self.closing.vnode, replication);
+    fn others(&self, record: &ClusterRecord, placement: Placement, own: NodeId) -> Vec<NodeId> {
+        let owners = record.primaries(self.closing.vnode, placement);
         owners.filter(|owner| *owner != own && !record.is_dead(*owner)).collect()
     }
 
     /// Whether everything is here that the owners hold in tables with this N.
-    fn has_gathered(&self, record: &ClusterRecord, replication: u8, own: NodeId) -> bool {
-        let others = self.others(record, replication, own);
-        others.into_iter().all(|owner| self.gathered.contains(&(replication, owner)))
+    fn has_gathered(&self, record: &ClusterRecord, placement: Placement, own: NodeId) -> bool {
+        let others = self.others(record, placement, own);
+        others.into_iter().all(|owner| self.gathered.contains(&(placement, owner)))
     }
 
     /// The owners that lack the last comparison, in tables with this N.
-    fn to_share(&self, record: &ClusterRecord, replication: u8, own: NodeId) -> Vec<NodeId> {
+    fn to_share(&self, record: &ClusterRecord, placement: Placement, own: NodeId) -> Vec<NodeId> {
         if is_planted(PlantedBug::CloseWithoutSharing) {
             return Vec::new();
         }
         let closed = record.closed_owners(&self.closing);
-        let mut staying = self.others(record, replication, own);
-        staying.retain(|owner| {
-            !closed.contains(owner) && !self.shared.contains(&(replication, *owner))
-        });
+        let mut staying = self.others(record, placement, own);
+        staying
+            .retain(|owner| !closed.contains(owner) && !self.shared.contains(&(placement, *owner)));
         staying
     }
 
     /// Whether each owner that stays has everything.
     fn is_done(&self, record: &ClusterRecord, own: NodeId) -> bool {
         !self.is_in_vain
-            && record.replications().into_iter().all(|replication| {
-                self.has_gathered(record, replication, own)
-                    && self.to_share(record, replication, own).is_empty()
+            && record.placements().into_iter().all(|placement| {
+                self.has_gathered(record, placement, own)
+                    && self.to_share(record, placement, own).is_empty()
             })
     }
 
@@ -278,24 +277,24 @@ impl Progress {
     fn due(&self, record: &ClusterRecord, own: NodeId) -> Vec<TransferId> {
         let vnode = self.closing.vnode;
         let mut ids = Vec::new();
-        for replication in record.replications() {
-            let peers = match self.has_gathered(record, replication, own) {
-                true => self.to_share(record, replication, own),
+        for placement in record.placements() {
+            let peers = match self.has_gathered(record, placement, own) {
+                true => self.to_share(record, placement, own),
                 false => {
-                    let mut others = self.others(record, replication, own);
-                    others.retain(|owner| !self.gathered.contains(&(replication, *owner)));
+                    let mut others = self.others(record, placement, own);
+                    others.retain(|owner| !self.gathered.contains(&(placement, *owner)));
                     others
                 }
             };
-            ids.extend(peers.into_iter().map(|peer| TransferId { vnode, replication, peer }));
+            ids.extend(peers.into_iter().map(|peer| TransferId { vnode, placement, peer }));
         }
         ids
     }
 
     /// A comparison begins.
     fn on_begun(&mut self, record: &ClusterRecord, own: NodeId, id: TransferId) {
-        if self.has_gathered(record, id.replication, own) {
-            self.sharing.insert((id.replication, id.peer));
+        if self.has_gathered(record, id.placement, own) {
+            self.sharing.insert((id.placement, id.peer));
         }
     }
 
@@ -304,13 +303,13 @@ impl Progress {
         let Closing { vnode, seat, .. } = self.closing;
         let is_up = |node: &NodeId| turn.shared.liveness.is_connected(*node);
         let are_up =
-            |replication: u8| self.others(record, replication, turn.own()).iter().all(is_up);
+            |placement: Placement| self.others(record, placement, turn.own()).iter().all(is_up);
         record.has_seat(turn.own(), vnode)
             && !record.is_joint(vnode)
             && record.is_next(vnode, seat)
             && self.enter_at <= turn.instant()
             && recovery.distrust(vnode).is_none()
-            && record.replications().into_iter().all(are_up)
+            && record.placements().into_iter().all(are_up)
     }
 }
 

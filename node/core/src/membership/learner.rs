@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quoit_ring::layout::Change;
 use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
 use quoit_storage::planted::{PlantedBug, is_planted};
-use quoit_storage::store::{Distrust, ReplicationSet};
+use quoit_storage::store::{Distrust, PlacementSet};
 
 use self::progress::Progress;
 pub(super) use self::progress::{
@@ -141,7 +141,7 @@ impl Learner {
             if progress.is_complete(record) {
                 progress.is_trusting = true;
                 recovery.expect_trust(vnode);
-                let request = StorageRequest::Trust { vnode, except: ReplicationSet::EMPTY };
+                let request = StorageRequest::Trust { vnode, except: PlacementSet::EMPTY };
                 turn.ask_storage_for_core(CoreTask::Trust { vnode }, request);
                 continue;
             }

@@ -21,7 +21,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quoit_ring::{ClusterRecord, Epoch, HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, Epoch, HybridTime, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::vnode_range;
 use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{Distrust, Range};
@@ -66,8 +66,8 @@ pub(super) struct Leftovers {
 #[derive(Debug)]
 struct Look {
     vnode: VnodeIndex,
-    /// The replication factors whose tables are left to search; the last one is being searched.
-    left: Vec<u8>,
+    /// The placements whose tables are left to search; the last one is being searched.
+    left: Vec<Placement>,
     /// Where the search goes on; `None` is the beginning of the virtual node.
     from: Option<Bytes>,
 }
@@ -75,8 +75,8 @@ struct Look {
 /// A virtual node that holds data without a seat.
 #[derive(Debug, Default)]
 struct Leftover {
-    /// The replication factors of tables of which the present owners may lack something.
-    to_send: BTreeSet<u8>,
+    /// The placements of tables of which the present owners may lack something.
+    to_send: BTreeSet<Placement>,
     /// When the owners had everything.
     done_at: Option<Instant>,
     /// Earliest time of the next transfer.
@@ -169,10 +169,10 @@ impl Leftovers {
     /// Whether this node may begin to copy a virtual node: the present owners lack nothing that this node holds, or they
     /// cannot take it because too many of them are dead.
     pub(super) fn may_learn(&self, vnode: VnodeIndex, record: &ClusterRecord) -> bool {
-        let is_in_vain = |leftover: &Leftover, replication: u8| {
-            let owners = record.primaries(vnode, replication);
+        let is_in_vain = |leftover: &Leftover, placement: Placement| {
+            let owners = record.primaries(vnode, placement);
             let living = owners.filter(|owner| !record.is_dead(*owner)).count();
-            let is_minority = 2 * living <= record.replica_count(vnode, replication);
+            let is_minority = 2 * living <= record.replica_count(vnode, placement);
             living == 0 || (is_minority && leftover.failures >= FAILURES_WITHOUT_MAJORITY_MAX)
         };
         let is_done = |it: &Leftover| it.to_send.iter().all(|kind| is_in_vain(it, *kind));
@@ -189,8 +189,8 @@ impl Leftovers {
     ) -> BTreeSet<Wait> {
         let mut waits = BTreeSet::new();
         for (&vnode, leftover) in self.held.iter().filter(|(vnode, _)| is_awaited(**vnode)) {
-            for &replication in &leftover.to_send {
-                let owners = record.primaries(vnode, replication);
+            for &placement in &leftover.to_send {
+                let owners = record.primaries(vnode, placement);
                 let living: Vec<NodeId> = owners.filter(|owner| !record.is_dead(*owner)).collect();
                 if !living.iter().any(|owner| liveness.is_up(*owner)) {
                     waits.extend(living.into_iter().map(Wait::Member));
@@ -233,19 +233,18 @@ impl Leftovers {
             && let Some(vnode) = self.to_look.pop_first()
         {
             let Some(record) = turn.shared.consensus.current() else { return };
-            let look =
-                Look { vnode, left: record.replications().into_iter().collect(), from: None };
+            let look = Look { vnode, left: record.placements().into_iter().collect(), from: None };
             self.go_on(look, transfers, turn);
         }
     }
 
-    /// Asks the storage worker for one key. Does nothing after the last replication factor.
+    /// Asks the storage worker for one key. Does nothing after the last placement.
     fn go_on(&mut self, look: Look, transfers: &mut Transfers, turn: &mut Turn<'_>) {
         let Some(record) = turn.shared.consensus.current() else { return };
-        let Some(&replication) = look.left.last() else { return };
+        let Some(&placement) = look.left.last() else { return };
         let (first, to) = vnode_range(record.vnodes, look.vnode);
         let from = look.from.clone().unwrap_or(first);
-        let range = Range { vnode: look.vnode, replication, floor: HybridTime::ZERO, from, to };
+        let range = Range { vnode: look.vnode, placement, floor: HybridTime::ZERO, from, to };
         let number = transfers.number(turn);
         let request = StorageRequest::Survey { range, items_max: 1 };
         turn.ask_storage(Tag::Transfer(number), request, turn.instant().plus_ms(LOOK_MS_MAX));
@@ -293,9 +292,9 @@ impl Leftovers {
 
     /// Begins final exchanges, up to [`EXCHANGES_MAX`].
     fn send(&mut self, record: &ClusterRecord, transfers: &mut Transfers, turn: &mut Turn<'_>) {
-        let (now, kinds) = (turn.instant(), record.replications());
+        let (now, kinds) = (turn.instant(), record.placements());
         for (&vnode, leftover) in &mut self.held {
-            leftover.to_send.retain(|replication| kinds.contains(replication));
+            leftover.to_send.retain(|placement| kinds.contains(placement));
             if is_planted(PlantedBug::SkipFinalExchange) {
                 leftover.to_send.clear();
             }
@@ -304,22 +303,23 @@ impl Leftovers {
                 continue;
             }
             // Tables whose owners are all dead must not delay the others.
-            let has_living_owner =
-                |kind: &&u8| record.primaries(vnode, **kind).any(|owner| !record.is_dead(owner));
-            let Some(&replication) = leftover.to_send.iter().find(has_living_owner) else {
+            let has_living_owner = |kind: &&Placement| {
+                record.primaries(vnode, **kind).any(|owner| !record.is_dead(owner))
+            };
+            let Some(&placement) = leftover.to_send.iter().find(has_living_owner) else {
                 continue;
             };
             let is_due = leftover.next_at <= now && !transfers.is_running(vnode);
             if !is_due || transfers.count_for(Purpose::GiveUp) >= EXCHANGES_MAX {
                 continue;
             }
-            let owners = record.primaries(vnode, replication);
+            let owners = record.primaries(vnode, placement);
             // A member that was declared dead loses its data, although it may be up.
             let owners: Vec<NodeId> = owners
                 .filter(|owner| turn.shared.liveness.is_up(*owner) && !record.is_dead(*owner))
                 .collect();
             if let Some(&peer) = owners.get(leftover.failures % owners.len().max(1)) {
-                let id = TransferId { vnode, replication, peer };
+                let id = TransferId { vnode, placement, peer };
                 transfers.begin(id, Purpose::GiveUp, record.configuration(vnode), turn);
             }
         }
@@ -331,7 +331,7 @@ impl Leftovers {
         let counts = |is_trusted| is_trusted || is_planted(PlantedBug::FinalExchangeWithDistrusted);
         match &ended.result {
             Ok(result) if result.is_scattered && counts(result.is_trusted) => {
-                leftover.to_send.remove(&ended.id.replication);
+                leftover.to_send.remove(&ended.id.placement);
             }
             Ok(_) | Err(_) => {
                 leftover.failures += 1;

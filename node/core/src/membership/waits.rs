@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_protocol::status::PLAN_WAITS;
-use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::HintKind;
 
 use crate::repair::anti_entropy::transfer::{Ended, Purpose};
@@ -118,9 +118,9 @@ pub(super) fn of_member(record: &ClusterRecord, shared: &Shared) -> Vec<Wait> {
     waits
 }
 
-/// The transfers that have had no success since their last attempts, by virtual node, replication factor and peer.
+/// The transfers that have had no success since their last attempts, by virtual node, placement and peer.
 #[derive(Debug, Default)]
-pub(super) struct Setbacks(BTreeMap<(VnodeIndex, u8, NodeId), Setback>);
+pub(super) struct Setbacks(BTreeMap<(VnodeIndex, Placement, NodeId), Setback>);
 
 #[derive(Debug)]
 struct Setback {
@@ -134,16 +134,16 @@ struct Setback {
 impl Setbacks {
     /// A transfer has ended.
     pub(super) fn on_ended(&mut self, ended: &Ended, now: Instant) {
-        let (vnode, replication, peer) = (ended.id.vnode, ended.id.replication, ended.id.peer);
+        let (vnode, placement, peer) = (ended.id.vnode, ended.id.placement, ended.id.peer);
         let Some(wait) = reason_of(ended) else {
             // Any owner can fill a learner, and take the data of a former owner.
             let is_any_enough = matches!(ended.purpose, Purpose::Fill | Purpose::GiveUp);
             return self.0.retain(|it, _| {
-                (it.0, it.1) != (vnode, replication) || (it.2 != peer && !is_any_enough)
+                (it.0, it.1) != (vnode, placement) || (it.2 != peer && !is_any_enough)
             });
         };
-        let first = self.0.get(&(vnode, replication, peer)).map_or(now, |it| it.first);
-        self.0.insert((vnode, replication, peer), Setback { wait, first, last: now });
+        let first = self.0.get(&(vnode, placement, peer)).map_or(now, |it| it.first);
+        self.0.insert((vnode, placement, peer), Setback { wait, first, last: now });
     }
 
     /// Forgets the transfers that are not needed any more. `unsent` are the virtual nodes of which the present owners may
@@ -159,11 +159,11 @@ impl Setbacks {
         }
         let driven = record.closings().filter(|it| it.driver == own).map(|it| it.vnode);
         let driven: BTreeSet<VnodeIndex> = driven.collect();
-        self.0.retain(|&(vnode, replication, peer), _| {
+        self.0.retain(|&(vnode, placement, peer), _| {
             let is_needed = driven.contains(&vnode)
                 || record.is_moving_to(own, vnode)
                 || unsent.contains(&vnode);
-            is_needed && record.is_primary(peer, vnode, replication) && !record.is_dead(peer)
+            is_needed && record.is_primary(peer, vnode, placement) && !record.is_dead(peer)
         });
     }
 
@@ -225,7 +225,7 @@ mod tests {
     fn transfers_are_reported_once_they_have_had_no_success_for_a_while() {
         let (bench, peer) = (Bench::new(record(1, vec![move_of(0, 2, false)])), NodeId(3));
         let ended = |result| Ended {
-            id: TransferId { vnode: VnodeIndex(0), replication: 3, peer },
+            id: TransferId { vnode: VnodeIndex(0), placement: Placement::new(3), peer },
             purpose: Purpose::Fill,
             configuration: bench.record().configuration(VnodeIndex(0)),
             result,

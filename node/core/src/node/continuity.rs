@@ -328,9 +328,9 @@ impl NodeCore {
             return (vnodes, count(self.recovery.distrusted().count()));
         };
         let own = self.shared.config.node;
-        let mut kinds = record.replications();
+        let mut kinds = record.placements();
         if kinds.is_empty() {
-            kinds.insert(self.shared.config.genesis.replication);
+            kinds.insert(self.shared.config.genesis.replication.into());
         }
         let is_held =
             |vnode: &VnodeIndex| kinds.iter().any(|it| record.is_primary(own, *vnode, *it));

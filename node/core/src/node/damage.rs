@@ -69,12 +69,12 @@ impl NodeCore {
             return false;
         }
         let own = self.shared.config.node;
-        record.replications().into_iter().filter(|it| record.is_primary(own, vnode, *it)).all(
-            |replication| {
-                let compared = self.compared(vnode, replication);
+        record.placements().into_iter().filter(|it| record.is_primary(own, vnode, *it)).all(
+            |placement| {
+                let compared = self.compared(vnode, placement);
                 let is_compared =
                     |peer: NodeId| compared.iter().any(|(node, at)| *node == peer && *at >= since);
-                let mut others = record.primaries(vnode, replication).filter(|node| *node != own);
+                let mut others = record.primaries(vnode, placement).filter(|node| *node != own);
                 others.all(|peer| self.shared.liveness.is_up(peer) && is_compared(peer))
             },
         )

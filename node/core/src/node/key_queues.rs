@@ -152,7 +152,7 @@ mod tests {
         let (table, vnode) = (TableId(1), VnodeIndex(0));
         let configuration = ConfigurationNumber(1);
         KeyRequest {
-            routing: Routing { table, replication: 3, vnode, configuration, trace: None },
+            routing: Routing { table, placement: 3.into(), vnode, configuration, trace: None },
             key: Key { partition: name.into(), sort: Default::default() },
             stored_key: StoredKey::new(Token(3), table, name, b"").expect("short"),
             request: RegisterRequest::new(Origin::Nobody, Instant(deadline), task),

@@ -26,7 +26,7 @@ use std::net::SocketAddr;
 
 use quoit_protocol::status::ExchangeStatus;
 use quoit_protocol::{AskRepair, FailureCode, Limits};
-use quoit_ring::{CorrectedClock, HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{CorrectedClock, HybridTime, NodeId, Placement, Table, VnodeIndex};
 
 use crate::config::CoreConfig;
 use crate::continuity::{Continuity, ContinuityState};
@@ -303,8 +303,8 @@ impl NodeCore {
 
     /// For each other replica of a virtual node, for tables with this N: the start of the last exchange that has made
     /// all of that replica's data durable here.
-    pub fn compared(&self, vnode: VnodeIndex, replication: u8) -> Vec<(NodeId, HybridTime)> {
-        self.anti_entropy.compared(vnode, replication).collect()
+    pub fn compared(&self, vnode: VnodeIndex, placement: Placement) -> Vec<(NodeId, HybridTime)> {
+        self.anti_entropy.compared(vnode, placement).collect()
     }
 
     /// Latest instant for the next event: if nothing else happens before, pass [`Event::Tick`] then.
@@ -490,8 +490,8 @@ impl NodeCore {
     pub(crate) fn run_exchanges(&mut self, what: AskRepair, now: Now) {
         if what.run {
             let table = what.table.and_then(|table| self.record()?.table_by_id(table));
-            let replication = table.map(|table| table.options.replication);
-            self.anti_entropy.run(Wanted { replication, vnode: what.vnode }, now.instant);
+            let placement = table.map(Table::placement);
+            self.anti_entropy.run(Wanted { placement, vnode: what.vnode }, now.instant);
         }
     }
 

@@ -205,10 +205,10 @@ impl NodeCore {
         now: Now,
     ) -> Result<NodeId, Failure> {
         let (own, liveness) = (self.shared.config.node, &self.shared.liveness);
-        let Routing { vnode, replication, .. } = routing;
+        let Routing { vnode, placement, .. } = routing;
         let mut nodes = SmallVec::<[NodeId; 3]>::new();
         if let Some(record) = self.record() {
-            nodes.extend(record.register_coordinators(vnode, replication, key.token()));
+            nodes.extend(record.register_coordinators(vnode, placement, key.token()));
         }
         if let Origin::Peer { .. } = origin {
             return match nodes.contains(&own) {

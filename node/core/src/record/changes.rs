@@ -321,11 +321,11 @@ impl<O> PendingChange<O> {
                         "the cluster has {TABLES_MAX} tables, which is the limit: drop one first"
                     )));
                 }
-                let replication = table.options.replication;
+                let placement = table.placement();
                 next.table_id_next.0 += 1;
                 next.tables.push(table);
                 // The rows of owners may be too short for the table's replicas.
-                next = widen(&next, replication)
+                next = widen(&next, placement)
                     .map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;
                 check_replicas(&next, next.tables.last().expect("just added"))?;
             }

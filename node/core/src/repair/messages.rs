@@ -3,7 +3,7 @@
 //! contains everything that the answer depends on.
 
 use bytes::Bytes;
-use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, VnodeIndex};
+use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, Placement, VnodeIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::message_parts::{Refusal, WireSet};
@@ -19,7 +19,7 @@ pub struct RepairHead {
     /// The version of the record that the sender follows.
     pub epoch: Epoch,
     /// N. One request compares only tables with the same N.
-    pub replication: u8,
+    pub placement: Placement,
     /// The sender's hybrid time.
     pub time: HybridTime,
     /// How long the sender waits for the answer, in milliseconds.

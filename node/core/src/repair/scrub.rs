@@ -19,7 +19,7 @@ use std::ops::Range as Span;
 
 use bytes::Bytes;
 use quoit_protocol::status::ScrubStatus;
-use quoit_ring::{ClusterRecord, TableId, VnodeIndex};
+use quoit_ring::{ClusterRecord, Placement, Table, TableId, VnodeIndex};
 use quoit_storage::digest::first_token;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{Change, Found, Mutation, Portion, ScrubStep, Scrubbed};
@@ -309,14 +309,14 @@ impl Scrub {
     }
 
     /// Deletes keys of dropped tables.
-    fn delete_dropped(&mut self, keys: Vec<(StoredKey, u8)>, turn: &mut Turn<'_>) {
+    fn delete_dropped(&mut self, keys: Vec<(StoredKey, Placement)>, turn: &mut Turn<'_>) {
         if keys.is_empty() {
             return;
         }
         self.dropped += keys.len() as u64;
-        let mutation = |(key, replication)| Mutation {
+        let mutation = |(key, placement)| Mutation {
             key,
-            replication,
+            placement,
             policy: quoit_ring::ConflictPolicy::Latest,
             change: Change::Drop,
             values: Vec::new(),
@@ -336,7 +336,7 @@ impl Scrub {
         self.hidden.insert(leaves.start, leaves.end);
         self.recount_at.get_or_insert(turn.now.instant.plus_ms(RECOUNT_MS));
         turn.ask_storage_for_core(CoreTask::Recount, StorageRequest::RecountLeaves { leaves });
-        Some(Wanted { replication: None, vnode: (first == last).then_some(first) })
+        Some(Wanted { placement: None, vnode: (first == last).then_some(first) })
     }
 
     /// Has the next range of leaves computed again, in case that its damage is gone.
@@ -381,9 +381,9 @@ impl Scrub {
         let record = turn.shared.consensus.current();
         let table = record.and_then(|record| record.table_by_id(key.table()));
         // A key of a dropped table is not replicated any more.
-        let replication = table.map_or(0, |table| table.options.replication);
+        let placement = table.map_or(Placement::NONE, Table::placement);
         let request =
-            StorageRequest::Read { key: key.clone(), replication, values: Some(Portion::ALL) };
+            StorageRequest::Read { key: key.clone(), placement, values: Some(Portion::ALL) };
         turn.ask_storage_for_core(CoreTask::ScrubRead, request);
     }
 
@@ -399,7 +399,7 @@ impl Scrub {
         let Some(record) = turn.shared.consensus.current() else { return };
         let vnode = record.vnodes.vnode_of(key.token());
         let table = record.table_by_id(key.table());
-        if table.is_some_and(|table| record.is_primary(own, vnode, table.options.replication)) {
+        if table.is_some_and(|table| record.is_primary(own, vnode, table.placement())) {
             request_rebuild(key, own, turn);
         } else {
             // This node is no replica of the key, so nobody asks it for the key.
@@ -424,7 +424,7 @@ fn delete_strays(strays: Vec<(StoredKey, Dot)>, turn: &mut Turn<'_>) {
         let table = record.and_then(|record| record.table_by_id(key.table()));
         Mutation {
             key,
-            replication: table.map_or(1, |table| table.options.replication),
+            placement: table.map_or(Placement::new(1), Table::placement),
             policy: quoit_ring::ConflictPolicy::Siblings,
             change: Change::DropValue(dot),
             values: Vec::new(),

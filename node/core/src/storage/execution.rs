@@ -38,8 +38,8 @@ impl StorageRequest {
     /// If the request is for the writer: see [`StorageRequest::is_read`].
     pub fn read(self, reader: &Reader) -> StorageAnswer {
         match self {
-            Self::Read { key, replication, values } => {
-                let reader = reader.for_replication(replication);
+            Self::Read { key, placement, values } => {
+                let reader = reader.for_placement(placement);
                 // The floor comes first. If it rises during the read, the answer names the lower one, which still
                 // holds for what was read; the higher one might not.
                 let floor = reader.floor_at(key.bytes());
@@ -49,8 +49,8 @@ impl StorageRequest {
                 };
                 StorageAnswer::Found(ReadResult { floor, ..found })
             }
-            Self::Page { table, replication, from, to, rows_max, bytes_max, with_values } => {
-                let reader = reader.for_replication(replication);
+            Self::Page { table, placement, from, to, rows_max, bytes_max, with_values } => {
+                let reader = reader.for_placement(placement);
                 let floor = reader.floor_at(&from);
                 let page =
                     reader.page(table, &from, to.as_deref(), rows_max, bytes_max, with_values);
@@ -140,8 +140,8 @@ impl StorageRequest {
                 (prepared(&outcome, wants_prepared), StorageAnswer::Applied(outcome))
             }
             Self::Learn { mutation } => (None, StorageAnswer::Applied(writer.learn(*mutation))),
-            Self::Promise { key, replication, ballot, with_values, learns } => {
-                let promised = writer.promise(&key, replication, ballot, with_values, learns);
+            Self::Promise { key, placement, ballot, with_values, learns } => {
+                let promised = writer.promise(&key, placement, ballot, with_values, learns);
                 (None, StorageAnswer::Promised(promised.map(Box::new)))
             }
             Self::Accept { mutation, reserved_until, learns } => {
@@ -164,11 +164,11 @@ impl StorageRequest {
                 let outcomes = mutations.into_iter().map(|mutation| writer.prepare(mutation));
                 (None, StorageAnswer::AppliedMany(outcomes.collect()))
             }
-            Self::Roots { replication, vnodes } => {
-                (None, StorageAnswer::Roots(writer.roots(replication, &vnodes)))
+            Self::Roots { placement, vnodes } => {
+                (None, StorageAnswer::Roots(writer.roots(placement, &vnodes)))
             }
-            Self::CompareRoots { replication, vnodes, theirs } => {
-                let compared = writer.compare_roots(replication, &vnodes, &theirs);
+            Self::CompareRoots { placement, vnodes, theirs } => {
+                let compared = writer.compare_roots(placement, &vnodes, &theirs);
                 (None, StorageAnswer::RootsCompared(compared))
             }
             Self::Nodes { level, indices } => {
@@ -198,7 +198,7 @@ impl StorageRequest {
             Self::Forget { keys } => {
                 let mut keys = keys.iter();
                 let forgotten =
-                    keys.try_for_each(|(key, replication)| writer.forget(key, *replication));
+                    keys.try_for_each(|(key, placement)| writer.forget(key, *placement));
                 (None, StorageAnswer::Saved(forgotten.map_err(str::to_owned)))
             }
             // The store has lost data since the core decided to trust this virtual node. The core must learn of the
@@ -265,7 +265,7 @@ fn prepared(outcome: &MutationOutcome, is_wanted: bool) -> Option<StorageAnswer>
 
 impl TreeLevel {
     fn hashes(self, writer: &mut Writer, indices: &[u32]) -> Option<Vec<u64>> {
-        writer.nodes(self.replication, self.vnode, self.floor, self.depth, indices)
+        writer.nodes(self.placement, self.vnode, self.floor, self.depth, indices)
     }
 }
 

@@ -7,7 +7,7 @@ use quoit_core::peer::{
 use quoit_core::{CoreConfig, Effect, Event};
 use quoit_protocol::{AskRepair, ClientResponse};
 use quoit_ring::{
-    ConflictPolicy, Epoch, HybridTime, Level, NodeId, TableId, TableOptions, VnodeIndex,
+    ConflictPolicy, Epoch, HybridTime, Level, NodeId, Placement, TableId, TableOptions, VnodeIndex,
 };
 use quoit_storage::layout::vnode_range;
 
@@ -246,7 +246,7 @@ fn an_invalid_exchange_request_is_refused_and_counted_and_closes_the_connection(
     let record = world.record(node(1)).clone();
     let head = RepairHead {
         epoch: record.epoch,
-        replication: 3,
+        placement: Placement::new(3),
         time: HybridTime::ZERO,
         deadline_ms: 1_000,
         configuration: None,

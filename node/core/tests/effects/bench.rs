@@ -22,8 +22,8 @@ use quoit_protocol::{
 };
 use quoit_ring::layout::{Layout, Move};
 use quoit_ring::{
-    ClusterId, ClusterRecord, ConflictPolicy, Epoch, HybridTime, Member, NodeId, RingKey, Table,
-    TableId, TableOptions, VnodeCount, WallTime, Zone, assignment,
+    ClusterId, ClusterRecord, ConflictPolicy, Epoch, HybridTime, Member, NodeId, Placement,
+    RingKey, Table, TableId, TableOptions, VnodeCount, WallTime, Zone, assignment,
 };
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
@@ -296,8 +296,13 @@ impl Bench {
 
     pub fn apply(&self, round: u16, change: Change, wants_prepared: bool) -> Effect {
         let policy = self.table.options.policy;
-        let mutation =
-            Mutation { key: self.stored_key(), replication: 3, policy, change, values: Vec::new() };
+        let mutation = Mutation {
+            key: self.stored_key(),
+            placement: Placement::new(3),
+            policy,
+            change,
+            values: Vec::new(),
+        };
         Effect::ToStorage {
             tag: Tag::Operation(self.request(round, 1)),
             request: StorageRequest::Apply { mutation: Box::new(mutation), wants_prepared },

@@ -5,7 +5,7 @@ use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
 use quoit_core::peer::PeerMessage;
 use quoit_core::{Effect, Event, Instant};
 use quoit_protocol::{Get, Seen};
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement};
 use quoit_storage::store::{Change, Found, Mutation, Portion, ReadResult};
 
 use crate::bench::{Bench, TIME, UNTIL, found, found_here, key, merged, read_of};
@@ -25,7 +25,7 @@ fn begin_get(bench: &mut Bench) -> u64 {
                 tag: Tag::Operation(bench.request(0, 1)),
                 request: StorageRequest::Read {
                     key: bench.stored_key(),
-                    replication: 3,
+                    placement: Placement::new(3),
                     values: Some(portion)
                 },
                 until: Some(UNTIL),
@@ -111,7 +111,7 @@ fn a_get_asks_the_third_replica_if_the_key_is_incomplete_on_one() {
     assert_eq!(bench.peer(to, first, found(&set)), []);
     let rebuild = Mutation {
         key: bench.stored_key(),
-        replication: 3,
+        placement: Placement::new(3),
         policy: ConflictPolicy::Latest,
         change: Change::Merge { set: set.clone(), rebuild: true, authority: None },
         values: Vec::new(),

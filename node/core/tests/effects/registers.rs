@@ -22,7 +22,9 @@ use quoit_protocol::{
     ChangeTables, ClientRequest, ClientResponse, Failure, FailureCode, Get, Head, Key, Seen,
     Sibling, TableChange, Write, WriteId, Written, value_checksum,
 };
-use quoit_ring::{ConflictPolicy, Epoch, HybridTime, Level, NodeId, TableOptions, WallTime};
+use quoit_ring::{
+    ConflictPolicy, Epoch, HybridTime, Level, NodeId, Placement, TableOptions, WallTime,
+};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{MutationOutcome, Promised};
@@ -299,8 +301,13 @@ fn a_round_replaces_a_state_that_a_peer_hands_over_and_a_promise_forbids() {
     let dot = Dot { time: HybridTime(3), actor: Actor(5) };
     let version = Version { dot, content: Content::Tombstone, expires: None };
     let set = codec::encode(&SiblingSet::blind(version, &[]));
-    let head =
-        RepairHead { epoch, replication: 3, time: TIME, deadline_ms: 1_000, configuration: None };
+    let head = RepairHead {
+        epoch,
+        placement: Placement::new(3),
+        time: TIME,
+        deadline_ms: 1_000,
+        configuration: None,
+    };
     let rows = vec![(key.bytes().clone(), (set, Vec::new()))];
     let asked = bench.peer(2, 7, HandOver { head, rows });
     let [Effect::ToStorage { tag, request: StorageRequest::ApplyMany { .. }, .. }] = &asked[..]

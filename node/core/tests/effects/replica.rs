@@ -5,7 +5,7 @@ use quoit_core::event::{CoreTask, StorageAnswer, StorageRequest, Tag};
 use quoit_core::peer::{Decided, PeerHead, PeerMessage, PeerRead, ReadAnswer, Refusal};
 use quoit_core::{Effect, Event};
 use quoit_protocol::{ClientResponse, FailureCode, Get, Seen};
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableId};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId};
 use quoit_storage::store::{Found, ReadResult};
 
 use crate::bench::{Bench, TIME, UNTIL, found_here, key, read_of};
@@ -74,7 +74,11 @@ fn a_replica_answers_a_peer_from_its_storage() {
     let read = read_of(bench.peer_head(TIME));
     let fence = read.head.fence();
     let tag = Tag::Peer { from: NodeId(2), request: 77, takes_floor: true, fence };
-    let request = StorageRequest::Read { key: bench.stored_key(), replication: 3, values: None };
+    let request = StorageRequest::Read {
+        key: bench.stored_key(),
+        placement: Placement::new(3),
+        values: None,
+    };
     assert_eq!(
         bench.peer(2, 77, read.clone()),
         [Effect::ToStorage { tag, request, until: Some(UNTIL) }]

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use quoit_ring::layout::Layout;
 use quoit_ring::{
-    ClusterId, ConfigurationNumber, ConflictPolicy, Epoch, Member, RingKey, Table, VnodeCount,
-    WallTime, Zone,
+    ClusterId, ConfigurationNumber, ConflictPolicy, Epoch, Member, Placement, RingKey, Table,
+    TableOptions, VnodeCount, WallTime, Zone,
 };
 use quoit_storage::store::{
     self, Change, FallbackWrite, Mutation, MutationOutcome, Opened, StoreOptions,
@@ -101,7 +101,7 @@ fn write(key: &str, time: u64, value: Option<&str>, seen: &[(u64, u64)], expires
         VersionVector::new(seen.iter().map(|(actor, time)| (Actor(*actor), HybridTime(*time))));
     let change = Change::Write { context, version: Version { dot, content, expires } };
     let (policy, values) = (ConflictPolicy::Siblings, Vec::new());
-    Mutation { key, replication: 2, policy, change, values }
+    Mutation { key, placement: Placement::new(2), policy, change, values }
 }
 
 fn merged(sources: &[Source], now_ms: u64) -> (BTreeMap<String, Vec<String>>, MergeCounts) {

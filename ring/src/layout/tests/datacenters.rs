@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::Placement;
+
 use super::properties::rows;
 use super::separate::{member_in, two_datacenters};
 use super::*;
@@ -197,7 +199,7 @@ fn a_new_table_opens_no_seats_that_other_tables_use() {
     assert!(layout(&cancelled).leaving.is_empty(), "each new member has a seat");
     assert!((0..4).all(|vnode| places(&cancelled, vnode) == ["d1", "d1", "d1", "b"]));
     add_table(&mut cancelled, 3);
-    assert_eq!(widen(&cancelled, 3).as_ref(), Ok(&cancelled));
+    assert_eq!(widen(&cancelled, Placement::new(3)).as_ref(), Ok(&cancelled));
 }
 
 #[test]

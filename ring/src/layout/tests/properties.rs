@@ -129,7 +129,7 @@ fn with_table(record: &ClusterRecord, replication: u8) -> Option<ClusterRecord> 
     let mut next = record.clone();
     add_table(&mut next, replication);
     next.epoch.0 += 1;
-    widen(&next, replication).ok()
+    widen(&next, replication.into()).ok()
 }
 
 /// The record with which the cluster continues without the members whose bits are set.

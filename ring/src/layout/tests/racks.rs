@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::Placement;
+
 use super::datacenters::planned;
 use super::*;
 
@@ -134,14 +136,14 @@ fn a_new_table_gets_seats_in_the_racks_that_have_the_fewest() {
     let mut record = after(&before, &Change::Stage(vec![leave(1)]));
     for replication in [5, 4, 6] {
         add_table(&mut record, replication);
-        record = widen(&record, replication).expect("enough members");
+        record = widen(&record, replication.into()).expect("enough members");
     }
     assert_eq!(uneven(&record), [0; 4]);
 
     // Seats that no table has used yet change their order.
     let mut record = seated(&[1, 1, 2], &[1, 2, 3], &[1]);
     add_table(&mut record, 2);
-    assert_eq!(owners(&widen(&record, 2).expect("enough members"), 0), [1, 3, 2]);
+    assert_eq!(owners(&widen(&record, Placement::new(2)).expect("enough members"), 0), [1, 3, 2]);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Examples of records of recovered clusters.
 
+use crate::Placement;
+
 use super::*;
 
 #[test]
@@ -125,7 +127,7 @@ fn a_new_table_with_more_replicas_leaves_the_seats_of_lost_members_alone() {
     let staged = after(&cluster(), &Change::Stage(vec![join(4, 4), join(5, 5)]));
     let joined = after(&staged, &plan_of(&staged, &[]));
     let record = recover(&joined, &[NodeId(2)], &[]).expect("others are left");
-    let wide = widen(&record, 4).expect("four members stay");
+    let wide = widen(&record, Placement::new(4)).expect("four members stay");
     assert_eq!(wide.check(), Ok(()));
     for (row, before) in wide.owners.iter().zip(&record.owners) {
         assert_eq!((row.len(), &row[..3]), (4, before.as_slice()));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::{Preference, REPLICAS_MAX, assignment::AssignmentError};
+use crate::{Placement, Preference, REPLICAS_MAX, assignment::AssignmentError};
 
 pub(super) fn member_in(id: u64, datacenter: &str, rack: u64) -> Member {
     let zone = Zone { datacenter: datacenter.to_owned(), rack: format!("r{rack}") };
@@ -303,7 +303,7 @@ fn a_new_table_gets_seats_in_each_datacenter_that_has_members_for_them() {
     let places = [(1, "a"), (2, "a"), (3, "a"), (4, "a"), (5, "b"), (6, "b"), (7, "b")];
     let members = places.map(|(id, datacenter)| member_in(id, datacenter, id)).to_vec();
     let record = first_record(8, members);
-    let wide = widen(&record, 4).expect("enough members");
+    let wide = widen(&record, Placement::new(4)).expect("enough members");
     assert_eq!(wide.check(), Ok(()));
     for (vnode, before) in record.vnodes.all().zip(&record.owners) {
         let (row, kept) = (owners(&wide, vnode.0), owners(&record, vnode.0));
@@ -314,8 +314,11 @@ fn a_new_table_gets_seats_in_each_datacenter_that_has_members_for_them() {
             assert_eq!(replicas(&wide), replicas(&record));
         }
     }
-    assert_eq!(widen(&record, 3).as_ref(), Ok(&record));
-    assert_eq!(widen(&record, 8), Err(Rejected::TooFewMembers { staying: 7, needed: 8 }));
+    assert_eq!(widen(&record, Placement::new(3)).as_ref(), Ok(&record));
+    assert_eq!(
+        widen(&record, Placement::new(8)),
+        Err(Rejected::TooFewMembers { staying: 7, needed: 8 })
+    );
     let moving = with_moves(&record, &[(0, 3, false)]);
-    assert_eq!(widen(&moving, 4), Err(Rejected::PlanRunning));
+    assert_eq!(widen(&moving, Placement::new(4)), Err(Rejected::PlanRunning));
 }

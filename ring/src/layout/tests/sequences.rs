@@ -171,7 +171,7 @@ impl Run {
         }
         let table = table.clone();
         table.check(staying(&next).count()).ok()?;
-        let next = widen(&next, table.options.replication).ok()?;
+        let next = widen(&next, table.placement()).ok()?;
         next.check_levels(&table).ok()?;
         self.follow(next);
         Some(())

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use bytes::Bytes;
 use quoit_ring::{
     ClusterId, ClusterRecord, ConfigurationNumber, ConflictPolicy, Epoch, HybridTime, Member,
-    NodeId, RingKey, TableId, Token, VnodeCount, Zone,
+    NodeId, Placement, RingKey, TableId, Token, VnodeCount, Zone,
 };
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{self, Change, Mutation, MutationOutcome, Opened, StoreOptions, Stream};
@@ -50,7 +50,8 @@ fn fill(node: &mut Node, time: u64) {
     for number in 0..KEYS {
         let change = Change::Merge { set: set(number, time), rebuild: false, authority: None };
         let (policy, values) = (ConflictPolicy::Latest, Vec::new());
-        let mutation = Mutation { key: key(number), replication: 3, policy, change, values };
+        let mutation =
+            Mutation { key: key(number), placement: Placement::new(3), policy, change, values };
         let outcome = node.opened.writer.prepare(mutation);
         assert!(matches!(outcome, MutationOutcome::Merged(_)), "{outcome:?}");
     }

@@ -12,15 +12,15 @@ impl Writer {
     /// [`MutationOutcome::Incomplete`] means that the set is not stored: it has a pair up to the floor that may have
     /// been deleted.
     pub fn learn(&mut self, mutation: Mutation) -> MutationOutcome {
-        let Mutation { key, replication, change, .. } = &mutation;
-        let trusted_from = self.pending_vnodes().trusted_from(key, Some(*replication));
+        let Mutation { key, placement, change, .. } = &mutation;
+        let trusted_from = self.pending_vnodes().trusted_from(key, Some(*placement));
         if trusted_from == Era(0) || !matches!(change, Change::Merge { .. }) {
             return self.prepare(mutation);
         }
         if let Err(reason) = self.check_writable() {
             return MutationOutcome::Refused(reason);
         }
-        let Ok(held) = self.held(key, *replication) else {
+        let Ok(held) = self.held(key, *placement) else {
             return MutationOutcome::Refused(UNREADABLE);
         };
         // Keys that were rebuilt are complete already. Treat them like the others: a learner must not refuse a write

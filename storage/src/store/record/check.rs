@@ -6,14 +6,14 @@ use super::*;
 pub(crate) fn check_record(payload: &Bytes) {
     let about = DamagedRecord::read(payload);
     let Some(record) = Record::read(payload) else { return };
-    let head = |kind, key: &StoredKey, replication| {
+    let head = |kind, key: &StoredKey, placement| {
         let mut out = BytesMut::new();
-        put_head(kind, key.bytes(), replication, &mut out);
+        put_head(kind, key.bytes(), placement, &mut out);
         out
     };
     let again = match &record {
-        Record::Key { key, replication, change, sealed } => {
-            let mut out = head(KIND_KEY, key, *replication);
+        Record::Key { key, placement, change, sealed } => {
+            let mut out = head(KIND_KEY, key, *placement);
             let flags = [(OVER_DAMAGE, change.over_damage), (GONE, sealed.is_none())];
             out.put_u8(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum());
             put_delta(&change.delta, &mut out);
@@ -29,18 +29,14 @@ pub(crate) fn check_record(payload: &Bytes) {
         Record::LostKeys(era, vnode, keys) => lost_keys_record(*era, *vnode, keys),
         Record::Floor(vnode, floor) => floor_record(*vnode, *floor),
         Record::Value { at, bytes } => {
-            let (_, replication, _) = record_key(payload).expect("it was read");
-            value_record(at, replication, bytes.as_ref())
+            let (_, placement, _) = record_key(payload).expect("it was read");
+            value_record(at, placement, bytes.as_ref())
         }
     };
     assert_eq!(again, *payload, "what was read is laid out as it was");
-    if let Record::Key { key, replication, .. } = record
+    if let Record::Key { key, placement, .. } = record
         && !matches!(payload.len(), LEASE_BYTES | TRUST_BYTES | FLOOR_BYTES)
     {
-        assert_eq!(
-            about,
-            DamagedRecord::Key { key, replication },
-            "damage elsewhere leaves the key"
-        );
+        assert_eq!(about, DamagedRecord::Key { key, placement }, "damage elsewhere leaves the key");
     }
 }

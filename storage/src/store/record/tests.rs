@@ -11,7 +11,7 @@ fn record(change: &DigestChange) -> KeyRecord {
 }
 
 fn record_of(change: &DigestChange, is_gone: bool) -> KeyRecord {
-    let standing = Standing { incomplete: false, replication: 3, era: Era(1) };
+    let standing = Standing { incomplete: false, placement: Placement::new(3), era: Era(1) };
     KeyRecord::new(&key(), change, standing, &SiblingSet::default(), is_gone, &mut BytesMut::new())
 }
 
@@ -27,15 +27,15 @@ fn a_record_reads_back_as_it_was_laid_out() {
         assert_eq!(sealed.is_none(), is_gone);
         assert_eq!(
             Record::read(&record.bytes),
-            Some(Record::Key { key: key(), replication: 3, change, sealed })
+            Some(Record::Key { key: key(), placement: Placement::new(3), change, sealed })
         );
     }
 }
 
 #[test]
 fn records_without_a_key_have_fixed_bytes_and_are_recognised_by_their_length() {
-    let trust = Record::Trust(Era(5), VnodeIndex(6), ReplicationSet::EMPTY);
-    let partly = ReplicationSet::of([3, 1]).expect("two");
+    let trust = Record::Trust(Era(5), VnodeIndex(6), PlacementSet::EMPTY);
+    let partly = PlacementSet::of([3, 1].map(Placement::new)).expect("two");
     let floor = Record::Floor(VnodeIndex(6), HybridTime(5));
     let range = Bytes::from_static(b"a")..Bytes::from_static(b"b");
     let lost = KeyRanges::default().with(&[range], &Bytes::new(), None);
@@ -67,7 +67,7 @@ fn records_without_a_key_have_fixed_bytes_and_are_recognised_by_their_length() {
         ),
         (era_record(Era(5)), Record::Era(Era(5)), DamagedRecord::Unknown, &[6, 5, 0, 0, 0]),
         (
-            trust_record(Era(5), VnodeIndex(6), ReplicationSet::EMPTY),
+            trust_record(Era(5), VnodeIndex(6), PlacementSet::EMPTY),
             trust,
             DamagedRecord::Trust,
             &[7, 5, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0],
@@ -99,13 +99,13 @@ fn the_record_of_a_value_is_decoded_and_still_has_its_key_when_damaged() {
     let dot = Dot { time: HybridTime(3), actor: Actor(4) };
     let at = key().value_key(dot);
     for bytes in [None, Some(Bytes::from_static(b"long"))] {
-        let record = value_record(&at, 3, bytes.as_ref());
+        let record = value_record(&at, Placement::new(3), bytes.as_ref());
         let head = record.len() - bytes.as_ref().map_or(0, Bytes::len);
         let mut damaged = record.to_vec();
         if let Some(byte) = damaged.get_mut(head) {
             *byte ^= 1;
         }
-        let about = DamagedRecord::Key { key: at.clone(), replication: 3 };
+        let about = DamagedRecord::Key { key: at.clone(), placement: Placement::new(3) };
         assert_eq!(DamagedRecord::read(&damaged.into()), about);
         for length in 0..head {
             assert_eq!(Record::read(&record.slice(..length)), None);
@@ -122,7 +122,7 @@ fn a_record_that_is_damaged_elsewhere_still_has_its_key() {
         let mut damaged = record.bytes.to_vec();
         damaged[byte] ^= 4;
         let expected = match byte >= head {
-            true => DamagedRecord::Key { key: key(), replication: 3 },
+            true => DamagedRecord::Key { key: key(), placement: Placement::new(3) },
             false => DamagedRecord::Unknown,
         };
         assert_eq!(DamagedRecord::read(&damaged.into()), expected, "byte {byte}");

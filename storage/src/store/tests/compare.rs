@@ -1,9 +1,11 @@
 //! Comparison of two stores: it finds every difference, and only differences.
 
+use quoit_ring::Placement;
+
 use super::*;
 use crate::layout::vnode_range;
 
-const N: u8 = 3;
+const N: Placement = Placement::new(3);
 
 /// Keys of the first table in the first virtual node, ascending.
 fn near(number: u64) -> StoredKey {
@@ -13,7 +15,7 @@ fn near(number: u64) -> StoredKey {
 
 fn whole_vnode(vnode: u32) -> Range {
     let (from, to) = vnode_range(options().vnodes, VnodeIndex(vnode));
-    Range { vnode: VnodeIndex(vnode), replication: N, floor: HybridTime::ZERO, from, to }
+    Range { vnode: VnodeIndex(vnode), placement: N, floor: HybridTime::ZERO, from, to }
 }
 
 fn items_of(survey: &Survey) -> Vec<u64> {
@@ -35,7 +37,7 @@ fn two() -> (Rig, Rig) {
     b.apply(write(&near(61), 101, "only there"));
     a.apply(write(&near(7), 102, "later here"));
     b.apply(write(&near(8), 103, "later there"));
-    // A key with another replication factor, which the comparison must ignore.
+    // A key with another placement, which the comparison must ignore.
     let other = StoredKey::new(Token(5), TableId(2), b"other", b"").unwrap();
     a.apply(write(&other, 104, "not counted"));
     (a, b)

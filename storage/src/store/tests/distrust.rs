@@ -244,7 +244,7 @@ fn a_virtual_node_is_trusted_again_as_a_whole_through_crashes_and_flushes() {
         let into_latest = merge(&key(4), set(&key(4), 5, "merged"));
         assert_eq!(rig.apply(into_latest), MutationOutcome::Incomplete);
         rig.apply(merge(&key(3), SiblingSet::of(version(&key(3), 6, 2, "merged"))));
-        rig.writer.mark_incomplete(key(5), replication(&key(5))).unwrap();
+        rig.writer.mark_incomplete(key(5), placement(&key(5))).unwrap();
         rig.writer.commit().unwrap();
         assert_eq!(readable(&rig), [false; KEYS as usize]);
         rig.writer.trust(vnode_of(&key(2)));
@@ -290,16 +290,16 @@ fn a_virtual_node_may_be_trusted_for_some_tables_and_not_for_others() {
             rig.apply(write(&key(number), 1, "old"));
         }
         rig.writer.begin_era();
-        let others = ReplicationSet::of([1]).unwrap();
+        let others = PlacementSet::of([1].map(Placement::new)).unwrap();
         rig.writer.trust_except(VnodeIndex(1), others);
         rig.writer.commit().unwrap();
         for _ in 0..2 {
-            let three = rig.reader.for_replication(3);
+            let three = rig.reader.for_placement(Placement::new(3));
             assert_eq!(three.read(&key(2)), value("old", &key(2), 1));
             assert_eq!(three.read(&key(4)), absent());
-            // A reader without a replication factor gets the state of all tables.
+            // A reader without a placement gets the state of all tables.
             assert_eq!(rig.read(&key(4)), Found::Unreadable);
-            let one = rig.reader.for_replication(1);
+            let one = rig.reader.for_placement(Placement::new(1));
             for number in [3, 5] {
                 assert_eq!(one.read(&key(number)), Found::Unreadable);
             }
@@ -310,7 +310,7 @@ fn a_virtual_node_may_be_trusted_for_some_tables_and_not_for_others() {
             assert!(page(&three, 1) && !page(&one, 2) && !page(&rig.reader, 1));
             assert_eq!(rig.reader.distrusted()[1], (VnodeIndex(1), Distrust::Of(others)));
             let is_trusted = |n| !rig.writer.vnodes.is_distrusted(VnodeIndex(1), Some(n));
-            assert!(is_trusted(3) && !is_trusted(1));
+            assert!(is_trusted(Placement::new(3)) && !is_trusted(Placement::new(1)));
             if flush {
                 rig.flush();
             }
@@ -338,7 +338,7 @@ fn a_checkpoint_has_the_former_format_where_no_virtual_node_is_distrusted_for_so
     rig.writer.commit().unwrap();
     let format = |rig: &Rig| rig.writer.checkpoint(Sequence(1)).encode()[0];
     assert_eq!(format(&rig), CHECKPOINT_FORMAT_WHOLE);
-    rig.writer.trust_except(VnodeIndex(1), ReplicationSet::of([1]).unwrap());
+    rig.writer.trust_except(VnodeIndex(1), PlacementSet::of([1].map(Placement::new)).unwrap());
     rig.writer.commit().unwrap();
     assert_eq!(format(&rig), CHECKPOINT_FORMAT_PARTLY);
     let checkpoint = rig.writer.checkpoint(Sequence(1));

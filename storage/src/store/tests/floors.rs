@@ -206,7 +206,7 @@ fn an_incomplete_key_accepts_possibly_deleted_pairs_only_from_complete_replicas(
     for key in [latest_key(), siblings_key()] {
         let mut rig = Rig::new(1);
         rig.raise_floor(10);
-        rig.writer.mark_incomplete(key.clone(), replication(&key)).unwrap();
+        rig.writer.mark_incomplete(key.clone(), placement(&key)).unwrap();
         let late = SiblingSet::of(version(&key, 9, 1, "late"));
         assert_eq!(rig.apply(merge(&key, late.clone())), MutationOutcome::Incomplete);
         // Tombstones of an incomplete key stay.
@@ -223,7 +223,7 @@ fn an_incomplete_key_accepts_possibly_deleted_pairs_only_from_complete_replicas(
         };
         assert!(matches!(rig.apply(rebuild(&key, kept.clone())), MutationOutcome::Merged(_)));
         assert_eq!(rig.set(&key).versions(), kept.versions());
-        rig.writer.mark_incomplete(key.clone(), replication(&key)).unwrap();
+        rig.writer.mark_incomplete(key.clone(), placement(&key)).unwrap();
         assert!(matches!(
             rig.apply(rebuild(&key, SiblingSet::default())),
             MutationOutcome::Merged(_)

@@ -19,7 +19,7 @@ impl Rig {
 /// The knowledge of a replica about a key, with or without a row.
 fn known(frozen: &Frozen, key: &StoredKey) -> Known {
     let row = frozen.row(Stream::Own, key).unwrap();
-    row.map_or_else(|| frozen.absent(key.token(), replication(key)), |row| row.known)
+    row.map_or_else(|| frozen.absent(key.token(), placement(key)), |row| row.known)
 }
 
 fn tombstone(time: u64, actor: u64) -> Version {
@@ -88,7 +88,7 @@ fn missing_pairs_of_an_incomplete_replica_do_not_count_as_deleted() {
     lost.writer.begin_era();
     lost.writer.commit().unwrap();
     let (whole, lost) = (whole.freeze(), lost.freeze());
-    assert!(!lost.is_trusted(options().vnodes.vnode_of(key.token()), replication(&key)));
+    assert!(!lost.is_trusted(options().vnodes.vnode_of(key.token()), placement(&key)));
     let both = known(&lost, &key).merge(&known(&whole, &key), policy(&key));
     assert!(both.set.is_live(HybridTime(3)), "{both:?}");
 }

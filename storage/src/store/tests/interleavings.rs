@@ -10,6 +10,8 @@ mod stories;
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use quoit_ring::Placement;
+
 use super::out_of_line::{long, rig, write_long};
 use super::*;
 use crate::layout::vnode_range;
@@ -19,7 +21,7 @@ use claims::{Claims, FUNCTIONS, Function};
 use stories::{STORIES, Story};
 
 const VNODE: VnodeIndex = VnodeIndex(0);
-const N: u8 = 3;
+const N: Placement = Placement::new(3);
 
 thread_local! {
     /// What other threads would do before this thread's next access.
@@ -53,7 +55,7 @@ fn near(number: u64) -> StoredKey {
 
 fn whole_vnode() -> Range {
     let (from, to) = vnode_range(options().vnodes, VNODE);
-    Range { vnode: VNODE, replication: N, floor: HybridTime::ZERO, from, to }
+    Range { vnode: VNODE, placement: N, floor: HybridTime::ZERO, from, to }
 }
 
 fn put_long(rig: &mut Rig, number: u64, time: u64) {
@@ -76,7 +78,7 @@ fn interrupted(
     (first, split, second): (usize, usize, usize),
 ) -> (Claims, usize, usize) {
     let mut rig = after(story, 0);
-    let (reader, made) = (rig.reader.for_replication(N), Rc::new(RefCell::new(0)));
+    let (reader, made) = (rig.reader.for_placement(N), Rc::new(RefCell::new(0)));
     let steps = made.clone();
     let writer = move |access| {
         let end = match access {
@@ -93,7 +95,7 @@ fn interrupted(
 /// Tries all interruptions of a function in a story. Returns the first claim that was never true.
 fn false_claim(story: &'static Story, function: &Function) -> Option<String> {
     let count = story.steps.len();
-    let at_moment = |steps| (function.call)(&after(story, steps).reader.for_replication(N));
+    let at_moment = |steps| (function.call)(&after(story, steps).reader.for_placement(N));
     let moments: Vec<Claims> = (0..=count).map(at_moment).collect();
     let run = |schedule| {
         let (claims, accesses, steps) = interrupted(story, function, schedule);
@@ -130,10 +132,10 @@ fn all_that_a_reader_claims_was_true_at_some_moment_of_the_read() {
 fn a_read_in_the_middle_of_a_commit_sees_the_store_before_it_or_after_it() {
     for (story, function) in STORIES.iter().flat_map(|it| FUNCTIONS.iter().map(move |f| (it, f))) {
         for step in 0..story.steps.len() {
-            let at = |steps| (function.call)(&after(story, steps).reader.for_replication(N));
+            let at = |steps| (function.call)(&after(story, steps).reader.for_placement(N));
             let moments = [at(step), at(step + 1)];
             let mut rig = after(story, step);
-            let reader = rig.reader.for_replication(N);
+            let reader = rig.reader.for_placement(N);
             let read = move |_| {
                 let claim = (function.call)(&reader).never_true(&moments);
                 // The figures are counted one after the other.

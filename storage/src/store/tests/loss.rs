@@ -52,7 +52,7 @@ fn a_later_loss_does_not_end_the_distrust_after_an_earlier_one() {
     let mut rig = Rig::new(4);
     give_up(&mut rig, 3);
     assert!(rig.reader.take_loss().is_some());
-    let left = ReplicationSet::of([3]).unwrap();
+    let left = PlacementSet::of([3].map(Placement::new)).unwrap();
     rig.writer.trust_except(VnodeIndex(1), left);
     rig.writer.commit().unwrap();
     give_up(&mut rig, 6);
@@ -92,7 +92,7 @@ fn tables_with_one_replica_refuse_only_the_keys_that_may_be_lost() {
     give_up(&mut rig, 3);
     // While the store is open, after the log was replayed, and after a checkpoint was read.
     for turn in 0..3 {
-        let alone = rig.reader.for_replication(1);
+        let alone = rig.reader.for_placement(Placement::new(1));
         assert_eq!(alone.read(&key(3)), Found::Unreadable);
         assert_eq!(rig.apply(write(&key(3), 9, "no")), MutationOutcome::Incomplete);
         assert_eq!(alone.read(&key(5)), value("kept", &key(5), 1));
@@ -124,11 +124,11 @@ fn a_later_loss_adds_to_the_keys_that_may_be_lost() {
         give_up(&mut rig, number);
         assert!(rig.reader.take_loss().is_some());
         // The other replicas refill the tables that they have.
-        rig.writer.trust_except(VnodeIndex(1), ReplicationSet::of([1]).unwrap());
+        rig.writer.trust_except(VnodeIndex(1), PlacementSet::of([1].map(Placement::new)).unwrap());
         rig.writer.commit().unwrap();
     }
     for _ in 0..2 {
-        let alone = rig.reader.for_replication(1);
+        let alone = rig.reader.for_placement(Placement::new(1));
         for number in [1, 3, 5] {
             assert_eq!(alone.read(&key(number)), Found::Unreadable, "{number}");
         }
@@ -159,7 +159,7 @@ fn a_loss_of_known_keys_does_not_limit_one_of_unknown_extent() {
             rig.writer.commit().unwrap();
         }
         for _ in 0..2 {
-            let alone = rig.reader.for_replication(1);
+            let alone = rig.reader.for_placement(Placement::new(1));
             assert_eq!(alone.read(&key(5)), Found::Unreadable);
             assert_eq!(alone.read(&neighbour(0)), Found::Unreadable);
             rig = rig.crash();

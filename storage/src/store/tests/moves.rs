@@ -166,19 +166,22 @@ fn entries(rig: &Rig) -> usize {
 #[test]
 fn deleted_keys_of_a_former_owner_are_unknown_and_leave_nothing_behind() {
     let mut rig = filled();
-    assert!(rig.writer.forget(&key(2), 3).is_err(), "the virtual node is trusted");
+    assert!(rig.writer.forget(&key(2), Placement::new(3)).is_err(), "the virtual node is trusted");
     distrust(&mut rig, MOVED);
-    assert!(rig.writer.forget(&key(0), 3).is_err(), "the key is in another virtual node");
+    assert!(
+        rig.writer.forget(&key(0), Placement::new(3)).is_err(),
+        "the key is in another virtual node"
+    );
     // Keys that are complete or marked, in spite of the distrust, are deleted like the others.
     rig.apply(rebuild(&key(3), set(&key(3), 1, "old")));
-    rig.writer.mark_incomplete(key(4), replication(&key(4))).unwrap();
+    rig.writer.mark_incomplete(key(4), placement(&key(4))).unwrap();
     rig.writer.commit().unwrap();
     for number in 2..=5 {
-        rig.writer.forget(&key(number), replication(&key(number))).unwrap();
+        rig.writer.forget(&key(number), placement(&key(number))).unwrap();
     }
     let late = merge(&key(3), set(&key(3), 7, "late"));
     assert_eq!(rig.writer.prepare(late), MutationOutcome::Incomplete);
-    rig.writer.forget(&key(3), replication(&key(3))).unwrap();
+    rig.writer.forget(&key(3), placement(&key(3))).unwrap();
     rig.writer.commit().unwrap();
     let held = [0, 1, 6].map(|number| (key(number), set(&key(number), 1, "old"))).into();
     for _ in 0..2 {
@@ -208,8 +211,13 @@ fn the_scrub_lists_the_data_of_a_former_owner_and_reports_no_damage_there() {
     rig.tables.misplace(key(2).bytes(), key(0).bytes());
     let found = scrub(&rig, MOVED);
     assert!(found.damaged.is_empty(), "{found:?}");
-    let expected = [(2, None), (3, Some(1)), (4, Some(3)), (5, Some(1))];
-    assert_eq!(found.foreign, expected.map(|(number, replication)| (key(number), replication)));
+    let expected = [
+        (2, None),
+        (3, Some(Placement::new(1))),
+        (4, Some(Placement::new(3))),
+        (5, Some(Placement::new(1))),
+    ];
+    assert_eq!(found.foreign, expected.map(|(number, placement)| (key(number), placement)));
     // Data for other nodes follows all keys, but is not part of the last virtual node.
     let (primary, mutation) = (NodeId(2), write(&key(0), 9, "for another node"));
     rig.writer.write_as_fallback(FallbackWrite { primary, time: HybridTime(1), mutation });
@@ -225,13 +233,13 @@ fn out_of_line_values_are_deleted_with_or_without_their_key() {
     rig.apply(out_of_line::write_long(&key, VersionVector::default(), 1, 1));
     distrust(&mut rig, MOVED);
     let dot = Dot { time: HybridTime(1), actor: Actor(1) };
-    let both = [(key.clone(), Some(1)), (key.value_key(dot), None)];
+    let both = [(key.clone(), Some(Placement::new(1))), (key.value_key(dot), None)];
     assert_eq!(scrub(&rig, MOVED).foreign, both);
     for first in [0, 1] {
         let (disk, tables) = rig.copy_killed();
         let mut rig = try_open(&disk, &tables, &rig.options, None).unwrap();
         for (key, _) in [&both[first], &both[1 - first]] {
-            rig.writer.forget(key, 1).unwrap();
+            rig.writer.forget(key, Placement::new(1)).unwrap();
             rig.writer.commit().unwrap();
         }
         assert_eq!(entries(&rig), 0);

@@ -136,7 +136,7 @@ fn a_rebuild_forgets_an_old_write_whose_value_no_replica_has() {
         rig.flush();
         rig.tables.damage(key.value_key(version.dot).bytes());
         if marked {
-            rig.writer.mark_incomplete(key.clone(), replication(&key)).unwrap();
+            rig.writer.mark_incomplete(key.clone(), placement(&key)).unwrap();
             rig.writer.commit().unwrap();
         }
         let others = SiblingSet::of(self::version(&key, 2, 2, "theirs"));

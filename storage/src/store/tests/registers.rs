@@ -37,7 +37,7 @@ fn promise(rig: &mut Rig, time: u64) -> Result<Promised, MutationOutcome> {
 
 fn promise_to(rig: &mut Rig, time: u64, actor: u64) -> Result<Promised, MutationOutcome> {
     let ballot = Dot { time: HybridTime(time), actor: Actor(actor) };
-    let promised = rig.writer.promise(&register(), 3, ballot, false, false);
+    let promised = rig.writer.promise(&register(), Placement::new(3), ballot, false, false);
     rig.writer.commit().unwrap();
     promised
 }
@@ -106,7 +106,8 @@ fn a_promise_returns_what_its_own_batch_has_accepted() {
     let mut rig = Rig::new(1);
     accept(&mut rig, state(10, "old"));
     assert!(is_merged(&rig.writer.accept(merge_state(state(20, "new")), None, false)));
-    let promised = rig.writer.promise(&register(), 3, dot(30), false, false).unwrap();
+    let promised =
+        rig.writer.promise(&register(), Placement::new(3), dot(30), false, false).unwrap();
     assert_eq!(promised.set, codec::encode(&state(20, "new")));
     assert_eq!(rig.writer.accept(merge_state(state(25, "late")), None, false), older(30));
     rig.writer.commit().unwrap();
@@ -187,7 +188,7 @@ fn a_batch_that_finds_the_disk_full_accepts_nothing_and_keeps_its_promise() {
     let mut time = 10;
     let refused = loop {
         time += 10;
-        rig.writer.promise(&register(), 3, dot(time), false, false).unwrap();
+        rig.writer.promise(&register(), Placement::new(3), dot(time), false, false).unwrap();
         assert!(is_merged(&rig.writer.accept(merge_state(state(time, &text(time))), None, false)));
         if let Err(error) = rig.writer.commit() {
             break error;
@@ -276,7 +277,7 @@ fn an_acceptance_needs_no_read_of_the_tables_if_the_last_ballot_is_in_memory() {
 fn in_a_distrusted_virtual_node_states_are_stored_and_count_for_learners_only() {
     let mut rig = Rig::new(1);
     accept(&mut rig, state(10, "old"));
-    rig.writer.mark_incomplete(register(), 3).unwrap();
+    rig.writer.mark_incomplete(register(), Placement::new(3)).unwrap();
     rig.writer.begin_era();
     rig.writer.commit().unwrap();
     assert_eq!(promise(&mut rig, 20), Err(MutationOutcome::Incomplete));
@@ -285,7 +286,8 @@ fn in_a_distrusted_virtual_node_states_are_stored_and_count_for_learners_only() 
     assert!(is_merged(&learned), "{learned:?}");
     let late = accept_mutation(&mut rig, merge_state(state(25, "late")), true);
     assert_eq!(late, older(30), "a learner does not hold this state afterwards");
-    let promised = rig.writer.promise(&register(), 3, dot(35), false, true).unwrap();
+    let promised =
+        rig.writer.promise(&register(), Placement::new(3), dot(35), false, true).unwrap();
     assert_eq!(
         (promised.set, promised.floor),
         (codec::encode(&state(30, "learned")), HybridTime::ZERO)
@@ -302,8 +304,10 @@ fn in_a_distrusted_virtual_node_states_are_stored_and_count_for_learners_only() 
 fn the_roots_of_two_replicas_differ_while_one_of_them_accepts_a_state() {
     let mut rig = Rig::new(1);
     accept(&mut rig, state(10, "old"));
-    let theirs = rig.writer.roots(3, &[vnode()]);
-    let differ = |rig: &mut Rig| rig.writer.compare_roots(3, &[vnode()], &theirs).differ.len();
+    let theirs = rig.writer.roots(Placement::new(3), &[vnode()]);
+    let differ = |rig: &mut Rig| {
+        rig.writer.compare_roots(Placement::new(3), &[vnode()], &theirs).differ.len()
+    };
     assert_eq!(differ(&mut rig), 0);
     assert!(is_merged(&rig.writer.accept(merge_state(state(20, "new")), None, false)));
     assert_eq!(differ(&mut rig), 1, "before the commit");
@@ -333,7 +337,7 @@ fn a_replica_that_is_refilled_copies_a_state_below_a_ballot_for_which_it_had_non
         let mut rig = Rig::new(1);
         rig.writer.begin_era();
         rig.writer.commit().unwrap();
-        let promised = rig.writer.promise(&register(), 3, dot(30), false, learns);
+        let promised = rig.writer.promise(&register(), Placement::new(3), dot(30), false, learns);
         rig.writer.commit().unwrap();
         // The promise of a learner counts, although it lacks other states.
         assert_eq!(promised.is_ok(), learns);
@@ -399,7 +403,7 @@ fn an_out_of_line_value_comes_with_its_state_and_is_returned_if_it_was_asked_for
     assert!(is_merged(&accept_mutation(&mut rig, with(vec![value.clone()]), false)));
     assert_eq!(promise(&mut rig, 30).unwrap().values, []);
     let whole = |rig: &mut Rig, time| {
-        let promised = rig.writer.promise(&register(), 3, dot(time), true, false);
+        let promised = rig.writer.promise(&register(), Placement::new(3), dot(time), true, false);
         rig.writer.commit().unwrap();
         promised.map(|promised| promised.values)
     };

@@ -166,7 +166,7 @@ fn a_start_creates_missing_hints() {
     let written = |time| merge(&key, SiblingSet::of(version(&key, time, 1, "v")));
     let hint = take(&mut rig, 5, written(3)).1.expect("it is the first");
     let at = key.hint(HintKind::StandIn, PRIMARY, hint.time);
-    rig.writer.put_value(at, 0, None);
+    rig.writer.put_value(at, Placement::NONE, None);
     rig.writer.commit().unwrap();
     assert_eq!(waiting(&rig), []);
     let rig = rig.crash();

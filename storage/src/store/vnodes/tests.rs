@@ -4,9 +4,7 @@ use proptest::prelude::*;
 fn vnodes(count: u32, era: u32, trusted: &[u32]) -> Vnodes {
     let mut vnodes = Vnodes::new(VnodeCount::new(count).expect("a power of two"));
     vnodes.begin_era(Era(era));
-    trusted
-        .iter()
-        .for_each(|vnode| assert!(vnodes.trust(VnodeIndex(*vnode), ReplicationSet::EMPTY)));
+    trusted.iter().for_each(|vnode| assert!(vnodes.trust(VnodeIndex(*vnode), PlacementSet::EMPTY)));
     vnodes
 }
 
@@ -73,39 +71,49 @@ fn trust_returns_for_each_virtual_node_and_ends_with_a_new_era() {
     let mut vnodes = vnodes(4, 1, &[2]);
     assert_eq!(vnodes.distrusted().map(|(vnode, _)| vnode.0).collect::<Vec<_>>(), [0, 1, 3]);
     assert_eq!(vnodes.trusted_from(&key(2 << 62), None), Era(0));
-    assert_eq!(vnodes.absent_era(&key(2 << 62), 3), Era(1));
+    assert_eq!(vnodes.absent_era(&key(2 << 62), Placement::new(3)), Era(1));
     assert_eq!(vnodes.trusted_from(&key(3 << 62), None), Era(1));
-    assert_eq!(vnodes.absent_era(&key(3 << 62), 3), Era(0));
-    assert!(!vnodes.trust(VnodeIndex(2), ReplicationSet::EMPTY));
-    assert!(!vnodes.trust(VnodeIndex(99), ReplicationSet::EMPTY));
+    assert_eq!(vnodes.absent_era(&key(3 << 62), Placement::new(3)), Era(0));
+    assert!(!vnodes.trust(VnodeIndex(2), PlacementSet::EMPTY));
+    assert!(!vnodes.trust(VnodeIndex(99), PlacementSet::EMPTY));
     vnodes.begin_era(Era(1));
     assert_eq!(vnodes.distrusted_count(), 3);
     vnodes.begin_era(Era(2));
     assert_eq!(vnodes.distrusted_count(), 4);
-    (0..4).for_each(|vnode| assert!(vnodes.trust(VnodeIndex(vnode), ReplicationSet::EMPTY)));
+    (0..4).for_each(|vnode| assert!(vnodes.trust(VnodeIndex(vnode), PlacementSet::EMPTY)));
     assert!(!vnodes.has_distrusted());
     assert_eq!((vnodes.era(), vnodes.trusted_from(&key(0), None)), (Era(2), Era(0)));
 }
 
 #[test]
-fn trust_returns_for_one_replication_factor_at_a_time() {
-    let of = |replications: &[u8]| ReplicationSet::of(replications.iter().copied()).expect("few");
+fn trust_returns_for_one_placement_at_a_time() {
+    let of = |placements: &[u8]| {
+        PlacementSet::of(placements.iter().copied().map(Placement::new)).expect("few")
+    };
     let (vnode, key) = (VnodeIndex(2), key(2 << 62));
     let mut vnodes = vnodes(4, 1, &[]);
     assert!(vnodes.trust(vnode, of(&[1, 2])));
     assert!(!vnodes.trust(vnode, of(&[2, 1, 3])), "what is trusted stays so");
-    assert!(vnodes.is_distrusted(vnode, None) && vnodes.is_distrusted(vnode, Some(2)));
-    assert!(!vnodes.is_distrusted(vnode, Some(3)));
+    assert!(
+        vnodes.is_distrusted(vnode, None) && vnodes.is_distrusted(vnode, Some(Placement::new(2)))
+    );
+    assert!(!vnodes.is_distrusted(vnode, Some(Placement::new(3))));
     assert_eq!(vnodes.distrusted().nth(2), Some((vnode, Distrust::Of(of(&[1, 2])))));
     assert_eq!(
-        (vnodes.trusted_from(&key, Some(3)), vnodes.trusted_from(&key, Some(1))),
+        (
+            vnodes.trusted_from(&key, Some(Placement::new(3))),
+            vnodes.trusted_from(&key, Some(Placement::new(1)))
+        ),
         (Era(0), Era(1))
     );
-    assert_eq!((vnodes.absent_era(&key, 3), vnodes.absent_era(&key, 1)), (Era(1), Era(0)));
+    assert_eq!(
+        (vnodes.absent_era(&key, Placement::new(3)), vnodes.absent_era(&key, Placement::new(1))),
+        (Era(1), Era(0))
+    );
     let (from, to) = ((2_u64 << 62).to_be_bytes(), (3_u64 << 62).to_be_bytes());
     assert!(vnodes.distrusts_range(&from, Some(&to), None));
-    assert!(vnodes.distrusts_range(&from, Some(&to), Some(1)));
-    assert!(!vnodes.distrusts_range(&from, Some(&to), Some(3)));
+    assert!(vnodes.distrusts_range(&from, Some(&to), Some(Placement::new(1))));
+    assert!(!vnodes.distrusts_range(&from, Some(&to), Some(Placement::new(3))));
     assert!(vnodes.trust(vnode, of(&[1])));
     let bytes = encode(&vnodes);
     let mut input = &bytes[..];
@@ -129,7 +137,7 @@ fn trust_returns_for_one_replication_factor_at_a_time() {
     }
     let other = VnodeCount::new(16).expect("a power of two");
     assert!(vnodes.clone().with_count(other).is_err());
-    assert!(vnodes.trust(vnode, ReplicationSet::EMPTY));
+    assert!(vnodes.trust(vnode, PlacementSet::EMPTY));
     assert!(!vnodes.is_distrusted(vnode, None) && !vnodes.has_partly_distrusted());
     assert!(vnodes.trust(VnodeIndex(1), of(&[1])));
     vnodes.begin_era(Era(2));
@@ -138,7 +146,7 @@ fn trust_returns_for_one_replication_factor_at_a_time() {
 
 #[test]
 fn an_era_may_distrust_some_virtual_nodes_and_leave_the_others() {
-    let one = ReplicationSet::of([1]).expect("one");
+    let one = PlacementSet::of([1].map(Placement::new)).expect("one");
     let mut vnodes = with_floors(vnodes(4, 1, &[0, 1]));
     assert!(vnodes.trust(VnodeIndex(2), one));
     let before = vnodes.clone();
@@ -164,9 +172,9 @@ fn a_virtual_node_that_is_distrusted_as_a_whole_may_lack_any_key() {
     let range = Bytes::from_static(b"a")..Bytes::from_static(b"b");
     let lost = KeyRanges::default().with(&[range], &Bytes::new(), None);
     assert!(vnodes.limit_loss(VnodeIndex(0), lost));
-    assert_eq!(vnodes.trusted_from(&key(0), Some(1)), Era(0));
+    assert_eq!(vnodes.trusted_from(&key(0), Some(Placement::new(1))), Era(0));
     vnodes.distrust_some(Era(2), &[VnodeIndex(0)]);
-    assert_eq!(vnodes.trusted_from(&key(0), Some(1)), Era(2));
+    assert_eq!(vnodes.trusted_from(&key(0), Some(Placement::new(1))), Era(2));
 }
 
 #[test]

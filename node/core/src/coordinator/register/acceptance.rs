@@ -177,7 +177,7 @@ impl RegisterOperation {
     ) {
         let mutation = Box::new(Mutation {
             key: self.stored_key.clone(),
-            replication: self.routing.replication,
+            placement: self.routing.placement,
             policy: ConflictPolicy::Register,
             change: Change::Merge { set: next.set, rebuild: false, authority: None },
             values: next.value.into_iter().collect(),

@@ -59,7 +59,7 @@ impl WriteOperation {
     fn merge_locally(&mut self, change: Change, wants_prepared: bool, turn: &mut Turn<'_>) {
         let mutation = Mutation {
             key: self.stored_key.clone(),
-            replication: self.routing.replication,
+            placement: self.routing.placement,
             policy: self.policy,
             change,
             values: self.own_value().into_iter().collect(),

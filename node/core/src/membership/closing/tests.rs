@@ -55,7 +55,7 @@ impl Node {
     /// The owners with which this node compares.
     fn comparing(&self) -> Vec<u64> {
         let is_compared = |peer: &u64| {
-            let id = TransferId { vnode: VNODE, replication: 3, peer: NodeId(*peer) };
+            let id = TransferId { vnode: VNODE, placement: Placement::new(3), peer: NodeId(*peer) };
             self.bench.transfers.has(id)
         };
         (1..=3).filter(is_compared).collect()
@@ -68,7 +68,7 @@ impl Node {
         self.bench.transfers.on_loss();
         let configuration = self.bench.record().configuration(VNODE);
         for peer in peers {
-            let id = TransferId { vnode: VNODE, replication: 3, peer: NodeId(*peer) };
+            let id = TransferId { vnode: VNODE, placement: Placement::new(3), peer: NodeId(*peer) };
             let (purpose, result) = (Purpose::Close, Ok(result));
             let ended = Ended { id, purpose, configuration, result, bytes: 5 };
             self.closings.on_ended(&ended, self.bench.now());

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::RunningMove;
-use quoit_ring::{ClusterRecord, ConfigurationNumber, ConflictPolicy, HybridTime, NodeId, Table};
+use quoit_ring::{
+    ClusterRecord, ConfigurationNumber, ConflictPolicy, HybridTime, NodeId, Placement, Table,
+    VnodeIndex,
+};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId, Transfers};
@@ -70,16 +73,16 @@ pub(super) struct Progress {
     passes: u32,
     /// The owner with which the last transfer has failed.
     failed: Option<NodeId>,
-    /// The owners whose data is durable here, by replication factor, and the configuration number under which it was
+    /// The owners whose data is durable here, by placement, and the configuration number under which it was
     /// copied.
-    merged: BTreeMap<(u8, NodeId), ConfigurationNumber>,
+    merged: BTreeMap<(Placement, NodeId), ConfigurationNumber>,
 }
 
 /// One copy of everything that the move concerns.
 #[derive(Debug)]
 struct Pass {
-    /// The replication factors that are left, descending: the last one is next.
-    left: Vec<u8>,
+    /// The placements that are left, ascending.
+    left: Vec<Placement>,
     /// The owner from which the pass copies.
     peer: Option<NodeId>,
     bytes: u64,
@@ -87,6 +90,16 @@ struct Pass {
     is_complete: bool,
     /// The greatest higher floor of the owner.
     floor: Option<HybridTime>,
+}
+
+impl Pass {
+    /// The placement to copy next. Everything that the present peer holds comes first: this node raises its floor only
+    /// after it has compared all placements that it shares with one peer.
+    fn next(&self, record: &ClusterRecord, vnode: VnodeIndex) -> Option<Placement> {
+        let is_held =
+            |it: &&Placement| self.peer.is_some_and(|peer| record.is_primary(peer, vnode, **it));
+        self.left.iter().find(is_held).or(self.left.first()).copied()
+    }
 }
 
 /// The result of a pass.
@@ -170,18 +183,18 @@ impl Progress {
         self.next_at <= turn.instant() || has_floor
     }
 
-    /// The replication factors of tables that use the seat, if any living owner has their data.
-    fn copied_kinds(&self, record: &ClusterRecord) -> BTreeSet<u8> {
-        let is_held = |replication: &u8| {
-            record.primaries(self.running.vnode, *replication).any(|node| !record.is_dead(node))
+    /// The placements of tables that use the seat, if any living owner has their data.
+    fn copied_kinds(&self, record: &ClusterRecord) -> BTreeSet<Placement> {
+        let is_held = |placement: &Placement| {
+            record.primaries(self.running.vnode, *placement).any(|node| !record.is_dead(node))
         };
         self.kinds(record).filter(is_held).collect()
     }
 
-    /// The replication factors of tables that use the seat, with repetitions.
-    fn kinds(&self, record: &ClusterRecord) -> impl Iterator<Item = u8> {
-        let kinds = record.tables.iter().map(|table| table.options.replication);
-        kinds.filter(move |replication| record.uses_seat(&self.running, *replication))
+    /// The placements of tables that use the seat, with repetitions.
+    fn kinds(&self, record: &ClusterRecord) -> impl Iterator<Item = Placement> {
+        let kinds = record.tables.iter().map(Table::placement);
+        kinds.filter(move |placement| record.uses_seat(&self.running, *placement))
     }
 
     /// The present owner of the seat. `None` if the owner was declared dead, or if the move opens a new seat: then other
@@ -218,22 +231,22 @@ impl Progress {
     ) -> Option<TransferId> {
         let kinds = self.copied_kinds(record);
         let left = match &self.pass {
-            Some(pass) => pass.left.last().copied(),
+            Some(pass) => pass.next(record, self.running.vnode),
             None => kinds.first().copied(),
         };
-        let Some(replication) = left else {
+        let Some(placement) = left else {
             // No table uses the seat any more, so there is nothing to copy.
             let (peer, left) = (self.running.source, Vec::new());
             self.pass = Some(Pass { left, peer, bytes: 0, is_complete: true, floor: None });
             self.end_pass(turn.instant());
             return None;
         };
-        let peer = self.fill_from(replication, record, transfers, turn);
+        let peer = self.fill_from(placement, record, transfers, turn);
         if peer.is_none() {
             self.pass = None;
             self.wait(None, FILL_AGAIN_MS, turn.instant());
         }
-        Some(TransferId { vnode: self.running.vnode, replication, peer: peer? })
+        Some(TransferId { vnode: self.running.vnode, placement, peer: peer? })
     }
 
     /// Notes that the transfer of [`Progress::next_fill`] has begun.
@@ -242,7 +255,7 @@ impl Progress {
             pass.peer = Some(peer);
             return;
         }
-        let (left, peer) = (self.copied_kinds(record).into_iter().rev().collect(), Some(peer));
+        let (left, peer) = (self.copied_kinds(record).into_iter().collect(), Some(peer));
         self.pass = Some(Pass { left, peer, bytes: 0, is_complete: true, floor: None });
     }
 
@@ -250,18 +263,17 @@ impl Progress {
     /// separately, owners in the same one come first, so that most data crosses once.
     fn fill_from(
         &self,
-        replication: u8,
+        placement: Placement,
         record: &ClusterRecord,
         transfers: &Transfers,
         turn: &Turn<'_>,
     ) -> Option<NodeId> {
         let liveness = &turn.shared.liveness;
-        let owners = record.primaries(self.running.vnode, replication);
+        let owners = record.primaries(self.running.vnode, placement);
         let living: Vec<NodeId> =
             owners.filter(|node| liveness.is_up(*node) && !record.is_dead(*node)).collect();
         let present = self.pass.as_ref().and_then(|pass| pass.peer);
         if let Some(peer) = present.filter(|peer| living.contains(peer)) {
-            // Floors rise only after a comparison of all tables with the same peer.
             return Some(peer);
         }
         if let Some(source) = self.living_source(record).filter(|_| self.last.is_some()) {
@@ -278,7 +290,7 @@ impl Progress {
 
     /// A transfer of this move has ended.
     pub(super) fn on_ended(&mut self, ended: &Ended, now: Instant) {
-        let TransferId { replication, peer, .. } = ended.id;
+        let TransferId { placement, peer, .. } = ended.id;
         let is_fill = ended.purpose == Purpose::Fill;
         let again_ms = if is_fill { FILL_AGAIN_MS } else { COMPLETE_AGAIN_MS };
         let Ok(result) = &ended.result else {
@@ -289,7 +301,7 @@ impl Progress {
         let has_floor = result.catches_up_to.is_none() || is_planted(PlantedBug::TrustBeforeFloor);
         let is_complete = result.is_gathered && result.is_trusted && has_floor;
         if is_complete {
-            self.merged.insert((replication, peer), ended.configuration);
+            self.merged.insert((placement, peer), ended.configuration);
         }
         if !is_fill {
             // Other owners are asked only if their data is needed too, or if the source is dead.
@@ -300,7 +312,7 @@ impl Progress {
             return;
         }
         let Some(pass) = &mut self.pass else { return };
-        pass.left.retain(|left| *left != replication);
+        pass.left.retain(|left| *left != placement);
         pass.bytes += ended.bytes;
         pass.is_complete &= is_complete;
         pass.floor = pass.floor.max(result.catches_up_to);
@@ -399,15 +411,15 @@ impl Progress {
         }
         let vnode = self.running.vnode;
         let mut ids = Vec::new();
-        for replication in self.copied_kinds(record) {
+        for placement in self.copied_kinds(record) {
             let peers: Vec<NodeId> = match self.living_source(record) {
-                None => self.others(record, replication).collect(),
-                Some(_) => self.needed(record, replication).collect(),
+                None => self.others(record, placement).collect(),
+                Some(_) => self.needed(record, placement).collect(),
             };
             let lacking = peers.into_iter().filter(|peer| {
-                !self.has_merged(*peer, replication) && turn.shared.liveness.is_connected(*peer)
+                !self.has_merged(*peer, placement) && turn.shared.liveness.is_connected(*peer)
             });
-            ids.extend(lacking.map(|peer| TransferId { vnode, replication, peer }));
+            ids.extend(lacking.map(|peer| TransferId { vnode, placement, peer }));
         }
         ids
     }
@@ -415,11 +427,11 @@ impl Progress {
     /// Whether everything that the new owner needs is durable here, under the present configuration number.
     pub(super) fn is_complete(&self, record: &ClusterRecord) -> bool {
         if self.living_source(record).is_some() {
-            return self.kinds(record).all(|replication| {
-                self.needed(record, replication).all(|peer| self.has_merged(peer, replication))
+            return self.kinds(record).all(|placement| {
+                self.needed(record, placement).all(|peer| self.has_merged(peer, placement))
             });
         }
-        self.is_enough(record, |peer, replication| self.has_merged(peer, replication))
+        self.is_enough(record, |peer, placement| self.has_merged(peer, placement))
     }
 
     /// Whether there is no living source and too few other owners are left to complete the copy. Then an operator has to
@@ -433,21 +445,25 @@ impl Progress {
     /// Whether these owners together have every acknowledged write, without the source. It is the same rule as for a
     /// replica that is refilled (`repair::recovery`). If an operator has accepted the loss, all owners that are not dead
     /// are enough. An owner that is only away must not be left out: it may be the only one with a write.
-    fn is_enough(&self, record: &ClusterRecord, is_merged: impl Fn(NodeId, u8) -> bool) -> bool {
+    fn is_enough(
+        &self,
+        record: &ClusterRecord,
+        is_merged: impl Fn(NodeId, Placement) -> bool,
+    ) -> bool {
         if self.is_loss_accepted {
-            return self.kinds(record).all(|replication| {
-                let others = self.others(record, replication);
+            return self.kinds(record).all(|placement| {
+                let others = self.others(record, placement);
                 let mut living = others.filter(|peer| !record.is_dead(*peer));
-                living.all(|peer| is_merged(peer, replication))
+                living.all(|peer| is_merged(peer, placement))
             });
         }
         let required = RequiredMerges::of(record);
         let RunningMove { vnode, source, learner, .. } = self.running;
         let is_one_enough = is_planted(PlantedBug::MergeOneForDeadSource)
             || (source.is_none() && is_planted(PlantedBug::OpenAfterOneMerge));
-        self.kinds(record).all(|replication| match is_one_enough {
-            true => self.others(record, replication).any(|peer| is_merged(peer, replication)),
-            false => required.is_met(record, vnode, replication, learner, source, &is_merged),
+        self.kinds(record).all(|placement| match is_one_enough {
+            true => self.others(record, placement).any(|peer| is_merged(peer, placement)),
+            false => required.is_met(record, vnode, placement, learner, source, &is_merged),
         })
     }
 
@@ -457,25 +473,24 @@ impl Progress {
     /// not know. If this node held a state that the source would have refused, this state could reach a majority, although
     /// another owner has a later one that was computed without it. So the latest state of all owners is needed. None of
     /// them accepts more states of earlier rounds, because each follows the joint configuration when its data is copied.
-    fn needed(&self, record: &ClusterRecord, replication: u8) -> impl Iterator<Item = NodeId> {
+    fn needed(&self, record: &ClusterRecord, placement: Placement) -> impl Iterator<Item = NodeId> {
         let is_register = |table: &Table| {
-            let options = &table.options;
-            options.policy == ConflictPolicy::Register && options.replication == replication
+            table.options.policy == ConflictPolicy::Register && table.placement() == placement
         };
         let needs_all = record.tables.iter().any(is_register);
-        let others = self.others(record, replication);
+        let others = self.others(record, placement);
         let others = others.filter(move |node| needs_all && !record.is_dead(*node));
         self.running.source.into_iter().chain(others)
     }
 
     /// The owners in the old list, without the source.
-    fn others(&self, record: &ClusterRecord, replication: u8) -> impl Iterator<Item = NodeId> {
+    fn others(&self, record: &ClusterRecord, placement: Placement) -> impl Iterator<Item = NodeId> {
         let source = self.running.source;
-        record.primaries(self.running.vnode, replication).filter(move |node| Some(*node) != source)
+        record.primaries(self.running.vnode, placement).filter(move |node| Some(*node) != source)
     }
 
-    fn has_merged(&self, peer: NodeId, replication: u8) -> bool {
-        let under = self.merged.get(&(replication, peer));
+    fn has_merged(&self, peer: NodeId, placement: Placement) -> bool {
+        let under = self.merged.get(&(placement, peer));
         match is_planted(PlantedBug::CompleteUnfenced) {
             true => under.is_some(),
             false => under == Some(&self.running.configuration),

@@ -1,7 +1,7 @@
 mod openings;
 
 use quoit_ring::layout::{MOVES_PER_CHANGE_MAX, PlannedMove};
-use quoit_ring::{ConflictPolicy, HybridTime, Member};
+use quoit_ring::{ConflictPolicy, HybridTime, Member, Placement};
 use quoit_storage::planted::check_finds;
 
 use super::super::version::VERSION_MS;
@@ -49,7 +49,7 @@ impl Node {
     }
 
     fn is_copying_from(&self, peer: NodeId) -> bool {
-        self.bench.transfers.has(TransferId { vnode: VNODE, replication: 3, peer })
+        self.bench.transfers.has(TransferId { vnode: VNODE, placement: Placement::new(3), peer })
     }
 
     /// Ends the transfer from a peer.
@@ -57,7 +57,7 @@ impl Node {
     fn copied(&mut self, purpose: Purpose, peer: NodeId, bytes: u64, result: JobResult) {
         assert!(self.is_copying_from(peer));
         self.bench.transfers.on_loss();
-        let id = TransferId { vnode: VNODE, replication: 3, peer };
+        let id = TransferId { vnode: VNODE, placement: Placement::new(3), peer };
         let configuration = self.bench.record().configuration(VNODE);
         let ended = Ended { id, purpose, configuration, result: Ok(result), bytes };
         self.learner.on_ended(&ended, self.bench.now());
@@ -65,7 +65,7 @@ impl Node {
 
     /// Whether the store was asked to trust the virtual node.
     fn is_trusting(&mut self) -> bool {
-        let trust = StorageRequest::Trust { vnode: VNODE, except: ReplicationSet::EMPTY };
+        let trust = StorageRequest::Trust { vnode: VNODE, except: PlacementSet::EMPTY };
         self.bench.asked().contains(&trust)
     }
 
@@ -443,7 +443,7 @@ fn a_version_begins_a_limited_number_of_joint_configurations() {
         let now = node.bench.now();
         for (vnode, progress) in &mut node.learner.moves {
             progress.on_fill_begun(&record, SOURCE);
-            let id = TransferId { vnode: *vnode, replication: 3, peer: SOURCE };
+            let id = TransferId { vnode: *vnode, placement: Placement::new(3), peer: SOURCE };
             let configuration = record.configuration(*vnode);
             let result = Ok(WHOLE);
             progress

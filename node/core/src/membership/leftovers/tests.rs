@@ -51,7 +51,7 @@ impl Node {
 
     /// The owner to which data is being sent.
     fn receiver(&self) -> Option<NodeId> {
-        let id = |peer| TransferId { vnode: VNODE, replication: 3, peer };
+        let id = |peer| TransferId { vnode: VNODE, placement: Placement::new(3), peer };
         (1..=3).map(NodeId).find(|peer| self.bench.transfers.has(id(*peer)))
     }
 
@@ -59,7 +59,7 @@ impl Node {
     fn sent(&mut self, result: JobResult) {
         let peer = self.receiver().expect("data is being sent");
         self.bench.transfers.on_loss();
-        let id = TransferId { vnode: VNODE, replication: 3, peer };
+        let id = TransferId { vnode: VNODE, placement: Placement::new(3), peer };
         let configuration = self.bench.record().configuration(VNODE);
         let (purpose, result) = (Purpose::GiveUp, Ok(result));
         let ended = Ended { id, purpose, configuration, result, bytes: 5 };

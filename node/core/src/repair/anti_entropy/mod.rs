@@ -2,7 +2,7 @@
 //! directions (DeCandia et al., "Dynamo", section 4.7).
 //!
 //! - An **exchange** compares this node with one peer (`exchange`). Each node begins an exchange with every peer
-//!   about once per `repair_interval_ms`, and runs at most one with each peer at a time. For each replication factor
+//!   about once per `repair_interval_ms`, and runs at most one with each peer at a time. For each placement
 //!   in use, the two compare the roots of all virtual nodes that they share.
 //! - A **job** makes one virtual node equal (`job`). It walks down the digest trees to the leaves that differ,
 //!   compares the keys of these leaves, and sends and receives what differs. Values are sent together with their
@@ -44,7 +44,7 @@ use std::collections::BTreeMap;
 
 use quoit_protocol::Key;
 use quoit_protocol::status::ExchangeStatus;
-use quoit_ring::{ClusterRecord, HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 
 use self::exchange::{Exchange, Requester};
@@ -88,11 +88,11 @@ const BLOCKED_MS: u64 = 1_000;
 /// added.
 const FIRST_MS: u64 = 2_000;
 
-/// Everything that a peer held of a virtual node, in tables of one replication factor, is durable here.
+/// Everything that a peer held of a virtual node, in tables of one placement, is durable here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Merged {
     pub(crate) vnode: VnodeIndex,
-    pub(crate) replication: u8,
+    pub(crate) placement: Placement,
     pub(crate) peer: NodeId,
     /// Whether the peer trusts its virtual node. If not, the peer itself has lost data there.
     pub(crate) is_trusted: bool,
@@ -120,9 +120,9 @@ pub(crate) struct AntiEntropy {
     wake: Option<Instant>,
     /// Reports that [`AntiEntropy::take_merged`] has not returned yet.
     merged: Vec<Merged>,
-    /// When the last exchange began that found or made a virtual node equal, by virtual node, replication factor and
+    /// When the last exchange began that found or made a virtual node equal, by virtual node, placement and
     /// peer.
-    compared: BTreeMap<(VnodeIndex, u8, NodeId), HybridTime>,
+    compared: BTreeMap<(VnodeIndex, Placement, NodeId), HybridTime>,
     /// Whether this node refills lost data. Then it compares itself with other datacenters as often as with its own.
     is_refilling: bool,
 }
@@ -142,8 +142,8 @@ struct Peer {
 /// Which virtual nodes an exchange compares. The default is all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Wanted {
-    /// Only tables with this replication factor.
-    pub(crate) replication: Option<u8>,
+    /// Only tables with this placement.
+    pub(crate) placement: Option<Placement>,
     /// Only this virtual node.
     pub(crate) vnode: Option<VnodeIndex>,
 }
@@ -160,13 +160,13 @@ struct LastExchange {
 /// this time, which is short, only the learner copies data.
 pub(crate) fn shared_vnodes(
     record: &ClusterRecord,
-    replication: u8,
+    placement: Placement,
     one: NodeId,
     two: NodeId,
 ) -> Vec<VnodeIndex> {
     let is_shared = |vnode: &VnodeIndex| {
-        record.is_primary(one, *vnode, replication)
-            && record.is_primary(two, *vnode, replication)
+        record.is_primary(one, *vnode, placement)
+            && record.is_primary(two, *vnode, placement)
             && !record.is_joint(*vnode)
     };
     record.vnodes.all().filter(is_shared).collect()
@@ -200,8 +200,8 @@ impl AntiEntropy {
 
     /// Remembers when a virtual node was last equal at this node and a peer.
     pub(crate) fn note_compared(&mut self, merged: Merged) {
-        let Merged { vnode, replication, peer, since, .. } = merged;
-        self.compared.insert((vnode, replication, peer), since);
+        let Merged { vnode, placement, peer, since, .. } = merged;
+        self.compared.insert((vnode, placement, peer), since);
     }
 
     /// For each other replica of a virtual node: when the last exchange began after which everything that the replica
@@ -209,10 +209,10 @@ impl AntiEntropy {
     pub(crate) fn compared(
         &self,
         vnode: VnodeIndex,
-        replication: u8,
+        placement: Placement,
     ) -> impl Iterator<Item = (NodeId, HybridTime)> {
         let (first, last) = (NodeId(0), NodeId(u64::MAX));
-        let all = self.compared.range((vnode, replication, first)..=(vnode, replication, last));
+        let all = self.compared.range((vnode, placement, first)..=(vnode, placement, last));
         all.map(|((.., peer), since)| (*peer, *since))
     }
 

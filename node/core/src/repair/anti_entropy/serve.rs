@@ -8,7 +8,7 @@ mod fence;
 use std::ops::Range as Span;
 
 use bytes::Bytes;
-use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, NodeId, Placement, VnodeIndex};
 use quoit_storage::codec;
 use quoit_storage::layout::{StoredKey, vnode_range};
 use quoit_storage::planted::{PlantedBug, is_planted};
@@ -109,8 +109,8 @@ impl ExchangeRequest {
         }
         let is_shared = |vnode: VnodeIndex| {
             vnode.0 < record.vnodes.get()
-                && record.is_primary(own, vnode, head.replication)
-                && record.is_primary(from, vnode, head.replication)
+                && record.is_primary(own, vnode, head.placement)
+                && record.is_primary(from, vnode, head.placement)
         };
         let check_vnode = |vnode| match has_layout {
             true => fence::check_vnode(record, own, &head, vnode),
@@ -120,13 +120,13 @@ impl ExchangeRequest {
         match self {
             Self::Roots(message) if has_layout => fence::admit_roots(record, own, message),
             Self::Roots(message) => {
-                let shared = shared_vnodes(record, head.replication, own, from);
+                let shared = shared_vnodes(record, head.placement, own, from);
                 let span = span_of(message.first, message.roots.len(), ROOTS_MAX);
                 let vnodes = span.and_then(|span| shared.get(span));
                 let vnodes = vnodes.ok_or(NotServed::Malformed("more roots than are shared"))?;
                 let root = |(floor, hash)| Root { floor, hash, is_trusted: true };
                 Ok(StorageRequest::CompareRoots {
-                    replication: head.replication,
+                    placement: head.placement,
                     vnodes: vnodes.to_vec(),
                     theirs: message.roots.into_iter().map(root).collect(),
                 })
@@ -137,7 +137,7 @@ impl ExchangeRequest {
                     return Err(NotServed::Malformed("too many nodes of a tree"));
                 }
                 let level = TreeLevel {
-                    replication: head.replication,
+                    placement: head.placement,
                     vnode: message.vnode,
                     floor: message.floor,
                     depth: message.depth,
@@ -160,7 +160,7 @@ impl ExchangeRequest {
                 Ok(StorageRequest::Reconcile {
                     range: Range {
                         vnode: message.vnode,
-                        replication: head.replication,
+                        placement: head.placement,
                         floor: message.floor,
                         from: message.from,
                         to,
@@ -180,13 +180,13 @@ impl ExchangeRequest {
                 }
                 let (vnode, authority) = (message.vnode, message.authority);
                 let read = |row: RepairRow| {
-                    skipped(record, head.replication, &row.0)
-                        .or_else(|| mutation_of(record, vnode, head.replication, row, authority))
+                    skipped(record, head.placement, &row.0)
+                        .or_else(|| mutation_of(record, vnode, head.placement, row, authority))
                 };
                 let mutations: Option<Vec<Mutation>> = message.rows.into_iter().map(read).collect();
                 let mutations = mutations.ok_or(NotServed::Malformed("an invalid row"))?;
                 // A former owner deletes its copy after this answer.
-                let is_synced = !record.is_primary(from, vnode, head.replication);
+                let is_synced = !record.is_primary(from, vnode, head.placement);
                 Ok(StorageRequest::ApplyMany { mutations, is_synced })
             }
             Self::HandOver(message) => {
@@ -198,7 +198,7 @@ impl ExchangeRequest {
                 // answer, also if the node syncs its log only at intervals.
                 let mut is_synced = false;
                 for row in message.rows {
-                    if let Some(skipped) = skipped(record, head.replication, &row.0) {
+                    if let Some(skipped) = skipped(record, head.placement, &row.0) {
                         mutations.push(skipped);
                         continue;
                     }
@@ -206,16 +206,16 @@ impl ExchangeRequest {
                     let vnode = key.map(|key| record.vnodes.vnode_of(key.token()));
                     let vnode = vnode.map_err(|_| NotServed::Malformed("an invalid row"))?;
                     if has_layout {
-                        fence::check_handed_over(record, own, (vnode, head.replication), &row)?;
+                        fence::check_handed_over(record, own, (vnode, head.placement), &row)?;
                     }
-                    let mutation = mutation_of(record, vnode, head.replication, row, None);
+                    let mutation = mutation_of(record, vnode, head.placement, row, None);
                     let mutation = mutation.ok_or(NotServed::Malformed("an invalid row"))?;
                     // Any member may be a fallback in a sloppy table, so the sender need not be a replica of the
                     // virtual node.
                     let table = record.table_by_id(mutation.key.table());
-                    is_synced |= !record.is_primary(from, vnode, head.replication);
+                    is_synced |= !record.is_primary(from, vnode, head.placement);
                     let is_sloppy = table.is_some_and(|table| table.options.sloppy)
-                        && record.is_primary(own, vnode, head.replication);
+                        && record.is_primary(own, vnode, head.placement);
                     if has_layout {
                         // An owner may hold writes for a former owner, and deletes them too.
                         is_synced |= is_sloppy;
@@ -236,18 +236,18 @@ fn span_of(first: u32, count: usize, most: usize) -> Option<Span<usize>> {
 }
 
 /// The merge of a row that a peer has sent. With `authority`, a trusted peer's floor, the merge also applies the
-/// peer's deletions. `None` if the row does not belong to the virtual node and replication factor, or to any table of
+/// peer's deletions. `None` if the row does not belong to the virtual node and placement, or to any table of
 /// the record.
 pub(crate) fn mutation_of(
     record: &ClusterRecord,
     vnode: VnodeIndex,
-    replication: u8,
+    placement: Placement,
     (key, (set, values)): RepairRow,
     authority: Option<HybridTime>,
 ) -> Option<Mutation> {
     let key = StoredKey::from_bytes(key).ok().filter(|key| !key.is_out_of_line())?;
     let table = record.table_by_id(key.table())?;
-    let is_right = table.options.replication == replication
+    let is_right = table.placement() == placement
         && record.vnodes.vnode_of(key.token()) == vnode
         && record.token(&key.partition()) == key.token();
     if !is_right {
@@ -255,7 +255,7 @@ pub(crate) fn mutation_of(
     }
     Some(Mutation {
         key,
-        replication,
+        placement,
         policy: table.options.policy,
         change: Change::Merge { set: codec::decode(&set).ok()?, rebuild: false, authority },
         values: out_of_line_values(values),
@@ -265,12 +265,12 @@ pub(crate) fn mutation_of(
 /// A mutation that changes nothing, in place of a row of a dropped table. The peer may have read the row before the
 /// drop, so the row is no error and the other rows are merged. Every row needs a mutation, because the answer has a
 /// result for each row.
-fn skipped(record: &ClusterRecord, replication: u8, key: &Bytes) -> Option<Mutation> {
+fn skipped(record: &ClusterRecord, placement: Placement, key: &Bytes) -> Option<Mutation> {
     let key = StoredKey::from_bytes(key.clone()).ok()?;
     let is_skipped = record.is_dropped(key.table()) && !is_planted(PlantedBug::RefuseDroppedRows);
     is_skipped.then(|| Mutation {
         key,
-        replication,
+        placement,
         // In a table with this policy, merging an empty set removes nothing.
         policy: ConflictPolicy::Siblings,
         change: Change::Merge { set: SiblingSet::default(), rebuild: false, authority: None },
@@ -396,7 +396,7 @@ pub(super) mod tests {
         };
         let head = RepairHead {
             epoch: record.epoch,
-            replication: 3,
+            placement: Placement::new(3),
             time: HybridTime::ZERO,
             deadline_ms: 1_000,
             configuration: None,

@@ -1,7 +1,7 @@
 //! Transfers copy one virtual node between this node and an owner, while this node is no owner itself: not yet, or no
 //! longer (see [`crate::membership`]). They also compare two owners in a joint configuration that removes a datacenter.
 //!
-//! A transfer takes the same steps as an exchange for one virtual node and one replication factor: it compares the
+//! A transfer takes the same steps as an exchange for one virtual node and one placement: it compares the
 //! roots, and runs a [`Job`] if they differ. The peer answers as in an exchange. There are four differences:
 //! - **A transfer is bound to one configuration number.** Both replicas must have this number for every step, so no
 //!   data from before a joint configuration can complete it. If the number changes, the transfer fails.
@@ -20,7 +20,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 
 use quoit_protocol::members::CopyingStatus;
-use quoit_ring::{ConfigurationNumber, HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{ConfigurationNumber, HybridTime, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::Root;
 
@@ -48,8 +48,8 @@ const TRANSFER_SEED: u64 = 0x7472_616e_7366_6572;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TransferId {
     pub(crate) vnode: VnodeIndex,
-    /// N: only tables with this replication factor are copied.
-    pub(crate) replication: u8,
+    /// Only tables with this placement are copied.
+    pub(crate) placement: Placement,
     pub(crate) peer: NodeId,
 }
 
@@ -149,7 +149,7 @@ impl Transfers {
             pending: PendingRequest::default(),
         };
         self.running.insert(id, transfer);
-        let request = StorageRequest::Roots { replication: id.replication, vnodes: vec![id.vnode] };
+        let request = StorageRequest::Roots { placement: id.placement, vnodes: vec![id.vnode] };
         self.ask_storage(id, request, turn);
     }
 
@@ -369,7 +369,7 @@ impl Transfers {
             return Ok(());
         }
         let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
-        let mut job = Job::new(id.vnode, id.replication, floor, result).with_role(role);
+        let mut job = Job::new(id.vnode, id.placement, floor, result).with_role(role);
         job.is_damage_accepted = transfer.is_damage_accepted(id, turn);
         let step = transfer.job.insert(job).begin(record);
         self.execute(id, step, turn);
@@ -444,10 +444,10 @@ impl Transfers {
         if let Ok(JobResult { is_gathered: true, is_trusted, is_scattered, catches_up_to }) = result
             && purpose.is_copy()
         {
-            let TransferId { vnode, replication, peer } = id;
+            let TransferId { vnode, placement, peer } = id;
             self.merged.push(Merged {
                 vnode,
-                replication,
+                placement,
                 peer,
                 is_trusted,
                 since,
@@ -501,7 +501,7 @@ impl Transfer {
             }),
         };
         turn.shared.continuity.accepted_losses().has(record, id.vnode)
-            && record.primaries(id.vnode, id.replication).any(|owner| record.is_dead(owner))
+            && record.primaries(id.vnode, id.placement).any(|owner| record.is_dead(owner))
             && merges_all()
     }
 
@@ -509,7 +509,7 @@ impl Transfer {
     fn head(&self, id: TransferId, turn: &Turn<'_>) -> RepairHead {
         RepairHead {
             epoch: turn.shared.consensus.epoch(),
-            replication: id.replication,
+            placement: id.placement,
             time: turn.time(),
             deadline_ms: u32::try_from(STEP_MS).unwrap_or(u32::MAX),
             configuration: Some(self.configuration),

@@ -4,7 +4,7 @@
 //! or has left the cluster. Then the present owners get it, one after the other, until as many have it as must
 //! acknowledge a write. A node that is to leave also relays the stand-ins for targets that are down.
 
-use quoit_ring::{ClusterRecord, HybridTime, NodeId, Quorum};
+use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, Quorum};
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::Hint;
@@ -15,7 +15,7 @@ use crate::turn::Turn;
 /// What to do with a hint.
 pub(super) enum Judgement {
     Deliver {
-        replication: u8,
+        placement: Placement,
         to: NodeId,
     },
     Drop(DropReason),
@@ -28,7 +28,7 @@ pub(super) enum Relay {
     /// Enough owners have the data.
     Enough,
     Next {
-        replication: u8,
+        placement: Placement,
         to: NodeId,
     },
     /// The other owners cannot be reached.
@@ -71,11 +71,11 @@ impl Turn<'_> {
     pub(super) fn relay(&self, hint: &Hint, done: &[NodeId]) -> Relay {
         let Some(record) = self.shared.consensus.current() else { return Relay::Waits };
         let Some(table) = record.table_by_id(hint.key.table()) else { return Relay::Waits };
-        let replication = table.options.replication;
+        let placement = table.placement();
         let vnode = record.vnodes.vnode_of(hint.key.token());
-        let owners: Vec<NodeId> = record.primaries(vnode, replication).collect();
+        let owners: Vec<NodeId> = record.primaries(vnode, placement).collect();
         // A local level may ask a datacenter that has no replicas any more, and a number may exceed those that are left.
-        let quorum = record.quorum(table.options.write_level, replication, &owners, self.near());
+        let quorum = record.quorum(table.options.write_level, placement, &owners, self.near());
         let quorum = quorum.unwrap_or_else(|_| Quorum::majority_of(owners.len()));
         // What a member gets that was declared dead is lost with it.
         let living = owners.iter().copied().filter(|owner| !record.is_dead(*owner));
@@ -84,7 +84,7 @@ impl Turn<'_> {
         }
         let is_up = |owner: &NodeId| *owner == self.own() || self.shared.liveness.is_up(*owner);
         match living.filter(|owner| !done.contains(owner)).find(is_up) {
-            Some(to) => Relay::Next { replication, to },
+            Some(to) => Relay::Next { placement, to },
             None => Relay::Waits,
         }
     }
@@ -106,22 +106,21 @@ impl Turn<'_> {
                 false => Judgement::Keep,
             };
         };
-        let (vnode, replication) =
-            (record.vnodes.vnode_of(hint.key.token()), table.options.replication);
+        let (vnode, placement) = (record.vnodes.vnode_of(hint.key.token()), table.placement());
         let (own, to) = (self.own(), hint.target);
-        let is_right = to != own && record.is_primary(to, vnode, replication);
+        let is_right = to != own && record.is_primary(to, vnode, placement);
         match hint.kind {
             // The learner of a joint configuration is a replica too.
             HintKind::Reference
                 if to == own
-                    || !record.is_replica(to, vnode, replication)
-                    || !record.is_replica(own, vnode, replication) =>
+                    || !record.is_replica(to, vnode, placement)
+                    || !record.is_replica(own, vnode, placement) =>
             {
                 Judgement::Drop(DropReason::NotAReplica)
             }
             HintKind::StandIn if self.is_relayed(record, hint, is_right) => {
                 match self.relay(hint, &[]) {
-                    Relay::Next { replication, to } => Judgement::Deliver { replication, to },
+                    Relay::Next { placement, to } => Judgement::Deliver { placement, to },
                     Relay::Enough | Relay::Waits => Judgement::Keep,
                 }
             }
@@ -132,7 +131,7 @@ impl Turn<'_> {
             HintKind::StandIn if record.layout.is_some() && !self.shared.liveness.is_up(to) => {
                 Judgement::Keep
             }
-            HintKind::Reference | HintKind::StandIn => Judgement::Deliver { replication, to },
+            HintKind::Reference | HintKind::StandIn => Judgement::Deliver { placement, to },
         }
     }
 }

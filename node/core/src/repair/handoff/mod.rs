@@ -29,7 +29,7 @@ mod sending;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quoit_ring::{HybridTime, NodeId};
+use quoit_ring::{HybridTime, NodeId, Placement};
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::{Hint, Hints};
 
@@ -188,7 +188,7 @@ impl Handoff {
             delivery.first_kept.into_iter().chain(hints.first().map(|hint| hint.time)).min();
         turn.shared.hints.set_oldest(queue, first.unwrap_or(last));
         let mut pass = Pass { last, ..Pass::default() };
-        let mut groups: BTreeMap<(u8, NodeId), VecDeque<Hint>> = BTreeMap::new();
+        let mut groups: BTreeMap<(Placement, NodeId), VecDeque<Hint>> = BTreeMap::new();
         for hint in hints {
             match turn.judge(&hint) {
                 _ if !turn.shared.hints.may_read(&hint) => pass.keep(&hint),
@@ -197,12 +197,12 @@ impl Handoff {
                     pass.drop_hint(reason, hint, turn);
                 }
                 Judgement::Keep => pass.keep(&hint),
-                Judgement::Deliver { replication, to } => {
-                    groups.entry((replication, to)).or_default().push_back(hint);
+                Judgement::Deliver { placement, to } => {
+                    groups.entry((placement, to)).or_default().push_back(hint);
                 }
             }
         }
-        let group = |((replication, to), hints)| Group { replication, to, hints };
+        let group = |((placement, to), hints)| Group { placement, to, hints };
         pass.groups = groups.into_iter().map(group).collect();
         delivery.state = State::Passing(Box::new(pass));
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quoit_ring::{HybridTime, NodeId};
+use quoit_ring::{HybridTime, NodeId, Placement};
 use quoit_storage::layout::HintKind;
 use quoit_storage::store::Hint;
 
@@ -31,8 +31,8 @@ pub(super) struct Pass {
 
 /// Hints whose rows go into the same messages.
 pub(super) struct Group {
-    /// A message between replicas concerns tables of one replication factor only.
-    pub(super) replication: u8,
+    /// A message between replicas concerns tables of one placement only.
+    pub(super) placement: Placement,
     /// The receiver: the target, or an owner to which a stand-in is relayed.
     pub(super) to: NodeId,
     pub(super) hints: VecDeque<Hint>,
@@ -109,14 +109,13 @@ impl Pass {
         match turn.relay(&hint, done) {
             Relay::Enough => self.on_delivered(hint, turn),
             Relay::Waits => self.leave(&hint, turn),
-            Relay::Next { replication, to } => {
-                let is_same =
-                    |group: &&mut Group| (group.replication, group.to) == (replication, to);
+            Relay::Next { placement, to } => {
+                let is_same = |group: &&mut Group| (group.placement, group.to) == (placement, to);
                 match self.groups.iter_mut().find(is_same) {
                     Some(group) => group.hints.push_back(hint),
                     None => {
                         let hints = VecDeque::from([hint]);
-                        self.groups.push_back(Group { replication, to, hints });
+                        self.groups.push_back(Group { placement, to, hints });
                     }
                 }
             }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use quoit_ring::NodeId;
+use quoit_ring::{NodeId, Placement};
 use quoit_storage::layout::HintKind;
 use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{Hint, Mutation, Row};
@@ -44,8 +44,8 @@ impl Handoff {
             _ => return pass.fail(turn),
         };
         pass.step = Step::Next;
-        let Some(Group { replication, to, hints }) = pass.groups.front_mut() else { return };
-        let (replication, to) = (*replication, *to);
+        let Some(Group { placement, to, hints }) = pass.groups.front_mut() else { return };
+        let (placement, to) = (*placement, *to);
         let taken: Vec<Hint> = hints.drain(..read.min(hints.len())).collect();
         // The rows had no room in one message, so the keys that are left are read again later. Until then their old
         // hints cover all new writes.
@@ -89,9 +89,9 @@ impl Handoff {
             return;
         }
         if to == turn.own() {
-            self.store(queue, replication, sent, to_send, turn);
+            self.store(queue, placement, sent, to_send, turn);
         } else {
-            self.send(queue, (replication, to), sent, to_send, turn);
+            self.send(queue, (placement, to), sent, to_send, turn);
         }
     }
 
@@ -99,7 +99,7 @@ impl Handoff {
     fn store(
         &mut self,
         queue: HintQueue,
-        replication: u8,
+        placement: Placement,
         hints: Vec<Hint>,
         rows: Vec<Row>,
         turn: &mut Turn<'_>,
@@ -111,7 +111,7 @@ impl Handoff {
         let mutation = |row: Row| {
             let record = record?;
             let vnode = record.vnodes.vnode_of(row.key.token());
-            serve::mutation_of(record, vnode, replication, serve::wire_row(row), None)
+            serve::mutation_of(record, vnode, placement, serve::wire_row(row), None)
         };
         let mutations: Option<Vec<Mutation>> = rows.into_iter().map(mutation).collect();
         let Some(mutations) = mutations else { return pass.fail(turn) };
@@ -123,7 +123,7 @@ impl Handoff {
     fn send(
         &mut self,
         queue: HintQueue,
-        (replication, to): (u8, NodeId),
+        (placement, to): (Placement, NodeId),
         hints: Vec<Hint>,
         rows: Vec<Row>,
         turn: &mut Turn<'_>,
@@ -146,7 +146,7 @@ impl Handoff {
         }
         let head = RepairHead {
             epoch: turn.shared.consensus.epoch(),
-            replication,
+            placement,
             time: turn.time(),
             deadline_ms: u32::try_from(ANSWER_MS).expect("seconds"),
             configuration: None,

@@ -1,4 +1,4 @@
-use quoit_ring::{ConflictPolicy, TableId, Token};
+use quoit_ring::{ConflictPolicy, Placement, TableId, Token};
 use quoit_storage::store::{Change, FallbackWrite, Mutation};
 
 use super::*;
@@ -60,7 +60,7 @@ fn hints_have_a_size_limit_and_deleted_ones_make_room() {
 fn store_stand_in(hints: &mut Hints, hint: Option<&Hint>) {
     let mutation = Mutation {
         key: key(1),
-        replication: 3,
+        placement: Placement::new(3),
         policy: ConflictPolicy::Latest,
         change: Change::Drop,
         values: Vec::new(),

@@ -1,6 +1,5 @@
 //! Refilling: when a replica that has lost data counts again (design, section 6). That is decided for each virtual
-//! node and each replication factor N separately, so a table that cannot be refilled delays only tables with the same
-//! N.
+//! node and each placement separately, so a table that cannot be refilled delays only tables with the same placement.
 //!
 //! After a loss the store distrusts its data (see `quoit_storage::store`): the replica accepts writes and repairs,
 //! but its answers do not count. A virtual node is trusted again once everything that enough of the other replicas
@@ -53,8 +52,8 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, TableId, VnodeIndex};
-use quoit_storage::store::{Distrust, ReplicationSet};
+use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, Placement, TableId, VnodeIndex};
+use quoit_storage::store::{Distrust, PlacementSet};
 
 pub(crate) use self::required_merges::RequiredMerges;
 use super::anti_entropy::Merged;
@@ -75,15 +74,15 @@ pub(crate) struct Recovery {
     /// When each other node was last reachable. Known only after a power failure.
     last_up: BTreeMap<NodeId, Instant>,
     distrusted: BTreeMap<VnodeIndex, Distrust>,
-    merged: BTreeMap<VnodeIndex, BTreeSet<(u8, NodeId)>>,
+    merged: BTreeMap<VnodeIndex, BTreeSet<(Placement, NodeId)>>,
     /// The merges from replicas that distrust their own data, as far as they do not count like the others.
-    merged_distrusted: BTreeMap<VnodeIndex, BTreeSet<(u8, NodeId)>>,
+    merged_distrusted: BTreeMap<VnodeIndex, BTreeSet<(Placement, NodeId)>>,
     /// The virtual nodes in which this node has got a seat since its start and its last loss. Each has the lowest id of
     /// the tables that the node cannot have served before.
     seated: BTreeMap<VnodeIndex, TableId>,
     accepted: BTreeSet<VnodeIndex>,
-    /// Virtual nodes that the store was asked to trust, each with the replication factors that stay distrusted.
-    trusting: BTreeMap<VnodeIndex, ReplicationSet>,
+    /// Virtual nodes that the store was asked to trust, each with the placements that stay distrusted.
+    trusting: BTreeMap<VnodeIndex, PlacementSet>,
     /// Virtual nodes for which the decision may have changed.
     to_judge: BTreeSet<VnodeIndex>,
     /// The owners of the virtual nodes; `None` while the record has no layout.
@@ -129,18 +128,22 @@ impl Seats {
 struct Replica<'a> {
     record: &'a ClusterRecord,
     vnode: VnodeIndex,
-    replication: u8,
+    placement: Placement,
     own: NodeId,
 }
 
 impl Replica<'_> {
     fn others(self) -> impl Iterator<Item = NodeId> {
-        self.record.primaries(self.vnode, self.replication).filter(move |node| *node != self.own)
+        self.record.primaries(self.vnode, self.placement).filter(move |node| *node != self.own)
     }
 
     /// Whether a list has a merge of a peer into this replica.
-    fn is_in(self, merges: &BTreeMap<VnodeIndex, BTreeSet<(u8, NodeId)>>, peer: NodeId) -> bool {
-        merges.get(&self.vnode).is_some_and(|it| it.contains(&(self.replication, peer)))
+    fn is_in(
+        self,
+        merges: &BTreeMap<VnodeIndex, BTreeSet<(Placement, NodeId)>>,
+        peer: NodeId,
+    ) -> bool {
+        merges.get(&self.vnode).is_some_and(|it| it.contains(&(self.placement, peer)))
     }
 }
 
@@ -170,7 +173,7 @@ impl Recovery {
     /// The store was asked to trust a virtual node for all of its tables, because a learner has copied everything.
     /// [`Recovery::on_trusted`] handles the answer.
     pub(crate) fn expect_trust(&mut self, vnode: VnodeIndex) {
-        self.trusting.insert(vnode, ReplicationSet::EMPTY);
+        self.trusting.insert(vnode, PlacementSet::EMPTY);
     }
 
     /// Follows the owners in a new record with a layout, or in the record with which the node starts.
@@ -202,9 +205,9 @@ impl Recovery {
         &self,
         record: &ClusterRecord,
         vnode: VnodeIndex,
-        replication: u8,
+        placement: Placement,
     ) -> bool {
-        let mut tables = record.tables.iter().filter(|it| it.options.replication == replication);
+        let mut tables = record.tables.iter().filter(|it| it.placement() == placement);
         self.seated.get(&vnode).is_some_and(|first| tables.all(|table| table.id >= *first))
     }
 
@@ -233,14 +236,14 @@ impl Recovery {
 
     /// Everything that a peer held of a virtual node is durable here.
     pub(crate) fn on_merged(&mut self, merged: &Merged) {
-        let Merged { vnode, replication, peer, is_trusted, began, catches_up_to, .. } = *merged;
+        let Merged { vnode, placement, peer, is_trusted, began, catches_up_to, .. } = *merged;
         let is_after_loss = self.since.is_some_and(|since| began > since);
         if is_after_loss && catches_up_to.is_none() && self.distrusted.contains_key(&vnode) {
             let merges = match is_trusted || self.power_failed.is_some() {
                 true => &mut self.merged,
                 false => &mut self.merged_distrusted,
             };
-            merges.entry(vnode).or_default().insert((replication, peer));
+            merges.entry(vnode).or_default().insert((placement, peer));
             self.to_judge.insert(vnode);
         }
     }
@@ -269,14 +272,14 @@ impl Recovery {
         accepted.len()
     }
 
-    /// The virtual nodes that the store should trust now, each with the replication factors that stay distrusted.
+    /// The virtual nodes that the store should trust now, each with the placements that stay distrusted.
     pub(crate) fn due(
         &mut self,
         record: Option<&ClusterRecord>,
         own: NodeId,
         now: Instant,
         is_up: impl Fn(NodeId) -> bool,
-    ) -> Vec<(VnodeIndex, ReplicationSet)> {
+    ) -> Vec<(VnodeIndex, PlacementSet)> {
         if self.to_judge.is_empty() {
             return Vec::new();
         }
@@ -293,15 +296,15 @@ impl Recovery {
                 self.distrusted.get(vnode).filter(|_| !self.trusting.contains_key(vnode))?;
             let seats = self.seats.as_ref();
             if self.accepted.contains(vnode) && seats.is_none_or(|it| it.accepts_loss(*vnode)) {
-                return Some((*vnode, ReplicationSet::EMPTY));
+                return Some((*vnode, PlacementSet::EMPTY));
             }
             if seats.is_some_and(|it| !it.is_refilled(*vnode)) {
                 return None;
             }
             let (record, required, after_all) = required.as_ref()?;
-            let is_met = |replication: u8| {
-                let replica = Replica { record, vnode: *vnode, replication, own };
-                self.has_only_new_tables(record, *vnode, replication)
+            let is_met = |placement: Placement| {
+                let replica = Replica { record, vnode: *vnode, placement, own };
+                self.has_only_new_tables(record, *vnode, placement)
                     || match self.power_failed {
                         Some(started) => self.has_merged_reachable(replica, started, now),
                         None => self.has_merged_enough(replica, required, after_all),
@@ -309,7 +312,7 @@ impl Recovery {
             };
             Some((*vnode, required.still_distrusted(record, *vnode, own, *distrust, is_met)?))
         };
-        let due: Vec<(VnodeIndex, ReplicationSet)> =
+        let due: Vec<(VnodeIndex, PlacementSet)> =
             self.to_judge.iter().filter_map(judge).take(room).collect();
         self.trusting.extend(due.iter().copied());
         // With `room` results there may be more: only what was asked of the store is taken off the list.
@@ -328,13 +331,13 @@ impl Recovery {
         required: &RequiredMerges,
         after_all: &RequiredMerges,
     ) -> bool {
-        let Replica { record, vnode, replication, own } = replica;
+        let Replica { record, vnode, placement, own } = replica;
         let is_merged = |peer, _| replica.is_in(&self.merged, peer);
         let is_compared = |peer| {
             replica.is_in(&self.merged, peer) || replica.is_in(&self.merged_distrusted, peer)
         };
         let rule = if replica.others().all(is_compared) { after_all } else { required };
-        rule.is_met(record, vnode, replication, own, Some(own), is_merged)
+        rule.is_met(record, vnode, placement, own, Some(own), is_merged)
     }
 
     /// Whether every replica was merged that is reachable, or was a moment ago, and whether these are a majority with this
@@ -346,7 +349,7 @@ impl Recovery {
         };
         let (merged, left): (Vec<_>, Vec<_>) =
             replica.others().partition(|peer| replica.is_in(&self.merged, *peer));
-        let count = replica.record.replica_count(replica.vnode, replica.replication);
+        let count = replica.record.replica_count(replica.vnode, replica.placement);
         merged.len() >= count / 2 && !left.into_iter().any(is_awaited)
     }
 

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use quoit_ring::{ClusterRecord, ConflictPolicy, Level, NodeId, Quorum, QuorumError, VnodeIndex};
+use quoit_ring::{
+    ClusterRecord, ConflictPolicy, Level, NodeId, Placement, Quorum, QuorumError, VnodeIndex,
+};
 use quoit_storage::planted::{PlantedBug, is_planted};
-use quoit_storage::store::{Distrust, ReplicationSet};
+use quoit_storage::store::{Distrust, PlacementSet};
 
-/// For each replication factor in use, the levels at which the replicas that were not merged must not be able to
+/// For each placement in use, the levels at which the replicas that were not merged must not be able to
 /// acknowledge a write.
-pub(crate) struct RequiredMerges(BTreeMap<u8, Vec<Level>>);
+pub(crate) struct RequiredMerges(BTreeMap<Placement, Vec<Level>>);
 
 impl RequiredMerges {
     pub(crate) fn of(record: &ClusterRecord) -> Self {
@@ -23,7 +25,7 @@ impl RequiredMerges {
     }
 
     fn with_registers_at(record: &ClusterRecord, level: Level) -> Self {
-        let mut required: BTreeMap<u8, Vec<Level>> = BTreeMap::new();
+        let mut required: BTreeMap<Placement, Vec<Level>> = BTreeMap::new();
         for table in &record.tables {
             let options = &table.options;
             // The record contains only the present levels. Earlier writes of an altered table may have been
@@ -41,7 +43,7 @@ impl RequiredMerges {
             };
             // What a read has returned is durable on a majority, so some replica that was merged must have it.
             let levels = required
-                .entry(options.replication)
+                .entry(table.placement())
                 .or_insert(vec![Level::Quorum, Level::LocalQuorum]);
             let new: Vec<Level> =
                 of_table.into_iter().filter(|level| !levels.contains(level)).collect();
@@ -50,31 +52,31 @@ impl RequiredMerges {
         Self(required)
     }
 
-    /// The replication factors for which a virtual node stays distrusted; `None` if nothing changes.
+    /// The placements for which a virtual node stays distrusted; `None` if nothing changes.
     pub(super) fn still_distrusted(
         &self,
         record: &ClusterRecord,
         vnode: VnodeIndex,
         own: NodeId,
         distrust: Distrust,
-        is_met: impl Fn(u8) -> bool,
-    ) -> Option<ReplicationSet> {
-        let is_lacking = |replication: &u8| {
-            distrust.concerns(*replication) && record.is_primary(own, vnode, *replication)
+        is_met: impl Fn(Placement) -> bool,
+    ) -> Option<PlacementSet> {
+        let is_lacking = |placement: &Placement| {
+            distrust.concerns(*placement) && record.is_primary(own, vnode, *placement)
         };
-        let lacking: Vec<u8> = self.0.keys().copied().filter(is_lacking).collect();
-        let unmet: Vec<u8> = lacking.iter().copied().filter(|it| !is_met(*it)).collect();
+        let lacking: Vec<Placement> = self.0.keys().copied().filter(is_lacking).collect();
+        let unmet: Vec<Placement> = lacking.iter().copied().filter(|it| !is_met(*it)).collect();
         if !unmet.is_empty()
             && (unmet.len() == lacking.len() || is_planted(PlantedBug::TrustAllOrNothing))
         {
             return None;
         }
-        // If no table has a replication factor now, the virtual node becomes trusted for it: tables that are created
+        // If no table has a placement now, the virtual node becomes trusted for it: tables that are created
         // later have lost nothing.
-        ReplicationSet::of(unmet)
+        PlacementSet::of(unmet)
     }
 
-    /// Whether enough other replicas were merged for this replication factor.
+    /// Whether enough other replicas were merged for this placement.
     ///
     /// `copy` is the replica that merges. `lost` is the replica that has lost its data: `copy` itself, or a dead owner
     /// whose seat `copy` gets. `None` if `copy` gets a new seat.
@@ -82,13 +84,13 @@ impl RequiredMerges {
         &self,
         record: &ClusterRecord,
         vnode: VnodeIndex,
-        replication: u8,
+        placement: Placement,
         copy: NodeId,
         lost: Option<NodeId>,
-        is_merged: impl Fn(NodeId, u8) -> bool,
+        is_merged: impl Fn(NodeId, Placement) -> bool,
     ) -> bool {
-        let replicas: Vec<NodeId> = record.primaries(vnode, replication).collect();
-        let is_merged = |node: NodeId| lost != Some(node) && is_merged(node, replication);
+        let replicas: Vec<NodeId> = record.primaries(vnode, placement).collect();
+        let is_merged = |node: NodeId| lost != Some(node) && is_merged(node, placement);
         if !replicas.iter().any(|node| is_merged(*node)) {
             return false;
         }
@@ -102,7 +104,7 @@ impl RequiredMerges {
             return neighbours.all(|node| lost == Some(*node) || is_merged(*node));
         }
         let is_excluded = |level: &Level| {
-            let quorum = match record.quorum(*level, replication, &replicas, near) {
+            let quorum = match record.quorum(*level, placement, &replicas, near) {
                 Ok(quorum) => quorum,
                 // Nobody can have acknowledged anything at a local level.
                 Err(QuorumError::NoReplicas) => return true,
@@ -112,6 +114,6 @@ impl RequiredMerges {
             quorum.is_excluded(&replicas, lost, is_merged)
         };
         // Without a table, it is unknown at which levels writes were acknowledged.
-        self.0.get(&replication).map_or(&[Level::One][..], Vec::as_slice).iter().all(is_excluded)
+        self.0.get(&placement).map_or(&[Level::One][..], Vec::as_slice).iter().all(is_excluded)
     }
 }

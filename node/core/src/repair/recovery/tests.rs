@@ -42,7 +42,7 @@ fn merge(recovery: &mut Recovery, vnode: VnodeIndex, replication: u8, peer: u64,
 fn merged(vnode: VnodeIndex, replication: u8, peer: u64, began: u64) -> Merged {
     Merged {
         vnode,
-        replication,
+        placement: replication.into(),
         peer: NodeId(peer),
         is_trusted: true,
         since: HybridTime::ZERO,
@@ -119,7 +119,7 @@ fn in_one_datacenter_the_required_merges_are_a_number() {
                 let is_merged = |node: NodeId, _| (2..2 + u64::from(merged)).contains(&node.0);
                 let vnode = VnodeIndex(0);
                 let is_met =
-                    required.is_met(&record, vnode, replication, OWN, Some(OWN), is_merged);
+                    required.is_met(&record, vnode, replication.into(), OWN, Some(OWN), is_merged);
                 assert_eq!(is_met, merged >= needed, "N={replication} R={read} W={write}");
             }
         }
@@ -174,7 +174,9 @@ fn every_replication_factor_needs_its_own_merges() {
 #[test]
 fn a_table_without_other_replicas_does_not_delay_the_trust_in_other_tables() {
     let record = record(3, &[(3, Level::Quorum), (1, Level::One)]);
-    let of = |replications: &[u8]| ReplicationSet::of(replications.iter().copied()).expect("few");
+    let of = |replications: &[u8]| {
+        PlacementSet::of(replications.iter().copied().map(Placement::new)).expect("few")
+    };
     let is_first = |vnode: &VnodeIndex| record.is_primary(OWN, *vnode, 1);
     let vnode = record.vnodes.all().find(is_first).expect("it leads some");
     let mut recovery = recovery();
@@ -265,8 +267,7 @@ fn after_a_power_failure_all_reachable_replicas_must_be_merged() {
     let is_due = |recovery: &mut Recovery, now, down: Option<u64>| {
         recovery.judge_all();
         let due = recovery.due(Some(&record), OWN, now, |peer| Some(peer.0) != down);
-        let is_due =
-            |(at, except): &(VnodeIndex, ReplicationSet)| *at == vnode && except.is_empty();
+        let is_due = |(at, except): &(VnodeIndex, PlacementSet)| *at == vnode && except.is_empty();
         let found = due.iter().any(is_due);
         due.iter().for_each(|(at, _)| recovery.on_trusted(*at, false));
         found

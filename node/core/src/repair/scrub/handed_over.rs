@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, Placement, Table, VnodeIndex};
 use quoit_storage::digest::first_token;
 use quoit_storage::layout::StoredKey;
 
@@ -23,7 +23,7 @@ pub(super) fn stored_by(record: &ClusterRecord, node: NodeId) -> impl Fn(VnodeIn
 }
 
 /// Deletes entries that the scrub has found in these virtual nodes.
-pub(super) fn delete(entries: Vec<(StoredKey, Option<u8>)>, turn: &mut Turn<'_>) {
+pub(super) fn delete(entries: Vec<(StoredKey, Option<Placement>)>, turn: &mut Turn<'_>) {
     if entries.is_empty() {
         return;
     }
@@ -36,22 +36,22 @@ pub(super) fn delete(entries: Vec<(StoredKey, Option<u8>)>, turn: &mut Turn<'_>)
 
 /// The entries that may be deleted under this record, each with N of its table.
 fn deletable(
-    entries: Vec<(StoredKey, Option<u8>)>,
+    entries: Vec<(StoredKey, Option<Placement>)>,
     to_delete: &BTreeSet<VnodeIndex>,
     record: &ClusterRecord,
     own: NodeId,
-) -> Vec<(StoredKey, u8)> {
+) -> Vec<(StoredKey, Placement)> {
     let is_stored = stored_by(record, own);
-    let with_replication = |(key, replication): (StoredKey, Option<u8>)| {
+    let with_placement = |(key, placement): (StoredKey, Option<Placement>)| {
         let vnode = record.vnodes.vnode_of(key.token());
         let may_go = to_delete.contains(&vnode) && !is_stored(vnode);
-        let replication = replication.unwrap_or_else(|| {
+        let placement = placement.unwrap_or_else(|| {
             let table = key.owner().map_or(key.table(), |(key, _)| key.table());
-            record.table_by_id(table).map_or(1, |table| table.options.replication)
+            record.table_by_id(table).map_or(Placement::new(1), Table::placement)
         });
-        may_go.then_some((key, replication))
+        may_go.then_some((key, placement))
     };
-    entries.into_iter().filter_map(with_replication).collect()
+    entries.into_iter().filter_map(with_placement).collect()
 }
 
 /// Whether all of these leaves are in virtual nodes that this node has handed over. Keys that damage hides there need
@@ -99,24 +99,33 @@ mod tests {
         let [back, gone, ..] = without_seat[..] else { panic!("{without_seat:?}") };
         let learned = Move { vnode: back, seat: 0, to: 3, is_joint: false };
         record.layout = Some(Layout { moves: vec![learned], ..Layout::default() });
-        let entries = || record.vnodes.all().map(|vnode| (key(&record, vnode), Some(3))).collect();
+        let entries = || {
+            record
+                .vnodes
+                .all()
+                .map(|vnode| (key(&record, vnode), Some(Placement::new(3))))
+                .collect()
+        };
         let mut to_delete: BTreeSet<VnodeIndex> = record.vnodes.all().collect();
         let deleted = deletable(entries(), &to_delete, &record, own);
-        assert!(deleted.contains(&(key(&record, gone), 3)));
-        assert!(!deleted.contains(&(key(&record, back), 3)));
+        assert!(deleted.contains(&(key(&record, gone), Placement::new(3))));
+        assert!(!deleted.contains(&(key(&record, back), Placement::new(3))));
         assert_eq!(deleted.len(), without_seat.len() - 1);
         to_delete.remove(&gone);
-        assert!(!deletable(entries(), &to_delete, &record, own).contains(&(key(&record, gone), 3)));
+        assert!(
+            !deletable(entries(), &to_delete, &record, own)
+                .contains(&(key(&record, gone), Placement::new(3)))
+        );
     }
 
     #[test]
-    fn damaged_keys_and_values_are_deleted_with_the_replication_factor_of_their_table() {
+    fn damaged_keys_and_values_are_deleted_with_the_placement_of_their_table() {
         let (record, own) = (record(), NodeId(4));
         let gone = record.vnodes.all().find(|vnode| !record.has_seat(own, *vnode)).expect("some");
         let key = key(&record, gone);
         let value = key.value_key(Dot { time: quoit_ring::HybridTime(1), actor: Actor(1) });
         let entries = vec![(key.clone(), None), (value.clone(), None)];
         let deleted = deletable(entries, &[gone].into(), &record, own);
-        assert_eq!(deleted, [(key, 2), (value, 2)]);
+        assert_eq!(deleted, [(key, Placement::new(2)), (value, Placement::new(2))]);
     }
 }

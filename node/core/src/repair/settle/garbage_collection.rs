@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, VnodeIndex};
+use quoit_ring::{ConflictPolicy, Placement, VnodeIndex};
 use quoit_storage::store::{Change, Collectible, Mutation, MutationOutcome};
 
 use super::{Request, Settling};
@@ -115,11 +115,11 @@ impl Settling {
         if hides_keys {
             self.collection.retry_later(turn.now.instant);
         }
-        let mutation = |(key, replication): (quoit_storage::layout::StoredKey, u8)| {
+        let mutation = |(key, placement): (quoit_storage::layout::StoredKey, Placement)| {
             // A dropped table has no live data, so the policy makes no difference.
             let table = record.table_by_id(key.table());
             let policy = table.map_or(ConflictPolicy::Latest, |table| table.options.policy);
-            Mutation { key, replication, policy, change: Change::Collect, values: Vec::new() }
+            Mutation { key, placement, policy, change: Change::Collect, values: Vec::new() }
         };
         let mutations: Vec<Mutation> = keys.into_iter().map(mutation).collect();
         self.collection.next = next;

@@ -63,7 +63,7 @@ mod round;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{ClusterRecord, HybridTime, NodeId, VnodeIndex, WallTime};
+use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, Table, VnodeIndex, WallTime};
 use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::Distrust;
 use quoit_storage::version::BUCKET_MS_BITS;
@@ -103,10 +103,10 @@ pub(crate) struct Settling {
     next: u64,
     /// The time of the last completed round of this node.
     settled: HybridTime,
-    /// Virtual nodes for which a peer has a higher floor: the peer, its floor, and the replication factors for which
-    /// everything that the peer holds is durable here.
-    catching_up: BTreeMap<VnodeIndex, (NodeId, HybridTime, BTreeSet<u8>)>,
-    /// Virtual nodes that have caught up for every replication factor, with the floor to raise them to.
+    /// Virtual nodes and the peers that have a higher floor there: this floor, and the placements for which everything
+    /// that the peer holds is durable here. Comparisons with several peers may alternate, so each peer has an entry.
+    catching_up: BTreeMap<(VnodeIndex, NodeId), (HybridTime, BTreeSet<Placement>)>,
+    /// Virtual nodes that have caught up for every placement, with the floor to raise them to.
     caught_up: BTreeMap<VnodeIndex, HybridTime>,
     collection: GarbageCollection,
 }
@@ -233,7 +233,7 @@ impl Settling {
         own: NodeId,
         now: Instant,
     ) {
-        let is_refilled = distrust.is_some_and(|it| it.concerns(merged.replication));
+        let is_refilled = distrust.is_some_and(|it| it.concerns(merged.placement));
         // With the peer's floor this replica will refuse older dots that it does not know. So the two must be equal, as
         // after a round: the peer also needs everything that this replica trusts. A replica that is refilled
         // trusts nothing yet.
@@ -248,29 +248,30 @@ impl Settling {
         }
     }
 
-    /// Notes that everything that a peer with a higher floor holds, in tables of one replication factor, is durable
+    /// Notes that everything that a peer with a higher floor holds, in tables of one placement, is durable
     /// here.
     fn catch_up(&mut self, merged: Merged, floor: HybridTime, record: &ClusterRecord, own: NodeId) {
-        let entry = self.catching_up.entry(merged.vnode);
-        let (peer, until, merged_for) =
-            entry.or_insert_with(|| (merged.peer, floor, BTreeSet::new()));
-        if *peer != merged.peer || *until != floor {
-            (*peer, *until) = (merged.peer, floor);
+        let (until, merged_for) = self.catching_up.entry((merged.vnode, merged.peer)).or_default();
+        if std::mem::replace(until, floor) != floor {
             merged_for.clear();
         }
-        merged_for.insert(merged.replication);
-        let tables = record.tables.iter().map(|table| table.options.replication);
-        let is_held_by = |node, n: u8| record.is_primary(node, merged.vnode, n);
+        merged_for.insert(merged.placement);
+        let tables = record.tables.iter().map(Table::placement);
+        let is_held_by = |node, n: Placement| record.is_primary(node, merged.vnode, n);
         // A learner is no primary yet. It copies the tables that use its seat.
         let learned = record.moves_to(own).find(|it| it.vnode == merged.vnode);
-        let is_copied = |n: u8| learned.is_some_and(|it| record.uses_seat(&it, n));
-        let is_held_here = |n: u8| is_held_by(own, n) || is_copied(n);
+        let is_copied = |n: Placement| learned.is_some_and(|it| record.uses_seat(&it, n));
+        let is_held_here = |n: Placement| is_held_by(own, n) || is_copied(n);
         let shared = tables.filter(|n| is_held_here(*n) && is_held_by(merged.peer, *n));
-        let shared: Vec<u8> = shared.collect();
+        let shared: Vec<Placement> = shared.collect();
         // A former owner shares nothing, and its floor says nothing.
         let is_replica = record.layout.is_none() || !shared.is_empty();
         if is_replica && shared.iter().all(|n| merged_for.contains(n)) {
-            self.catching_up.remove(&merged.vnode);
+            let of_vnode = (merged.vnode, NodeId(0))..=(merged.vnode, NodeId(u64::MAX));
+            let ended: Vec<_> = self.catching_up.range(of_vnode).map(|(key, _)| *key).collect();
+            for key in ended {
+                self.catching_up.remove(&key);
+            }
             self.caught_up.insert(merged.vnode, floor);
         }
     }
@@ -432,5 +433,38 @@ impl Turn<'_> {
     fn ask_storage_settling(&mut self, number: u64, request: StorageRequest) {
         self.shared.in_storage += 1;
         self.effects.push(Effect::ToStorage { tag: Tag::Settling(number), request, until: None });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quoit_ring::{TableId, TableOptions};
+
+    use super::*;
+    use crate::membership::bench::record;
+
+    #[test]
+    fn a_floor_catches_up_although_comparisons_with_two_peers_alternate() {
+        let (vnode, floor, own) = (VnodeIndex(0), HybridTime(9), NodeId(1));
+        let mut record = record(1, Vec::new());
+        let options = TableOptions { replication: 4, ..TableOptions::default() };
+        record.tables.push(Table::new(TableId(2), "wide", options));
+        record.owners = vec![vec![0, 1, 2, 3]];
+        let mut settling = Settling::new(Random::new(1), Instant(0));
+        for (placement, peer) in [(3, 2), (3, 3), (4, 2)] {
+            assert!(settling.caught_up.is_empty());
+            let merged = Merged {
+                vnode,
+                placement: Placement::new(placement),
+                peer: NodeId(peer),
+                is_trusted: true,
+                is_scattered: true,
+                began: Instant(0),
+                since: HybridTime::ZERO,
+                catches_up_to: Some(floor),
+            };
+            settling.on_merged(merged, None, Some(&record), own, Instant(0));
+        }
+        assert_eq!(settling.caught_up, BTreeMap::from([(vnode, floor)]));
     }
 }

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::{
-    ClusterRecord, ConfigurationNumber, Epoch, HybridTime, NodeId, TableId, VnodeIndex,
+    ClusterRecord, ConfigurationNumber, Epoch, HybridTime, NodeId, Placement, TableId, VnodeIndex,
 };
 use quoit_storage::planted::{PlantedBug, is_planted};
 
@@ -24,7 +24,7 @@ use crate::time::Instant;
 /// Tables that are settled together, because the same nodes hold them and create dots for them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TableKind {
-    replication: u8,
+    placement: Placement,
     /// Whether the tables use sloppy quorums: then any member may accept a write in place of a primary.
     is_sloppy: bool,
 }
@@ -161,7 +161,7 @@ impl Round {
         for (vnode, progress) in &mut self.vnodes {
             for kind in &self.kinds {
                 let progress = progress.entry(*kind).or_insert_with(|| {
-                    let replicas = record.primaries(*vnode, kind.replication);
+                    let replicas = record.primaries(*vnode, kind.placement);
                     Progress::new(replicas.filter(|node| *node != self.promises.own).collect())
                 });
                 self.promises.wanted.extend(&progress.others);
@@ -178,7 +178,7 @@ impl Round {
     /// promises.
     pub(super) fn on_merged(&mut self, merged: &Merged, now: Instant) {
         for (kind, progress) in self.vnodes.get_mut(&merged.vnode).into_iter().flatten() {
-            if kind.replication == merged.replication
+            if kind.placement == merged.placement
                 && let Some(promised_at) = self.promises.last_promise(*kind, &progress.others)
                 && merged.began > promised_at
             {
@@ -323,8 +323,8 @@ impl KnownKinds {
 fn kinds_of(record: &ClusterRecord) -> BTreeMap<TableKind, BTreeSet<TableId>> {
     let mut kinds: BTreeMap<TableKind, BTreeSet<TableId>> = BTreeMap::new();
     for table in &record.tables {
-        let (replication, is_sloppy) = (table.options.replication, table.options.sloppy);
-        kinds.entry(TableKind { replication, is_sloppy }).or_default().insert(table.id);
+        let (placement, is_sloppy) = (table.placement(), table.options.sloppy);
+        kinds.entry(TableKind { placement, is_sloppy }).or_default().insert(table.id);
     }
     kinds
 }

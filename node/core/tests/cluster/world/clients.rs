@@ -274,7 +274,7 @@ impl World {
         let key = self.stored_key(self.running(), table, name);
         let record = self.record(self.running());
         let replication = record.table_by_id(table).map_or(0, |table| table.options.replication);
-        match self.process(id).worker.reader().for_replication(replication).read(&key) {
+        match self.process(id).worker.reader().for_placement(replication.into()).read(&key) {
             Found::Set(set) => Some(codec::decode(&set).expect("it was checked")),
             Found::Unreadable => None,
         }

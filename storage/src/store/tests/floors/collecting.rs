@@ -8,8 +8,8 @@ pub(super) fn list(rig: &Rig, vnode: VnodeIndex, keys_max: usize) -> (Vec<Stored
     loop {
         let found = rig.writer.collectible(vnode, &from, keys_max).unwrap();
         assert!(found.keys.len() <= keys_max);
-        keys.extend(found.keys.into_iter().map(|(key, replication)| {
-            assert_eq!(replication, self::replication(&key));
+        keys.extend(found.keys.into_iter().map(|(key, placement)| {
+            assert_eq!(placement, self::placement(&key));
             key
         }));
         steps += 1;
@@ -69,7 +69,7 @@ fn keys_to_collect_are_found_in_steps_that_skip_all_other_leaves() {
     let mut rig = rig.crash();
     assert_eq!(list(&rig, vnode, 100).0, expected[18..]);
     // Incomplete keys are not collected, and neither are keys of a distrusted virtual node.
-    rig.writer.mark_incomplete(expected[18].clone(), 3).unwrap();
+    rig.writer.mark_incomplete(expected[18].clone(), Placement::new(3)).unwrap();
     rig.writer.commit().unwrap();
     assert_eq!(list(&rig, vnode, 100).0, expected[19..]);
     rig.writer.begin_era();
@@ -106,7 +106,7 @@ fn damage_that_hides_keys_to_collect_is_reported() {
     rig.flush();
     rig.tables.damage(leaf_key(3, 1).bytes());
     let found = rig.writer.collectible(VnodeIndex(0), &[], 100).unwrap();
-    assert_eq!(found.keys, [(leaf_key(3, 0), replication(&leaf_key(3, 0)))]);
+    assert_eq!(found.keys, [(leaf_key(3, 0), placement(&leaf_key(3, 0)))]);
     assert!(found.hides_keys);
     rig.apply(Mutation { change: Change::Drop, ..collect(&leaf_key(3, 1)) });
     let found = rig.writer.collectible(VnodeIndex(0), &[], 100).unwrap();

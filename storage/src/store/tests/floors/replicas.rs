@@ -220,7 +220,7 @@ impl Cluster {
         self.check_reads(&floors);
         let settled = HybridTime(self.settled);
         let leaves = |rig: &Rig, key: &StoredKey| {
-            rig.writer.digests().leaf(replication(key), leaf_of(key.token()), settled)
+            rig.writer.digests().leaf(placement(key), leaf_of(key.token()), settled)
         };
         for rig in &self.rigs {
             rig.check_digests_cover("floors");

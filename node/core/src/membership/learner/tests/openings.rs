@@ -1,8 +1,10 @@
 //! Moves that open a new seat, because a datacenter is added.
 
 use quoit_ring::layout::Move;
+use quoit_ring::{Table, TableOptions};
 
 use super::*;
+use crate::handshake::PEER_VERSION;
 
 /// The record while these seats open in another datacenter than that of the owners. n1 and n2 have seats, and the
 /// members from `first` on are in the new datacenter.
@@ -66,4 +68,30 @@ fn a_new_seat_is_filled_from_its_own_datacenter_first() {
     let mut node = Node::new(opening(BEFORE, 2, &[(3, 3)]));
     node.advance();
     assert!(node.is_copying_from(NodeId(3)));
+}
+
+/// A floor rises only after all shared placements were compared with one owner. Otherwise the move would never enter.
+#[test]
+fn a_pass_copies_all_that_one_owner_holds_before_it_turns_to_another() {
+    let mut record = opening(BEFORE, 3, &[(3, 3)]);
+    for (id, in_old) in [(128, 1), (129, 3)] {
+        let options = TableOptions { replication: id, ..TableOptions::default() };
+        let mut table = Table::new(record.table_id_next, format!("t{id}"), options);
+        table.datacenters = vec![("d".to_owned(), in_old), ("new".to_owned(), 2)];
+        record.table_id_next.0 += 1;
+        record.tables.push(table);
+    }
+    let mut node = Node::new(record);
+    // The pass begins with n2, which lacks the placement 128.
+    node.bench.shared.liveness.on_disconnected(NodeId(1));
+    for (placement, peer) in [(3, 2), (129, 2), (128, 1)] {
+        node.advance();
+        node.bench.shared.liveness.on_connected(NodeId(1), PEER_VERSION);
+        let id = TransferId { vnode: VNODE, placement: placement.into(), peer: NodeId(peer) };
+        assert!(node.bench.transfers.has(id), "{id:?}");
+        node.bench.transfers.on_loss();
+        let (purpose, configuration) = (Purpose::Fill, BEFORE);
+        let ended = Ended { id, purpose, configuration, result: Ok(WHOLE), bytes: 5 };
+        node.learner.on_ended(&ended, node.bench.now());
+    }
 }

@@ -8,7 +8,7 @@
 //!   to have the same configuration number at both replicas instead, from the comparison of the roots to the last step.
 //!   If the number changes, only the job of this virtual node ends, and nothing is reported for it.
 
-use quoit_ring::{ClusterRecord, ConfigurationNumber, VnodeIndex};
+use quoit_ring::{ClusterRecord, ConfigurationNumber, Placement, VnodeIndex};
 
 use super::Exchange;
 use crate::repair::anti_entropy::job::Failure;
@@ -32,8 +32,8 @@ impl Exchange {
             let outdated: Vec<VnodeIndex> = self.jobs.keys().copied().filter(is_outdated).collect();
             outdated.into_iter().for_each(|vnode| self.end_job(vnode, context));
         } else {
-            let replication = self.replications.front().copied().unwrap_or(0);
-            let shared = shared_vnodes(record, replication, turn.own(), self.peer);
+            let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
+            let shared = shared_vnodes(record, placement, turn.own(), self.peer);
             if record.layout.is_some() || shared != self.shared {
                 return Err(Failure::OtherRecord);
             }

@@ -11,7 +11,7 @@ mod roots;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quoit_protocol::status::RunningExchange;
-use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 
 use self::requests::refusal_of;
@@ -48,15 +48,15 @@ pub(super) struct Exchange {
     began: Instant,
     /// What to compare, if somebody asked for the exchange; `None` compares everything.
     wanted: Option<Wanted>,
-    /// Number of virtual nodes to compare, summed over all replication factors.
+    /// Number of virtual nodes to compare, summed over all placements.
     vnodes: usize,
     /// Number of virtual nodes that are finished: they are equal, or left to the next exchange.
     done: usize,
     /// Position of the peer among the members. It decides with which virtual nodes the exchange begins.
     rank: usize,
-    /// The replication factors that are left; the first one is being compared.
-    replications: VecDeque<u8>,
-    /// The virtual nodes that both replicas hold for the first of `replications`, ascending.
+    /// The placements that are left; the first one is being compared.
+    placements: VecDeque<Placement>,
+    /// The virtual nodes that both replicas hold for the first of `placements`, ascending.
     shared: Vec<VnodeIndex>,
     /// With a layout: for each of `shared` the configuration number under which it is compared.
     configurations: Vec<ConfigurationNumber>,
@@ -93,12 +93,12 @@ impl Exchange {
         let since = turn.time();
         let own = turn.own();
         let record = turn.shared.consensus.current()?;
-        let count = |n: u8| (n, wanted_vnodes(record, n, own, peer, wanted).len());
-        let shared: Vec<(u8, usize)> =
-            record.replications().into_iter().map(count).filter(|(_, count)| *count > 0).collect();
+        let count = |n: Placement| (n, wanted_vnodes(record, n, own, peer, wanted).len());
+        let shared: Vec<(Placement, usize)> =
+            record.placements().into_iter().map(count).filter(|(_, count)| *count > 0).collect();
         let vnodes = shared.iter().map(|(_, count)| count).sum();
-        let replications: VecDeque<u8> = shared.into_iter().map(|(n, _)| n).collect();
-        if replications.is_empty() {
+        let placements: VecDeque<Placement> = shared.into_iter().map(|(n, _)| n).collect();
+        if placements.is_empty() {
             return None;
         }
         let mut exchange = Self {
@@ -111,7 +111,7 @@ impl Exchange {
             vnodes,
             done: 0,
             rank,
-            replications,
+            placements,
             shared: Vec::new(),
             configurations: Vec::new(),
             chunks: VecDeque::new(),
@@ -125,13 +125,13 @@ impl Exchange {
             is_blocked: false,
             transferred: Transferred::default(),
         };
-        exchange.begin_replication(turn);
+        exchange.begin_placement(turn);
         Some(exchange)
     }
 
     /// Whether everything is compared.
     pub(super) fn is_over(&self) -> bool {
-        self.replications.is_empty()
+        self.placements.is_empty()
     }
 
     /// What the exchange was asked to compare, if somebody asked for it.
@@ -180,7 +180,7 @@ impl Exchange {
     }
 
     /// Begins jobs up to [`JOBS_MAX`], and compares more roots while few virtual nodes wait for a job. Once a
-    /// replication factor is done, the next one begins.
+    /// placement is done, the next one begins.
     fn begin_work(
         &mut self,
         context: &mut ExchangeContext<'_>,
@@ -201,8 +201,8 @@ impl Exchange {
             if self.comparing.is_some() || !self.jobs.is_empty() {
                 break;
             }
-            self.replications.pop_front();
-            self.begin_replication(turn);
+            self.placements.pop_front();
+            self.begin_placement(turn);
         }
         Ok(())
     }
@@ -215,13 +215,13 @@ impl Exchange {
         context: &mut ExchangeContext<'_>,
         turn: &mut Turn<'_>,
     ) -> Result<(), Failure> {
-        let replication = self.replications.front().copied().unwrap_or(0);
+        let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
         let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
         if !self.is_current(vnode, record) {
             self.done += 1;
             return Ok(());
         }
-        let mut job = Job::new(vnode, replication, floor, result);
+        let mut job = Job::new(vnode, placement, floor, result);
         let step = job.begin(record);
         self.jobs.insert(vnode, (job, PendingRequest::default()));
         self.execute(vnode, step, context, turn);
@@ -313,7 +313,7 @@ impl Exchange {
         result: JobResult,
         context: &mut ExchangeContext<'_>,
     ) {
-        let replication = self.replications.front().copied().unwrap_or(0);
+        let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
         let JobResult { is_gathered, is_trusted, is_scattered, catches_up_to } = result;
         if !is_gathered {
             return;
@@ -321,7 +321,7 @@ impl Exchange {
         let (peer, since, began) = (self.peer, self.since, self.began);
         context.merged.push(Merged {
             vnode,
-            replication,
+            placement,
             peer,
             is_trusted,
             since,
@@ -394,7 +394,7 @@ impl Exchange {
         let Some((job, _)) = self.jobs.remove(&vnode) else { return };
         self.done += 1;
         self.transferred = self.transferred.plus(job.transferred);
-        // A late answer must not reach another job of this virtual node, for the next replication factor.
+        // A late answer must not reach another job of this virtual node, for the next placement.
         let of_job = (context.peer, Requester::Job(vnode));
         context.requests.retain(|_, waiting| *waiting != of_job);
     }

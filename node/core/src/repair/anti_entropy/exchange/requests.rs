@@ -1,7 +1,7 @@
 //! The requests of an exchange: each part of it (the comparison of roots, and every job) has at most one, which waits
 //! for an answer or for its turn to be sent.
 
-use quoit_ring::VnodeIndex;
+use quoit_ring::{Placement, VnodeIndex};
 
 use super::{Exchange, Requester};
 use crate::event::{Effect, StorageRequest};
@@ -42,7 +42,7 @@ impl Exchange {
     pub(super) fn head(&self, requester: Requester, turn: &Turn<'_>) -> RepairHead {
         RepairHead {
             epoch: self.epoch,
-            replication: self.replications.front().copied().unwrap_or(0),
+            placement: self.placements.front().copied().unwrap_or(Placement::NONE),
             time: turn.time(),
             deadline_ms: u32::try_from(STEP_MS).unwrap_or(u32::MAX),
             configuration: match requester {

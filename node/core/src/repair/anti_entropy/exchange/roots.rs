@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{ClusterRecord, HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, VnodeIndex};
 use quoit_storage::store::Root;
 
 use super::{Exchange, Requester};
@@ -12,33 +12,33 @@ use crate::repair::anti_entropy::job::{Failure, JobResult};
 use crate::repair::anti_entropy::{ExchangeContext, ROOTS_MAX, Wanted, shared_vnodes};
 use crate::turn::Turn;
 
-/// The virtual nodes that two replicas share for one replication factor, as far as the exchange is to compare them.
+/// The virtual nodes that two replicas share for one placement, as far as the exchange is to compare them.
 pub(super) fn wanted_vnodes(
     record: &ClusterRecord,
-    replication: u8,
+    placement: Placement,
     own: NodeId,
     peer: NodeId,
     wanted: Option<Wanted>,
 ) -> Vec<VnodeIndex> {
     let wanted = wanted.unwrap_or_default();
-    if wanted.replication.is_some_and(|n| n != replication) {
+    if wanted.placement.is_some_and(|n| n != placement) {
         return Vec::new();
     }
-    let mut shared = shared_vnodes(record, replication, own, peer);
+    let mut shared = shared_vnodes(record, placement, own, peer);
     shared.retain(|vnode| wanted.vnode.is_none_or(|wanted| wanted == *vnode));
     shared
 }
 
 impl Exchange {
-    /// Finds the virtual nodes that the two replicas share for the next replication factor, and divides them into
+    /// Finds the virtual nodes that the two replicas share for the next placement, and divides them into
     /// chunks of at most [`ROOTS_MAX`].
-    pub(super) fn begin_replication(&mut self, turn: &Turn<'_>) {
-        let (Some(record), Some(replication)) =
-            (turn.shared.consensus.current(), self.replications.front())
+    pub(super) fn begin_placement(&mut self, turn: &Turn<'_>) {
+        let (Some(record), Some(placement)) =
+            (turn.shared.consensus.current(), self.placements.front())
         else {
             return;
         };
-        self.shared = shared_vnodes(record, *replication, turn.own(), self.peer);
+        self.shared = shared_vnodes(record, *placement, turn.own(), self.peer);
         if self.has_layout {
             let number = |vnode: &VnodeIndex| record.configuration(*vnode);
             self.configurations = self.shared.iter().map(number).collect();
@@ -66,8 +66,8 @@ impl Exchange {
     ) {
         self.comparing = Some((first, count));
         let vnodes = self.shared[first..first + count].to_vec();
-        let replication = self.replications.front().copied().unwrap_or(0);
-        let request = StorageRequest::Roots { replication, vnodes };
+        let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
+        let request = StorageRequest::Roots { placement, vnodes };
         self.ask_storage(Requester::Roots, request, context, turn);
     }
 
@@ -140,7 +140,7 @@ impl Exchange {
                 }
             }
         }
-        // As in `begin_replication`: exchanges with different peers begin with different virtual nodes.
+        // As in `begin_placement`: exchanges with different peers begin with different virtual nodes.
         let shift = self.rank * 7 % waiting.len().max(1);
         waiting.rotate_left(shift);
         self.waiting.extend(waiting);

@@ -13,7 +13,7 @@ mod ranges;
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quoit_ring::{ClusterRecord, HybridTime, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridTime, Placement, VnodeIndex};
 use quoit_storage::digest::leaves_of;
 use quoit_storage::layout::{StoredKey, leaf_range};
 use quoit_storage::trees::depth_of_leaves;
@@ -40,11 +40,11 @@ pub(super) enum Role {
     FormerOwner,
 }
 
-/// The comparison of one virtual node, for the tables of one replication factor.
+/// The comparison of one virtual node, for the tables of one placement.
 pub(super) struct Job {
     role: Role,
     pub(super) vnode: VnodeIndex,
-    replication: u8,
+    placement: Placement,
     /// The higher of the two replicas' floors. Both leave out what may be garbage-collected under it.
     floor: HybridTime,
     /// Nodes of the tree that are still to be compared, with their depth.
@@ -185,14 +185,14 @@ impl Job {
     /// A job for a virtual node with different roots. `result` is what the comparison of the roots has shown.
     pub(super) fn new(
         vnode: VnodeIndex,
-        replication: u8,
+        placement: Placement,
         floor: HybridTime,
         result: JobResult,
     ) -> Self {
         Self {
             role: Role::Owner,
             vnode,
-            replication,
+            placement,
             floor,
             to_walk: VecDeque::new(),
             leaves: BTreeSet::new(),
@@ -239,7 +239,7 @@ impl Job {
     }
 
     fn level(&self, depth: u8) -> TreeLevel {
-        TreeLevel { replication: self.replication, vnode: self.vnode, floor: self.floor, depth }
+        TreeLevel { placement: self.placement, vnode: self.vnode, floor: self.floor, depth }
     }
 
     /// Handles an answer of the storage worker.

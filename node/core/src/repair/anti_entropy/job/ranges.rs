@@ -47,8 +47,8 @@ impl Job {
             return Step::Done(self.result);
         };
         self.state = State::Surveying;
-        let (vnode, replication, floor) = (self.vnode, self.replication, self.floor);
-        let range = Range { vnode, replication, floor, from, to };
+        let (vnode, placement, floor) = (self.vnode, self.placement, self.floor);
+        let range = Range { vnode, placement, floor, from, to };
         Step::Storage(StorageRequest::Survey { range, items_max: ITEMS_MAX })
     }
 
@@ -160,7 +160,7 @@ impl Job {
             let authority = authority.filter(|_| !unknown.contains(&key));
             self.transferred.keys_in += 1;
             self.transferred.bytes_in += bytes_of_row(&row) as u64;
-            match mutation_of(record, self.vnode, self.replication, row, authority) {
+            match mutation_of(record, self.vnode, self.placement, row, authority) {
                 Some(mutation) => {
                     let was_here = unmatched.remove(&mutation.key);
                     merged.push((mutation.key.clone(), set, was_here));
@@ -177,7 +177,7 @@ impl Job {
         for key in unmatched {
             let authority = authority.filter(|_| !unknown.contains(key.bytes()));
             let nothing = (key.bytes().clone(), (Bytes::new(), Vec::new()));
-            match mutation_of(record, self.vnode, self.replication, nothing, authority) {
+            match mutation_of(record, self.vnode, self.placement, nothing, authority) {
                 // Merging an empty set with the peer's floor removes what was deleted. What is newer than the floor
                 // stays, and is pushed after the merge.
                 Some(mutation) if authority.is_some() && knows_deletions => {
@@ -331,7 +331,7 @@ mod tests {
     fn context(record: &ClusterRecord) -> JobContext<'_> {
         let head = RepairHead {
             epoch: record.epoch,
-            replication: 3,
+            placement: 3.into(),
             time: HybridTime::ZERO,
             deadline_ms: 1_000,
             configuration: None,
@@ -347,7 +347,7 @@ mod tests {
     fn rows_of_dropped_tables_and_of_tables_that_only_the_peer_knows_are_skipped() {
         let record = record();
         let row = |table| (key(&record, table).bytes().clone(), (Bytes::new(), Vec::new()));
-        let mut job = Job::new(VnodeIndex(0), 3, HybridTime::ZERO, WHOLE);
+        let mut job = Job::new(VnodeIndex(0), 3.into(), HybridTime::ZERO, WHOLE);
         job.ranges.push_back((Bytes::new(), None));
         let (items, floor, from, to) = (Vec::new(), HybridTime::ZERO, Bytes::new(), None);
         job.state = State::Reconciling(Surveyed { items, floor, from, to });
@@ -374,7 +374,7 @@ mod tests {
         let key = key(&record, 2);
         let merged = MutationOutcome::Older(floor);
         for (outcome, authority) in [(merged, Some(floor)), (MutationOutcome::Incomplete, None)] {
-            let mut job = Job::new(VnodeIndex(0), 3, floor, WHOLE);
+            let mut job = Job::new(VnodeIndex(0), 3.into(), floor, WHOLE);
             job.authority = Some(floor);
             let merged = vec![(key.clone(), Bytes::new(), true)];
             let merging = Merging { merged, to_push: VecDeque::new() };
@@ -393,7 +393,8 @@ mod tests {
         let record = record();
         let key = key(&record, 2);
         for (role, is_gathered) in [(Role::Owner, false), (Role::Learner, true)] {
-            let mut job = Job::new(VnodeIndex(0), 3, HybridTime::ZERO, WHOLE).with_role(role);
+            let mut job =
+                Job::new(VnodeIndex(0), 3.into(), HybridTime::ZERO, WHOLE).with_role(role);
             let merged = vec![(key.clone(), Bytes::new(), true)];
             let merging = Merging { merged, to_push: VecDeque::new() };
             let outcome = MutationOutcome::Blocked(key.clone());

@@ -14,7 +14,7 @@
 //!   garbage-collected long ago. An owner that is trusted refuses them, because they are not above its floor. An owner
 //!   that is being refilled would accept them, so it takes nothing from such peers.
 
-use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
 use quoit_storage::store::{Distrust, Root};
 
 use super::{NotServed, has_later_table};
@@ -42,7 +42,7 @@ pub(super) fn check_vnode(
     }
     let is_same =
         head.configuration == Some(record.configuration(vnode)) && !is_behind(record, head);
-    match is_same && record.is_primary(own, vnode, head.replication) {
+    match is_same && record.is_primary(own, vnode, head.placement) {
         true => Ok(()),
         false => Err(NotServed::OtherRecord),
     }
@@ -70,11 +70,11 @@ pub(super) fn admit_roots(
     }
     let theirs = vnodes.iter().zip(roots).map(|((vnode, configuration), (floor, hash))| {
         let is_same = *configuration == record.configuration(*vnode)
-            && record.is_primary(own, *vnode, head.replication);
+            && record.is_primary(own, *vnode, head.placement);
         Root { floor, hash: if is_same { hash } else { !hash }, is_trusted: true }
     });
     Ok(StorageRequest::CompareRoots {
-        replication: head.replication,
+        placement: head.placement,
         theirs: theirs.collect(),
         vnodes: vnodes.iter().map(|(vnode, _)| *vnode).collect(),
     })
@@ -88,17 +88,17 @@ pub(super) fn check_push(
     push: &Push,
     distrust: Option<Distrust>,
 ) -> Result<(), NotServed> {
-    let replication = push.head.replication;
+    let placement = push.head.placement;
     if has_later_table(record, &push.rows) {
         return Err(NotServed::OtherRecord);
     }
-    if record.is_primary(from, push.vnode, replication) {
+    if record.is_primary(from, push.vnode, placement) {
         return Ok(());
     }
     if push.authority.is_some() {
         return Err(NotServed::Malformed("deletions in a virtual node that it does not own"));
     }
-    match distrust.is_some_and(|it| it.concerns(replication)) {
+    match distrust.is_some_and(|it| it.concerns(placement)) {
         true => Err(NotServed::Recovering),
         false => Ok(()),
     }
@@ -109,11 +109,11 @@ pub(super) fn check_push(
 pub(super) fn check_handed_over(
     record: &ClusterRecord,
     own: NodeId,
-    (vnode, replication): (VnodeIndex, u8),
+    (vnode, placement): (VnodeIndex, Placement),
     row: &RepairRow,
 ) -> Result<(), NotServed> {
     let is_known = !has_later_table(record, std::slice::from_ref(row));
-    match is_known && record.is_replica(own, vnode, replication) {
+    match is_known && record.is_replica(own, vnode, placement) {
         true => Ok(()),
         false => Err(NotServed::OtherRecord),
     }
@@ -125,7 +125,7 @@ mod tests {
     use quoit_ring::layout::{Layout, Move};
     use quoit_ring::{ConfigurationNumber, ConflictPolicy, Epoch, HybridTime, Member, TableId};
     use quoit_storage::layout::StoredKey;
-    use quoit_storage::store::ReplicationSet;
+    use quoit_storage::store::PlacementSet;
 
     use super::super::ExchangeRequest;
     use super::super::tests::record as without_layout;
@@ -150,7 +150,7 @@ mod tests {
     fn head(configuration: u32) -> RepairHead {
         RepairHead {
             epoch: Epoch(99),
-            replication: 3,
+            placement: Placement::new(3),
             time: HybridTime::ZERO,
             deadline_ms: 1_000,
             configuration: Some(ConfigurationNumber(configuration)),
@@ -236,7 +236,7 @@ mod tests {
             let message = Push { head: head(5), vnode: VNODE, authority, rows };
             ExchangeRequest::Push(message).admit(&record, OWN, from, |_| distrust)
         };
-        let of_others = Distrust::Of(ReplicationSet::of([1]).expect("few"));
+        let of_others = Distrust::Of(PlacementSet::of([1].map(Placement::new)).expect("few"));
         assert!(push(LEARNER, None, None).is_ok());
         assert!(push(LEARNER, None, Some(of_others)).is_ok());
         let refused = push(LEARNER, None, Some(Distrust::All));

@@ -215,7 +215,7 @@ impl Transfers {
         let row = (key.bytes().clone(), (set, std::mem::take(&mut sets.received)));
         // As in a job: at the time of any replica's floor, the peer had everything.
         let authority = Some(floor.max(*own_floor));
-        match mutation_of(record, id.vnode, id.replication, row, authority) {
+        match mutation_of(record, id.vnode, id.placement, row, authority) {
             Some(mutation) => {
                 let mutations = vec![mutation];
                 let request = StorageRequest::ApplyMany { mutations, is_synced: false };

@@ -11,7 +11,8 @@ use crate::membership::bench::{Bench, WHOLE, move_of, record};
 use crate::peer::MergeAnswer;
 
 const OWNER: NodeId = NodeId(3);
-const ID: TransferId = TransferId { vnode: VnodeIndex(0), replication: 3, peer: OWNER };
+const ID: TransferId =
+    TransferId { vnode: VnodeIndex(0), placement: Placement::new(3), peer: OWNER };
 const NUMBER: ConfigurationNumber = ConfigurationNumber(8);
 const FLOOR: HybridTime = HybridTime(9);
 

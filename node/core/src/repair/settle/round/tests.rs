@@ -49,7 +49,7 @@ fn exchange(round: &mut Round, record: &ClusterRecord, replication: u8, began: u
     for peer in record.primaries(vnode, replication).filter(|node| *node != OWN) {
         let merged = Merged {
             vnode,
-            replication,
+            placement: replication.into(),
             peer,
             is_trusted: true,
             since: HybridTime::ZERO,
