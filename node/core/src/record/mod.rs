@@ -405,8 +405,16 @@ impl<O: Clone> RecordConsensus<O> {
             effects.push(Effect::Note(error.to_string()));
             return;
         }
-        if self.has_followed_lost_versions(&record) && !is_planted(PlantedBug::RecoverKeepsTrust) {
+        // A former member never serves again. It could not even begin an era, because the members do not answer it.
+        let is_member = record.member(self.node).is_some();
+        if is_member
+            && self.has_followed_lost_versions(&record)
+            && !is_planted(PlantedBug::RecoverKeepsTrust)
+        {
             return self.follow_after_era(record);
+        }
+        if !is_member {
+            self.after_era = None;
         }
         self.save_record(record, effects);
     }
