@@ -9,8 +9,10 @@
 //!    Only an owner that is trusted counts: one that is being refilled could accept what was deleted long ago.
 //! 3. **Keep.** The data stays for a while, so that snapshots of different nodes have all data together.
 //! 4. **Distrust**, durably. So no later record can make this node an owner that is trusted, but empty.
-//! 5. **Delete.** The scrub deletes the keys (`repair::scrub`). What this node has copied for a move that was cancelled
-//!    before its joint configuration is deleted at once.
+//! 5. **Delete.** The scrub deletes the keys (`repair::scrub`).
+//!
+//! After a cancelled move, a learner takes the same steps, but does not keep the data. It cannot tell its copy from data of
+//! an earlier ownership, which the owners may never have got.
 //!
 //! Virtual nodes without a seat that hold nothing stay trusted. A former owner that gets a seat again finishes its final
 //! exchange first, unless dead owners make that impossible. Then it keeps its data, which may be the only copy.
@@ -53,6 +55,8 @@ pub(super) struct Leftovers {
     epoch: Option<Epoch>,
     /// The virtual nodes in which this node has a seat, or is the learner of a joint configuration.
     occupied: BTreeSet<VnodeIndex>,
+    /// The virtual nodes of which this node is to get a seat.
+    moving: BTreeSet<VnodeIndex>,
     /// The virtual nodes that are still to be searched for keys.
     to_look: BTreeSet<VnodeIndex>,
     /// The number of the request for which all searches wait: once it is answered, all earlier writes are done.
@@ -99,8 +103,7 @@ impl Leftovers {
         };
         let has_more_to_look = self.follow(&record, turn.own());
         let is_distrusted = |vnode: &VnodeIndex| recovery.distrust(*vnode) == Some(Distrust::All);
-        let moving = moves_to(&record, turn.own());
-        let is_copy = |vnode: &VnodeIndex| is_distrusted(vnode) && moving.contains(vnode);
+        let is_copy = |vnode: &VnodeIndex| is_distrusted(vnode) && self.moving.contains(vnode);
         self.to_look.retain(|vnode| !is_copy(vnode));
         self.held.retain(|vnode, _| !is_copy(vnode));
         if has_more_to_look && !self.to_look.is_empty() {
@@ -121,12 +124,12 @@ impl Leftovers {
         };
         let over = self.held.iter().filter(|(_, leftover)| is_over(leftover));
         let over = over.map(|(vnode, _)| *vnode).filter(|vnode| !is_distrusted(vnode)).collect();
-        turn.shared.to_delete = self.to_delete(&moving, recovery);
+        turn.shared.to_delete = self.to_delete(recovery);
         over
     }
 
-    /// Follows the record in force. A virtual node in which this node has lost its seat is searched for keys. Returns
-    /// whether there are more virtual nodes to search.
+    /// Follows the record in force. A virtual node in which this node has lost its seat or its move is searched for
+    /// keys. Returns whether there are more virtual nodes to search.
     fn follow(&mut self, record: &ClusterRecord, own: NodeId) -> bool {
         let is_first = self.epoch.is_none();
         if self.epoch.replace(record.epoch) == Some(record.epoch) {
@@ -139,8 +142,13 @@ impl Leftovers {
         let (occupied, others): (BTreeSet<VnodeIndex>, BTreeSet<VnodeIndex>) =
             record.vnodes.all().partition(is_occupied);
         let before = std::mem::replace(&mut self.occupied, occupied);
-        let lost: BTreeSet<VnodeIndex> =
-            others.iter().copied().filter(|vnode| is_first || before.contains(vnode)).collect();
+        let moving = record.moves_to(own).map(|it| it.vnode).collect();
+        let was_moving = std::mem::replace(&mut self.moving, moving);
+        let is_lost = |vnode: &VnodeIndex| {
+            let is_cancelled = was_moving.contains(vnode) && !self.moving.contains(vnode);
+            is_first || before.contains(vnode) || is_cancelled
+        };
+        let lost: BTreeSet<VnodeIndex> = others.iter().copied().filter(is_lost).collect();
         self.to_look.extend(&lost);
         self.to_look.retain(|vnode| others.contains(vnode));
         self.held.retain(|vnode, _| others.contains(vnode));
@@ -206,14 +214,10 @@ impl Leftovers {
     }
 
     /// The virtual nodes whose keys the scrub may delete: those without a seat and without a move to this node, which
-    /// the store distrusts, and of which the present owners lack nothing. `moving` has the moves to this node.
-    fn to_delete(
-        &self,
-        moving: &BTreeSet<VnodeIndex>,
-        recovery: &Recovery,
-    ) -> BTreeSet<VnodeIndex> {
+    /// the store distrusts, and of which the present owners lack nothing.
+    fn to_delete(&self, recovery: &Recovery) -> BTreeSet<VnodeIndex> {
         let is_free =
-            |vnode: &VnodeIndex| !self.occupied.contains(vnode) && !moving.contains(vnode);
+            |vnode: &VnodeIndex| !self.occupied.contains(vnode) && !self.moving.contains(vnode);
         let distrusted = recovery.distrusted().filter(|(_, distrust)| *distrust == Distrust::All);
         let mut to_delete: BTreeSet<VnodeIndex> =
             distrusted.map(|(vnode, _)| vnode).filter(is_free).collect();
@@ -344,9 +348,4 @@ impl Leftovers {
     pub(super) fn on_loss(&mut self) {
         *self = Self::default();
     }
-}
-
-/// The virtual nodes of which a node is to get a seat.
-fn moves_to(record: &ClusterRecord, node: NodeId) -> BTreeSet<VnodeIndex> {
-    record.moves_to(node).map(|it| it.vnode).collect()
 }

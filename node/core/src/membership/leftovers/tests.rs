@@ -158,6 +158,12 @@ fn what_this_node_copies_for_a_move_is_not_deleted() {
     cancelled.epoch.0 += 1;
     node.bench.follow(cancelled);
     node.advance();
+    node.finish_writes();
+    node.look(true);
+    node.advance();
+    assert_eq!(node.bench.shared.to_delete, BTreeSet::new(), "it may be the only copy");
+    node.sent(JobResult { is_scattered: true, ..WHOLE });
+    node.advance();
     assert_eq!(node.bench.shared.to_delete, BTreeSet::from([VNODE]));
 }
 
