@@ -320,8 +320,8 @@ impl Turn<'_> {
     /// While a datacenter is removed, the owners that are not dead may be no majority. Then the round needs all of them
     /// instead. Their promises meet every majority that has accepted a state, unless the dead owners are a majority alone:
     /// the operator has given up what only these had. So the round writes the latest state again, under a ballot that no
-    /// promise forbids. Clients see this state only once a true majority holds it, so nothing breaks if the removal is
-    /// cancelled and the dead owners return.
+    /// promise forbids. Clients see this state only once a true majority holds it. If the removal is cancelled, later
+    /// states that only the dead owners had stay lost, as in the virtual nodes whose removal has ended.
     pub(crate) fn rebuild_tally(&self, vnode: VnodeIndex, usual: Tally) -> Tally {
         let record = self.shared.consensus.current();
         let Some(record) = record.filter(|record| record.joint_closing(vnode).is_some()) else {

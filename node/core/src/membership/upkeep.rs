@@ -122,9 +122,10 @@ impl Upkeep {
 
 impl<F: Fn(NodeId) -> bool> View<'_, F> {
     /// Whether this node proposes what any member could propose: it is the first voter that is up. Voters that are to
-    /// leave come last. But they must do it if no others are left.
+    /// leave come last. But they must do it if no others are left. A dead voter proposes nothing, also if it runs again.
     fn is_proposer(&self) -> bool {
-        let up = self.record.voters.iter().copied().filter(|voter| (self.is_up)(*voter));
+        let is_able = |voter: &NodeId| (self.is_up)(*voter) && !self.layout.is_dead(*voter);
+        let up = self.record.voters.iter().copied().filter(is_able);
         up.min_by_key(|voter| (self.layout.is_leaving(*voter), *voter)) == Some(self.own)
     }
 

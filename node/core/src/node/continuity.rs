@@ -191,9 +191,12 @@ impl NodeCore {
         let consensus = &self.shared.consensus;
         let own = self.shared.config.node;
         self.recovery.on_record(consensus.is_named(), now.instant);
-        let liveness = &self.shared.liveness;
-        let due =
-            self.recovery.due(consensus.current(), own, now.instant, |peer| liveness.is_up(peer));
+        let record = consensus.current();
+        // A member that was declared dead may run again, but refuses every exchange.
+        let is_up = |peer| {
+            self.shared.liveness.is_up(peer) && record.is_none_or(|record| !record.is_dead(peer))
+        };
+        let due = self.recovery.due(record, own, now.instant, is_up);
         let mut turn = Self::turn(&mut self.shared, now, effects);
         for (vnode, except) in due {
             let request = StorageRequest::Trust { vnode, except };
@@ -317,6 +320,12 @@ impl NodeCore {
     /// if it has.
     pub fn incarnation(&self) -> Option<u64> {
         self.shared.continuity.life().map(|life| life.incarnation)
+    }
+
+    /// The incarnation that the record must name so that the node can vote: 0 if it has never lost data. `None` as for
+    /// [`NodeCore::incarnation`].
+    pub fn votes_as(&self) -> Option<u64> {
+        self.shared.continuity.votes_as()
     }
 
     /// Number of virtual nodes of which this node is a replica, and in how many of these it does not count yet for at

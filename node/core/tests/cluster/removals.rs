@@ -7,6 +7,7 @@ use quoit_protocol::members::MembersChange;
 use quoit_protocol::{AcceptLoss, ChangeTables, ClientResponse, TableChange};
 use quoit_ring::layout::Staged;
 use quoit_ring::{ConflictPolicy, Level, Member, TableId, TableOptions, Zone};
+use quoit_storage::store::Durability;
 
 use crate::closings::{at_level, begin, change, finish, often, read, write_keys};
 use crate::world::{WEST_AND_EAST, World, named, node, options, put};
@@ -73,9 +74,9 @@ fn a_lost_datacenter_is_removed_although_a_replica_lags_in_a_register_table() {
     world.end();
 }
 
-/// After a restart, the former owners do not know that the lost member had all their keys.
-#[test]
-fn a_former_owner_gets_a_virtual_node_back_from_a_removed_member() {
+/// A table with N = 1 and 100 keys. n4 has joined, was lost, and is being removed. After a restart, the former owners do not
+/// know that n4 had all their keys.
+fn with_keys_at_former_owners() -> (World, TableId) {
     let mut world = World::sized(6, 3, 16, |config| config.repair_interval_ms = 2_000);
     world.form();
     let table = world.table("t", single());
@@ -88,9 +89,32 @@ fn a_former_owner_gets_a_virtual_node_back_from_a_removed_member() {
     (1..=3).for_each(|id| restart(&mut world, id));
     begin(&mut world, 1, vec![Staged::Remove(node(4))]);
     world.run_ms(5_000);
+    (world, table)
+}
+
+fn finish_with_all_keys(mut world: World, table: TableId) {
     accept_losses(&mut world, &[1, 2, 3]);
     finish(&mut world, 1, |_| {});
+    for name in (0..100).map(named) {
+        assert_eq!(read(&mut world, 1, table, name, Level::One), ["v"], "{name}");
+    }
     world.end();
+}
+
+#[test]
+fn a_former_owner_gets_a_virtual_node_back_from_a_removed_member() {
+    let (world, table) = with_keys_at_former_owners();
+    finish_with_all_keys(world, table);
+}
+
+#[test]
+fn a_former_owner_keeps_the_only_copy_if_its_move_is_cancelled() {
+    let (mut world, table) = with_keys_at_former_owners();
+    change(&mut world, 1, MembersChange::Cancel);
+    world.run_ms(60_000);
+    begin(&mut world, 1, vec![Staged::Remove(node(4))]);
+    world.run_ms(5_000);
+    finish_with_all_keys(world, table);
 }
 
 /// Some virtual nodes have lost their owners in the datacenter that was leaving, and all their other owners are dead.
@@ -177,6 +201,21 @@ pub fn with_removed_member() -> (World, TableId) {
     world.run_ms(5_000);
     assert!(world.record(node(1)).running_moves().next().is_some());
     (world, table)
+}
+
+#[test]
+fn a_removed_member_that_starts_again_does_not_delay_the_recovery_from_a_power_failure() {
+    let (mut world, _) = with_removed_member();
+    let table = world.table("wider", options(ConflictPolicy::Latest));
+    for id in 1..=3 {
+        world.machines.get_mut(&node(id)).expect("it is there").durability = Durability::Periodic;
+        restart(&mut world, id);
+    }
+    world.run_ms(5_000);
+    (1..=3).for_each(|id| world.crash(node(id), true));
+    (1..=4).for_each(|id| world.start(node(id)));
+    world.run_ms(40_000);
+    write_keys(&mut world, 1, table, 40, Level::Quorum);
 }
 
 #[test]

@@ -375,7 +375,7 @@ impl Progress {
         if !is_free || self.is_filling() || self.enter_at > now {
             return false;
         }
-        let is_up = |node: NodeId| turn.shared.liveness.is_connected(node);
+        let is_up = |node: NodeId| turn.shared.liveness.is_connected(node) && !record.is_dead(node);
         // Without the source, others have to complete the copy.
         let can_complete = match self.living_source(record) {
             None => self.is_enough(record, |peer, _| is_up(peer)),

@@ -291,3 +291,11 @@ fn a_record_has_fewer_members_than_a_table_has_replicas_only_if_all_nodes_accept
         assert_eq!(changes, lost.map(Change::Depart)[..departing]);
     }
 }
+
+#[test]
+fn a_dead_voter_that_runs_again_is_not_the_proposer() {
+    let leaving = [Staged::Remove(NodeId(1)), Staged::Leave(NodeId(2)), Staged::Leave(NodeId(3))];
+    let record = finished(planned(&cluster(), &[&leaving[..], &[4, 5, 6].map(join)].concat()));
+    let changes = wanted(&mut Upkeep::default(), &record, 2, &[1, 2, 3, 4, 5, 6], 0);
+    assert!(changes.iter().any(|change| matches!(change, Change::Voters(_))), "{changes:?}");
+}
