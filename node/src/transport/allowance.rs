@@ -3,7 +3,7 @@
 //! Key operations are limited by their number in progress. Two other things are answered at once, so that
 //! limit does not cover them, but they cost the node time as well:
 //! - **Control requests** are all requests that are not key operations: status, cluster record (tens of
-//!   kilobytes), changes of tables and so on.
+//!   kilobytes), changes of tables and so on. A question for the time counts like a refusal.
 //! - **Refusals** are answers to requests that were rejected before any work was done.
 //!
 //! So each client has an allowance, measured in time, which refills as time passes. Each control request and

@@ -10,7 +10,7 @@ use quoit_core::peer::Class;
 use tokio::time::sleep;
 
 use super::admission::Source;
-use super::allowance::{Allowance, CONTROL_REQUEST_COST, REFUSAL_COST};
+use super::allowance::{Allowance, REFUSAL_COST};
 use super::closing::Fault;
 use super::limits::client_receive_window;
 use super::outbox::Outbox;
@@ -97,9 +97,9 @@ impl Link {
         }
     }
 
-    /// Charges the client's allowance for a control request (see `allowance`).
-    pub(super) fn on_control_request(&self) {
-        self.allowance.take(CONTROL_REQUEST_COST, Instant::now());
+    /// Charges the client's allowance for a control request.
+    pub(super) fn charge(&self, cost: Duration) {
+        self.allowance.take(cost, Instant::now());
     }
 
     /// Charges the client's allowance for a refused request.

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quinn::{ReadError, RecvStream};
+use quoit_protocol::ClientRequest;
 use quoit_protocol::frame::{
     BODY_BYTES_MAX, Frame, FrameError, HEADER_BYTES, SHARED_STREAM_BODY_BYTES_MAX, take_frame,
 };
@@ -14,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 
+use super::allowance::{CONTROL_REQUEST_COST, REFUSAL_COST};
 use super::closing::{Close, Fault};
 use super::inbox::{Arrived, Inbound};
 use super::limits::{LARGE_BYTES_PER_CONNECTION_MAX, LARGE_FRAME_TIMEOUT, peer_frame_timeout};
@@ -152,10 +154,15 @@ impl PendingControlRequest {
         // Noted first, so that the client does not count as idle while its request waits here.
         link.on_request(Instant::now());
         self.submitted().await?;
-        link.on_control_request();
+        // Changes of keys wait for the time, whose answer is as cheap as a refusal. The limits of other control requests
+        // would delay them as soon as a few clients change keys.
+        let is_time = matches!(inbound, Inbound::Client { message: ClientRequest::AskTime(_), .. });
+        link.charge(if is_time { REFUSAL_COST } else { CONTROL_REQUEST_COST });
         let shared = Arc::clone(shared);
         self.0.spawn(async move {
-            shared.control_request_turn().await;
+            if !is_time {
+                shared.control_request_turn().await;
+            }
             shared.inbox.send(inbound, bytes).await
         });
         Ok(())

@@ -206,6 +206,21 @@ async fn key_operations_overtake_a_waiting_control_request() {
     assert_eq!(came, expected, "the question last, and all the operations in their order");
 }
 
+/// As many other control requests would take minutes.
+#[tokio::test]
+async fn questions_for_the_time_do_not_wait_for_the_limits_of_control_requests() {
+    const ASKED: u64 = 7_000;
+    let (node, client) = limited(|_| {});
+    let Node { address, transport: _transport, mut queue, .. } = node;
+    let mut one = Client::connect(address, &client).await;
+    let ask = |id| request(id, quoit_protocol::change::AskTime {}.into());
+    one.send.write_all(&(1..=ASKED).flat_map(ask).collect::<Vec<u8>>()).await.unwrap();
+    let all_came = async {
+        while !matches!(queue.recv().await.unwrap(), Inbound::Client { request: ASKED, .. }) {}
+    };
+    timeout(PATIENCE, all_came).await.expect("no question waits");
+}
+
 #[tokio::test]
 async fn a_client_that_does_not_read_its_answers_is_paused_until_it_does() {
     const ASKED: u64 = 8_000;
