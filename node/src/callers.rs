@@ -7,8 +7,9 @@ use std::time::Instant;
 
 use quoit_core::access::{Need, Rights};
 use quoit_core::event::ConnectionId;
+use quoit_protocol::change::EXACT_CHANGES_SINCE;
 use quoit_protocol::change::KeyAction;
-use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, TraceId};
+use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, Seen, TraceId};
 use tokio::sync::watch;
 
 use crate::audit::{AuditLog, AuditOutcome, Entry, Via, administrative};
@@ -23,6 +24,8 @@ struct Caller {
     rights: Arc<Rights>,
     /// Whether the client's hello was answered.
     is_welcome: bool,
+    /// The version of the protocol that the welcome has named.
+    version: u16,
 }
 
 /// A request that has no answer yet.
@@ -67,9 +70,26 @@ impl Callers {
         }
         let (bearer, address) = find()?;
         let rights = Arc::new(self.rules.borrow().rights_of(&bearer));
-        let caller = Caller { bearer, address, rights: Arc::clone(&rights), is_welcome: false };
+        let caller =
+            Caller { bearer, address, rights: Arc::clone(&rights), is_welcome: false, version: 0 };
         self.connected.insert(connection, caller);
         Some(rights)
+    }
+
+    /// Leaves the context of an absent key out of an answer to an older client, which takes every context that is not empty
+    /// for that of a key that was written.
+    pub(crate) fn adapt(&self, connection: ConnectionId, message: &mut ClientResponse) {
+        let context = match message {
+            ClientResponse::Got(got) if got.siblings.is_empty() => &mut got.context,
+            ClientResponse::Changed(changed) if !changed.is_done => &mut changed.context,
+            _ => return,
+        };
+        let is_older = |caller: &Caller| caller.version < EXACT_CHANGES_SINCE;
+        if self.connected.get(&connection).is_some_and(is_older)
+            && Seen::of_context(context).is_some_and(|seen| seen.is_of_absent_key())
+        {
+            context.clear();
+        }
     }
 
     /// The clients that may know the cluster record. A client that has no answer to its hello yet is left out: it would
@@ -137,9 +157,9 @@ impl Callers {
             // The trace comes before the answer itself.
             ClientResponse::Traced(_) => return,
             ClientResponse::Failure(failure) => Some(failure),
-            ClientResponse::Welcome(_) => {
+            ClientResponse::Welcome(welcome) => {
                 if let Some(caller) = self.connected.get_mut(&connection) {
-                    caller.is_welcome = true;
+                    (caller.is_welcome, caller.version) = (true, welcome.version);
                 }
                 None
             }
@@ -225,19 +245,49 @@ pub(crate) fn outcome(failure: &Failure) -> RequestOutcome {
 
 #[cfg(test)]
 mod tests {
-    use quoit_protocol::{Limits, Welcome};
+    use bytes::BytesMut;
+    use quoit_protocol::{Got, Limits, Welcome};
     use quoit_ring::{HybridTime, NodeId};
 
     use super::*;
     use crate::bearer::NamedClient;
     use crate::config::AuditSettings;
 
-    #[test]
-    fn only_clients_with_a_role_whose_hello_was_answered_are_informed() {
+    fn callers() -> Callers {
         let (_rules, watched) = watch::channel(AccessRules::default());
         let off =
             AuditSettings { enabled: false, file: "audit".into(), file_bytes_max: 0, files: 0 };
-        let mut callers = Callers::new(watched, AuditLog::open(&off).unwrap());
+        Callers::new(watched, AuditLog::open(&off).unwrap())
+    }
+
+    fn welcome(version: u16) -> ClientResponse {
+        let (node, time, limits) = (NodeId(1), HybridTime::ZERO, Limits::default());
+        Box::new(Welcome { version, node, record: None, time, limits }).into()
+    }
+
+    #[test]
+    fn only_an_older_client_gets_the_empty_context_for_an_absent_key_of_a_register_table() {
+        let mut context = BytesMut::new();
+        Seen::put(HybridTime(1), [].into_iter(), &mut context);
+        context.extend_from_slice(&[0; 8]);
+        for (version, is_empty) in [(6, true), (7, false)] {
+            let (mut callers, connection) = (callers(), ConnectionId(1));
+            let found = (Arc::new(Bearer::Node(NodeId(1))), SocketAddr::from(([127, 0, 0, 1], 1)));
+            callers.rights(connection, || Some(found));
+            callers.end(connection, 1, &welcome(version), &Metrics::new());
+            let (time, context) = (HybridTime::ZERO, context.clone().freeze());
+            let got = Got { time, siblings: Vec::new(), context, answered: 2, repaired: false };
+            let mut answer = got.into();
+            callers.adapt(connection, &mut answer);
+            assert!(
+                matches!(answer, ClientResponse::Got(got) if got.context.is_empty() == is_empty)
+            );
+        }
+    }
+
+    #[test]
+    fn only_clients_with_a_role_whose_hello_was_answered_are_informed() {
+        let mut callers = callers();
         let without_role = NamedClient { name: "shop".to_owned(), grants: None };
         let bearers =
             [Bearer::Node(NodeId(1)), Bearer::Node(NodeId(2)), Bearer::Client(without_role)];
@@ -246,15 +296,8 @@ mod tests {
             assert!(callers.rights(connection, || Some(found)).is_some());
         }
         assert_eq!(callers.informed().count(), 0);
-        let welcome = ClientResponse::from(Box::new(Welcome {
-            version: 6,
-            node: NodeId(1),
-            record: None,
-            time: HybridTime::ZERO,
-            limits: Limits::default(),
-        }));
         for connection in [2, 3] {
-            callers.end(ConnectionId(connection), 1, &welcome, &Metrics::new());
+            callers.end(ConnectionId(connection), 1, &welcome(6), &Metrics::new());
         }
         assert_eq!(callers.informed().collect::<Vec<_>>(), [ConnectionId(2)]);
         callers.closed(ConnectionId(2));
