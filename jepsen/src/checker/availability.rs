@@ -45,15 +45,19 @@ pub(super) fn check(calls: &[Call<'_>], history: &[Operation], verdict: &mut Ver
     }
 }
 
-/// Whether a plain write of its key overlaps a compare-and-set. The key then forgets its changes, so the nodes may answer
-/// that the outcome is unknown (`node/docs/promises.md`), although all of them work.
+/// Whether a plain write of the same key overlaps a write or a compare-and-set. After a plain write, a key of a `register`
+/// table no longer lists its earlier changes. A node that has to repeat the request's round, as after each step of a plan,
+/// then cannot tell whether the first round has taken effect (`node/docs/promises.md`).
 fn may_be_forgotten(call: &Call<'_>, calls: &[Call<'_>]) -> bool {
     let key = |call: &Call<'_>| call.invoke.value.as_pair().map(|(key, _)| key);
     let overlaps =
         |write: &Call<'_>| write.began() < call.completed() && call.began() < write.completed();
     let is_rival =
         |other: &Call<'_>| other.invoke.f == "write" && other.is_ok() && key(other) == key(call);
-    call.invoke.f == "cas" && calls.iter().any(|other| is_rival(other) && overlaps(other))
+    let is_register = calls.iter().any(|other| other.invoke.f == "cas");
+    is_register
+        && matches!(call.invoke.f.as_str(), "cas" | "write")
+        && calls.iter().any(|other| is_rival(other) && overlaps(other))
 }
 
 #[cfg(test)]
@@ -89,6 +93,9 @@ mod tests {
         assert!(!fails(&format!("{begin}\n{}\n{end}", write(3))));
         assert!(fails(&format!("{begin}\n{}\n{end}", write(4))));
         assert!(fails(&format!("{}\n{begin}\n{end}", write(3))));
+        let beside = format!("0 invoke write [3 8]\n{}\n0 info write [3 8]", write(3));
+        assert!(fails(&beside), "in other tables, writes do not depend on each other");
+        assert!(!fails(&format!("2 invoke cas [4 [1 2]]\n2 fail cas [4 {{:found 4}}]\n{beside}")));
     }
 
     #[test]
