@@ -4,6 +4,7 @@
 //! 2. In a `register` table, a context stays valid while nobody writes the key.
 //! 3. Hybrid time that is ahead of the clocks waits for them.
 //! 4. While one disk hangs, requests succeed whose levels the other replicas can meet.
+//! 5. A client that was idle learns the outcome of a change of a key that nobody writes meanwhile.
 
 use super::Verdict;
 

@@ -106,6 +106,11 @@ impl World {
         self.losses.contains(&Loss::Anything)
     }
 
+    /// Whether all machines of a datacenter were destroyed.
+    pub(super) fn has_lost_datacenter(&self) -> bool {
+        self.losses.iter().any(|loss| matches!(loss, Loss::Datacenter(_)))
+    }
+
     /// Whether any table may have lost writes.
     pub(super) fn has_exposed_tables(&self) -> bool {
         self.ledger.count_tables().1 > 0

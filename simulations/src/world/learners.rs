@@ -17,7 +17,7 @@
 //! damaged data, nobody looks for single writes: an owner may have learned from this disk.
 
 use quoit_ring::layout::RunningMove;
-use quoit_ring::{HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{HybridTime, NodeId, TableId, VnodeIndex};
 use quoit_storage::version::{SiblingSet, Version};
 
 use super::floors::{ReplicaSets, set_of, value_of};
@@ -34,6 +34,8 @@ pub(super) struct Joint {
     had_source: bool,
     /// The floor of the source; 0 if it was down or to be removed.
     source_floor: HybridTime,
+    /// The tables that used the seat. Later ones have nothing below the floor.
+    tables: Vec<TableId>,
     /// The sets that the learner must merge, by key.
     needed: Vec<ReplicaSets>,
 }
@@ -55,9 +57,20 @@ impl World {
             followed_us: None,
             had_source,
             source_floor: source_floor.unwrap_or_default(),
+            tables: self.tables_at_seat(it).collect(),
             needed: self.sets_to_learn(it),
         };
         self.moments.joint.insert((it.vnode, it.configuration), joint);
+    }
+
+    /// The tables of the newest record that use the seat of a move.
+    fn tables_at_seat(&self, it: &RunningMove) -> impl Iterator<Item = TableId> {
+        self.record.iter().flat_map(move |record| {
+            let tables = record.tables.iter();
+            tables
+                .filter(move |table| record.uses_seat(it, table.placement()))
+                .map(|table| table.id)
+        })
     }
 
     /// The sets of the source, or of all owners if there is no living source.
@@ -93,11 +106,15 @@ impl World {
             return;
         };
         let (floor, source_floor) = (process.worker.reader.floor(it.vnode), joint.source_floor);
-        // Without a living source, other owners have completed the copy.
-        self.checks.floors.verdict.expect(!has_source || floor >= source_floor, || {
-            let (learner, vnode) = (it.learner, it.vnode);
-            format!("{learner} trusts {vnode} with the floor {floor}, not {source_floor}")
-        });
+        // Without a living source, other owners have completed the copy. Without a table, there is nothing to copy.
+        let has_data = self.tables_at_seat(it).any(|table| joint.tables.contains(&table));
+        self.checks.floors.verdict.expect(
+            !has_source || !has_data || floor >= source_floor,
+            || {
+                let (learner, vnode) = (it.learner, it.vnode);
+                format!("{learner} trusts {vnode} with the floor {floor}, not {source_floor}")
+            },
+        );
         // If the removal of the source was cancelled since, the learner needs only what the source had then. Nobody knows
         // what that was.
         let is_source_back = has_source && !joint.had_source;
@@ -105,7 +122,7 @@ impl World {
             return;
         }
         let datacenter = self.schedule.datacenters.as_ref().map(|it| it.of(learner));
-        for held in &joint.needed {
+        for held in joint.needed.iter().filter(|it| !self.tables.is_dropped(it.table_key.0)) {
             let Some(own) = self.set_at(learner, held.table_key) else { continue };
             let was_required = |version: &Version| {
                 value_of(version).is_some_and(|value| {

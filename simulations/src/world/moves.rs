@@ -58,7 +58,9 @@ impl World {
     fn wait_for_moves(&mut self) -> bool {
         let mut joint_since = JointSince::new();
         for second in 0..ENDED_S {
-            if self.has_exposed_tables() && second % ACCEPT_LOSS_S == ACCEPT_LOSS_S - 1 {
+            // Members that replace a whole datacenter cannot know that nobody has written at a local level there.
+            let may_wait = self.has_exposed_tables() || self.has_lost_datacenter();
+            if may_wait && second % ACCEPT_LOSS_S == ACCEPT_LOSS_S - 1 {
                 self.accept_losses();
             }
             if self.checks.is_violated() {

@@ -10,6 +10,7 @@ use super::machine::{Process, Standing};
 use super::operator::OPERATOR;
 use super::storage::Worker;
 use super::{World, index_of, members, node_id, recovery};
+use crate::invariants::moves;
 use crate::plan::stream;
 
 /// Time until a node that could not start tries again.
@@ -124,26 +125,26 @@ impl World {
         let at_us = self.time_us;
         self.trace.line(at_us, || format!("n{} ends, power cut: {power}", node + 1));
         let machine = &mut self.machines[node];
-        machine.process = None;
+        let has_failed = machine.process.take().is_some_and(|it| it.worker.writer.is_poisoned());
         machine.tears = false;
         machine.paused_until_us = 0;
         machine.held.clear();
         if power {
             machine.disk.crash();
             machine.boots += 1;
-            // With periodic syncs, acknowledged writes may be lost. The node must notice that and
-            // be refilled, as after the loss of its disk.
-            if self.schedule.periodic_ms > 0 {
-                machine.durable.clear();
-                machine.lost_data_us = Some(at_us);
-                machine.has_lost_unsynced = true;
-                if machine.standing != Standing::Gone {
-                    let has_others = self.may_lose_disk(node);
-                    self.on_loss(if has_others { Loss::Power } else { Loss::PowerWithoutOthers });
-                }
-            }
         } else {
-            machine.disk.kill()
+            machine.disk.kill();
+        }
+        // With periodic syncs, acknowledged writes may be lost, also after a failed sync. The node must notice that and be
+        // refilled, as after the loss of its disk.
+        if self.schedule.periodic_ms > 0 && (power || has_failed) {
+            machine.durable.clear();
+            machine.lost_data_us = Some(at_us);
+            machine.has_lost_unsynced = true;
+            if machine.standing != Standing::Gone {
+                let has_others = self.may_lose_disk(node);
+                self.on_loss(if has_others { Loss::Power } else { Loss::PowerWithoutOthers });
+            }
         }
         self.checks.promises.on_ended(node);
         self.hang_up(node, if power { 3_000_000 } else { 50_000 });
@@ -177,7 +178,12 @@ impl World {
             self.effects = effects;
             return;
         };
+        let is_dead = process.core.record().is_some_and(|record| record.is_dead(node_id(node)));
+        let is_write = is_dead && moves::is_write(&event);
         process.core.handle(now, event, &mut effects);
+        if is_write {
+            moves::check_dead_member(&mut self.checks.moves, node, &effects);
+        }
         let deadline = process.core.next_deadline().expect("a core always has a deadline");
         let tick_at = process.tick_at;
         let asked_for = process.core.operation_count() - process.core.rebuild_count();

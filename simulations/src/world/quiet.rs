@@ -4,7 +4,7 @@
 use quoit_ring::{ConflictPolicy, Level};
 
 use super::requests::PATIENCE_US;
-use super::{World, node_id};
+use super::{World, index_of, node_id};
 use crate::features::Feature;
 use crate::invariants::progress::{self, LEAD_MS_MAX};
 use crate::plan::{Action, Fault, Operation};
@@ -21,6 +21,8 @@ const NOTICED_MS: u64 = 12_000;
 const HUNG_KEYS: u32 = 6;
 /// Number of additions during which the lead of hybrid time must shrink, and the pause after each.
 const ADDITIONS: (u64, u64) = (6, 500_000);
+/// How long a client is idle before and after the write of another one.
+const IDLE_US: u64 = 300_000;
 
 impl World {
     /// Runs the quiet period.
@@ -33,6 +35,7 @@ impl World {
             if self.tables.plan(table).policy == ConflictPolicy::Register {
                 self.check_context_stays(table);
                 self.check_lead_shrinks(table);
+                self.check_idle_client(table);
             }
         }
         if Feature::HungDisks.is_planned(&self.schedule) {
@@ -99,6 +102,39 @@ impl World {
         progress::check(&mut self.checks.progress, shrinks, || {
             format!("hybrid time stays ahead of the clocks, by {leads_ms:?} ms")
         });
+    }
+
+    /// A client that was idle while another one wrote a key learns the outcome of its change, although the first node that
+    /// it asks is silent.
+    fn check_idle_client(&mut self, table: u32) {
+        let key = (table, FIRST_KEY + 3 + KEY_STEP);
+        let (Some(record), Some(stored)) = (self.record.clone(), self.stored_key(key.0, key.1))
+        else {
+            return;
+        };
+        let (token, placement) = (stored.token(), self.tables.placement(table));
+        let mut nodes =
+            record.register_coordinators(record.vnodes.vnode_of(token), placement, token);
+        let Some(first) = nodes.next().filter(|node| self.can_do_without(table, *node)) else {
+            return;
+        };
+        self.run_until(self.time_us + IDLE_US);
+        if !self.attempt(2, key, Action::Put) {
+            return;
+        }
+        self.run_until(self.time_us + IDLE_US);
+        let for_ms = PATIENCE_US / 1_000;
+        self.begin_extra_fault(Fault::Pause { node: index_of(first) as u32, for_ms });
+        self.attempt(1, key, Action::PutIfAbsent);
+        // Nodes refuse the repetition of a change as invalid if the key's list does not go back to its beginning.
+        let error = self.last_error.as_ref().map(ToString::to_string);
+        let is_forgotten = error.is_some_and(|it| it.contains("does not list its earlier changes"));
+        progress::check(&mut self.checks.progress, !is_forgotten, || {
+            format!(
+                "the outcome of a change of {key:?} is unknown, although nobody wrote meanwhile"
+            )
+        });
+        self.run_until(self.time_us + PATIENCE_US);
     }
 
     /// While one disk hangs, the other replicas serve all keys whose levels they can meet.

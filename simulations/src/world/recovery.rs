@@ -15,7 +15,7 @@ use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::machine::Standing;
 use super::operator::OPERATOR;
-use super::{Event, World, index_of};
+use super::{Event, World, index_of, node_id};
 use crate::plan::Fault;
 
 /// How long the last of the cut-off voters is away. It comes back; the others are lost.
@@ -56,7 +56,7 @@ impl World {
     }
 
     /// Whether members are lost for good, and the others cannot decide without them. A voter that has restarted cannot
-    /// vote until half of the members have answered it.
+    /// vote until half of the members have answered it. After a loss of data, it cannot vote until a record names that.
     pub(super) fn needs_recovery(&self) -> bool {
         let Some(record) = &self.record else { return false };
         let is_left = |node: NodeId| self.machines[index_of(node)].standing != Standing::Gone;
@@ -65,7 +65,10 @@ impl World {
         let waits_in_vain = |node: NodeId| {
             let process = self.machines[index_of(node)].process.as_ref();
             let has_waited = process.filter(|it| self.time_us - it.started_us > CONFIRMED_US);
-            !are_most_left && has_waited.is_some_and(|it| it.core.incarnation().is_none())
+            has_waited.is_some_and(|it| match it.core.votes_as() {
+                Some(incarnation) => incarnation != record.incarnation(node),
+                None => !are_most_left,
+            })
         };
         let voting =
             record.voters.iter().filter(|voter| is_left(**voter) && !waits_in_vain(**voter));
@@ -141,7 +144,9 @@ impl World {
     /// the one that the recovery has continued. It must distrust all its data: it may have given up
     /// virtual nodes that it owns again now.
     pub(super) fn check_followed_recovery(&mut self, node: usize, record: &ClusterRecord) {
-        let Some(layout) = &record.layout else { return };
+        // A former member only leaves.
+        let is_member = record.member(node_id(node)).is_some();
+        let Some(layout) = record.layout.as_ref().filter(|_| is_member) else { return };
         let Some(process) = &mut self.machines[node].process else { return };
         let known = std::mem::replace(&mut process.recoveries, count(record));
         let last = self.checks.records.followed_by(node);

@@ -13,6 +13,7 @@ use quoit_ring::{
 use quoit_session::{Answer, OperationError, Request};
 
 use super::World;
+use super::recovery;
 use super::requests::{CHANGES_FROM, PATIENCE_US, RECORDS_FROM};
 use crate::features::Feature;
 use crate::invariants::settling;
@@ -227,7 +228,10 @@ impl World {
     pub(super) fn note_adopting(&mut self, node: usize, bytes: &Bytes) {
         let state = RecordState::read(Some(&bytes[..]), None).expect("nodes save valid records");
         let epoch = state.record.as_ref().map_or(Epoch(0), |record| record.epoch);
-        if epoch > self.saved_record.0 {
+        // The record of a recovery is not decided: it counts only once a node follows it.
+        let recoveries = |record: Option<&ClusterRecord>| record.map_or(0, recovery::count);
+        let is_decided = recoveries(state.record.as_ref()) <= recoveries(self.record.as_deref());
+        if is_decided && epoch > self.saved_record.0 {
             self.saved_record = (epoch, bytes.clone());
         }
         let process = self.machines[node].process.as_mut().expect("the process runs");

@@ -188,6 +188,22 @@ fn fits_from_start(run: &Run, table: usize) -> bool {
     replication <= initial
         && !(has_numbers && has_one_datacenter)
         && !(replication > 3 && operator::grows_first(run))
+        && (!has_numbers || has_replicas_for_levels(run, table))
+}
+
+/// Whether the initial members give a table with a number for each datacenter as many replicas as its levels name.
+fn has_replicas_for_levels(run: &Run, table: usize) -> bool {
+    let datacenters = run.schedule.datacenters.as_ref().expect("the table has numbers for them");
+    let members_in = |datacenter: u32| {
+        let initial = 0..narrow(run.schedule.initial_members() as u64);
+        initial.filter(|node| run.datacenter_of(*node) == datacenter).count()
+    };
+    let numbers = (0..).zip(&datacenters.numbers[table]);
+    let replicas: usize = numbers.map(|(at, number)| members_in(at).min((*number).into())).sum();
+    let Levels { read, write } = datacenters.levels[table];
+    let is_too_high =
+        |level| matches!(level, Level::Exactly(count) if usize::from(count) > replicas);
+    !is_too_high(read) && !is_too_high(write)
 }
 
 /// Asks for a table again and again, from a time until the end of the load.
