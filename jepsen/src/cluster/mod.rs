@@ -3,6 +3,7 @@
 
 mod disk;
 mod error;
+mod http;
 mod membership;
 pub(crate) mod namespaces;
 mod network;

@@ -39,6 +39,10 @@ pub(super) async fn hang(
         recorder.nemesis(AVAILABLE, "no request may fail", &description);
     }
     sleep(Duration::from_millis(random.u64(HANG_MS))).await;
+    let readiness = cluster.fetch(at, "/readyz").await;
+    if !readiness.as_ref().is_ok_and(|answer| answer.starts_with("HTTP/1.1 503")) {
+        return Err(ClusterError::Wrong(format!("{description}, and /readyz says {readiness:?}")));
+    }
     let id = cluster.nodes[at].id();
     match client.status(id).await {
         Ok(status) if status.problems.is_empty() => {

@@ -1,12 +1,9 @@
 //! Story 4: a write crosses to another datacenter once, although it has three replicas there. The metrics of the nodes
 //! show that.
 
-use std::net::SocketAddr;
 use std::path::Path;
 
 use quoit_client::{Context, Level};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use super::{COMMAND_TIMEOUT, PAUSE, eventually, start, step, table, wrong};
@@ -18,8 +15,6 @@ const WRITES: u64 = 10;
 const VALUE_BYTES: usize = 1 << 20;
 /// All values once, and half as much again for everything else that nodes say to each other.
 const SENT_BYTES_MAX: u64 = WRITES * VALUE_BYTES as u64 * 3 / 2;
-/// Maximum size of a node's metrics.
-const METRICS_BYTES_MAX: u64 = 4 << 20;
 const TABLE: &str = "pictures";
 
 pub(super) async fn play(program: &Program, directory: &Path) -> Result<(), ClusterError> {
@@ -56,7 +51,7 @@ pub(super) async fn play(program: &Program, directory: &Path) -> Result<(), Clus
 async fn sent_bytes(cluster: &Cluster) -> Result<u64, ClusterError> {
     let mut sum = 0;
     for at in cluster.nodes_in(0) {
-        let text = metrics(cluster.network.http_address(at)).await.map_err(wrong)?;
+        let text = cluster.fetch(at, "/metrics").await.map_err(wrong)?;
         let lines = text.lines().filter(|line| {
             line.starts_with("quoit_datacenter_bytes_total{") && line.contains("direction=\"out\"")
         });
@@ -64,14 +59,4 @@ async fn sent_bytes(cluster: &Cluster) -> Result<u64, ClusterError> {
         sum += counts.sum::<u64>();
     }
     Ok(sum)
-}
-
-/// Reads the metrics of a node.
-async fn metrics(address: SocketAddr) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
-    let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.take(METRICS_BYTES_MAX).read_to_end(&mut answer).await?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
 }
