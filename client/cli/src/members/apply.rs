@@ -61,15 +61,24 @@ pub struct ApplyArguments {
     force: bool,
 }
 
+impl ApplyArguments {
+    /// Refuses a plan unless the operator has accepted its risk for the racks, and its loss of data.
+    fn approve(&self, risk: Option<&str>, loss: Option<&str>) -> Result<(), CommandError> {
+        match (risk, loss) {
+            (Some(risk), _) if !self.force => Err(force_refused(risk)),
+            (_, Some(loss)) if !self.yes => confirm_loss(loss),
+            _ => Ok(()),
+        }
+    }
+}
+
 pub(crate) async fn apply(
     client: &Client,
     arguments: &ApplyArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let approve = |proposal: &Proposal| match (proposal.force_text(), proposal.new_loss_text()) {
-        (Some(risk), _) if !arguments.force => Err(force_refused(&risk)),
-        (_, Some(loss)) if !arguments.yes => confirm_loss(&loss),
-        _ => Ok(()),
+    let approve = |proposal: &Proposal| {
+        arguments.approve(proposal.force_text().as_deref(), proposal.new_loss_text().as_deref())
     };
     let started = start(client, arguments.plan.as_deref(), arguments.wait, approve).await?;
     if output.is_json() {
@@ -407,5 +416,14 @@ mod tests {
         let layout = ended.layout.take().expect("a plan runs");
         ended.owners = rows_after(&proposal.started, layout.moves.iter());
         assert_eq!(check_moves(&ended, &proposal.plan), Ok(()));
+    }
+
+    #[test]
+    fn only_force_accepts_a_risk_for_the_racks() {
+        let arguments = |force| ApplyArguments { plan: None, wait: false, yes: true, force };
+        assert!(arguments(false).approve(None, Some("a loss")).is_ok());
+        assert!(arguments(true).approve(Some("a risk"), None).is_ok());
+        let refusal = arguments(false).approve(Some("a risk"), None).expect_err("it is not forced");
+        assert!(refusal.to_string().contains("apply --force"), "{refusal}");
     }
 }
