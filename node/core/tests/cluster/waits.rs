@@ -140,3 +140,19 @@ fn a_learner_says_that_its_disk_is_full_or_that_it_cannot_reach_the_voters() {
     world.recover_all();
     check_end(&mut world, 1);
 }
+
+#[test]
+fn the_status_names_both_addresses_of_two_nodes_with_one_id() {
+    let mut world = World::with(1, 3, |_| {});
+    world.form();
+    let address = |port| std::net::SocketAddr::from(([127, 0, 0, 1], port));
+    let (running, refused) = (address(7_002), address(7_009));
+    let twin = quoit_core::handshake::Twin { node: node(2), running, refused };
+    world.core_mut(node(1)).set_twins(vec![twin]);
+    let request = world.send(node(1), quoit_protocol::AskStatus {});
+    let quoit_protocol::ClientResponse::Status(status) = world.wait(request) else {
+        panic!("the node tells its status");
+    };
+    let problems = status.problems.join("; ");
+    assert!(problems.contains(":7002") && problems.contains(":7009"), "{problems}");
+}
