@@ -361,7 +361,9 @@ pub enum StorageAnswer {
     /// The differences in the range.
     Reconciled(Reconciliation),
     /// Number of keys of the request that this answer covers, and the rows of those that hold anything.
-    Gathered(usize, Vec<Row>),
+    ///
+    /// The flag says whether all rows are complete, so that they can prove deletions.
+    Gathered(usize, Vec<Row>, bool),
     /// What one step of the scrub has read and found.
     Scrubbed(Box<Scrubbed>),
     /// The leaf digests were computed anew.

@@ -284,23 +284,29 @@ impl Reader {
     }
 
     /// Reads some keys with all values, up to about `bytes_max` bytes. Returns the number of keys that were read (at
-    /// least one), and the rows of those that exist.
-    pub fn gather_keys(&self, keys: &[StoredKey], bytes_max: usize) -> (usize, Vec<Row>) {
-        let (mut keys_read, mut bytes, mut rows) = (0, 0, Vec::new());
-        for key in keys {
-            let held = self.engine.get(key.bytes()).ok().flatten();
-            let opened = held.and_then(|sealed| Stored::open(key.bytes(), &sealed).ok());
-            let row = opened.and_then(|stored| {
-                self.whole_row(key.clone(), stored.set, &mut Unknown::default())
-            });
-            bytes += row.as_ref().map_or(0, Row::bytes);
-            if bytes > bytes_max && !rows.is_empty() {
-                break;
+    /// least one), the rows of those that exist, and whether all rows are complete. An incomplete row may lack pairs that
+    /// were never deleted.
+    pub fn gather_keys(&self, keys: &[StoredKey], bytes_max: usize) -> (usize, Vec<Row>, bool) {
+        self.with_trust(|trust| {
+            let (mut keys_read, mut bytes, mut rows) = (0, 0, Vec::new());
+            let (mut unknown, mut is_complete) = (Unknown::default(), true);
+            for key in keys {
+                let held = self.engine.get(key.bytes()).ok().flatten();
+                let opened = held.and_then(|sealed| Stored::open(key.bytes(), &sealed).ok());
+                let row = opened.and_then(|Stored { standing, set, .. }| {
+                    let trusted_from = trust.trusted_from(key, Some(standing.placement));
+                    is_complete &= !standing.incomplete && standing.era >= trusted_from;
+                    self.whole_row(key.clone(), set, &mut unknown)
+                });
+                bytes += row.as_ref().map_or(0, Row::bytes);
+                if bytes > bytes_max && !rows.is_empty() {
+                    break;
+                }
+                keys_read += 1;
+                rows.extend(row);
             }
-            keys_read += 1;
-            rows.extend(row);
-        }
-        (keys_read, rows)
+            (keys_read, rows, is_complete && unknown.keys.is_empty())
+        })
     }
 
     /// Calls `visit` for each key of the range whose table has the range's placement, until it returns

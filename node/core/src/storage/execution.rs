@@ -72,11 +72,16 @@ impl StorageRequest {
             }
             Self::Gather { stand_in_for, keys, bytes_max } => {
                 let gathered = match stand_in_for {
-                    Some(primary) => reader.gather_stand_ins(primary, &keys, bytes_max),
+                    Some(primary) => {
+                        let gathered = reader.gather_stand_ins(primary, &keys, bytes_max);
+                        gathered.map(|(count, rows)| (count, rows, false))
+                    }
                     None => Ok(reader.gather_keys(&keys, bytes_max)),
                 };
                 match gathered {
-                    Ok((count, rows)) => StorageAnswer::Gathered(count, rows),
+                    Ok((count, rows, is_complete)) => {
+                        StorageAnswer::Gathered(count, rows, is_complete)
+                    }
                     Err(error) => StorageAnswer::Saved(Err(error.to_string())),
                 }
             }

@@ -116,8 +116,8 @@ fn merging_the_reported_differences_makes_two_stores_equal() {
         a.apply(merge(&key, codec::decode(&set).unwrap()));
         back.push(key);
     }
-    let (count, rows) = a.reader.gather_keys(&back, usize::MAX);
-    assert_eq!((count, rows.len()), (6, 6));
+    let (count, rows, is_complete) = a.reader.gather_keys(&back, usize::MAX);
+    assert_eq!((count, rows.len(), is_complete), (6, 6, true));
     for Row { key, set, .. } in rows {
         b.apply(merge(&key, codec::decode(&set).unwrap()));
     }
@@ -172,6 +172,18 @@ fn damage_is_skipped_and_reported() {
             || found.unknown.hides_keys
     );
     assert!(keys_of(&found.rows).iter().all(|key| [near(7), near(61)].contains(key)));
+}
+
+#[test]
+fn a_row_that_is_gathered_after_a_loss_is_not_complete() {
+    let (mut rig, key) = (out_of_line::rig(), near(1));
+    rig.apply(out_of_line::write_long(&key, VersionVector::default(), 1, 1));
+    let keys = [key];
+    assert!(rig.reader.gather_keys(&keys, usize::MAX).2);
+    rig.writer.begin_era();
+    rig.writer.commit().expect("the disk works");
+    let (_, rows, is_complete) = rig.reader.gather_keys(&keys, usize::MAX);
+    assert_eq!((rows.len(), is_complete), (1, false));
 }
 
 #[test]

@@ -35,7 +35,7 @@ impl Handoff {
         let delivery = self.deliveries.get_mut(&queue);
         let Some(pass) = delivery.and_then(Delivery::pass) else { return };
         let (read, rows) = match answer {
-            StorageAnswer::Gathered(read, rows) => (read, rows),
+            StorageAnswer::Gathered(read, rows, _) => (read, rows),
             StorageAnswer::AppliedMany(outcomes) => {
                 let Step::Storing { hints } = std::mem::take(&mut pass.step) else { return };
                 let merged = outcomes.iter().map(serve::is_merged);

@@ -168,7 +168,7 @@ fn reconcile(reader: &Reader) -> Claims {
 }
 
 fn gather_keys(reader: &Reader) -> Claims {
-    let (count, rows) = reader.gather_keys(&[near(0), near(1)], 1 << 20);
+    let (count, rows, _) = reader.gather_keys(&[near(0), near(1)], 1 << 20);
     Claims::of(count).and(0, row_of(&rows, 0)).and(1, row_of(&rows, 1))
 }
 

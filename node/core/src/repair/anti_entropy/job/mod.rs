@@ -267,7 +267,9 @@ impl Job {
             (State::Merging(merging), StorageAnswer::AppliedMany(outcomes)) => {
                 self.on_merged(merging, &outcomes, context)
             }
-            (State::Gathering(left), StorageAnswer::Gathered(read, rows)) => {
+            (State::Gathering(left), StorageAnswer::Gathered(read, rows, is_complete)) => {
+                // This replica may have lost data since its survey.
+                self.has_incomplete |= !is_complete;
                 Ok(self.on_gathered(left, read, rows, context))
             }
             (_, StorageAnswer::NotCommitted(reason)) => Err(Failure::Refused(reason)),

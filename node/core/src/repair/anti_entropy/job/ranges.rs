@@ -389,6 +389,23 @@ mod tests {
     }
 
     #[test]
+    fn a_row_proves_no_deletions_if_data_was_lost_after_the_survey() {
+        let (record, floor) = (record(), HybridTime(9));
+        let key = key(&record, 2);
+        for is_complete in [true, false] {
+            let mut job = Job::new(VnodeIndex(0), 3.into(), floor, WHOLE);
+            (job.authority, job.state) = (Some(floor), State::Gathering([key.clone()].into()));
+            let rows = vec![Row { key: key.clone(), set: Bytes::new(), values: Vec::new() }];
+            let answer = crate::event::StorageAnswer::Gathered(1, rows, is_complete);
+            let step = job.on_storage(answer, &context(&record));
+            let Ok(Step::Peer { message: crate::peer::PeerMessage::Push(push), .. }) = step else {
+                panic!("the peer lacks the row");
+            };
+            assert_eq!(push.authority, Some(floor).filter(|_| is_complete));
+        }
+    }
+
+    #[test]
     fn a_key_that_a_promise_keeps_from_being_merged_is_rebuilt() {
         let record = record();
         let key = key(&record, 2);

@@ -131,7 +131,7 @@ impl Transfers {
                 };
                 self.end_set(id, outcomes.iter().all(is_copied), turn);
             }
-            StorageAnswer::Gathered(_, rows) => match rows.into_iter().next() {
+            StorageAnswer::Gathered(_, rows, _) => match rows.into_iter().next() {
                 Some(row) => self.send_set(id, row, turn),
                 // Nothing is left of the key.
                 None => self.end_set(id, true, turn),

@@ -144,7 +144,7 @@ fn sending_large_set(value: Bytes) -> Bench {
     let dot = Dot { time: HybridTime(1), actor: Actor(1) };
     let values = vec![OutOfLineValue { dot, bytes: value }];
     let row = Row { key: large_key(), set: Bytes::from_static(b"set"), values };
-    let answer = StorageAnswer::Gathered(1, vec![row]);
+    let answer = StorageAnswer::Gathered(1, vec![row], true);
     bench.call(|_, transfers, turn| transfers.on_storage(number, answer, turn));
     bench
 }
