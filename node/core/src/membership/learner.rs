@@ -293,11 +293,9 @@ impl Learner {
     ) -> Vec<Change> {
         let now = turn.instant();
         let is_in_vain = |progress: &&Progress| {
-            let is_source_useless =
-                progress.is_owner_distrusted && progress.living_source(record).is_some();
             progress.running.is_joint
                 && !progress.may_finish()
-                && (is_source_useless || progress.give_up_at <= now)
+                && (progress.needs_refilling_owner(record) || progress.give_up_at <= now)
         };
         let in_vain = self.moves.values().filter(is_in_vain);
         let abandon: Vec<_> =

@@ -49,9 +49,8 @@ pub(super) struct Progress {
     pub(super) has_restarted: bool,
     /// Whether the store was asked to trust the virtual node, and has not answered.
     pub(super) is_trusting: bool,
-    /// Whether an owner has lost the data that is needed to complete the joint configuration: the source or, with `register`
-    /// tables, another owner.
-    pub(super) is_owner_distrusted: bool,
+    /// The owners that were found to be refilling in the present joint configuration, so that their data does not count.
+    refilling: BTreeSet<NodeId>,
     /// Whether an operator has accepted that nobody has more data than the owners that are not dead.
     pub(super) is_loss_accepted: bool,
     /// The joint configuration for which the source coordinates no writes any more, or cannot be waited for.
@@ -121,7 +120,7 @@ impl Progress {
             was_abandoned: false,
             has_restarted: it.is_joint,
             is_trusting: false,
-            is_owner_distrusted: false,
+            refilling: BTreeSet::new(),
             is_loss_accepted: false,
             taken_over: None,
             take_over_since: None,
@@ -167,7 +166,7 @@ impl Progress {
     }
 
     fn begin_again(&mut self, now: Instant) {
-        self.is_owner_distrusted = false;
+        self.refilling.clear();
         self.take_over_since = None;
         self.asked = None;
         self.next_at = now;
@@ -293,6 +292,13 @@ impl Progress {
         let TransferId { placement, peer, .. } = ended.id;
         let is_fill = ended.purpose == Purpose::Fill;
         let again_ms = if is_fill { FILL_AGAIN_MS } else { COMPLETE_AGAIN_MS };
+        let is_refilling = match &ended.result {
+            Ok(result) => !result.is_trusted,
+            Err(failure) => failure.is_of_refill(),
+        };
+        if is_refilling && !is_fill {
+            self.refilling.insert(peer);
+        }
         let Ok(result) = &ended.result else {
             self.failed = Some(peer);
             self.pass = None;
@@ -304,8 +310,6 @@ impl Progress {
             self.merged.insert((placement, peer), ended.configuration);
         }
         if !is_fill {
-            // Other owners are asked only if their data is needed too, or if the source is dead.
-            self.is_owner_distrusted |= !result.is_trusted;
             if !is_complete {
                 self.wait(result.catches_up_to, again_ms, now);
             }
@@ -432,6 +436,17 @@ impl Progress {
             });
         }
         self.is_enough(record, |peer, placement| self.has_merged(peer, placement))
+    }
+
+    /// Whether the joint configuration cannot be completed without an owner that is being refilled. It must end at once
+    /// then: a joint configuration interrupts the refill.
+    pub(super) fn needs_refilling_owner(&self, record: &ClusterRecord) -> bool {
+        // With a living source, only owners are asked whose data is needed.
+        !self.refilling.is_empty()
+            && (self.living_source(record).is_some()
+                || !self.is_enough(record, |peer, _| {
+                    !record.is_dead(peer) && !self.refilling.contains(&peer)
+                }))
     }
 
     /// Whether there is no living source and too few other owners are left to complete the copy. Then an operator has to

@@ -34,6 +34,19 @@ fn a_new_seat_counts_after_the_data_of_several_owners_was_copied() {
     assert!(node.is_trusting());
 }
 
+/// Otherwise the learners of two new datacenters could take turns, and the owner would never be refilled.
+#[test]
+fn a_joint_configuration_ends_at_once_if_it_needs_an_owner_that_is_being_refilled() {
+    let mut node = Node::new(opening(JOINT, 3, &[(3, 3)]));
+    let refilling = JobResult { is_trusted: false, ..WHOLE };
+    node.advance();
+    node.copied(Purpose::Complete, NodeId(1), 0, refilling);
+    node.bench.at_ms += COMPLETE_AGAIN_MS;
+    assert_eq!(node.advance(), [], "n2 and n3 are enough");
+    node.copied(Purpose::Complete, NodeId(2), 0, refilling);
+    assert_eq!(node.advance(), [Change::Abandon(vec![(VNODE, JOINT)])]);
+}
+
 #[test]
 fn a_new_seat_that_counts_after_one_copy_is_found() {
     let scenario = a_new_seat_counts_after_the_data_of_several_owners_was_copied;
