@@ -32,7 +32,7 @@
 //! - **After a power failure** with `durability = "periodic"`, only the writes since the last sync are lost, and the
 //!   operator has accepted this risk. The replica counts once it has merged all others that can be reached, even if
 //!   these distrust their own data. Together they must be a majority. So the cluster recovers by itself after all
-//!   replicas have lost power.
+//!   replicas have lost power. `register` tables are always synced, so a placement without other tables needs no merges.
 //! - **If the others have lost the data as well**, an operator has to accept the loss ([`Recovery::accept_loss`]).
 //! - **While members change** (see `membership`), four rules are added:
 //!   - Only owners are refilled. The store also distrusts what a learner or a former owner holds, and must not trust it
@@ -52,7 +52,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, Placement, TableId, VnodeIndex};
+use quoit_ring::{
+    ClusterRecord, ConfigurationNumber, ConflictPolicy, NodeId, Placement, TableId, VnodeIndex,
+};
 use quoit_storage::store::{Distrust, PlacementSet};
 
 pub(crate) use self::required_merges::RequiredMerges;
@@ -135,6 +137,11 @@ struct Replica<'a> {
 impl Replica<'_> {
     fn others(self) -> impl Iterator<Item = NodeId> {
         self.record.primaries(self.vnode, self.placement).filter(move |node| *node != self.own)
+    }
+
+    fn has_only_registers(self) -> bool {
+        let mut tables = self.record.tables.iter().filter(|it| it.placement() == self.placement);
+        tables.all(|table| table.options.policy == ConflictPolicy::Register)
     }
 
     /// Whether a list has a merge of a peer into this replica.
@@ -306,6 +313,7 @@ impl Recovery {
                 let replica = Replica { record, vnode: *vnode, placement, own };
                 self.has_only_new_tables(record, *vnode, placement)
                     || match self.power_failed {
+                        Some(_) if replica.has_only_registers() => true,
                         Some(started) => self.has_merged_reachable(replica, started, now),
                         None => self.has_merged_enough(replica, required, after_all),
                     }

@@ -257,6 +257,18 @@ fn a_merge_from_a_peer_with_a_higher_floor_does_not_count() {
     assert_eq!(due(&mut recovery, Some(&record)), [vnode]);
 }
 
+/// With N = 2 and a dead owner, no merge is possible, and the move of its seat needs this replica.
+#[test]
+fn after_a_power_failure_register_tables_need_no_merges() {
+    let mut record = record(2, &[(2, Level::Quorum)]);
+    for (policy, is_due) in [(ConflictPolicy::Latest, false), (ConflictPolicy::Register, true)] {
+        record.tables[0].options.policy = policy;
+        let mut recovery = recovery();
+        recovery.on_power_failure(Instant(5));
+        assert_eq!(!due(&mut recovery, Some(&record)).is_empty(), is_due, "{policy}");
+    }
+}
+
 #[test]
 fn after_a_power_failure_all_reachable_replicas_must_be_merged() {
     let record = record(3, &[(3, Level::Quorum), (1, Level::One)]);
