@@ -500,9 +500,10 @@ impl Transfer {
                 it.vnode == id.vnode && it.source.is_none_or(|source| record.is_dead(source))
             }),
         };
-        turn.shared.continuity.accepted_losses().has(record, id.vnode)
-            && record.primaries(id.vnode, id.placement).any(|owner| record.is_dead(owner))
-            && merges_all()
+        // A rebuild needs the other replicas. There may be none, or some may be dead.
+        let is_final = record.replica_count(id.vnode, id.placement) == 1
+            || record.primaries(id.vnode, id.placement).any(|owner| record.is_dead(owner));
+        turn.shared.continuity.accepted_losses().has(record, id.vnode) && is_final && merges_all()
     }
 
     /// The common fields of a request to the peer.
