@@ -361,15 +361,22 @@ impl Ledger {
         session.seen.join(&Seen { entries: vec![written.dot], ..Seen::default() });
     }
 
+    /// Whether a refused change may take effect after all. A minority of the replicas may have accepted it in an earlier
+    /// round. If the others are lost, nobody knows that they have decided on another state.
+    fn may_forget_refusals(&self, table: u32) -> bool {
+        self.tables[table as usize].policy == ConflictPolicy::Register && self.may_have_lost(table)
+    }
+
     /// Records a failed write: outcome `unknown`, or certainly not done.
     pub(crate) fn on_failed(&mut self, operation: &Operation, unknown: bool, checks: &mut Checks) {
+        let may_return = self.may_forget_refusals(operation.table);
         let Some(write) = self.writes.get_mut(&operation.id) else { return };
         if unknown {
             // The write may still be done later, so whatever it covers stays optional for reads.
             return;
         }
         write.refused = true;
-        refused::check(&mut checks.refused, !write.seen, || format!("{operation:?}"));
+        refused::check(&mut checks.refused, may_return || !write.seen, || format!("{operation:?}"));
         let history = self.keys.get_mut(&write.table_key).expect("the operation has begun");
         // The write never happened, so what it would have replaced must be there again.
         for covered in std::mem::take(&mut write.covers) {

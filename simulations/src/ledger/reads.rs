@@ -86,6 +86,7 @@ impl Ledger {
         if self.is_counter(table_key) {
             return read;
         }
+        let may_return = self.may_forget_refusals(table_key.0);
         for sibling in siblings {
             let id = workloads::read_value(&sibling.value).map(|(id, _)| id);
             let write =
@@ -95,7 +96,9 @@ impl Ledger {
             });
             let (Some(id), Some(write)) = (id, write) else { continue };
             write.seen = true;
-            refused::check(&mut checks.refused, !write.refused, || format!("{id}: {write:?}"));
+            refused::check(&mut checks.refused, may_return || !write.refused, || {
+                format!("{id}: {write:?}")
+            });
             read.push(id);
         }
         read

@@ -8,6 +8,7 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::store::Found;
 use quoit_storage::version::{Actor, Dot};
 
+use super::exposure::Loss;
 use super::{World, index_of};
 use crate::invariants::{knows, lists};
 use crate::plan::Operation;
@@ -36,7 +37,10 @@ impl World {
             return;
         };
         let plan = self.tables.plan(operation.table);
-        if plan.sloppy || self.expects_loss() {
+        // A removed member that reaches no other node goes on to acknowledge writes for which it is enough.
+        let may_be_left_behind = self.losses.contains(&Loss::RunningMember)
+            && self.ledger.may_have_lost(operation.table);
+        if plan.sloppy || self.expects_loss() || may_be_left_behind {
             return;
         }
         let placement = self.tables.placement(operation.table);

@@ -66,6 +66,7 @@ impl World {
             if self.checks.is_violated() {
                 return false;
             }
+            self.stop_stranded_nodes();
             if self.operator.is_idle() {
                 match self.command_left() {
                     Some(command) => self.order(command),

@@ -56,18 +56,23 @@ impl World {
     }
 
     /// Whether members are lost for good, and the others cannot decide without them. A voter that has restarted cannot
-    /// vote until half of the members have answered it. After a loss of data, it cannot vote until a record names that.
+    /// vote until half of the other owners have answered it. After a loss of data, it cannot vote until a record names that.
     pub(super) fn needs_recovery(&self) -> bool {
         let Some(record) = &self.record else { return false };
         let is_left = |node: NodeId| self.machines[index_of(node)].standing != Standing::Gone;
-        let are_most_left =
-            2 * record.members.iter().filter(|it| is_left(it.id)).count() > record.members.len();
+        let can_be_answered = |node: NodeId| {
+            let is_owner = |it: &NodeId| record.layout.is_none() || record.owned_vnodes(*it) > 0;
+            let others = record.members.iter().map(|it| it.id).filter(|it| *it != node);
+            let awaited: Vec<NodeId> =
+                others.filter(|it| is_owner(it) && !record.is_dead(*it)).collect();
+            2 * awaited.iter().filter(|it| is_left(**it)).count() >= awaited.len()
+        };
         let waits_in_vain = |node: NodeId| {
             let process = self.machines[index_of(node)].process.as_ref();
             let has_waited = process.filter(|it| self.time_us - it.started_us > CONFIRMED_US);
             has_waited.is_some_and(|it| match it.core.votes_as() {
                 Some(incarnation) => incarnation != record.incarnation(node),
-                None => !are_most_left,
+                None => !can_be_answered(node),
             })
         };
         let voting =

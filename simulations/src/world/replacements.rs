@@ -60,6 +60,20 @@ impl World {
         }
     }
 
+    /// Stops the removed nodes that cannot hear of their removal, because all members that they know are gone.
+    pub(super) fn stop_stranded_nodes(&mut self) {
+        for at in 0..self.machines.len() {
+            let record = self.machines[at].process.as_ref().and_then(|it| it.core.record());
+            let is_gone = |node| self.machines[index_of(node)].standing == Standing::Gone;
+            let is_stranded = record.is_some_and(|record| {
+                record.members.iter().all(|it| it.id == node_id(at) || is_gone(it.id))
+            });
+            if is_stranded && !self.is_member(at) {
+                self.lose(at);
+            }
+        }
+    }
+
     /// A datacenter that needs one more member, so that the tables have enough without the members that are lost or are
     /// to leave, and without the machine `going`.
     pub(super) fn datacenter_in_need(&self, going: Option<usize>) -> Option<u32> {
