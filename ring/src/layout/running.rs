@@ -108,7 +108,7 @@ impl ClusterRecord {
         self.layout.as_ref().is_some_and(|layout| layout.joint_move(vnode).is_some())
     }
 
-    /// Whether tables with this `replication` use the seat that moves. Only their replicas change.
+    /// Whether tables with this placement use the seat that moves. Only their replicas change.
     pub fn uses_seat(&self, it: &RunningMove, placement: impl Into<Placement>) -> bool {
         let placement = placement.into();
         if !self.is_separate() {
@@ -131,7 +131,7 @@ impl ClusterRecord {
         row.iter().any(|&owner| self.members[usize::from(owner)].id == node)
     }
 
-    /// Whether a node stores a virtual node's keys of tables with this N: as one of [`ClusterRecord::primaries`], or as
+    /// Whether a node stores a virtual node's keys of tables with this placement: as one of [`ClusterRecord::primaries`], or as
     /// the learner of a joint configuration.
     pub fn is_replica(
         &self,
