@@ -158,7 +158,6 @@ fn what_this_node_copies_for_a_move_is_not_deleted() {
     cancelled.epoch.0 += 1;
     node.bench.follow(cancelled);
     node.advance();
-    node.finish_writes();
     node.look(true);
     node.advance();
     assert_eq!(node.bench.shared.to_delete, BTreeSet::new(), "it may be the only copy");

@@ -62,7 +62,7 @@ impl World {
         config.hint_bytes_max = 0;
         config.scrub_period_ms = 0;
         (machine.configure)(&mut config);
-        let (worker, recovered) = Worker::open(machine, self.genesis.vnodes, seed);
+        let (worker, recovered) = Worker::open(id, machine, self.genesis.vnodes, seed);
         let core = NodeCore::new(config, recovered, self.now(id));
         let process = Process { core, worker, life, tick_at: None };
         self.machines.get_mut(&id).expect("it is there").process = Some(process);

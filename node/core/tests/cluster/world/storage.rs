@@ -25,7 +25,12 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn open(machine: &Machine, vnodes: VnodeCount, identity: u64) -> (Self, Recovered) {
+    pub(super) fn open(
+        id: NodeId,
+        machine: &Machine,
+        vnodes: VnodeCount,
+        identity: u64,
+    ) -> (Self, Recovered) {
         let disk: Arc<dyn Disk> = Arc::new(machine.disk.clone());
         // Without dots in memory, damage on the disk has an effect at once.
         let (segment_bytes, heads_bytes_max) = (256 << 10, 0);
@@ -38,15 +43,17 @@ impl Worker {
         };
         let engine = Arc::new(machine.tables.open());
         let mut opened = store::open(disk.clone(), engine, options, None, identity).expect("opens");
-        let lost_power = opened.writer.begin_run(machine.boot).expect("the disk is well");
         let load = |name| SmallFile::new(disk.clone(), name).load().expect("loads");
         let (record, vote) = (load(RECORD_FILE), load(VOTE_FILE));
         let bytes = |loaded: Option<quoit_storage::small_file::Loaded>| loaded.map(|it| it.bytes);
         let record = RecordState::read(bytes(record).as_deref(), bytes(vote).as_deref());
+        let record = record.expect("whole");
+        let run = opened.writer.begin_run_owning(machine.boot, |vnode| record.is_owner(id, vnode));
+        let lost_power = run.expect("the disk is well");
         let continuity = bytes(load(CONTINUITY_FILE));
         let scrub = bytes(load(SCRUB_FILE));
         let recovered = Recovered {
-            record: record.expect("whole"),
+            record,
             lease: opened.writer.lease(),
             continuity: ContinuityState::read(continuity.as_deref()).expect("whole"),
             sequence: opened.report.sequence,
