@@ -37,12 +37,13 @@ impl Ledger {
         contexts::check(&mut checks.contexts, truth, name, &got.siblings, &got.context);
         let read = self.read_of(table_key, &got.siblings, checks);
         let asked = self.session_reads.remove(&operation.id).expect("the operation has begun");
-        if Extent::of(&got.siblings, &got.context) == Extent::All
-            && !self.may_have_lost(table_key.0)
-        {
-            self.judge_session_read(table_key, &read, &asked.known, &mut checks.reads);
+        // If what the session has seen is lost, the nodes return what all replicas have together.
+        if !self.may_have_lost(table_key.0) {
+            if Extent::of(&got.siblings, &got.context) == Extent::All {
+                self.judge_session_read(table_key, &read, &asked.known, &mut checks.reads);
+            }
+            self.judge_session_dot(table_key, got, &asked.seen, &mut checks.reads);
         }
-        self.judge_session_dot(table_key, got, &asked.seen, &mut checks.reads);
         let history = self.keys.get_mut(&table_key).expect("the operation has begun");
         let session = history.sessions.entry(operation.client).or_default();
         session.known.extend(read);

@@ -161,6 +161,7 @@ impl World {
                     machine.tables = copy.tables;
                     machine.is_disk_replaced = true;
                     machine.lost_data_us = Some(time_us);
+                    machine.lost_synced_us = Some(time_us);
                     self.on_disk_lost();
                 }
             }
@@ -176,6 +177,7 @@ impl World {
                 machine.tables = TwinTables::new();
                 machine.is_disk_replaced = true;
                 machine.lost_data_us = Some(time_us);
+                machine.lost_synced_us = Some(time_us);
                 self.on_disk_lost();
             }
             _ => unreachable!("not a fault of a disk: {fault:?}"),

@@ -47,14 +47,21 @@ impl World {
         let (Some(lost_data_us), Some(process)) = (machine.lost_data_us, &machine.process) else {
             return;
         };
+        let lost_synced_us = machine.lost_synced_us;
         let floor = process.worker.reader.floor(vnode);
         let datacenter = self.schedule.datacenters.as_ref().map(|it| it.of(node));
         for held in self.replica_sets_of(node, |it| it == vnode) {
             // The refill is separate for each N, so tables with another N may not count yet.
             let Some(own) = held.own else { continue };
-            if held.policy == ConflictPolicy::Register {
-                self.check_followers(node, held.table_key);
-            }
+            let lost_data_us = match (held.policy, lost_synced_us) {
+                // After a power failure, such a replica only lags, as after any restart.
+                (ConflictPolicy::Register, None) => continue,
+                (ConflictPolicy::Register, Some(lost_synced_us)) => {
+                    self.check_followers(node, held.table_key);
+                    lost_synced_us
+                }
+                (ConflictPolicy::Latest | ConflictPolicy::Siblings, _) => lost_data_us,
+            };
             let was_required = |version: &Version| {
                 let value = value_of(version);
                 value.is_some_and(|it| {

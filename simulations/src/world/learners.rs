@@ -123,6 +123,10 @@ impl World {
         }
         let datacenter = self.schedule.datacenters.as_ref().map(|it| it.of(learner));
         for held in joint.needed.iter().filter(|it| !self.tables.is_dropped(it.table_key.0)) {
+            // With fallbacks, a single owner may have an acknowledged write. Only a source hands over all that it has.
+            if !has_source && self.tables.plan(held.table_key.0).sloppy {
+                continue;
+            }
             let Some(own) = self.set_at(learner, held.table_key) else { continue };
             let was_required = |version: &Version| {
                 value_of(version).is_some_and(|value| {

@@ -88,6 +88,8 @@ pub(crate) struct Machine {
     /// When the machine last lost data that it had acknowledged: by a wiped or replaced disk, or by
     /// a power failure before a sync.
     pub(crate) lost_data_us: Option<u64>,
+    /// When the machine has last lost data that was synced. `register` tables have no other data.
+    pub(crate) lost_synced_us: Option<u64>,
     /// Whether a power failure has taken writes that were not synced, and the node does not count everywhere yet.
     pub(crate) has_lost_unsynced: bool,
     /// For each key, the sibling set that the store last reported as durable.
@@ -143,6 +145,7 @@ impl Machine {
             was_leaving: false,
             is_disk_replaced: false,
             lost_data_us: None,
+            lost_synced_us: None,
             has_lost_unsynced: false,
             durable: BTreeMap::new(),
             floors: BTreeMap::new(),
