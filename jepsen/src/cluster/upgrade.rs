@@ -14,9 +14,17 @@ const CHANGE: [&str; 4] = ["alter", "n1", "--capacity", "2"];
 const REASON: &str = "runs an older version";
 
 impl Cluster {
-    /// The nodes that run another program than the one that is tested.
-    pub(crate) fn old_nodes(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|at| !self.nodes[*at].runs(&self.program)).collect()
+    /// The nodes whose program does not know changes of members: it lacks the command for them.
+    pub(crate) async fn nodes_with_fixed_members(&self) -> Vec<usize> {
+        let mut found = Vec::new();
+        for (at, node) in self.nodes.iter().enumerate() {
+            let help = [CHANGE[0], "--help"];
+            let asked = node.program().operate(&self.client_directory, &help, ANSWER_TIMEOUT);
+            if !node.runs(&self.program) && asked.await.is_err() {
+                found.push(at);
+            }
+        }
+        found
     }
 
     /// Restarts a node with the program that is tested, as operators do: it finishes its work first.
@@ -25,8 +33,8 @@ impl Cluster {
         self.start(at)
     }
 
-    /// Checks that the cluster refuses to change its members while the nodes `old` still run an earlier
-    /// version, and that the refusal names one of them. Without such nodes, the change must succeed.
+    /// Checks that the cluster refuses to change its members while the nodes `old` still run a version
+    /// without such changes, and that the refusal names one of them. Without such nodes, the change must succeed.
     ///
     /// # Errors
     /// [`ClusterError::Wrong`].

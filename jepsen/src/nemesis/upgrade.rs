@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, ClusterError};
 use crate::recorder::Recorder;
 
 /// Upgrades every node, and waits after each until the cluster has recovered. In between it checks that
-/// members cannot change before all nodes are upgraded. A second call is a rolling restart.
+/// members can change exactly if all nodes know such changes. A second call is a rolling restart.
 pub(super) async fn upgrade_in_turn(
     cluster: &mut Cluster,
     client: &Client,
@@ -18,7 +18,7 @@ pub(super) async fn upgrade_in_turn(
         recorder.nemesis("start", &description, &description);
         cluster.upgrade(at).await?;
         cluster.wait_until_recovered(client).await?;
-        cluster.check_change_of_members(&cluster.old_nodes()).await?;
+        cluster.check_change_of_members(&cluster.nodes_with_fixed_members().await).await?;
     }
     Ok("all were upgraded, one after another".to_owned())
 }
