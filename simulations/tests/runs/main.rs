@@ -5,5 +5,6 @@ mod datacenters;
 mod determinism;
 mod members;
 mod moves;
+mod plans;
 mod registers;
 mod scenarios;

@@ -1,0 +1,39 @@
+//! Ordinary runs whose plans end only if several features work together.
+
+use quoit_simulations::features::Feature;
+use quoit_simulations::plan::{self, Profile};
+use quoit_simulations::run::run;
+
+/// Plays a seed, and checks that its run still has the features that it was chosen for.
+#[track_caller]
+fn check(seed: u64, features: &[Feature]) {
+    let report = run(&plan::draw(seed, Profile::Wide), false);
+    assert_eq!(report.violation, None, "{report}");
+    let has_all = features.iter().all(|feature| feature.has_occurred(&report));
+    assert!(has_all, "the seed has another run: {report}");
+}
+
+#[test]
+fn a_datacenter_joins_although_no_owner_has_all_placements() {
+    check(330, &[Feature::DatacenterJoins, Feature::OwnNumbers]);
+}
+
+#[test]
+fn two_datacenters_join_while_an_owner_is_refilled() {
+    check(110_387, &[Feature::DatacenterJoins, Feature::Register, Feature::LostDisks]);
+}
+
+#[test]
+fn a_datacenter_joins_although_the_only_replica_of_a_key_is_damaged() {
+    check(108_952, &[Feature::DatacenterJoins, Feature::OneReplica, Feature::Damage]);
+}
+
+#[test]
+fn a_lost_member_is_removed_although_the_other_replica_has_lost_its_power() {
+    check(113_037, &[Feature::MemberLosses, Feature::Register, Feature::Periodic]);
+}
+
+#[test]
+fn a_removed_member_leaves_although_it_has_followed_a_lost_record() {
+    check(1_443, &[Feature::VoterLosses]);
+}
