@@ -21,7 +21,7 @@ pub struct ExchangeStatus {
 pub struct RunningExchange {
     /// When the exchange began.
     pub began: HybridTime,
-    /// Number of virtual nodes to compare, counted once for each replication factor.
+    /// Number of virtual nodes to compare, counted once for each placement.
     pub vnodes: u32,
     /// Number of these that are not compared yet.
     pub left: u32,

@@ -125,7 +125,7 @@ pub struct RepairStatus {
     pub time: HybridTime,
     /// The exchanges with each other replica.
     pub peers: Vec<ExchangeStatus>,
-    /// The node's virtual nodes, once for each replication factor.
+    /// The node's virtual nodes, once for each placement.
     pub vnodes: Vec<VnodeRepair>,
 }
 
@@ -134,7 +134,7 @@ pub struct RepairStatus {
 pub struct VnodeRepair {
     /// The virtual node.
     pub vnode: VnodeIndex,
-    /// Replication factor of the tables concerned.
+    /// Id of the [`quoit_ring::Placement`] of the tables concerned. It is no number of replicas.
     pub replication: u8,
     /// For each other replica, a time: all that the replica held then is durable here. 0 if no comparison has shown
     /// that since the node was started.

@@ -43,7 +43,7 @@ fn promise(round: &mut Round, now: u64) -> Vec<NodeId> {
     asked
 }
 
-/// Exchanges with all other replicas that began at this time, for tables of one replication factor.
+/// Exchanges with all other replicas that began at this time, for tables of one placement.
 fn exchange(round: &mut Round, record: &ClusterRecord, replication: u8, began: u64) {
     let vnode = VnodeIndex(0);
     for peer in record.primaries(vnode, replication).filter(|node| *node != OWN) {
