@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 use super::Cluster;
 
 /// Maximum size of an answer.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+const ANSWER_BYTES_MAX: u64 = 4 << 20;
 
 impl Cluster {
     /// The whole answer of a node to `GET path`, from its status line on.
