@@ -279,7 +279,7 @@ impl Recovery {
         accepted.len()
     }
 
-    /// The virtual nodes that the store should trust now, each with the placements that stay distrusted.
+    /// The virtual nodes that have merged enough to be trusted, each with the placements that stay distrusted.
     pub(crate) fn due(
         &mut self,
         record: Option<&ClusterRecord>,

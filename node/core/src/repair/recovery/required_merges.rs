@@ -71,7 +71,7 @@ impl RequiredMerges {
         {
             return None;
         }
-        // If no table has a placement now, the virtual node becomes trusted for it: tables that are created
+        // Placements that no table uses become trusted too, because tables that are created
         // later have lost nothing.
         PlacementSet::of(unmet)
     }
