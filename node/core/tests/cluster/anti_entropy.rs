@@ -339,6 +339,31 @@ fn the_first_leaf_of_a_virtual_node_is_compared_too() {
 }
 
 #[test]
+fn frequent_requests_for_one_virtual_node_do_not_postpone_the_regular_exchanges() {
+    let (mut world, table) = world(4, ConflictPolicy::Latest);
+    world.isolate(node(3));
+    let keys: Vec<_> = (0..40).map(named).collect();
+    for key in &keys {
+        world.put(node(1), table, quorum(key, "meanwhile")).expect("two are up");
+    }
+    let ask_all = |world: &mut World| {
+        for id in world.ids() {
+            let vnode = Some(VnodeIndex(0));
+            let request = world.send(id, AskRepair { table: Some(table), vnode, run: true });
+            world.wait(request);
+        }
+    };
+    ask_all(&mut world);
+    world.recover_all();
+    for _ in 0..30 {
+        ask_all(&mut world);
+        world.run_ms(500);
+    }
+    assert!(are_equal(&mut world, table, &keys));
+    world.end();
+}
+
+#[test]
 fn requested_exchanges_start_at_once_and_status_reports_their_end() {
     // Regular exchanges are switched off.
     let mut world = World::new(9, 3);

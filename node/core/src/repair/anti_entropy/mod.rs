@@ -131,6 +131,8 @@ pub(crate) struct AntiEntropy {
 struct Peer {
     /// When the next exchange may begin.
     next_at: Instant,
+    /// When the next regular exchange is due. Exchanges that compare only a part do not postpone it.
+    regular_at: Instant,
     exchange: Option<Exchange>,
     /// Until when the peer is assumed to be busy with clients.
     busy_until: Instant,
@@ -146,6 +148,13 @@ pub(crate) struct Wanted {
     pub(crate) placement: Option<Placement>,
     /// Only this virtual node.
     pub(crate) vnode: Option<VnodeIndex>,
+}
+
+impl Wanted {
+    /// What covers this request and another one. For two different requests that is everything.
+    fn and(self, other: Option<Self>) -> Self {
+        if other.is_none_or(|it| it == self) { self } else { Self::default() }
+    }
 }
 
 /// How the last exchange with a peer ended.
@@ -219,12 +228,7 @@ impl AntiEntropy {
     /// Begins exchanges with all peers as soon as possible, also if periodic exchanges are switched off.
     pub(crate) fn run(&mut self, wanted: Wanted, now: Instant) {
         for peer in self.peers.values_mut() {
-            let all = Wanted::default();
-            // Two different requests that wait for the same exchange are both covered by comparing everything.
-            peer.wanted = Some(match peer.wanted {
-                Some(before) if before != wanted => all,
-                Some(_) | None => wanted,
-            });
+            peer.wanted = Some(wanted.and(peer.wanted));
             peer.next_at = now;
         }
         self.wake = Some(now);
@@ -267,7 +271,8 @@ impl AntiEntropy {
                 None if is_due && running < EXCHANGES_MAX => {
                     let peers = turn.shared.consensus.members();
                     let rank = peers.filter(|member| *member < id).count();
-                    peer.exchange = Exchange::begin(id, rank, peer.wanted.take(), turn);
+                    let wanted = peer.take_wanted(interval_ms, now);
+                    peer.exchange = Exchange::begin(id, rank, wanted, turn);
                     if peer.exchange.is_none() {
                         peer.next_at = now.plus_ms(FIRST_MS);
                     }
@@ -298,6 +303,7 @@ impl AntiEntropy {
             let next_at = turn.instant().plus_ms(FIRST_MS + jitter);
             self.peers.entry(id).or_insert(Peer {
                 next_at,
+                regular_at: next_at,
                 exchange: None,
                 busy_until: Instant::default(),
                 last: None,
@@ -347,7 +353,7 @@ impl AntiEntropy {
         if turn.shared.is_far(node)
             && let Some(peer) = self.peers.get_mut(&node)
         {
-            peer.next_at = peer.next_at.min(turn.instant());
+            peer.bring_forward(turn.instant());
         }
         if self.peers.get(&node).is_some_and(|peer| peer.exchange.is_some()) {
             let result = Err(Failure::Refused("the connection was lost".to_owned()));
@@ -413,9 +419,15 @@ impl AntiEntropy {
         counters.repair_keys_out += transferred.keys_out;
         counters.repair_bytes_in += transferred.bytes_in;
         counters.repair_bytes_out += transferred.bytes_out;
+        let asked = exchange.wanted();
+        if asked.is_none_or(|it| it == Wanted::default()) {
+            peer.regular_at = peer.next_at;
+        } else if failure.is_none() {
+            peer.next_at = peer.next_at.min(peer.regular_at);
+        }
         if failure.is_some() {
             // What was asked for is not done yet.
-            peer.wanted = peer.wanted.or(exchange.wanted());
+            peer.wanted = asked.map(|it| it.and(peer.wanted)).or(peer.wanted);
         } else if peer.wanted.is_some() {
             // Somebody has asked for another exchange while this one was running.
             peer.next_at = now;

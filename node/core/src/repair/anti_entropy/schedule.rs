@@ -2,8 +2,24 @@
 
 use quoit_ring::NodeId;
 
-use super::{AntiEntropy, EXCHANGES_MAX, FIRST_MS, Peer};
+use super::{AntiEntropy, EXCHANGES_MAX, FIRST_MS, Peer, Wanted};
+use crate::time::Instant;
 use crate::turn::Turn;
+
+impl Peer {
+    /// Lets the next regular exchange begin at this instant at the latest.
+    pub(super) fn bring_forward(&mut self, latest: Instant) {
+        self.next_at = self.next_at.min(latest);
+        self.regular_at = self.regular_at.min(latest);
+    }
+
+    /// What an exchange that begins now is asked to compare. That is everything if a regular exchange is due: otherwise
+    /// frequent requests for one virtual node would keep the others from being repaired.
+    pub(super) fn take_wanted(&mut self, interval_ms: u64, now: Instant) -> Option<Wanted> {
+        let is_regular = interval_ms > 0 && self.regular_at <= now;
+        self.wanted.take().map(|wanted| if is_regular { Wanted::default() } else { wanted })
+    }
+}
 
 impl AntiEntropy {
     /// Interval between the exchanges with a peer, in milliseconds; 0 if there are no regular ones.
@@ -25,7 +41,7 @@ impl AntiEntropy {
         }
         let latest = turn.instant().plus_ms(turn.shared.config.repair_interval_ms);
         let far = self.peers.iter_mut().filter(|(id, _)| turn.shared.is_far(**id));
-        far.for_each(|(_, peer)| peer.next_at = peer.next_at.min(latest));
+        far.for_each(|(_, peer)| peer.bring_forward(latest));
     }
 
     /// Decides when [`AntiEntropy::on_deadline`] is to be called.
