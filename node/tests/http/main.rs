@@ -11,6 +11,7 @@ mod batches;
 mod browser;
 mod client;
 mod conditions;
+mod datacenters;
 mod examples;
 mod keys;
 mod page;
@@ -48,8 +49,13 @@ impl Nodes {
     /// Starts the cluster. Before that, calls `edit` for each node with the directory of the test and the path of the
     /// node's configuration.
     async fn start_with(edit: impl Fn(&Path, &Path)) -> Self {
+        Self::start_as(|options| options, edit).await
+    }
+
+    /// Like [`Nodes::start_with`], with other options of `quoit up`.
+    async fn start_as(choose: fn(UpOptions) -> UpOptions, edit: impl Fn(&Path, &Path)) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let options = UpOptions {
+        let options = choose(UpOptions {
             directory: directory.path().join("data"),
             nodes: None,
             replication: None,
@@ -57,7 +63,7 @@ impl Nodes {
             vnodes: quoit_ring::VnodeCount::new(64).ok(),
             datacenters: None,
             distance: None,
-        };
+        });
         drop(prepare(&options).expect("the directory is new"));
         for node in ["n1", "n2", "n3"] {
             edit(directory.path(), &options.directory.join(node).join("quoit.toml"));
