@@ -22,9 +22,7 @@ struct Caller {
     bearer: Arc<Bearer>,
     address: SocketAddr,
     rights: Arc<Rights>,
-    /// Whether the client's hello was answered.
-    is_welcome: bool,
-    /// The version of the protocol that the welcome has named.
+    /// The version of the protocol that the welcome has named; 0 until the client's hello is answered.
     version: u16,
 }
 
@@ -70,8 +68,7 @@ impl Callers {
         }
         let (bearer, address) = find()?;
         let rights = Arc::new(self.rules.borrow().rights_of(&bearer));
-        let caller =
-            Caller { bearer, address, rights: Arc::clone(&rights), is_welcome: false, version: 0 };
+        let caller = Caller { bearer, address, rights: Arc::clone(&rights), version: 0 };
         self.connected.insert(connection, caller);
         Some(rights)
     }
@@ -97,7 +94,7 @@ impl Callers {
     pub(crate) fn informed(&self) -> impl Iterator<Item = ConnectionId> {
         let connected = self.connected.iter();
         connected
-            .filter(|(_, it)| it.is_welcome && it.rights.refuse(Need::Connect).is_none())
+            .filter(|(_, it)| it.version > 0 && it.rights.refuse(Need::Connect).is_none())
             .map(|(connection, _)| *connection)
     }
 
@@ -159,7 +156,7 @@ impl Callers {
             ClientResponse::Failure(failure) => Some(failure),
             ClientResponse::Welcome(welcome) => {
                 if let Some(caller) = self.connected.get_mut(&connection) {
-                    (caller.is_welcome, caller.version) = (true, welcome.version);
+                    caller.version = welcome.version;
                 }
                 None
             }
