@@ -104,7 +104,7 @@ impl Link {
 
     /// Charges the client's allowance for a refused request.
     pub(super) fn on_refused(&self) {
-        self.allowance.take(REFUSAL_COST, Instant::now());
+        self.charge(REFUSAL_COST);
     }
 
     /// Notes that a request was answered.
