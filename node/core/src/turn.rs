@@ -118,6 +118,8 @@ pub(crate) struct Shared {
     /// Whether this node holds data of virtual nodes in which it has no seat any more, and the present owners may lack
     /// some of it (see [`crate::membership`]).
     pub(crate) has_leftovers: bool,
+    /// Whether this node waited for the answer to a forwarded request when it last looked at its moves.
+    pub(crate) is_forwarding: bool,
     /// Virtual nodes without a seat in which this node has found keys that the present owners may lack.
     pub(crate) unsent: BTreeSet<VnodeIndex>,
     /// Virtual nodes whose keys the scrub deletes: this node has handed them over, and its store distrusts them.
@@ -132,6 +134,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Whether a node is up and takes part in exchanges. A member that was declared dead may run again, but refuses them.
+    pub(crate) fn is_alive(&self, node: NodeId) -> bool {
+        self.liveness.is_up(node) && !self.consensus.current().is_some_and(|it| it.is_dead(node))
+    }
+
     pub(crate) fn new(
         config: CoreConfig,
         consensus: RecordConsensus<ClientRequestId>,
@@ -180,6 +187,7 @@ impl Shared {
             fastest_ahead_ms: i64::MIN,
             storage_problem: None,
             has_leftovers: false,
+            is_forwarding: false,
             unsent: BTreeSet::new(),
             to_delete: BTreeSet::new(),
             has_missed_changes: false,

@@ -83,6 +83,14 @@ impl ClusterRecord {
         self.closing(layout, layout.joint_move(vnode)?)
     }
 
+    /// The owners that lose their seats when the joint configuration of a virtual node finishes.
+    pub fn parting_owners(&self, vnode: VnodeIndex) -> Vec<NodeId> {
+        match self.joint_closing(vnode) {
+            Some(closing) => self.closed_owners(&closing),
+            None => self.joint_move(vnode).and_then(|it| it.source).into_iter().collect(),
+        }
+    }
+
     /// The owners that lose their seats with a removal.
     pub fn closed_owners(&self, it: &Closing) -> Vec<NodeId> {
         let row = &self.owners[it.vnode.0 as usize];

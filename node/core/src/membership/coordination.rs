@@ -3,15 +3,30 @@
 //! When a move finishes, the source must not coordinate writes any more, and a write in progress would end with an
 //! unknown outcome. So the learner takes over before that ([`TakeOver`](crate::peer::TakeOver)): from then on, the
 //! source forwards all writes of the virtual node.
+//!
+//! The owners in a datacenter that is removed need no request, because those that stay have all data. They forward
+//! writes during the whole joint configuration. Until their earlier writes have ended, they let the driver's comparison
+//! wait, without which the removal cannot finish.
 
 use std::collections::BTreeMap;
 
-use quoit_ring::{ClusterRecord, ConfigurationNumber, VnodeIndex};
+use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
+
+use crate::admission::RoutedWrite;
+use crate::operation::Routing;
+use crate::quorum::Tally;
+use crate::time::Instant;
+use crate::turn::Turn;
+
+/// How long a change of members waits for the writes of an owner that loses its seat, in milliseconds.
+pub(super) const TAKE_OVER_MS: u64 = 5_000;
 
 /// The virtual nodes whose coordination this node has handed over, each with the number of the joint configuration.
 #[derive(Debug, Default)]
 pub(crate) struct Coordination {
     handed_over: BTreeMap<VnodeIndex, ConfigurationNumber>,
+    /// Since when the removal of this node's datacenter has waited for writes, with the number of the joint configuration.
+    delayed: BTreeMap<(VnodeIndex, ConfigurationNumber), Instant>,
 }
 
 impl Coordination {
@@ -20,20 +35,46 @@ impl Coordination {
         self.handed_over.insert(vnode, configuration);
     }
 
-    /// Whether this node must forward the writes of a virtual node under this configuration.
+    /// Whether this node must forward a write, although it is a primary.
     pub(crate) fn is_handed_over(
         &self,
-        vnode: VnodeIndex,
-        configuration: ConfigurationNumber,
+        write: &RoutedWrite,
+        tally: &Tally,
+        turn: &Turn<'_>,
     ) -> bool {
+        let Routing { vnode, configuration, .. } = write.routing;
+        let closed = turn.closed_owners(vnode);
+        let may_take_over = |node: NodeId| {
+            !closed.contains(&node)
+                && turn.is_reachable(node)
+                && turn.may_coordinate(node, write.level)
+        };
         self.handed_over.get(&vnode) == Some(&configuration)
+            || (closed.contains(&turn.own()) && tally.primaries().any(may_take_over))
+    }
+
+    /// Whether a comparison under this configuration is to wait for the writes that this node coordinates.
+    pub(crate) fn delays_removal(
+        &mut self,
+        compared: (VnodeIndex, ConfigurationNumber),
+        turn: &Turn<'_>,
+    ) -> bool {
+        let now = turn.instant();
+        turn.closed_owners(compared.0).contains(&turn.own())
+            && now.ms_since(*self.delayed.entry(compared).or_insert(now)) < TAKE_OVER_MS
     }
 
     /// Forgets the joint configurations that have ended.
     pub(crate) fn on_record(&mut self, record: &ClusterRecord) {
-        let is_present = |vnode: &VnodeIndex, configuration: &mut ConfigurationNumber| {
-            record.configuration(*vnode) == *configuration
-        };
-        self.handed_over.retain(is_present);
+        self.handed_over.retain(|vnode, number| record.configuration(*vnode) == *number);
+        self.delayed.retain(|(vnode, number), _| record.configuration(*vnode) == *number);
+    }
+}
+
+impl Turn<'_> {
+    /// The owners in the datacenter that a joint configuration removes from a virtual node.
+    pub(crate) fn closed_owners(&self, vnode: VnodeIndex) -> Vec<NodeId> {
+        let Some(record) = self.shared.consensus.current() else { return Vec::new() };
+        record.joint_closing(vnode).map(|it| record.closed_owners(&it)).unwrap_or_default()
     }
 }

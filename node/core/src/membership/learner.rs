@@ -38,6 +38,7 @@ use self::progress::Progress;
 pub(super) use self::progress::{
     COMPLETE_AGAIN_MS, ENTER_AGAIN_MS, JOINT_AFTER_START_MS_MAX, JOINT_MS_MAX,
 };
+use super::coordination::TAKE_OVER_MS;
 use super::version::Version;
 use super::waits::Wait;
 use crate::event::{CoreTask, Effect, StorageRequest};
@@ -58,8 +59,6 @@ const TRIES_MAX: usize = 64;
 /// Virtual nodes enter together only if their last passes have copied at most this number of bytes in all. A virtual
 /// node with more enters alone.
 const ENTER_BYTES_MAX: u64 = 16 << 20;
-/// How long this node waits until the source has handed over the coordination of writes, in milliseconds.
-const TAKE_OVER_MS: u64 = 5_000;
 /// Pause before the source is asked again, in milliseconds.
 const TAKE_OVER_AGAIN_MS: u64 = 20;
 /// Minimum free part of the disk, in thousandths. With less, nothing more is copied.

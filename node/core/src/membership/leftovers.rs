@@ -318,10 +318,7 @@ impl Leftovers {
                 continue;
             }
             let owners = record.primaries(vnode, placement);
-            // A member that was declared dead loses its data, although it may be up.
-            let owners: Vec<NodeId> = owners
-                .filter(|owner| turn.shared.liveness.is_up(*owner) && !record.is_dead(*owner))
-                .collect();
+            let owners: Vec<NodeId> = owners.filter(|owner| turn.shared.is_alive(*owner)).collect();
             if let Some(&peer) = owners.get(leftover.failures % owners.len().max(1)) {
                 let id = TransferId { vnode, placement, peer };
                 transfers.begin(id, Purpose::GiveUp, record.configuration(vnode), turn);

@@ -13,7 +13,7 @@ use crate::coordinator::read::{ReadOperation, ReadParts};
 use crate::coordinator::scan::{ScanOperation, ScanParts};
 use crate::coordinator::write::WriteOperation;
 use crate::event::{ConnectionId, CoreTask, Effect, Effects, StatusDetail, StorageRequest};
-use crate::operation::{OperationId, Origin, Progress, Routing, not_done};
+use crate::operation::{OperationId, Origin, Progress, not_done};
 use crate::peer::{Forward, PeerMessage};
 use crate::quorum::Tally;
 use crate::record::{ChangeResult, RecordEvent};
@@ -254,9 +254,8 @@ impl NodeCore {
             // A learner coordinates once it has all data.
             true => self.recovery.distrust(routed.routing.vnode).is_none(),
             false => {
-                let Routing { vnode, configuration, .. } = routed.routing;
                 tally.primaries().any(|node| node == own)
-                    && !self.membership.coordination.is_handed_over(vnode, configuration)
+                    && !self.membership.coordination.is_handed_over(&routed, &tally, &turn)
             }
         };
         // In a sloppy table, a fallback coordinates if no primary can be reached. If a peer has forwarded the write
@@ -311,7 +310,7 @@ impl NodeCore {
     ///
     /// A write is sent to one coordinator only. After a lost answer nobody knows whether the write was done, and a
     /// second coordinator would make a second write of it. A node that is no owner does not forward a write that a peer
-    /// has forwarded. An owner does if it has handed over the coordination to a learner.
+    /// has forwarded. An owner does if it has handed over the coordination.
     fn forward(
         &mut self,
         id: OperationId,
@@ -323,8 +322,8 @@ impl NodeCore {
     ) {
         let avoided: Vec<NodeId> = tally.nodes().filter(|it| self.is_avoided(*it, now)).collect();
         let mut turn = Self::turn(&mut self.shared, now, effects);
-        let Routing { vnode, configuration, .. } = routed.routing;
-        let is_handed_over = self.membership.coordination.is_handed_over(vnode, configuration);
+        let is_handed_over = self.membership.coordination.is_handed_over(routed, tally, &turn);
+        let closed = turn.closed_owners(routed.routing.vnode);
         if let Origin::Peer { .. } = origin
             && !is_handed_over
         {
@@ -347,7 +346,9 @@ impl NodeCore {
         let primaries = tally.primaries().filter(may_coordinate);
         let mut order = turn.by_responsiveness(primaries, rotation);
         order.retain(|node| turn.is_reachable(*node));
-        order.sort_by_key(|node| avoided.contains(node));
+        // Two owners in a datacenter that is removed would pass the write back and forth.
+        order.retain(|node| !is_handed_over || !closed.contains(node));
+        order.sort_by_key(|node| (avoided.contains(node), closed.contains(node)));
         if order.is_empty() && tally.is_sloppy() {
             let may_stand_in = |node: &NodeId| {
                 tally.is_fallback(*node)

@@ -192,11 +192,7 @@ impl NodeCore {
         let own = self.shared.config.node;
         self.recovery.on_record(consensus.is_named(), now.instant);
         let record = consensus.current();
-        // A member that was declared dead may run again, but refuses every exchange.
-        let is_up = |peer| {
-            self.shared.liveness.is_up(peer) && record.is_none_or(|record| !record.is_dead(peer))
-        };
-        let due = self.recovery.due(record, own, now.instant, is_up);
+        let due = self.recovery.due(record, own, now.instant, |peer| self.shared.is_alive(peer));
         let mut turn = Self::turn(&mut self.shared, now, effects);
         for (vnode, except) in due {
             let request = StorageRequest::Trust { vnode, except };
@@ -247,6 +243,12 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
+        if self.shared.continuity.is_declared_dead() {
+            // It serves nobody. If its removal is cancelled, the other replicas may still refill it.
+            let note =
+                "a client has accepted a loss of data, which this node ignores: it was removed";
+            return effects.push(Effect::Note(note.to_owned()));
+        }
         let mut count = self.recovery.accept_loss(vnode);
         if let Some(record) = self.shared.consensus.current() {
             count += self.shared.continuity.accept_loss(record, vnode, now.instant);

@@ -34,6 +34,7 @@ impl NodeCore {
         if !self.shared.continuity.is_confirmed() {
             return;
         }
+        self.shared.is_forwarding = self.operations.is_forwarding();
         let mut turn = Self::turn(&mut self.shared, now, effects);
         let changes = self.membership.advance(&mut self.recovery, &mut turn);
         self.scrub.on_moves(&turn);
@@ -294,6 +295,7 @@ impl NodeCore {
             self.membership.coordination.hand_over(vnode, configuration);
         }
         let vnodes: BTreeSet<VnodeIndex> = vnodes.iter().map(|(vnode, _)| *vnode).collect();
-        if self.operations.is_writing(&vnodes) { Err(Refusal::Overloaded) } else { Ok(()) }
+        let is_writing = self.operations.is_writing(|vnode| vnodes.contains(&vnode));
+        if is_writing { Err(Refusal::Overloaded) } else { Ok(()) }
     }
 }

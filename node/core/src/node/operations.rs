@@ -201,16 +201,18 @@ impl Operations {
         dots.min()
     }
 
-    /// Whether this node coordinates a write in one of these virtual nodes. Rounds do not count: a learner does not take
-    /// them over, and each version of the record ends their present attempt anyway.
-    pub(super) fn is_writing(&self, vnodes: &BTreeSet<VnodeIndex>) -> bool {
+    /// Whether this node coordinates a write or a round in a virtual node with this property.
+    pub(super) fn is_writing(&self, is_meant: impl Fn(VnodeIndex) -> bool) -> bool {
         self.running.values().any(|(operation, _)| match operation {
-            Operation::Write(write) => vnodes.contains(&write.routing().vnode),
-            Operation::Read(_)
-            | Operation::Scan(_)
-            | Operation::Register(_)
-            | Operation::Forward(_) => false,
+            Operation::Write(write) => is_meant(write.routing().vnode),
+            Operation::Register(round) => is_meant(round.routing().vnode),
+            Operation::Read(_) | Operation::Scan(_) | Operation::Forward(_) => false,
         })
+    }
+
+    /// Whether this node waits for the answer to a request that it has forwarded.
+    pub(super) fn is_forwarding(&self) -> bool {
+        self.running.values().any(|(operation, _)| matches!(operation, Operation::Forward(_)))
     }
 
     /// Earliest deadline of any operation.

@@ -246,7 +246,12 @@ impl NodeCore {
         let mut turn = Self::turn(&mut self.shared, now, effects);
         let kind = message.kind();
         let distrust = |vnode| self.recovery.distrust(vnode);
+        let waits_for_writes = message.first_comparisons().iter().any(|&compared| {
+            self.membership.coordination.delays_removal(compared, &turn)
+                && self.operations.is_writing(|vnode| vnode == compared.0)
+        });
         let refusal = match turn.record() {
+            _ if waits_for_writes => Refusal::Overloaded,
             _ if turn.is_storage_full() || turn.shared.disk_watch.hangs() => Refusal::Overloaded,
             _ if !turn.shared.continuity.is_confirmed() => Refusal::Recovering,
             Err(_) => Refusal::WrongConfiguration,

@@ -209,6 +209,9 @@ impl NodeCore {
         let mut nodes = SmallVec::<[NodeId; 3]>::new();
         if let Some(record) = self.record() {
             nodes.extend(record.register_coordinators(vnode, placement, key.token()));
+            // A plain write ends as unknown if its coordinator loses its seat during the round.
+            let parting = record.parting_owners(vnode);
+            nodes.sort_by_key(|node| parting.contains(node));
         }
         if let Origin::Peer { .. } = origin {
             return match nodes.contains(&own) {

@@ -219,6 +219,19 @@ fn a_removed_member_that_starts_again_does_not_delay_the_recovery_from_a_power_f
 }
 
 #[test]
+fn a_removed_member_ignores_an_accepted_loss() {
+    let (mut world, _) = with_removed_member();
+    world.wipe(node(4));
+    world.start(node(4));
+    world.run_ms(5_000);
+    let distrusted = world.distrusted(node(4));
+    assert!(distrusted > 0);
+    accept_losses(&mut world, &[4]);
+    world.run_ms(1_000);
+    assert_eq!(world.distrusted(node(4)), distrusted);
+}
+
+#[test]
 fn a_removed_member_that_starts_again_acknowledges_no_write() {
     let (mut world, table) = with_removed_member();
     let mut names = (0..).map(named);

@@ -8,7 +8,9 @@ mod fence;
 use std::ops::Range as Span;
 
 use bytes::Bytes;
-use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_ring::{
+    ClusterRecord, ConfigurationNumber, ConflictPolicy, HybridTime, NodeId, Placement, VnodeIndex,
+};
 use quoit_storage::codec;
 use quoit_storage::layout::{StoredKey, vnode_range};
 use quoit_storage::planted::{PlantedBug, is_planted};
@@ -74,6 +76,14 @@ impl Kind {
 }
 
 impl ExchangeRequest {
+    /// The virtual nodes whose comparison begins with this request, if the record has a layout.
+    pub(crate) fn first_comparisons(&self) -> &[(VnodeIndex, ConfigurationNumber)] {
+        match self {
+            Self::Roots(roots) => &roots.vnodes,
+            Self::Nodes(_) | Self::Reconcile(_) | Self::Push(_) | Self::HandOver(_) => &[],
+        }
+    }
+
     pub(crate) fn head(&self) -> &RepairHead {
         match self {
             Self::Roots(message) => &message.head,
