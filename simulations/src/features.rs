@@ -50,7 +50,7 @@ features! {
     /// A `register` table.
     Register = 50,
     /// A table with N = 1.
-    OneReplica = 15,
+    OneReplica = 20,
     /// A table with N = 2.
     TwoReplicas = 20,
     /// A table with N > 3.
@@ -76,7 +76,7 @@ features! {
     /// A member moves to another rack.
     RackChanges = 10,
     /// A member is destroyed, or declared dead while it is only away.
-    MemberLosses = 18,
+    MemberLosses = 25,
     /// A datacenter joins.
     DatacenterJoins = 12,
     /// A datacenter leaves.

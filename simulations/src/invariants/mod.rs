@@ -32,6 +32,7 @@ pub(crate) mod reads;
 pub(crate) mod records;
 pub(crate) mod refused;
 pub(crate) mod settling;
+pub(crate) mod sums;
 pub(crate) mod tables;
 
 use quoit_ring::ConflictPolicy;
@@ -111,6 +112,7 @@ pub(crate) struct Checks {
     pub(crate) moves: Verdict,
     pub(crate) lists: Verdict,
     pub(crate) register_lines: Verdict,
+    pub(crate) sums: sums::Sums,
     pub(crate) cuts: Verdict,
     pub(crate) promises: promises::Promises,
     pub(crate) progress: Verdict,
@@ -144,6 +146,7 @@ impl Checks {
             moves: Verdict::default(),
             lists: Verdict::default(),
             register_lines: Verdict::default(),
+            sums: sums::Sums::default(),
             cuts: Verdict::default(),
             promises: promises::Promises::new(schedule),
             progress: Verdict::default(),

@@ -5,6 +5,11 @@ use quoit_core::random::Random;
 
 use super::Action;
 
+/// A counter whose additions have a short deadline.
+pub const HASTY_KEY: u64 = 200;
+/// The deadline of these additions, in milliseconds.
+pub const HASTY_MS: u64 = 500;
+
 /// Whether clients only read a key and add to it.
 pub fn is_counter(key: u64) -> bool {
     key.is_multiple_of(4)

@@ -10,6 +10,7 @@ use super::requests::{PATIENCE_US, WRITE};
 use crate::invariants::lines::Held;
 use crate::plan::{Action, Operation};
 use crate::workloads;
+use crate::workloads::changes::{HASTY_KEY, HASTY_MS};
 
 /// Maximum number of times that a client repeats a change with an unknown outcome. Each change has a
 /// limit of its own, from 0 to this one.
@@ -100,7 +101,9 @@ impl World {
             repeats: change.unknown,
         };
         let client = operation.client as usize % self.clients.len();
-        self.ask(client, u64::from(operation.id) << 2 | WRITE, request, None, PATIENCE_US);
+        let is_hasty = u64::from(operation.key) == HASTY_KEY;
+        let for_us = if is_hasty { HASTY_MS * 1_000 } else { PATIENCE_US };
+        self.ask(client, u64::from(operation.id) << 2 | WRITE, request, None, for_us);
     }
 
     /// Records the answer to a change.

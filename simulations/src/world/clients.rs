@@ -13,6 +13,7 @@ use quoit_session::{
 };
 
 use super::{Event, World, read_frame};
+use crate::invariants::Checks;
 use crate::invariants::reads;
 use crate::plan::{Datacenters, Schedule, stream};
 use quoit_core::random::Random;
@@ -179,6 +180,7 @@ impl World {
                 self.clients[client].links.get_mut(&link).expect("a connection has its link");
             entry.register_reads.insert(frame.request);
         }
+        self.checks.sums.on_request((connection, frame.request), &message);
         let (request, rights) = (frame.request, Arc::clone(&self.rights));
         self.handle(node, CoreEvent::Client { connection, request, message, rights });
     }
@@ -196,6 +198,11 @@ impl World {
         request: u64,
         message: &ClientResponse,
     ) {
+        // A table that has lost an addition makes it again.
+        if matches!(message, ClientResponse::Changed(_)) && !self.has_exposed_tables() {
+            let Checks { sums, register_lines, .. } = &mut self.checks;
+            sums.on_response((connection, request), message, register_lines);
+        }
         let Some(&(client, link)) = self.connections.get(&connection) else { return };
         let node = self.clients[client].node_of(link);
         let mut at_us = self.time_us + self.hop_us(client, node);

@@ -91,7 +91,9 @@ impl World {
         self.wait_for_nodes_that_were_away();
         if self.has_exposed_tables() && !self.schedule.expects_loss {
             // What has no second replica cannot be refilled. That must not have delayed the other tables.
-            self.wait_for_trust();
+            if !self.has_damage_among_power_failures() {
+                self.wait_for_trust();
+            }
             self.accept_losses();
             self.run_until(self.time_us + 1_000_000);
         }
@@ -211,6 +213,7 @@ impl World {
             if left.is_none() {
                 return;
             }
+            self.remove_damage();
             self.run_until(self.time_us + 1_000_000);
         }
         self.checks.losses.verdict.expect(left.is_none(), || {

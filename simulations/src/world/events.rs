@@ -210,7 +210,7 @@ impl World {
                 }
             }
             Task::Read(asked) => self.on_read(node, asked.0, asked.1, asked.2),
-            Task::EndSlowReads => self.end_slow_reads(node),
+            Task::EndSlowReads => self.end_slow_reads(node, self.time_us),
             Task::Work => self.work(node),
             Task::Commit => self.commit(node),
             Task::Maintain => self.maintain(node),

@@ -50,6 +50,7 @@ mod processes;
 mod queue;
 mod quiet;
 mod recovery;
+mod removal;
 mod replacements;
 mod requests;
 mod slow_reads;

@@ -87,7 +87,7 @@ impl World {
             self.tally.joint += u64::from(!self.moments.are_over);
         }
         for it in then.iter().filter(|it| !is_among(it, &now)) {
-            let has_seat = record.has_seat(it.learner, it.vnode);
+            let has_seat = has_got_seat(record, it);
             let moment = if has_seat { Moment::Finished } else { Moment::Abandoned };
             finished.extend(has_seat.then_some(*it));
             let former = if has_seat { it.source } else { Some(it.learner) };
@@ -99,10 +99,17 @@ impl World {
             self.tally.joint_ms_max = self.tally.joint_ms_max.max(for_ms);
         }
         let is_new = |node: NodeId| before.member(node).is_none();
-        let is_gone = |node: NodeId| self.machines[index_of(node)].standing == Standing::Gone;
+        // A new host may be destroyed between the decision about its join and this record.
+        let is_gone = |node: NodeId| {
+            let machine = &self.machines[index_of(node)];
+            machine.standing == Standing::Gone && machine.starts > 0
+        };
         let again = record.members.iter().map(|member| member.id);
         let again = again.filter(|node| is_new(*node)).find(|node| is_gone(*node));
-        self.checks.moves.expect(again.is_none(), || {
+        // A recovery may continue a version from before the departure.
+        let recoveries = |it: &ClusterRecord| it.layout.as_ref().map(|it| it.recovered.len());
+        let is_recovered = recoveries(record) > recoveries(before);
+        self.checks.moves.expect(again.is_none() || is_recovered, || {
             format!("{again:?} has left the cluster, and is a member again")
         });
         for left in before.members.iter().filter(|it| record.member(it.id).is_none()) {
@@ -203,4 +210,15 @@ fn count_moved_seats(before: &ClusterRecord, record: &ClusterRecord) -> u64 {
         both.filter(|(now, then)| now != then).count() as u64
     });
     moved.sum()
+}
+
+/// Whether the learner of a move has the seat of this move. A new plan may end the move, and give the learner another seat
+/// that no table uses.
+fn has_got_seat(record: &ClusterRecord, it: &RunningMove) -> bool {
+    let row = record.owners[it.vnode.0 as usize].iter();
+    let owners = row.map(|index| record.members[usize::from(*index)].id);
+    let is_near = |node: &NodeId| {
+        !record.is_separate() || record.datacenter(*node) == record.datacenter(it.learner)
+    };
+    owners.filter(is_near).nth(it.rank.into()) == Some(it.learner)
 }

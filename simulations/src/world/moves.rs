@@ -63,6 +63,9 @@ impl World {
             if may_wait && second % ACCEPT_LOSS_S == ACCEPT_LOSS_S - 1 {
                 self.accept_losses();
             }
+            if second >= ACCEPT_LOSS_S {
+                self.remove_damage();
+            }
             if self.checks.is_violated() {
                 return false;
             }

@@ -122,14 +122,18 @@ impl World {
         (0..self.machines.len()).filter(stays).map(|at| self.datacenter_of(node_id(at))).collect()
     }
 
-    /// Whether a table has a level that is a number, and greater than its N in each datacenter that stays.
+    /// Whether a table has a level that is a number, and greater than its N in each datacenter that stays, or than the number
+    /// of replicas that stay.
     fn needs_lost_replicas(&self, record: &ClusterRecord, table: &Table) -> bool {
-        let staying = self.staying_datacenters(record, None);
-        let most = staying
-            .into_iter()
-            .map(|datacenter| table.replicas_in(&Datacenters::name(datacenter)))
-            .max();
-        let is_too_high = |level: Level| level.required(most.unwrap_or(1)).is_err();
+        let mut staying = self.staying_datacenters(record, None);
+        staying.sort_unstable();
+        let (mut most, mut replicas) = (1, 0);
+        for members in staying.chunk_by(u32::eq) {
+            let wanted = table.replicas_in(&Datacenters::name(members[0]));
+            most = most.max(wanted);
+            replicas += wanted.min(members.len() as u8);
+        }
+        let is_too_high = |level: Level| level.required(most.min(replicas.max(1))).is_err();
         is_too_high(table.options.read_level) || is_too_high(table.options.write_level)
     }
 

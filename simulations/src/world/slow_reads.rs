@@ -9,6 +9,8 @@ use super::{Task, World};
 
 /// Maximum time for which a read is held up, in microseconds.
 const HELD_US_MAX: u64 = 300_000;
+/// The same for reads that others have asked of a store which is being refilled. They may span the end of the refill.
+const REFILL_HELD_US_MAX: u64 = 4_000_000;
 /// One of this number of reads is held up: while the store trusts all its data, and while it does not.
 const ONE_IN: (u64, u64) = (16, 2);
 
@@ -19,6 +21,8 @@ pub(super) struct SlowRead {
     reader: Reader,
     /// The answer that the read would have got at once.
     at_first: StorageAnswer,
+    /// When the read ends at the latest.
+    until_us: u64,
 }
 
 impl World {
@@ -49,22 +53,28 @@ impl World {
     /// Begins a read and holds it up.
     pub(super) fn begin_slow_read(&mut self, node: usize, tag: Tag, request: StorageRequest) {
         let accesses = [0, 1, 1, 1, 2, 3][self.disks[node].below(6) as usize];
-        let held_us = self.disks[node].below(HELD_US_MAX);
         let machine = &mut self.machines[node];
         let worker = &mut machine.process.as_mut().expect("the process runs").worker;
+        let is_served =
+            matches!(request, StorageRequest::Read { .. } | StorageRequest::Reconcile { .. });
+        let held_us = self.disks[node].below(match worker.reader.distrusted().is_empty() {
+            false if is_served => REFILL_HELD_US_MAX,
+            _ => HELD_US_MAX,
+        });
+        let until_us = self.time_us + held_us;
         let reader = worker.reader.delayed(&machine.tables, accesses);
         let at_first = request.clone().read(&worker.reader);
-        worker.slow_reads.push(SlowRead { tag, request, reader, at_first });
+        worker.slow_reads.push(SlowRead { tag, request, reader, at_first, until_us });
         self.schedule_task(held_us, node, Task::EndSlowReads);
     }
 
-    /// Ends all reads that a node holds up. That happens after a while, and just after the store has trusted a virtual
-    /// node or raised a floor: then a mix of the earlier and the later state does the most harm.
-    pub(super) fn end_slow_reads(&mut self, node: usize) {
+    /// Ends the reads that a node would hold up until `by_us` at most. A read ends after a while, or just after the store
+    /// has trusted a virtual node or raised a floor: then a mix of the earlier and the later state does the most harm.
+    pub(super) fn end_slow_reads(&mut self, node: usize, by_us: u64) {
         let Some(process) = &mut self.machines[node].process else { return };
-        for SlowRead { tag, request, reader, at_first } in
-            std::mem::take(&mut process.worker.slow_reads)
-        {
+        let ending: Vec<SlowRead> =
+            process.worker.slow_reads.extract_if(.., |read| read.until_us <= by_us).collect();
+        for SlowRead { tag, request, reader, at_first, .. } in ending {
             let Some(process) = &self.machines[node].process else { return };
             let at_last = request.clone().read(&process.worker.reader);
             let answer = request.read(&reader);

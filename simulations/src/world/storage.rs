@@ -159,6 +159,11 @@ impl Worker {
         !self.waiting.is_empty()
     }
 
+    /// Whether no batch is under way.
+    pub(super) fn is_idle(&self) -> bool {
+        !self.busy
+    }
+
     fn read(&self, request: StorageRequest) -> StorageAnswer {
         request.read(&self.reader)
     }
@@ -321,7 +326,7 @@ impl World {
             .iter()
             .any(|(tag, ..)| matches!(tag, Tag::Settling(_) | Tag::Core(CoreTask::Trust { .. })))
         {
-            self.end_slow_reads(node);
+            self.end_slow_reads(node, u64::MAX);
         }
         for (tag, answer, subject) in answers {
             self.checks.actors.on_answer(life, &answer);

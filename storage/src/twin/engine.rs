@@ -105,6 +105,18 @@ impl TwinTables {
         }
     }
 
+    /// The keys whose stored entries are unreadable.
+    pub fn damaged(&self) -> Vec<Bytes> {
+        let state = lock(&self.state);
+        let damaged = state.stored.iter().filter(|(_, entry)| **entry == Entry::Damaged);
+        damaged.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Removes the unreadable entries, so that their keys look absent.
+    pub fn cut_out_damage(&self) {
+        Arc::make_mut(&mut lock(&self.state).stored).retain(|_, entry| *entry != Entry::Damaged);
+    }
+
     /// Replaces the stored entry of `key` by that of `other`, as a disk does that reads or writes the wrong sector.
     /// Does nothing if `other` is not stored.
     pub fn misplace(&self, key: &[u8], other: &[u8]) {

@@ -1,11 +1,13 @@
 //! Draws the faults of a run. Each feature has faults of its own, at times that do not depend on the others.
 
 use quoit_core::random::Random;
+use quoit_ring::ConflictPolicy;
 
 use super::{Run, pick};
 use crate::features::Feature;
 use crate::plan::fault_mix::draw_any_fault;
-use crate::plan::{Fault, narrow};
+use crate::plan::{Action, Fault, Table, narrow};
+use crate::workloads::changes::{HASTY_KEY, HASTY_MS};
 
 /// Minimum time for which a node stays away from a replica that has lost its power. After 10 s, this replica counts
 /// again without the node.
@@ -31,10 +33,11 @@ pub(super) fn plan(run: &mut Run) {
     for feature in wanted.chain([None]).collect::<Vec<_>>() {
         plan_random(run, feature);
     }
-    let special: [(Feature, Planner); 7] = [
+    let special: [(Feature, Planner); 8] = [
         (Feature::Partitions, cut_datacenters),
         (Feature::PowerFailures, lose_power_apart),
         (Feature::Rivals, take_over_keys),
+        (Feature::Register, duel_for_counter),
         (Feature::HungDisks, hang_disk),
         (Feature::SlowReads, |run, _| {
             run.schedule.plan_fault(0, Fault::SlowReads { for_ms: run.length_ms })
@@ -107,7 +110,6 @@ fn lose_power_apart(run: &mut Run, random: &mut Random) {
 /// Makes all other nodes believe that a node is dead, while it pauses or its clients are cut off. The node then
 /// continues with the states that it remembers, and with requests that the clients have sent to others since.
 fn take_over_keys(run: &mut Run, random: &mut Random) {
-    let count = narrow(run.schedule.machines.len() as u64);
     let mut at_ms = 500 + random.below(2_000);
     while at_ms < run.length_ms {
         let (about, _) = draw_pair(run, random);
@@ -115,13 +117,50 @@ fn take_over_keys(run: &mut Run, random: &mut Random) {
             0 => Fault::CutClients { node: about, for_ms: 50 + random.below(500) },
             _ => Fault::Pause { node: about, for_ms: 1_000 + random.below(2_500) },
         };
-        let ends_ms = at_ms + fault.for_ms();
+        let for_ms = fault.for_ms();
         run.schedule.plan_fault(at_ms, fault);
-        for node in (0..count).filter(|node| *node != about) {
-            run.schedule.plan_fault(at_ms, Fault::Rumour { node, about, alive: false });
-            run.schedule.plan_fault(ends_ms, Fault::Rumour { node, about, alive: true });
+        spread_rumour(run, about, at_ms, for_ms);
+        at_ms += for_ms + 500 + random.below(4_000);
+    }
+}
+
+/// Makes all other nodes believe for a while that a node is dead.
+fn spread_rumour(run: &mut Run, about: u32, at_ms: u64, for_ms: u64) {
+    for node in (0..narrow(run.schedule.machines.len() as u64)).filter(|node| *node != about) {
+        run.schedule.plan_fault(at_ms, Fault::Rumour { node, about, alive: false });
+        run.schedule.plan_fault(at_ms + for_ms, Fault::Rumour { node, about, alive: true });
+    }
+}
+
+/// With rivals: several nodes make the same additions to a counter, in different orders, and begin in the same millisecond.
+///
+/// No node hears another one, and each takes the others for dead. So the first addition waits until its deadline, and
+/// later ones queue up behind it. Meanwhile the clients lose their connections, and send all additions to further nodes.
+fn duel_for_counter(run: &mut Run, random: &mut Random) {
+    let has_counters = |it: &Table| it.policy == ConflictPolicy::Register && it.ttl_ms.is_none();
+    let table = run.schedule.tables.iter().position(has_counters);
+    let Some(table) = table.filter(|_| run.has(Feature::Rivals)) else { return };
+    let (count, clients) = (narrow(run.schedule.machines.len() as u64), run.schedule.clients);
+    let mut at_ms = 500 + random.below(2_000);
+    while at_ms + HASTY_MS < run.length_ms {
+        let for_ms = HASTY_MS + 20;
+        for node in 0..count {
+            spread_rumour(run, node, at_ms, for_ms);
+            for two in 0..node {
+                run.schedule.plan_fault(at_ms, Fault::Clog { one: node, two, for_ms });
+            }
+            let cut_ms = at_ms + HASTY_MS / 2 + 10 * u64::from(node + 1);
+            run.schedule.plan_fault(cut_ms, Fault::CutClients { node, for_ms: 1 });
+            // All nodes notice the deadline at the same moment.
+            run.schedule.plan_fault(at_ms + HASTY_MS - 5, Fault::Pause { node, for_ms: 15 });
         }
-        at_ms = ends_ms + 500 + random.below(4_000);
+        for client in 0..clients.into() {
+            for after_ms in [1, HASTY_MS / 2] {
+                let key = (table as u64, HASTY_KEY);
+                run.schedule.plan(at_ms + after_ms, client, key, Action::AddOne);
+            }
+        }
+        at_ms += for_ms + 2_000 + random.below(3_000);
     }
 }
 

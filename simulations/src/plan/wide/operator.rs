@@ -18,9 +18,9 @@ const CHANGE_MS: u64 = 5_000;
 
 /// Whether the cluster first grows to five members, and a wide table is created afterwards.
 pub(super) fn grows_first(run: &Run) -> bool {
-    [Feature::ManyReplicas, Feature::LateTables, Feature::MemberChanges]
-        .iter()
-        .all(|it| run.has(*it))
+    run.has(Feature::ManyReplicas)
+        && run.has(Feature::MemberChanges)
+        && (run.has(Feature::LateTables) || run.has(Feature::Register))
 }
 
 pub(super) fn plan(run: &mut Run) {
@@ -112,6 +112,7 @@ impl Operator<'_> {
                 self.end_datacenter(datacenter, Command::CloseDatacenter { datacenter })
             }
             Feature::DatacenterLosses => {
+                self.let_survivor_lag(datacenter);
                 self.end_datacenter(datacenter, Command::BurnDatacenter { datacenter })
             }
             Feature::VoterLosses => self.lose_voters(),
@@ -168,6 +169,10 @@ impl Operator<'_> {
     fn lose_member(&mut self, node: u32) {
         let last = *self.inside.last().expect("the last member stays");
         let node = if self.random.below(2) == 0 { last } else { node };
+        // With N = 1, the former owners then have the only copy.
+        if self.random.below(4) < if self.run.has(Feature::OneReplica) { 3 } else { 1 } {
+            return self.lose_newcomer(self.run.datacenter_of(node));
+        }
         if self.inside.len() <= 3 || self.random.below(2) == 0 {
             self.join(self.run.datacenter_of(node));
         }
@@ -181,6 +186,35 @@ impl Operator<'_> {
         };
         self.run.schedule.plan_fault(self.at_ms, away);
         self.drop_member(node, Command::Remove { node });
+    }
+
+    /// A member joins, and is destroyed while the former owners keep what they have given to it. Often they restart
+    /// before it is removed, and so forget what they have sent.
+    fn lose_newcomer(&mut self, datacenter: u32) {
+        self.run.schedule.membership.leftover_ms = 4 * CHANGE_MS;
+        self.join(datacenter);
+        self.order(Command::Apply);
+        self.at_ms += CHANGE_MS;
+        self.run.length_ms += CHANGE_MS;
+        let node = *self.inside.last().expect("it has just joined");
+        self.drop_member(node, Command::Lose { node });
+        if self.random.below(4) > 0 {
+            for node in self.inside.clone() {
+                let for_ms = 10 + self.random.below(300);
+                let restart = Fault::Crash { node, power: false, for_ms };
+                self.run.schedule.plan_fault(self.at_ms + 1, restart);
+            }
+        }
+    }
+
+    /// Lets a member miss the last writes before another datacenter is lost.
+    fn let_survivor_lag(&mut self, lost: u32) {
+        let node = pick(&self.inside, &mut self.random);
+        if self.run.datacenter_of(node) != lost {
+            let for_ms = 200 + self.random.below(800);
+            self.run.schedule.plan_fault(self.at_ms, Fault::Isolate { node, for_ms: for_ms + 50 });
+            self.at_ms += for_ms;
+        }
     }
 
     /// A datacenter joins, or two. Sometimes that is a mistake: the only new member was meant to replace `node`, and has
