@@ -38,7 +38,7 @@ async fn local_levels_are_served_after_the_other_datacenter_has_left() {
         assert!(began.elapsed() < LIMIT, "the datacenter does not leave");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    assert_eq!(nodes.ask("PUT", KEY, &[], b"after").await.status, 201);
+    assert_eq!(nodes.ask("PUT", KEY, &[], b"after").await.status, 204);
     assert_eq!(nodes.ask_node(1, "GET", KEY, &[], b"").await.body, "after");
     nodes.stop().await;
 }
