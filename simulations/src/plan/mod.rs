@@ -342,6 +342,14 @@ impl Schedule {
         self.faults.push(PlannedFault { at_ms, fault });
     }
 
+    /// Makes all other nodes believe for a while that a node is dead.
+    fn plan_rumour(&mut self, about: u32, at_ms: u64, for_ms: u64) {
+        for node in (0..narrow(self.machines.len() as u64)).filter(|node| *node != about) {
+            self.plan_fault(at_ms, Fault::Rumour { node, about, alive: false });
+            self.plan_fault(at_ms + for_ms, Fault::Rumour { node, about, alive: true });
+        }
+    }
+
     /// Adds a command of the operator.
     fn plan_command(&mut self, at_ms: u64, command: Command) {
         self.membership.commands.push(PlannedCommand { at_ms, command });

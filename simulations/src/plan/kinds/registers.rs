@@ -230,13 +230,10 @@ fn take_over_keys(schedule: &mut Schedule, random: &mut Random) {
             0 => Fault::Pause { node: about, for_ms: 1_000 + random.below(2_500) },
             _ => Fault::CutClients { node: about, for_ms: 50 + random.below(500) },
         };
-        let ends_ms = at_ms + fault.for_ms();
+        let for_ms = fault.for_ms();
         schedule.plan_fault(at_ms, fault);
-        for node in (0..narrow(count)).filter(|node| *node != about) {
-            schedule.plan_fault(at_ms, Fault::Rumour { node, about, alive: false });
-            schedule.plan_fault(ends_ms, Fault::Rumour { node, about, alive: true });
-        }
-        at_ms = ends_ms + 500 + random.below(2_000);
+        schedule.plan_rumour(about, at_ms, for_ms);
+        at_ms += for_ms + 500 + random.below(2_000);
     }
 }
 

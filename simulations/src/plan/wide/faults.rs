@@ -119,16 +119,8 @@ fn take_over_keys(run: &mut Run, random: &mut Random) {
         };
         let for_ms = fault.for_ms();
         run.schedule.plan_fault(at_ms, fault);
-        spread_rumour(run, about, at_ms, for_ms);
+        run.schedule.plan_rumour(about, at_ms, for_ms);
         at_ms += for_ms + 500 + random.below(4_000);
-    }
-}
-
-/// Makes all other nodes believe for a while that a node is dead.
-fn spread_rumour(run: &mut Run, about: u32, at_ms: u64, for_ms: u64) {
-    for node in (0..narrow(run.schedule.machines.len() as u64)).filter(|node| *node != about) {
-        run.schedule.plan_fault(at_ms, Fault::Rumour { node, about, alive: false });
-        run.schedule.plan_fault(at_ms + for_ms, Fault::Rumour { node, about, alive: true });
     }
 }
 
@@ -145,7 +137,7 @@ fn duel_for_counter(run: &mut Run, random: &mut Random) {
     while at_ms + HASTY_MS < run.length_ms {
         let for_ms = HASTY_MS + 20;
         for node in 0..count {
-            spread_rumour(run, node, at_ms, for_ms);
+            run.schedule.plan_rumour(node, at_ms, for_ms);
             for two in 0..node {
                 run.schedule.plan_fault(at_ms, Fault::Clog { one: node, two, for_ms });
             }
