@@ -51,6 +51,7 @@ use self::exchange::{Exchange, Requester};
 use self::job::Failure;
 pub(super) use self::pending_request::large_row_ms;
 pub(crate) use self::rate_limit::TokenBucket;
+pub(crate) use self::schedule::Wanted;
 use crate::config::CoreConfig;
 use crate::event::{Effect, StorageAnswer, Tag};
 use crate::operation::Routing;
@@ -139,22 +140,6 @@ struct Peer {
     last: Option<LastExchange>,
     /// What an operator, or another part of the node, has asked to compare as soon as possible.
     wanted: Option<Wanted>,
-}
-
-/// Which virtual nodes an exchange compares. The default is all of them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Wanted {
-    /// Only tables with this placement.
-    pub(crate) placement: Option<Placement>,
-    /// Only this virtual node.
-    pub(crate) vnode: Option<VnodeIndex>,
-}
-
-impl Wanted {
-    /// What covers this request and another one. For two different requests that is everything.
-    fn and(self, other: Option<Self>) -> Self {
-        if other.is_none_or(|it| it == self) { self } else { Self::default() }
-    }
 }
 
 /// How the last exchange with a peer ended.
@@ -420,18 +405,7 @@ impl AntiEntropy {
         counters.repair_bytes_in += transferred.bytes_in;
         counters.repair_bytes_out += transferred.bytes_out;
         let asked = exchange.wanted();
-        if asked.is_none_or(|it| it == Wanted::default()) {
-            peer.regular_at = peer.next_at;
-        } else if failure.is_none() {
-            peer.next_at = peer.next_at.min(peer.regular_at);
-        }
-        if failure.is_some() {
-            // What was asked for is not done yet.
-            peer.wanted = asked.map(|it| it.and(peer.wanted)).or(peer.wanted);
-        } else if peer.wanted.is_some() {
-            // Somebody has asked for another exchange while this one was running.
-            peer.next_at = now;
-        }
+        peer.on_ended(asked, failure.is_some(), now);
         peer.exchange = None;
         self.requests.retain(|_, (peer, _)| *peer != id);
         let failure = failure.map(|failure| failure.to_string());

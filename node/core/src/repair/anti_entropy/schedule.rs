@@ -1,10 +1,26 @@
 //! When this node compares itself with each peer: regularly, and less often if the peer is in another datacenter.
 
-use quoit_ring::NodeId;
+use quoit_ring::{NodeId, Placement, VnodeIndex};
 
-use super::{AntiEntropy, EXCHANGES_MAX, FIRST_MS, Peer, Wanted};
+use super::{AntiEntropy, EXCHANGES_MAX, FIRST_MS, Peer};
 use crate::time::Instant;
 use crate::turn::Turn;
+
+/// Which virtual nodes an exchange compares. The default is all of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Wanted {
+    /// Only tables with this placement.
+    pub(crate) placement: Option<Placement>,
+    /// Only this virtual node.
+    pub(crate) vnode: Option<VnodeIndex>,
+}
+
+impl Wanted {
+    /// Combines two requests. If they differ, everything is compared.
+    pub(super) fn and(self, other: Option<Self>) -> Self {
+        if other.is_none_or(|it| it == self) { self } else { Self::default() }
+    }
+}
 
 impl Peer {
     /// Lets the next regular exchange begin at this instant at the latest.
@@ -13,11 +29,28 @@ impl Peer {
         self.regular_at = self.regular_at.min(latest);
     }
 
-    /// What an exchange that begins now is asked to compare. That is everything if a regular exchange is due: otherwise
-    /// frequent requests for one virtual node would keep the others from being repaired.
+    /// Takes the waiting request for the exchange that begins now. If a regular exchange is due too, the request is widened
+    /// to all virtual nodes. Otherwise frequent requests for one virtual node would keep the others from being repaired.
     pub(super) fn take_wanted(&mut self, interval_ms: u64, now: Instant) -> Option<Wanted> {
         let is_regular = interval_ms > 0 && self.regular_at <= now;
         self.wanted.take().map(|wanted| if is_regular { Wanted::default() } else { wanted })
+    }
+
+    /// Plans what follows an exchange that has ended. `asked` is the request that it has served. Call this after `next_at`
+    /// was set to the end of the usual pause.
+    pub(super) fn on_ended(&mut self, asked: Option<Wanted>, has_failed: bool, now: Instant) {
+        if asked.is_none_or(|it| it == Wanted::default()) {
+            self.regular_at = self.next_at;
+        } else if !has_failed {
+            self.next_at = self.next_at.min(self.regular_at);
+        }
+        if has_failed {
+            // What was asked for is not done yet.
+            self.wanted = asked.map(|it| it.and(self.wanted)).or(self.wanted);
+        } else if self.wanted.is_some() {
+            // Somebody has asked for another exchange while this one was running.
+            self.next_at = now;
+        }
     }
 }
 
