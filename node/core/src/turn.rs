@@ -118,8 +118,6 @@ pub(crate) struct Shared {
     /// Whether this node holds data of virtual nodes in which it has no seat any more, and the present owners may lack
     /// some of it (see [`crate::membership`]).
     pub(crate) has_leftovers: bool,
-    /// Whether this node waited for the answer to a forwarded request when it last looked at its moves.
-    pub(crate) is_forwarding: bool,
     /// Virtual nodes without a seat in which this node has found keys that the present owners may lack.
     pub(crate) unsent: BTreeSet<VnodeIndex>,
     /// Virtual nodes whose keys the scrub deletes: this node has handed them over, and its store distrusts them.
@@ -136,7 +134,12 @@ pub(crate) struct Shared {
 impl Shared {
     /// Whether a node is up and takes part in exchanges. A member that was declared dead may run again, but refuses them.
     pub(crate) fn is_alive(&self, node: NodeId) -> bool {
-        self.liveness.is_up(node) && !self.consensus.current().is_some_and(|it| it.is_dead(node))
+        self.liveness.is_up(node) && !self.is_dead(node)
+    }
+
+    /// Whether the record in force declares a member dead.
+    fn is_dead(&self, node: NodeId) -> bool {
+        self.consensus.current().is_some_and(|record| record.is_dead(node))
     }
 
     pub(crate) fn new(
@@ -187,7 +190,6 @@ impl Shared {
             fastest_ahead_ms: i64::MIN,
             storage_problem: None,
             has_leftovers: false,
-            is_forwarding: false,
             unsent: BTreeSet::new(),
             to_delete: BTreeSet::new(),
             has_missed_changes: false,
@@ -288,8 +290,8 @@ impl Turn<'_> {
     /// Whether the node is this one or connected to it.
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
         // A member that was declared dead may be connected, but no move copies what it acknowledges.
-        let is_dead = || self.shared.consensus.current().is_some_and(|it| it.is_dead(node));
-        node == self.own() || (self.shared.liveness.is_connected(node) && !is_dead())
+        node == self.own()
+            || (self.shared.liveness.is_connected(node) && !self.shared.is_dead(node))
     }
 
     /// Draws a new dot for a write in a virtual node. `stands_in_for` is the primary in whose place this node

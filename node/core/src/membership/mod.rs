@@ -84,8 +84,14 @@ impl Membership {
     }
 
     /// Continues all moves. Returns the changes of the cluster record that this node wants now, which replace the
-    /// earlier ones. `recovery` knows the virtual nodes that the store distrusts.
-    pub(crate) fn advance(&mut self, recovery: &mut Recovery, turn: &mut Turn<'_>) -> Vec<Change> {
+    /// earlier ones. `recovery` knows the virtual nodes that the store distrusts. `is_forwarding` tells whether this
+    /// node waits for the answer to a forwarded request.
+    pub(crate) fn advance(
+        &mut self,
+        recovery: &mut Recovery,
+        is_forwarding: impl Fn() -> bool,
+        turn: &mut Turn<'_>,
+    ) -> Vec<Change> {
         let now = turn.instant();
         self.looked_at = now;
         self.transfers.follow_record(turn);
@@ -108,7 +114,7 @@ impl Membership {
         }
         self.distrust(to_distrust, turn);
         // After `leftovers`, because a member must not depart while it has any.
-        let upkeep = self.upkeep.advance(turn).into_iter();
+        let upkeep = self.upkeep.advance(is_forwarding, turn).into_iter();
         changes.extend(upkeep.filter_map(|change| self.pings.spare_heard(change, turn)));
         let due = [
             self.learner.next_deadline(now),

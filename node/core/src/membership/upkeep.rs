@@ -44,7 +44,11 @@ struct View<'a, F> {
 
 impl Upkeep {
     /// The changes that are due.
-    pub(super) fn advance(&mut self, turn: &Turn<'_>) -> Vec<Change> {
+    pub(super) fn advance(
+        &mut self,
+        is_forwarding: impl Fn() -> bool,
+        turn: &Turn<'_>,
+    ) -> Vec<Change> {
         let shared = &*turn.shared;
         let Some(record) = shared.consensus.current() else { return Vec::new() };
         let Some(layout) = &record.layout else { return Vec::new() };
@@ -60,7 +64,7 @@ impl Upkeep {
         let since = self.seatless_since.unwrap_or(turn.instant());
         self.seatless_since = is_seatless.then_some(since);
         let is_late = turn.instant().ms_since(since) >= TAKE_OVER_MS;
-        let is_clear = is_clear && (!shared.is_forwarding || is_late);
+        let is_clear = is_clear && is_seatless && (is_late || !is_forwarding());
         let mut changes = self.changes(&view, is_clear, turn.instant());
         let is_upgraded = |node| node == own || shared.liveness.speaks(node, FEW_MEMBERS_SINCE);
         view.keep_members_for_older_nodes(&mut changes, is_upgraded);

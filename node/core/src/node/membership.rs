@@ -34,9 +34,9 @@ impl NodeCore {
         if !self.shared.continuity.is_confirmed() {
             return;
         }
-        self.shared.is_forwarding = self.operations.is_forwarding();
+        let is_forwarding = || self.operations.is_forwarding();
         let mut turn = Self::turn(&mut self.shared, now, effects);
-        let changes = self.membership.advance(&mut self.recovery, &mut turn);
+        let changes = self.membership.advance(&mut self.recovery, is_forwarding, &mut turn);
         self.scrub.on_moves(&turn);
         let mut events = Vec::new();
         let consensus = &mut self.shared.consensus;

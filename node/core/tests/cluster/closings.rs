@@ -4,8 +4,9 @@ use quoit_core::CoreConfig;
 use quoit_protocol::ClientResponse;
 use quoit_protocol::members::{AskMembers, ChangeMembers, Members, MembersChange};
 use quoit_ring::layout::{Staged, plan, recover};
-use quoit_ring::{ConflictPolicy, Level, NodeId, TableId, TableOptions};
+use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
 
+use crate::removals::single;
 use crate::world::{Put, WEST_AND_EAST, World, named, node, options, put, values};
 
 pub fn often(config: &mut CoreConfig) {
@@ -159,16 +160,13 @@ fn a_datacenter_leaves_and_the_others_have_all_writes() {
     }
 }
 
-/// Writes through all nodes without a pause, until the moves have ended. Every write must succeed, unless it is refused
-/// because its sender's record is outdated.
+/// Writes through all nodes without a pause, until the moves have ended. No write may end as unknown.
 fn write_until_moves_end(world: &mut World, table: TableId) {
     let (mut requests, mut names) = (Vec::new(), (0..).map(named));
     while is_changing(world, 1) {
         for id in world.ids() {
-            if world.is_running(id) && world.core(id).record().is_some() {
-                let name = names.next().expect("there are enough");
-                requests.push(world.send_put(id, table, at_level(name, Level::Quorum)));
-            }
+            let name = names.next().expect("there are enough");
+            requests.push(world.send_put(id, table, at_level(name, Level::Quorum)));
         }
         world.run_ms(5);
     }
@@ -200,8 +198,7 @@ fn no_write_ends_as_unknown_because_its_coordinator_loses_its_seat() {
 fn a_member_departs_only_after_it_has_answered_the_writes_that_it_forwards() {
     let mut world = World::sized(1, 4, 8, often);
     world.form();
-    let table =
-        world.table("t", TableOptions { replication: 1, ..options(ConflictPolicy::Latest) });
+    let table = world.table("t", single());
     begin(&mut world, 1, vec![Staged::Leave(node(4))]);
     world.run_until("n4 has no seat", |world| world.record(node(4)).owned_vnodes(node(4)) == 0);
     let mut names = (0..).map(named);

@@ -37,7 +37,7 @@ fn restart(world: &mut World, id: u64) {
     world.run_ms(3_000);
 }
 
-fn single() -> TableOptions {
+pub fn single() -> TableOptions {
     TableOptions { replication: 1, ..options(ConflictPolicy::Latest) }
 }
 

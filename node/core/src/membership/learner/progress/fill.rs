@@ -71,7 +71,8 @@ impl Progress {
         (!self.is_filling(), self.passes / PASSES_IN_A_ROW)
     }
 
-    /// The next transfer of the fill; `None` if there is nobody to copy from now, or if the pass has just ended.
+    /// Chooses which placement to copy next, and from which owner. Returns `None` if no suitable owner is up, or if no
+    /// placement is left to copy.
     pub(in super::super) fn next_fill(
         &mut self,
         record: &ClusterRecord,
@@ -127,9 +128,8 @@ impl Progress {
         if let Some(source) = self.living_source(record).filter(|_| self.last.is_some()) {
             return Some(source).filter(|source| living.contains(source));
         }
-        let near = record.datacenter(turn.own()).filter(|_| record.is_separate());
         let load = |node: &NodeId| {
-            let is_far = near.is_some() && record.datacenter(*node) != near;
+            let is_far = turn.shared.is_far(*node);
             let penalty = liveness.penalty(*node, turn.instant());
             (self.failed == Some(*node), is_far, transfers.count_with(*node), penalty)
         };
