@@ -25,8 +25,13 @@ use crate::turn::{ClientRequestId, Shared, Turn};
 pub(crate) const OWN: NodeId = NodeId(4);
 
 /// A transfer that has copied everything.
-pub(crate) const WHOLE: JobResult =
-    JobResult { is_gathered: true, is_trusted: true, is_scattered: false, catches_up_to: None };
+pub(crate) const WHOLE: JobResult = JobResult {
+    is_gathered: true,
+    lacks_only_damaged: false,
+    is_trusted: true,
+    is_scattered: false,
+    catches_up_to: None,
+};
 
 /// The state that the parts of [`Membership`](super::Membership) work with.
 pub(crate) struct Bench {

@@ -80,7 +80,7 @@ impl Wait {
             Self::Keys(node) => format!(
                 "for keys that this node and {node} cannot make equal, because they are damaged or need a majority of \
                  their replicas: start the replicas that are down, and see `quoit scrub status`; if replicas were \
-                 removed, run {} to go on with what is left of damaged keys",
+                 removed or a table has only one, run {} to go on with what is left of damaged keys",
                 accept(own)
             ),
             Self::Transfers(node, reason) => format!(

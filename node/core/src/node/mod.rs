@@ -294,7 +294,7 @@ impl NodeCore {
             let (record, own) = (self.shared.consensus.current(), self.shared.config.node);
             let distrust = self.recovery.distrust(merged.vnode);
             self.recovery.on_merged(&merged);
-            if merged.is_trusted {
+            if merged.is_trusted && !merged.lacks_damaged {
                 self.settling.on_merged(merged, distrust, record, own, now.instant);
                 self.anti_entropy.note_compared(merged);
             }

@@ -88,6 +88,28 @@ fn a_cluster_recovers_by_itself_after_a_power_failure() {
 }
 
 #[test]
+fn a_damaged_key_at_another_replica_does_not_keep_a_replica_from_counting_again() {
+    for powerless in [&[1][..], &[1, 3]] {
+        let (mut world, table, _) = world(1);
+        world.put(node(1), table, put("a", "old")).expect("all are up");
+        world.isolate(node(1));
+        world.isolate(node(3));
+        // Exchanges meet the damage only if the replicas differ there.
+        let one = Put { level: Some(Level::One), ..put("a", "lost") };
+        world.put(node(2), table, one).expect("one is enough");
+        world.damage(node(2), table, "a");
+        powerless.iter().for_each(|id| world.crash(node(*id), true));
+        world.recover_all();
+        world.run_ms(40_000);
+        for id in powerless {
+            assert_eq!(world.distrusted(node(*id)), 0, "n{id} of {powerless:?}");
+        }
+        world.put(node(1), table, put("a", "new")).expect("all are up");
+        assert_eq!(world.read(node(2), table, "a"), ["new"]);
+    }
+}
+
+#[test]
 fn a_killed_process_loses_no_write() {
     let (mut world, table, _) = world(1);
     world.put(node(1), table, put("a", "v")).expect("all are up");

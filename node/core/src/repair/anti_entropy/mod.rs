@@ -105,6 +105,8 @@ pub(crate) struct Merged {
     pub(crate) is_scattered: bool,
     /// The greatest floor that the peer has reported during the comparison, if it was higher than this replica's.
     pub(crate) catches_up_to: Option<HybridTime>,
+    /// Whether keys are left out that are damaged at the peer. Such a merge counts only after a power failure.
+    pub(crate) lacks_damaged: bool,
 }
 
 /// The exchanges of this node.

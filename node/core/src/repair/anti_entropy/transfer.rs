@@ -354,6 +354,7 @@ impl Transfers {
         let is_former = role == Role::FormerOwner;
         let result = JobResult {
             is_gathered: true,
+            lacks_only_damaged: false,
             is_trusted: compared.distrusted.is_empty(),
             is_scattered: role != Role::Learner,
             // The peer answers with the higher of the two floors. If that is not this node's, it is the peer's.
@@ -441,7 +442,8 @@ impl Transfers {
             turn.refuse_malformed(id.peer, what);
         }
         let Transfer { purpose, configuration, since, began, job, .. } = transfer;
-        if let Ok(JobResult { is_gathered: true, is_trusted, is_scattered, catches_up_to }) = result
+        if let Ok(JobResult { is_gathered: true, is_trusted, is_scattered, catches_up_to, .. }) =
+            result
             && purpose.is_copy()
         {
             let TransferId { vnode, placement, peer } = id;
@@ -454,6 +456,7 @@ impl Transfers {
                 began,
                 is_scattered,
                 catches_up_to,
+                lacks_damaged: false,
             });
         }
         let transferred = job.map(|job| job.transferred).unwrap_or_default();
@@ -489,19 +492,21 @@ impl Transfer {
     }
 
     /// Whether the transfer counts although keys are damaged at an owner. A rebuild needs all other owners, so it is
-    /// impossible while one is dead, and the plan would never end. An operator must have accepted the loss, and the data of
-    /// all living owners must be merged: that holds for removals of datacenters, and for moves without a living source.
+    /// impossible if there are none or one is dead, and the plan would never end. An operator must have accepted the loss,
+    /// and the data of all living owners must be merged: that holds if the peer is the only one, for removals of
+    /// datacenters, and for moves without a living source.
     fn is_damage_accepted(&self, id: TransferId, turn: &Turn<'_>) -> bool {
         let Some(record) = turn.shared.consensus.current() else { return false };
+        let is_single = record.replica_count(id.vnode, id.placement) == 1;
         let merges_all = || match self.purpose {
             Purpose::Close => true,
             Purpose::GiveUp => false,
+            Purpose::Fill | Purpose::Complete if is_single => true,
             Purpose::Fill | Purpose::Complete => record.moves_to(turn.own()).any(|it| {
                 it.vnode == id.vnode && it.source.is_none_or(|source| record.is_dead(source))
             }),
         };
-        // A rebuild needs the other replicas. There may be none, or some may be dead.
-        let is_final = record.replica_count(id.vnode, id.placement) == 1
+        let is_final = is_single
             || record.primaries(id.vnode, id.placement).any(|owner| record.is_dead(owner));
         turn.shared.continuity.accepted_losses().has(record, id.vnode) && is_final && merges_all()
     }

@@ -33,6 +33,8 @@
 //!   operator has accepted this risk. The replica counts once it has merged all others that can be reached, even if
 //!   these distrust their own data. Together they must be a majority. So the cluster recovers by itself after all
 //!   replicas have lost power. `register` tables are always synced, so a placement without other tables needs no merges.
+//!   A key that is damaged at another replica can be rebuilt only once this one counts. So after a while, the merge of
+//!   all other keys is enough.
 //! - **If the others have lost the data as well**, an operator has to accept the loss ([`Recovery::accept_loss`]).
 //! - **While members change** (see `membership`), four rules are added:
 //!   - Only owners are refilled. The store also distrusts what a learner or a former owner holds, and must not trust it
@@ -63,7 +65,8 @@ use crate::time::Instant;
 
 /// Maximum number of virtual nodes that the store is asked to trust at a time.
 const TRUST_MAX: usize = 256;
-/// How long a replica waits after a power failure for another replica that cannot be reached, in milliseconds.
+/// How long a replica waits after a power failure for another replica that cannot be reached or has damaged keys, in
+/// milliseconds.
 const UNREACHABLE_MS: u64 = 10_000;
 
 /// The virtual nodes that are distrusted, and the replicas that were merged there.
@@ -79,6 +82,8 @@ pub(crate) struct Recovery {
     merged: BTreeMap<VnodeIndex, BTreeSet<(Placement, NodeId)>>,
     /// The merges from replicas that distrust their own data, as far as they do not count like the others.
     merged_distrusted: BTreeMap<VnodeIndex, BTreeSet<(Placement, NodeId)>>,
+    /// The merges that have left out damaged keys.
+    merged_damaged: BTreeMap<VnodeIndex, BTreeSet<(Placement, NodeId)>>,
     /// The virtual nodes in which this node has got a seat since its start and its last loss. Each has the lowest id of
     /// the tables that the node cannot have served before.
     seated: BTreeMap<VnodeIndex, TableId>,
@@ -170,6 +175,7 @@ impl Recovery {
             self.distrusted.insert(*vnode, Distrust::All);
             self.merged.remove(vnode);
             self.merged_distrusted.remove(vnode);
+            self.merged_damaged.remove(vnode);
             self.accepted.remove(vnode);
             // The store was asked to trust the virtual node before it was asked to distrust it.
             self.trusting.remove(vnode);
@@ -196,6 +202,7 @@ impl Recovery {
         };
         self.merged.retain(|vnode, _| is_same(vnode));
         self.merged_distrusted.retain(|vnode, _| is_same(vnode));
+        self.merged_damaged.retain(|vnode, _| is_same(vnode));
         self.seats = Some(seats);
     }
 
@@ -247,6 +254,7 @@ impl Recovery {
         let is_after_loss = self.since.is_some_and(|since| began > since);
         if is_after_loss && catches_up_to.is_none() && self.distrusted.contains_key(&vnode) {
             let merges = match is_trusted || self.power_failed.is_some() {
+                _ if merged.lacks_damaged => &mut self.merged_damaged,
                 true => &mut self.merged,
                 false => &mut self.merged_distrusted,
             };
@@ -355,8 +363,11 @@ impl Recovery {
             let seen = self.last_up.get(&peer).copied().unwrap_or(started);
             now.ms_since(seen) < UNREACHABLE_MS
         };
-        let (merged, left): (Vec<_>, Vec<_>) =
-            replica.others().partition(|peer| replica.is_in(&self.merged, *peer));
+        let is_late = now.ms_since(started) >= UNREACHABLE_MS;
+        let (merged, left): (Vec<_>, Vec<_>) = replica.others().partition(|peer| {
+            replica.is_in(&self.merged, *peer)
+                || (is_late && replica.is_in(&self.merged_damaged, *peer))
+        });
         let count = replica.record.replica_count(replica.vnode, replica.placement);
         merged.len() >= count / 2 && !left.into_iter().any(is_awaited)
     }
@@ -369,6 +380,7 @@ impl Recovery {
             self.distrusted.remove(&vnode);
             self.merged.remove(&vnode);
             self.merged_distrusted.remove(&vnode);
+            self.merged_damaged.remove(&vnode);
             self.accepted.remove(&vnode);
         } else {
             self.distrusted.insert(vnode, Distrust::Of(left));

@@ -49,6 +49,7 @@ fn merged(vnode: VnodeIndex, replication: u8, peer: u64, began: u64) -> Merged {
         began: Instant(began),
         is_scattered: false,
         catches_up_to: None,
+        lacks_damaged: false,
     }
 }
 

@@ -459,6 +459,7 @@ mod tests {
                 peer: NodeId(peer),
                 is_trusted: true,
                 is_scattered: true,
+                lacks_damaged: false,
                 began: Instant(0),
                 since: HybridTime::ZERO,
                 catches_up_to: Some(floor),

@@ -306,7 +306,7 @@ impl Exchange {
         }
     }
 
-    /// Reports that everything that the peer held of a virtual node is durable here, if that is the case.
+    /// Reports that everything that the peer could read of a virtual node is durable here, if that is the case.
     fn report_merged(
         &self,
         vnode: VnodeIndex,
@@ -314,8 +314,9 @@ impl Exchange {
         context: &mut ExchangeContext<'_>,
     ) {
         let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
-        let JobResult { is_gathered, is_trusted, is_scattered, catches_up_to } = result;
-        if !is_gathered {
+        let JobResult { is_gathered, lacks_only_damaged, is_trusted, is_scattered, catches_up_to } =
+            result;
+        if !is_gathered && !lacks_only_damaged {
             return;
         }
         let (peer, since, began) = (self.peer, self.since, self.began);
@@ -328,6 +329,7 @@ impl Exchange {
             began,
             is_scattered,
             catches_up_to,
+            lacks_damaged: lacks_only_damaged,
         });
     }
 

@@ -60,6 +60,8 @@ pub(super) struct Job {
     authority: Option<HybridTime>,
     /// Whether the part of a range that is being compared has keys that are incomplete here.
     has_incomplete: bool,
+    /// Whether the peer could not send keys because they are damaged.
+    has_met_damage: bool,
     /// Whether an operator has accepted that nobody can rebuild damaged keys. What is left of them is merged all the same.
     pub(super) is_damage_accepted: bool,
     /// Keys that need a rebuild at one of the two replicas, and whether that is the peer. They are incomplete there, or
@@ -117,6 +119,8 @@ enum State {
 pub(crate) struct JobResult {
     /// This replica holds everything that the peer holds.
     pub(crate) is_gathered: bool,
+    /// This replica holds everything but keys that are damaged at the peer. `is_gathered` is false then.
+    pub(crate) lacks_only_damaged: bool,
     /// The peer trusts its virtual node: it has lost nothing there.
     pub(crate) is_trusted: bool,
     /// This replica trusts its virtual node, and the peer holds everything that this replica holds. A former owner
@@ -201,6 +205,7 @@ impl Job {
             result,
             authority: None,
             has_incomplete: false,
+            has_met_damage: false,
             is_damage_accepted: false,
             unknown: Vec::new(),
             is_blocked: false,

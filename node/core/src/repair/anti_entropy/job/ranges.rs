@@ -13,7 +13,7 @@ use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{MutationOutcome, Range, Row, Survey};
 
-use super::{Failure, Job, JobContext, Role, State, Step, bytes_of_row};
+use super::{Failure, Job, JobContext, JobResult, Role, State, Step, bytes_of_row};
 use crate::event::StorageRequest;
 use crate::message_parts::SET_BYTES_MAX;
 use crate::peer::{Push, RangeDifferences, Reconcile};
@@ -44,7 +44,9 @@ impl Job {
     /// Reads the digests of the next part of the ranges. After the last one the job is done.
     pub(super) fn survey(&mut self) -> Step {
         let Some((from, to)) = self.ranges.front().cloned() else {
-            return Step::Done(self.result);
+            let is_gathered = self.result.is_gathered && !self.has_met_damage;
+            let lacks_only_damaged = self.result.is_gathered && self.has_met_damage;
+            return Step::Done(JobResult { is_gathered, lacks_only_damaged, ..self.result });
         };
         self.state = State::Surveying;
         let (vnode, placement, floor) = (self.vnode, self.placement, self.floor);
@@ -114,7 +116,7 @@ impl Job {
         // A learner copies such keys after the job, because rebuilds do not reach it.
         let is_whole = (differences.unknown.is_empty() || self.role == Role::Learner)
             && !differences.hides_keys;
-        self.result.is_gathered &= is_whole || self.is_damage_accepted;
+        self.has_met_damage |= !is_whole && !self.is_damage_accepted;
         let unknown: BTreeSet<Bytes> = differences.unknown.into_iter().collect();
         let unknown_keys = unknown.iter().filter_map(|key| StoredKey::from_bytes(key.clone()).ok());
         self.unknown.extend(unknown_keys.map(|key| (true, key)));
@@ -322,11 +324,15 @@ mod tests {
 
     use super::*;
     use crate::peer::RepairHead;
-    use crate::repair::anti_entropy::job::JobResult;
     use crate::repair::anti_entropy::serve::tests::record;
 
-    const WHOLE: JobResult =
-        JobResult { is_gathered: true, is_trusted: true, is_scattered: true, catches_up_to: None };
+    const WHOLE: JobResult = JobResult {
+        is_gathered: true,
+        lacks_only_damaged: false,
+        is_trusted: true,
+        is_scattered: true,
+        catches_up_to: None,
+    };
 
     fn context(record: &ClusterRecord) -> JobContext<'_> {
         let head = RepairHead {

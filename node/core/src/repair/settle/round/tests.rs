@@ -56,6 +56,7 @@ fn exchange(round: &mut Round, record: &ClusterRecord, replication: u8, began: u
             began: Instant(began),
             is_scattered: true,
             catches_up_to: None,
+            lacks_damaged: false,
         };
         round.on_merged(&merged, Instant(began + 1));
     }
