@@ -96,7 +96,11 @@ pub(super) fn check_push(
         return Ok(());
     }
     if push.authority.is_some() {
-        return Err(NotServed::Malformed("deletions in a virtual node that it does not own"));
+        // A seat that no table uses any more goes without a new configuration number.
+        return Err(match push.head.epoch == record.epoch {
+            true => NotServed::Malformed("deletions in a virtual node that it does not own"),
+            false => NotServed::OtherRecord,
+        });
     }
     match distrust.is_some_and(|it| it.concerns(placement)) {
         true => Err(NotServed::Recovering),
@@ -179,6 +183,16 @@ mod tests {
             let unknown = admit(OWN, nodes(5, VnodeIndex(1)));
             assert!(matches!(unknown, Err(NotServed::Malformed(_))));
         }
+    }
+
+    #[test]
+    fn deletions_from_a_peer_without_a_seat_are_its_fault_only_under_the_same_record() {
+        let mut record = record(false);
+        let authority = Some(HybridTime(1));
+        let push = Push { head: head(5), vnode: VNODE, authority, rows: Vec::new() };
+        assert!(matches!(check_push(&record, LEARNER, &push, None), Err(NotServed::OtherRecord)));
+        record.epoch = push.head.epoch;
+        assert!(matches!(check_push(&record, LEARNER, &push, None), Err(NotServed::Malformed(_))));
     }
 
     #[test]
