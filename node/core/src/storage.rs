@@ -3,6 +3,7 @@
 
 mod execution;
 
+use std::collections::BTreeSet;
 use std::ops::Range as Span;
 
 use bytes::Bytes;
@@ -119,6 +120,12 @@ pub enum StorageRequest {
     Distrust {
         /// The virtual nodes.
         vnodes: Vec<VnodeIndex>,
+    },
+    /// Forget the promises for keys of `register` tables in virtual nodes that this node is to learn. Answered by
+    /// [`StorageAnswer::Saved`].
+    ForgetPromises {
+        /// The virtual nodes.
+        vnodes: BTreeSet<VnodeIndex>,
     },
     /// Delete keys and out-of-line values of virtual nodes that this node has handed over. Answered by
     /// [`StorageAnswer::Saved`], which is an error if the store trusts one of these virtual nodes.
@@ -413,6 +420,7 @@ impl StorageRequest {
             | Self::ExtendLease { .. }
             | Self::BeginEra
             | Self::Distrust { .. }
+            | Self::ForgetPromises { .. }
             | Self::Forget { .. }
             | Self::Trust { .. }
             | Self::NoteLoss

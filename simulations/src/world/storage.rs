@@ -43,8 +43,10 @@ enum Subject {
     Mutation(bytes::Bytes),
     /// A promise of a replica that counts.
     Promise(StoredKey, Dot),
-    /// The store distrusts some or all of its data.
+    /// The store distrusts some or all of its data, or is released from promises.
     Distrust,
+    /// A document, which has a file of its own. A failed sync of the log does not concern it.
+    Document,
     Other,
 }
 
@@ -59,7 +61,10 @@ impl Subject {
             StorageRequest::Promise { key, ballot, learns: false, .. } => {
                 Self::Promise(key.clone(), *ballot)
             }
-            StorageRequest::BeginEra | StorageRequest::Distrust { .. } => Self::Distrust,
+            StorageRequest::BeginEra
+            | StorageRequest::Distrust { .. }
+            | StorageRequest::ForgetPromises { .. } => Self::Distrust,
+            StorageRequest::Save { .. } => Self::Document,
             _ => Self::Other,
         }
     }
@@ -337,12 +342,13 @@ impl World {
                         self.machines[node].durable.insert(key, set.clone());
                     }
                 }
+                StorageAnswer::Saved(_) if matches!(subject, Subject::Document) => {}
                 StorageAnswer::Saved(Ok(())) | StorageAnswer::AppliedMany(_) => {
                     self.checks.fsyncs.on_acknowledged(node, was_poisoned);
                     match tag {
                         Tag::Settling(_) => self.check_floors(node),
                         Tag::Core(CoreTask::Trust { vnode }) => {
-                            self.machines[node].untrusted.remove(&vnode);
+                            self.on_trusted(node, vnode);
                             self.note_trust_after_power_failure(node);
                             self.check_trusted(node, vnode);
                             self.on_vnode_trusted(node, vnode);

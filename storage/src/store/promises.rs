@@ -171,6 +171,13 @@ impl Promises {
         }
     }
 
+    /// Forgets the promises for some keys.
+    pub(super) fn forget(&mut self, is_meant: impl Fn(&StoredKey) -> bool) {
+        let keys: Vec<StoredKey> =
+            self.by_key.keys().filter(|key| is_meant(key)).cloned().collect();
+        keys.iter().for_each(|key| self.remove(key));
+    }
+
     fn of_key(&self, key: &StoredKey, actor: Actor) -> Option<Dot> {
         self.by_key.get(key).map(|promise| promise.lowest_of(actor))
     }

@@ -11,8 +11,10 @@
 //! Exchanges between replicas merge states as well. A merge never stores a state that a promise forbids
 //! ([`MutationOutcome::Blocked`]).
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use quoit_ring::{HybridTime, Placement};
+use quoit_ring::{HybridTime, Placement, VnodeIndex};
 
 use super::held::Held;
 use super::mutation::UNREADABLE;
@@ -120,6 +122,13 @@ impl Writer {
             Ok(encoded) => MutationOutcome::Merged(encoded),
             Err(outcome) => outcome,
         }
+    }
+
+    /// Forgets the promises for the keys of virtual nodes in which this node is no replica. They would keep it from
+    /// copying older states as a learner, which needs no earlier promises: a new node has none either.
+    pub fn forget_promises(&mut self, vnodes: &BTreeSet<VnodeIndex>) {
+        let count = self.options.vnodes;
+        self.promises.forget(|key| vnodes.contains(&count.vnode_of(key.token())));
     }
 
     /// Returns the encoded state, or the outcome if the state does not count as accepted.

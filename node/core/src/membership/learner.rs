@@ -99,14 +99,23 @@ impl Learner {
     fn follow(&mut self, record: &ClusterRecord, turn: &mut Turn<'_>) {
         let (own, now) = (turn.own(), turn.instant());
         let mut before = std::mem::take(&mut self.moves);
+        let mut begun = BTreeSet::new();
         for it in record.moves_to(own) {
+            let is_new = !before.contains_key(&it.vnode);
             let mut progress = before.remove(&it.vnode).unwrap_or_else(|| Progress::new(it, now));
-            if progress.follow(it, now) {
-                turn.shared.counters.abandoned_moves += 1;
+            let is_abandoned = progress.follow(it, now);
+            turn.shared.counters.abandoned_moves += u64::from(is_abandoned);
+            if (is_new || is_abandoned) && !it.is_joint {
+                begun.insert(it.vnode);
             }
             progress.is_loss_accepted =
                 turn.shared.continuity.accepted_losses().has(record, it.vnode);
             self.moves.insert(it.vnode, progress);
+        }
+        // Only a round ends a promise, and none succeeds while too many owners are dead.
+        if !begun.is_empty() && record.has_registers() {
+            let request = StorageRequest::ForgetPromises { vnodes: begun };
+            turn.ask_storage_for_core(CoreTask::FireAndForget, request);
         }
     }
 

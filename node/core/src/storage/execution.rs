@@ -102,6 +102,7 @@ impl StorageRequest {
             | Self::ExtendLease { .. }
             | Self::BeginEra
             | Self::Distrust { .. }
+            | Self::ForgetPromises { .. }
             | Self::Forget { .. }
             | Self::Trust { .. }
             | Self::NoteLoss
@@ -198,6 +199,10 @@ impl StorageRequest {
             }
             Self::Distrust { vnodes } => {
                 writer.distrust(&vnodes);
+                (None, StorageAnswer::Saved(Ok(())))
+            }
+            Self::ForgetPromises { vnodes } => {
+                writer.forget_promises(&vnodes);
                 (None, StorageAnswer::Saved(Ok(())))
             }
             Self::Forget { keys } => {
