@@ -126,6 +126,11 @@ impl ClusterRecord {
         usize::from(it.rank) < self.replicas_in(datacenter, placement)
     }
 
+    /// Whether a virtual node has unfinished moves of any kind.
+    pub fn has_moves_in(&self, vnode: VnodeIndex) -> bool {
+        self.layout.as_ref().is_some_and(|layout| !layout.moves_of(vnode).is_empty())
+    }
+
     /// Whether a node is the learner of an unfinished move of a virtual node.
     pub fn is_moving_to(&self, node: NodeId, vnode: VnodeIndex) -> bool {
         let Some(layout) = &self.layout else { return false };

@@ -85,11 +85,13 @@ impl Turn<'_> {
         replicas: &[NodeId],
     ) -> Result<Quorum, Failure> {
         let near = self.near();
-        let quorum = self.record()?.quorum(level, routing.placement, replicas, near);
-        quorum.map_err(|error| {
+        let record = self.record()?;
+        record.quorum(level, routing.placement, replicas, near).map_err(|error| {
+            let is_leaving = record.layout.as_ref().is_some_and(|it| it.is_leaving(self.own()));
+            let when = if is_leaving { "any more" } else { "yet" };
             let message = match error {
                 QuorumError::NoReplicas => format!(
-                    "the key has no replica in datacenter {near} yet: use another level than {level}, or \
+                    "the key has no replica in datacenter {near} {when}: use another level than {level}, or \
                      another datacenter"
                 ),
                 QuorumError::Level(error) => error.to_string(),
@@ -106,6 +108,24 @@ impl Turn<'_> {
     ) -> Result<(Routing, Tally), Failure> {
         let (routing, options) = self.present_routing(routing)?;
         Ok((routing, self.tally(routing, options, level)?))
+    }
+
+    /// The same for a write. If the removal of this datacenter has begun meanwhile, the new list has no replica for a
+    /// local level. The write may have been stored already, so it goes on, and needs a majority there.
+    pub(crate) fn reroute_write(
+        &self,
+        routing: Routing,
+        level: Level,
+    ) -> Result<(Routing, Tally), Failure> {
+        self.reroute(routing, level).or_else(|failure| {
+            let (routing, _) = self.present_routing(routing)?;
+            let lists = self.record()?.joint_lists(routing.vnode, routing.placement);
+            let is_closed = self.closed_owners(routing.vnode).contains(&self.own());
+            let lists = lists.filter(|_| is_closed).ok_or(failure)?;
+            let old = self.quorum(routing, level, &lists.old)?;
+            let new = self.quorum(routing, Level::Quorum, &lists.new)?;
+            Ok((routing, Tally::joint(&lists, old, new)))
+        })
     }
 
     /// The present routing and replicas of a scan that began under an earlier configuration. Scans never ask fallbacks.

@@ -2,7 +2,8 @@
 //!
 //! When a move finishes, the source must not coordinate writes any more, and a write in progress would end with an
 //! unknown outcome. So the learner takes over before that ([`TakeOver`](crate::peer::TakeOver)): from then on, the
-//! source forwards all writes of the virtual node.
+//! source forwards all writes of the virtual node. A learner coordinates no rounds of `register` tables. So if no other
+//! owner can, the source refuses such requests until the move has finished, and clients repeat them.
 //!
 //! The owners in a datacenter that is removed need no request, because those that stay have all data. They forward
 //! writes during the whole joint configuration. Until their earlier writes have ended, they let the driver's comparison
@@ -21,18 +22,27 @@ use crate::turn::Turn;
 /// How long a change of members waits for the writes of an owner that loses its seat, in milliseconds.
 pub(super) const TAKE_OVER_MS: u64 = 5_000;
 
-/// The virtual nodes whose coordination this node has handed over, each with the number of the joint configuration.
+/// The virtual nodes whose coordination this node has handed over, and those whose removal it delays. Each has the
+/// number of the joint configuration.
 #[derive(Debug, Default)]
 pub(crate) struct Coordination {
-    handed_over: BTreeMap<VnodeIndex, ConfigurationNumber>,
-    /// Since when the removal of this node's datacenter has waited for writes, with the number of the joint configuration.
+    /// When the learner has first asked for the coordination.
+    handed_over: BTreeMap<(VnodeIndex, ConfigurationNumber), Instant>,
+    /// Since when the removal of this node's datacenter has waited for writes.
     delayed: BTreeMap<(VnodeIndex, ConfigurationNumber), Instant>,
 }
 
 impl Coordination {
     /// The learner of a joint configuration coordinates the writes of this virtual node from now on.
-    pub(crate) fn hand_over(&mut self, vnode: VnodeIndex, configuration: ConfigurationNumber) {
-        self.handed_over.insert(vnode, configuration);
+    pub(crate) fn hand_over(&mut self, joint: (VnodeIndex, ConfigurationNumber), now: Instant) {
+        self.handed_over.entry(joint).or_insert(now);
+    }
+
+    /// Whether this node is about to lose its seat, so that it must begin no more rounds. If the move does not finish in
+    /// time, it goes on with them.
+    pub(crate) fn ends_rounds(&self, routing: Routing, now: Instant) -> bool {
+        let since = self.handed_over.get(&(routing.vnode, routing.configuration));
+        since.is_some_and(|since| now.ms_since(*since) < TAKE_OVER_MS)
     }
 
     /// Whether this node must forward a write, although it is a primary.
@@ -49,7 +59,7 @@ impl Coordination {
                 && turn.is_reachable(node)
                 && turn.may_coordinate(node, write.level)
         };
-        self.handed_over.get(&vnode) == Some(&configuration)
+        self.handed_over.contains_key(&(vnode, configuration))
             || (closed.contains(&turn.own()) && tally.primaries().any(may_take_over))
     }
 
@@ -66,8 +76,9 @@ impl Coordination {
 
     /// Forgets the joint configurations that have ended.
     pub(crate) fn on_record(&mut self, record: &ClusterRecord) {
-        self.handed_over.retain(|vnode, number| record.configuration(*vnode) == *number);
-        self.delayed.retain(|(vnode, number), _| record.configuration(*vnode) == *number);
+        for joints in [&mut self.handed_over, &mut self.delayed] {
+            joints.retain(|(vnode, number), _| record.configuration(*vnode) == *number);
+        }
     }
 }
 

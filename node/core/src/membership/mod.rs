@@ -125,6 +125,11 @@ impl Membership {
         changes
     }
 
+    /// Whether this node is about to depart. It then begins no more requests of clients.
+    pub(crate) fn is_departing(&self) -> bool {
+        self.upkeep.is_departing
+    }
+
     /// Has the store distrust virtual nodes, one request at a time.
     fn distrust(&mut self, mut vnodes: Vec<VnodeIndex>, turn: &mut Turn<'_>) {
         vnodes.sort_unstable();

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use quoit_ring::layout::{Change, Layout, choose_voters, dominant_datacenter};
 use quoit_ring::{ClusterRecord, NodeId};
 
-use super::coordination::TAKE_OVER_MS;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -29,8 +28,8 @@ pub(super) struct Upkeep {
     down_since: BTreeMap<NodeId, Instant>,
     /// When this node is to abandon the next joint configuration, unless its learner comes back.
     due: Option<Instant>,
-    /// Since when this node has been leaving without a seat.
-    seatless_since: Option<Instant>,
+    /// Whether nothing but its clients' requests keeps this node from departing.
+    pub(super) is_departing: bool,
 }
 
 /// The cluster as this node sees it.
@@ -59,15 +58,15 @@ impl Upkeep {
         let is_clear = !shared.has_leftovers
             && shared.hints.all_queues().is_empty()
             && !shared.hints.has_unsaved();
-        // Clients close their connections to a node that has departed, so its forwarded writes would end as unknown.
-        let is_seatless = layout.is_leaving(own) && record.owned_vnodes(own) == 0;
-        let since = self.seatless_since.unwrap_or(turn.instant());
-        self.seatless_since = is_seatless.then_some(since);
-        let is_late = turn.instant().ms_since(since) >= TAKE_OVER_MS;
-        let is_clear = is_clear && is_seatless && (is_late || !is_forwarding());
         let mut changes = self.changes(&view, is_clear, turn.instant());
         let is_upgraded = |node| node == own || shared.liveness.speaks(node, FEW_MEMBERS_SINCE);
         view.keep_members_for_older_nodes(&mut changes, is_upgraded);
+        let departure = Change::Depart(own);
+        self.is_departing = changes.contains(&departure);
+        // Clients close their connections to a node that has departed, so its forwarded writes would end as unknown.
+        if self.is_departing && is_forwarding() {
+            changes.retain(|change| *change != departure);
+        }
         changes
     }
 

@@ -69,6 +69,13 @@ impl NodeCore {
             ClientRequest::AskActivity(_) => {
                 self.on_ask_status((connection, request), StatusDetail::Activity, now, effects);
             }
+            ClientRequest::AcceptLoss(_) if self.shared.continuity.is_declared_dead() => {
+                // If its removal is cancelled, the other replicas may still refill it.
+                let reason = "this node was removed and serves nobody, so it accepts no loss: see `quoit status` \
+                              for the nodes that wait for that, or keep this one with `quoit cancel`";
+                let failure = not_done(FailureCode::Invalid, reason);
+                Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+            }
             ClientRequest::AcceptLoss(accept) => {
                 self.accept_loss(accept.vnode, now, effects);
                 self.on_ask_status((connection, request), StatusDetail::Nothing, now, effects);
@@ -131,10 +138,14 @@ impl NodeCore {
             && !is_planted(PlantedBug::UnboundedQueue)
     }
 
-    /// The failure for every new operation while the node is stopping or full; `None` if operations may begin.
+    /// The failure for every new operation while the node is stopping, departing or full; `None` if operations may begin.
     pub(super) fn node_refusal(&mut self, now: Now) -> Option<Failure> {
         if self.draining {
             let reason = "this node is stopping: ask another";
+            return Some(not_done(FailureCode::NotServing, reason));
+        }
+        if self.membership.is_departing() {
+            let reason = "this node is leaving the cluster: ask another";
             return Some(not_done(FailureCode::NotServing, reason));
         }
         self.is_full().then(|| {
@@ -351,9 +362,7 @@ impl NodeCore {
         order.sort_by_key(|node| (avoided.contains(node), closed.contains(node)));
         if order.is_empty() && tally.is_sloppy() {
             let may_stand_in = |node: &NodeId| {
-                tally.is_fallback(*node)
-                    && turn.is_reachable(*node)
-                    && turn.may_coordinate(*node, routed.level)
+                tally.is_fallback(*node) && turn.is_reachable(*node) && may_coordinate(node)
             };
             order.extend(tally.nodes().filter(may_stand_in));
         }

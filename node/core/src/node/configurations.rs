@@ -12,6 +12,9 @@ impl NodeCore {
         let record = self.shared.consensus.current().filter(|record| record.layout.is_some());
         let Some(record) = record else { return };
         self.membership.coordination.on_record(record);
+        if record.has_registers() {
+            self.shared.two_step_keys.on_record(record, now.instant);
+        }
         let mut outdated = self.operations.ids();
         outdated.retain(|id| {
             let routing = self.operations.get_mut(*id).and_then(|operation| operation.routing());

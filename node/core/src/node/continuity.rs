@@ -243,12 +243,6 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        if self.shared.continuity.is_declared_dead() {
-            // It serves nobody. If its removal is cancelled, the other replicas may still refill it.
-            let note =
-                "a client has accepted a loss of data, which this node ignores: it was removed";
-            return effects.push(Effect::Note(note.to_owned()));
-        }
         let mut count = self.recovery.accept_loss(vnode);
         if let Some(record) = self.shared.consensus.current() {
             count += self.shared.continuity.accept_loss(record, vnode, now.instant);

@@ -268,7 +268,7 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         self.shared.adopt_peer_time(ask.time, now);
-        let result = self.hand_over(from, &ask.vnodes);
+        let result = self.hand_over(from, &ask.vnodes, now);
         let turn = Self::turn(&mut self.shared, now, effects);
         let message = TookOver { time: turn.time(), result }.into();
         turn.effects.push(Effect::ToPeer { to: from, request, message });
@@ -280,6 +280,7 @@ impl NodeCore {
         &mut self,
         learner: NodeId,
         vnodes: &[(VnodeIndex, ConfigurationNumber)],
+        now: Now,
     ) -> Result<(), Refusal> {
         let own = self.shared.config.node;
         let record = self.record().ok_or(Refusal::WrongConfiguration)?;
@@ -291,8 +292,8 @@ impl NodeCore {
         if !vnodes.iter().all(is_present) {
             return Err(Refusal::WrongConfiguration);
         }
-        for &(vnode, configuration) in vnodes {
-            self.membership.coordination.hand_over(vnode, configuration);
+        for joint in vnodes {
+            self.membership.coordination.hand_over(*joint, now.instant);
         }
         let vnodes: BTreeSet<VnodeIndex> = vnodes.iter().map(|(vnode, _)| *vnode).collect();
         let is_writing = self.operations.is_writing(|vnode| vnodes.contains(&vnode));

@@ -213,6 +213,13 @@ impl NodeCore {
             let parting = record.parting_owners(vnode);
             nodes.sort_by_key(|node| parting.contains(node));
         }
+        if self.membership.coordination.ends_rounds(routing, now.instant) && nodes.contains(&own) {
+            nodes.retain(|node| *node != own);
+            if nodes.is_empty() || matches!(origin, Origin::Peer { .. }) {
+                let reason = "the key is moving to another node: try again";
+                return Err(not_done(FailureCode::WrongConfiguration, reason));
+            }
+        }
         if let Origin::Peer { .. } = origin {
             return match nodes.contains(&own) {
                 true => Ok(own),

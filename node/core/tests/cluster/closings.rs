@@ -6,7 +6,6 @@ use quoit_protocol::members::{AskMembers, ChangeMembers, Members, MembersChange}
 use quoit_ring::layout::{Staged, plan, recover};
 use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
 
-use crate::removals::single;
 use crate::world::{Put, WEST_AND_EAST, World, named, node, options, put, values};
 
 pub fn often(config: &mut CoreConfig) {
@@ -76,7 +75,7 @@ pub fn begin(world: &mut World, at: u64, staged: Vec<Staged>) {
     change(world, at, MembersChange::Apply(planned));
 }
 
-fn is_changing(world: &World, at: u64) -> bool {
+pub fn is_changing(world: &World, at: u64) -> bool {
     let record = world.record(node(at));
     record.running_moves().next().is_some() || record.closings().next().is_some()
 }
@@ -158,57 +157,6 @@ fn a_datacenter_leaves_and_the_others_have_all_writes() {
         world.run_ms(30_000);
         assert_eq!(world.record(node(1)).members.len(), 3, "the others have left");
     }
-}
-
-/// Writes through all nodes without a pause, until the moves have ended. No write may end as unknown.
-fn write_until_moves_end(world: &mut World, table: TableId) {
-    let (mut requests, mut names) = (Vec::new(), (0..).map(named));
-    while is_changing(world, 1) {
-        for id in world.ids() {
-            let name = names.next().expect("there are enough");
-            requests.push(world.send_put(id, table, at_level(name, Level::Quorum)));
-        }
-        world.run_ms(5);
-    }
-    world.run_ms(1_000);
-    for answer in requests.into_iter().filter_map(|request| world.answer(request)) {
-        if let ClientResponse::Failure(failure) = answer {
-            assert!(!failure.unknown, "{failure:?}");
-        }
-    }
-}
-
-#[test]
-fn no_write_ends_as_unknown_because_its_coordinator_loses_its_seat() {
-    for policy in [ConflictPolicy::Latest, ConflictPolicy::Register] {
-        let (mut world, table) = world(1, 8, policy);
-        world.delay_us = 20_000;
-        begin(&mut world, 1, [4, 5, 6].map(node).map(Staged::Leave).to_vec());
-        write_until_moves_end(&mut world, table);
-    }
-    let mut world = World::sized(1, 4, 8, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Register));
-    world.delay_us = 20_000;
-    begin(&mut world, 1, vec![Staged::Leave(node(4))]);
-    write_until_moves_end(&mut world, table);
-}
-
-#[test]
-fn a_member_departs_only_after_it_has_answered_the_writes_that_it_forwards() {
-    let mut world = World::sized(1, 4, 8, often);
-    world.form();
-    let table = world.table("t", single());
-    begin(&mut world, 1, vec![Staged::Leave(node(4))]);
-    world.run_until("n4 has no seat", |world| world.record(node(4)).owned_vnodes(node(4)) == 0);
-    let mut names = (0..).map(named);
-    let name = names.find(|name| world.primaries(table, name) == [node(3)]).expect("n3 has some");
-    world.pause(node(3), 2_000);
-    let request = world.send_put(node(4), table, at_level(name, Level::One));
-    world.run_ms(1_900);
-    assert!(world.record(node(1)).member(node(4)).is_some());
-    world.written(request).expect("n3 goes on");
-    world.run_until("n4 has left", |world| world.record(node(1)).member(node(4)).is_none());
 }
 
 #[test]

@@ -19,6 +19,7 @@ mod faults;
 mod floors;
 mod former_owners;
 mod forwards;
+mod handovers;
 mod hints;
 mod large_siblings;
 mod large_values;

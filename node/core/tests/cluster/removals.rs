@@ -219,14 +219,17 @@ fn a_removed_member_that_starts_again_does_not_delay_the_recovery_from_a_power_f
 }
 
 #[test]
-fn a_removed_member_ignores_an_accepted_loss() {
+fn a_removed_member_refuses_to_accept_a_loss() {
     let (mut world, _) = with_removed_member();
     world.wipe(node(4));
     world.start(node(4));
     world.run_ms(5_000);
     let distrusted = world.distrusted(node(4));
     assert!(distrusted > 0);
-    accept_losses(&mut world, &[4]);
+    let request = world.send(node(4), AcceptLoss { vnode: None });
+    let answer = world.wait(request);
+    let ClientResponse::Failure(failure) = answer else { panic!("{answer:?}") };
+    assert!(failure.message.contains("was removed"), "{failure:?}");
     world.run_ms(1_000);
     assert_eq!(world.distrusted(node(4)), distrusted);
 }

@@ -63,12 +63,22 @@ impl RegisterOperation {
         if let Some(latest) = self.take_reserved(turn) {
             return self.carry_out(Some(&latest), turn);
         }
-        let takes_two_steps =
-            turn.shared.two_step_keys.contains(&self.stored_key, turn.now.instant);
-        if !takes_two_steps && self.requests.iter().all(WaitingRequest::is_blind) {
+        if self.is_blind() && !self.takes_two_steps(turn) {
             return self.carry_out(None, turn);
         }
         self.ask_for_promises(turn)
+    }
+
+    /// Whether no request needs the latest state.
+    fn is_blind(&self) -> bool {
+        self.requests.iter().all(WaitingRequest::is_blind)
+    }
+
+    /// Whether plain writes ask for promises too, in order to continue the list of changes.
+    fn takes_two_steps(&self, turn: &Turn<'_>) -> bool {
+        let Some(record) = turn.shared.consensus.current() else { return false };
+        !self.is_list_lost
+            && turn.shared.two_step_keys.contains(&self.stored_key, record, turn.instant())
     }
 
     /// Decides how the present step goes on, after every answer.
@@ -167,8 +177,12 @@ impl RegisterOperation {
     ///
     /// A replica that has lost the key's value refuses to promise if it is asked for the value. Then only the requests
     /// end that need the value. The others replace it: otherwise the readers of a lost value could keep everybody from
-    /// writing a new one.
+    /// writing a new one. For the same reason, plain writes go on without promises if replicas have lost the key.
     pub(super) fn give_up(&mut self, turn: &mut Turn<'_>) -> Progress {
+        if !self.incomplete.is_empty() && self.is_blind() && !self.is_list_lost {
+            self.is_list_lost = true;
+            return self.begin_attempt(turn);
+        }
         let trouble = self.trouble.take();
         let failure = turn.too_few_answers(&self.tally, "have agreed", trouble, false);
         // The hybrid time of a node that was once started with a wrong clock may be hours ahead. Other replicas refuse

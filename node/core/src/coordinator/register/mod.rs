@@ -222,6 +222,8 @@ pub(crate) struct RegisterOperation {
     wants_values: bool,
     /// Replicas that have lost the key or a part of it.
     incomplete: Vec<NodeId>,
+    /// Whether too many replicas have lost the key for plain writes to continue its list of changes.
+    is_list_lost: bool,
     /// What is reserved for this node once this attempt has succeeded.
     reserving: Option<Reserved>,
     /// Time of the ballot of the first state that was sent; `None` if no attempt has sent one. A replica may still
@@ -307,6 +309,7 @@ impl RegisterOperation {
             values: Vec::new(),
             wants_values: false,
             incomplete: Vec::new(),
+            is_list_lost: false,
             reserving: None,
             first_sent: None,
             older: HybridTime::ZERO,

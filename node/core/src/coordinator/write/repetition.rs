@@ -26,7 +26,7 @@ impl WriteOperation {
         let is_owner = |(_, tally): &(Routing, Tally)| {
             tally.old_list().any(|node| node == own) && !tally.is_fallback(own) && !was_fallback
         };
-        let rerouted = turn.reroute(self.routing, self.level).ok().filter(is_owner);
+        let rerouted = turn.reroute_write(self.routing, self.level).ok().filter(is_owner);
         let (Some((routing, tally)), Some(round)) = (rerouted, self.round.checked_add(1)) else {
             self.trouble = Some("the owners of the key have changed".to_owned());
             return self.give_up(turn);
