@@ -91,9 +91,7 @@ impl World {
         self.wait_for_nodes_that_were_away();
         if self.has_exposed_tables() && !self.schedule.expects_loss {
             // What has no second replica cannot be refilled. That must not have delayed the other tables.
-            if !self.has_damage_among_power_failures() {
-                self.wait_for_trust();
-            }
+            self.wait_for_trust();
             self.accept_losses();
             self.run_until(self.time_us + 1_000_000);
         }

@@ -111,13 +111,6 @@ impl World {
         self.losses.iter().any(|loss| matches!(loss, Loss::Datacenter(_)))
     }
 
-    /// Whether a machine is damaged while others have lost their power. Then no replica can vouch for a damaged key, and
-    /// its virtual node waits for the operator.
-    pub(super) fn has_damage_among_power_failures(&self) -> bool {
-        self.losses.contains(&Loss::PowerWithoutOthers)
-            && self.machines.iter().any(|machine| machine.is_damaged)
-    }
-
     /// Whether any table may have lost writes.
     pub(super) fn has_exposed_tables(&self) -> bool {
         self.ledger.count_tables().1 > 0

@@ -169,9 +169,7 @@ impl World {
     /// Checks that a former owner deletes keys only where its store distrusts them. Otherwise a later
     /// record could make the node an owner that is trusted, but empty.
     pub(super) fn check_forgotten(&mut self, node: usize, keys: &[(StoredKey, Placement)]) {
-        let Some(process) = &self.machines[node].process else { return };
-        let distrusted = process.worker.reader.distrusted().into_iter().map(|(vnode, _)| vnode);
-        let distrusted: BTreeSet<VnodeIndex> = distrusted.collect();
+        let distrusted = self.distrusted_by(node);
         let count = self.genesis.vnodes;
         let mut vnodes = keys.iter().map(|(key, _)| count.vnode_of(key.token()));
         let trusted = vnodes.find(|vnode| !distrusted.contains(vnode));
@@ -180,18 +178,25 @@ impl World {
         });
     }
 
-    /// After a start: forgets what the store had reported of the virtual nodes that it distrusts at
-    /// the core's request.
-    pub(super) fn forget_untrusted(&mut self, node: usize) {
-        let machine = &self.machines[node];
-        let process = machine.process.as_ref().expect("the process was just started");
-        if machine.untrusted.is_empty() {
-            return;
+    /// Records that the store trusts a virtual node again, unless that holds only for some of its tables.
+    pub(super) fn on_trusted(&mut self, node: usize, vnode: VnodeIndex) {
+        if !self.distrusted_by(node).contains(&vnode) {
+            self.machines[node].untrusted.remove(&vnode);
         }
-        let distrusted = process.worker.reader.distrusted().into_iter().map(|(vnode, _)| vnode);
-        let forgotten: BTreeSet<VnodeIndex> =
-            distrusted.filter(|vnode| machine.untrusted.contains(vnode)).collect();
-        self.forget_durable(node, &forgotten);
+    }
+
+    /// After a start: forgets what the store had reported of the virtual nodes that it distrusted then, and still does.
+    /// It may now distrust further ones, because the power has failed.
+    pub(super) fn forget_untrusted(&mut self, node: usize) {
+        let distrusted = self.distrusted_by(node);
+        let before = std::mem::replace(&mut self.machines[node].untrusted, distrusted.clone());
+        self.forget_durable(node, &(&distrusted & &before));
+    }
+
+    /// The virtual nodes that the store of a running node distrusts, for some or all tables.
+    fn distrusted_by(&self, node: usize) -> BTreeSet<VnodeIndex> {
+        let process = self.machines[node].process.as_ref().expect("the process runs");
+        process.worker.reader.distrusted().into_iter().map(|(vnode, _)| vnode).collect()
     }
 
     fn forget_durable(&mut self, node: usize, vnodes: &BTreeSet<VnodeIndex>) {

@@ -88,13 +88,13 @@ impl World {
             self.run_until(self.time_us + 1_000_000);
         }
         let layout = self.record.as_ref().and_then(|record| record.layout.as_ref());
-        let epochs = self.machines.iter().map(|machine| {
-            let process = machine.process.as_ref();
-            (machine.standing, process.map(|process| process.core.epoch()))
+        let nodes = self.machines.iter().map(|machine| {
+            let core = machine.process.as_ref().map(|process| &process.core);
+            (machine.standing, core.map(|core| (core.epoch(), core.plan_waits())))
         });
-        let epochs: Vec<_> = epochs.collect();
+        let nodes: Vec<_> = nodes.collect();
         self.checks.moves.expect(false, || {
-            format!("changes of members do not end: {layout:?}; nodes and their epochs: {epochs:?}")
+            format!("changes of members do not end: {layout:?}; the nodes, their epochs and reasons: {nodes:?}")
         });
         false
     }

@@ -141,7 +141,7 @@ impl World {
         request: u64,
         message: &PeerMessage,
     ) {
-        assert_ne!(from, to, "a node sends no messages to itself");
+        assert_ne!(from, to, "a node sends a message to itself: {message:?}");
         if let Some(process) = &self.machines[from].process {
             self.checks.promises.on_sent((from, to, request), process.core.epoch(), message);
         }

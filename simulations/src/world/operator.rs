@@ -242,7 +242,9 @@ impl World {
         }
         self.operator.failures += 1;
         let is_recovering = self.operator.commands.front() == Some(&Command::Recover);
-        if !is_recovering && !self.expects_loss() && self.needs_recovery() {
+        // Runs that lose most voters plan their recovery, but the voters that are left may lose their disks afterwards.
+        let is_planned = self.expects_loss() && !self.are_faults_over();
+        if !is_recovering && !is_planned && self.needs_recovery() {
             self.operator.commands.push_front(Command::Recover);
         }
         if self.operator.failures > FAILURES_MAX {

@@ -37,3 +37,23 @@ fn a_lost_member_is_removed_although_the_other_replica_has_lost_its_power() {
 fn a_removed_member_leaves_although_it_has_followed_a_lost_record() {
     check(1_443, &[Feature::VoterLosses]);
 }
+
+#[test]
+fn a_member_joins_although_the_only_replica_of_a_key_is_damaged() {
+    check(316_669, &[Feature::MemberChanges, Feature::OneReplica, Feature::Damage]);
+}
+
+#[test]
+fn a_former_owner_learns_its_virtual_node_again_although_it_has_made_promises() {
+    check(317_037, &[Feature::VoterLosses, Feature::Register]);
+}
+
+#[test]
+fn an_owner_that_has_lost_an_unused_seat_is_not_taken_for_faulty() {
+    check(307_724, &[Feature::ManyReplicas, Feature::DroppedTables]);
+}
+
+#[test]
+fn a_fallback_whose_disk_hangs_forwards_no_write_to_itself() {
+    check(302_637, &[Feature::Sloppy, Feature::HungDisks]);
+}
