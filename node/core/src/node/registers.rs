@@ -216,8 +216,9 @@ impl NodeCore {
         if self.membership.coordination.ends_rounds(routing, now.instant) && nodes.contains(&own) {
             nodes.retain(|node| *node != own);
             if nodes.is_empty() || matches!(origin, Origin::Peer { .. }) {
+                // The move takes about a second. Clients try for that long only after this code.
                 let reason = "the key is moving to another node: try again";
-                return Err(not_done(FailureCode::WrongConfiguration, reason));
+                return Err(not_done(FailureCode::NotServing, reason));
             }
         }
         if let Origin::Peer { .. } = origin {

@@ -37,7 +37,12 @@ fn write_until_moves_end(
     let mut written = 0;
     for answer in requests.into_iter().filter_map(|request| world.answer(request)) {
         match answer {
-            ClientResponse::Failure(failure) => assert!(!failure.unknown, "{failure:?}"),
+            ClientResponse::Failure(failure) => {
+                assert!(!failure.unknown, "{failure:?}");
+                // After other codes, clients give up before the move has finished.
+                let is_held_up = failure.message.contains("is moving");
+                assert!(!is_held_up || failure.code == FailureCode::NotServing, "{failure:?}");
+            }
             _ => written += 1,
         }
     }
