@@ -82,8 +82,8 @@ pub(crate) struct Recovery {
     merged: BTreeMap<VnodeIndex, BTreeSet<(Placement, NodeId)>>,
     /// The merges from replicas that distrust their own data, as far as they do not count like the others.
     merged_distrusted: BTreeMap<VnodeIndex, BTreeSet<(Placement, NodeId)>>,
-    /// The merges that have left out damaged keys.
-    merged_damaged: BTreeMap<VnodeIndex, BTreeSet<(Placement, NodeId)>>,
+    /// The merges that have left out damaged keys, each with the beginning of the first one.
+    merged_damaged: BTreeMap<VnodeIndex, BTreeMap<(Placement, NodeId), Instant>>,
     /// The virtual nodes in which this node has got a seat since its start and its last loss. Each has the lowest id of
     /// the tables that the node cannot have served before.
     seated: BTreeMap<VnodeIndex, TableId>,
@@ -252,15 +252,21 @@ impl Recovery {
     pub(crate) fn on_merged(&mut self, merged: &Merged) {
         let Merged { vnode, placement, peer, is_trusted, began, catches_up_to, .. } = *merged;
         let is_after_loss = self.since.is_some_and(|since| began > since);
-        if is_after_loss && catches_up_to.is_none() && self.distrusted.contains_key(&vnode) {
+        if !is_after_loss || !self.distrusted.contains_key(&vnode) {
+            return;
+        }
+        if merged.lacks_damaged {
+            // Such a merge never raises the floor, so it must count under a lower one. That is safe after a power
+            // failure: all deletions below the peer's floor were durable here.
+            self.merged_damaged.entry(vnode).or_default().entry((placement, peer)).or_insert(began);
+        } else if catches_up_to.is_none() {
             let merges = match is_trusted || self.power_failed.is_some() {
-                _ if merged.lacks_damaged => &mut self.merged_damaged,
                 true => &mut self.merged,
                 false => &mut self.merged_distrusted,
             };
             merges.entry(vnode).or_default().insert((placement, peer));
-            self.to_judge.insert(vnode);
         }
+        self.to_judge.insert(vnode);
     }
 
     /// The tables for which a virtual node is distrusted; `None` if there are none.
@@ -363,11 +369,15 @@ impl Recovery {
             let seen = self.last_up.get(&peer).copied().unwrap_or(started);
             now.ms_since(seen) < UNREACHABLE_MS
         };
-        let is_late = now.ms_since(started) >= UNREACHABLE_MS;
-        let (merged, left): (Vec<_>, Vec<_>) = replica.others().partition(|peer| {
-            replica.is_in(&self.merged, *peer)
-                || (is_late && replica.is_in(&self.merged_damaged, *peer))
-        });
+        // Rebuilds of the keys that were left out get some time first.
+        let stays_damaged = |peer: NodeId| {
+            let merges = self.merged_damaged.get(&replica.vnode);
+            let first = merges.and_then(|merges| merges.get(&(replica.placement, peer)));
+            first.is_some_and(|first| now.ms_since(*first) >= UNREACHABLE_MS)
+        };
+        let (merged, left): (Vec<_>, Vec<_>) = replica
+            .others()
+            .partition(|peer| replica.is_in(&self.merged, *peer) || stays_damaged(*peer));
         let count = replica.record.replica_count(replica.vnode, replica.placement);
         merged.len() >= count / 2 && !left.into_iter().any(is_awaited)
     }

@@ -258,6 +258,24 @@ fn a_merge_from_a_peer_with_a_higher_floor_does_not_count() {
     assert_eq!(due(&mut recovery, Some(&record)), [vnode]);
 }
 
+#[test]
+fn after_a_power_failure_a_merge_without_damaged_keys_counts_late_and_under_any_floor() {
+    let (record, vnode) = (record(2, &[(2, Level::Quorum)]), VnodeIndex(1));
+    let mut recovery = recovery();
+    recovery.on_power_failure(Instant(5));
+    let began = Instant(5).plus_ms(UNREACHABLE_MS);
+    let catches_up_to = Some(HybridTime(9));
+    recovery.on_merged(&Merged {
+        lacks_damaged: true,
+        catches_up_to,
+        ..merged(vnode, 2, 2, began.0)
+    });
+    assert_eq!(recovery.due(Some(&record), OWN, began, |_| true), []);
+    recovery.judge_all();
+    let due = recovery.due(Some(&record), OWN, began.plus_ms(UNREACHABLE_MS), |_| true);
+    assert_eq!(due, [(vnode, PlacementSet::EMPTY)]);
+}
+
 /// With N = 2 and a dead owner, no merge is possible, and the move of its seat needs this replica.
 #[test]
 fn after_a_power_failure_register_tables_need_no_merges() {
