@@ -91,7 +91,8 @@ impl World {
         self.wait_for_nodes_that_were_away();
         if self.has_exposed_tables() && !self.schedule.expects_loss {
             // What has no second replica cannot be refilled. That must not have delayed the other tables.
-            self.wait_for_trust();
+            let left = self.wait_for_trust();
+            self.check_trust(left);
             self.accept_losses();
             self.run_until(self.time_us + 1_000_000);
         }
@@ -100,7 +101,10 @@ impl World {
         if self.is_lost_for_good() {
             return;
         }
-        self.wait_for_trust();
+        if self.has_exchanges() {
+            let left = self.wait_for_trust();
+            self.check_trust(left);
+        }
         self.read_all(&keys, false);
         self.run_until(self.time_us + 2_000_000);
         self.read_all(&keys, true);
@@ -195,12 +199,14 @@ impl World {
         });
     }
 
-    /// Checks that every replica counts again, for all tables that other replicas hold too. It must
-    /// also count for keys that were never written.
-    fn wait_for_trust(&mut self) {
-        if self.schedule.rarities.repair_interval_ms == 0 {
-            return;
-        }
+    /// Whether the replicas compare themselves regularly.
+    fn has_exchanges(&self) -> bool {
+        self.schedule.rarities.repair_interval_ms > 0
+    }
+
+    /// Waits until every replica counts again, for all tables that other replicas hold too. It must
+    /// also count for keys that were never written. Returns a replica that does not in time.
+    fn wait_for_trust(&mut self) -> Option<NodeId> {
         let tables: Vec<u32> =
             self.tables.in_use().filter(|table| !self.is_lost_with_one_replica(*table)).collect();
         let mut left = None;
@@ -209,12 +215,18 @@ impl World {
             let unknown = keys.flat_map(|(table, key)| self.found(table, key));
             left = unknown.filter(|(_, found)| *found == Found::Unreadable).map(|it| it.0).next();
             if left.is_none() {
-                return;
+                break;
             }
             self.remove_damage();
             self.run_until(self.time_us + 1_000_000);
         }
-        self.checks.losses.verdict.expect(left.is_none(), || {
+        left
+    }
+
+    /// Checks the result of [`World::wait_for_trust`]. Without exchanges, nothing finds all damage.
+    fn check_trust(&mut self, left: Option<NodeId>) {
+        let is_right = left.is_none() || !self.has_exchanges();
+        self.checks.losses.verdict.expect(is_right, || {
             format!("{left:?} does not count again, though other replicas hold the same tables")
         });
     }
