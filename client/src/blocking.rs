@@ -370,6 +370,19 @@ impl Table {
         self.runtime.block_on(self.table.add(key, amount))
     }
 
+    /// Adds a number, and lets a new sum expire; see [`crate::Table::add_expiring`].
+    ///
+    /// # Errors
+    /// See [`ConditionError`].
+    pub fn add_expiring(
+        &self,
+        key: impl IntoKey,
+        amount: i64,
+        ttl: std::time::Duration,
+    ) -> Result<i64, ConditionError> {
+        self.runtime.block_on(self.table.add_expiring(key, amount, ttl))
+    }
+
     /// Changes a key if a condition is true; see [`crate::Table::change`].
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 //! the new value, so a change is exact, and takes effect once at most, however often it is sent.
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_protocol::change::{ChangeId, KeyAction, KeyCondition};
@@ -17,7 +18,7 @@ use crate::{
 /// The result of a successful [`Table::change`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Changed {
-    /// What the key holds after [`KeyAction::Add`] and [`KeyAction::Keep`]. `None` after the other actions, and if the
+    /// What the key holds after an addition and after [`KeyAction::Keep`]. `None` after the other actions, and if the
     /// key has no value.
     pub value: Option<Value>,
     /// The write that has made the change. Its context is that of the new state.
@@ -152,7 +153,34 @@ impl Table {
     /// See [`ConditionError`]. [`ConditionError::Contended`] means here: the number was added, but the sum is not
     /// known, because the request had to be sent again, and others have changed the key in the meantime.
     pub async fn add(&self, key: impl IntoKey, amount: i64) -> Result<i64, ConditionError> {
-        let changed = self.change(key, KeyCondition::Any, KeyAction::Add(amount)).await?;
+        self.sum_after(key.into_key(), KeyAction::Add(amount)).await
+    }
+
+    /// As [`Table::add`], but if the key has no value, the sum expires after `ttl`. Later additions do not prolong its
+    /// life, so it counts the events of one period, as a rate limiter needs.
+    ///
+    /// ```
+    /// # quoit_sandbox::with_registers(async |requests| {
+    /// let minute = std::time::Duration::from_secs(60);
+    /// let is_allowed = requests.add_expiring("ann", 1, minute).await? <= 100;
+    /// assert!(is_allowed && requests.get("ann").await?.single().unwrap().expires.is_some());
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`Table::add`]. Nodes that speak only version 6 of the protocol cannot do this.
+    pub async fn add_expiring(
+        &self,
+        key: impl IntoKey,
+        amount: i64,
+        ttl: Duration,
+    ) -> Result<i64, ConditionError> {
+        let ttl_ms = u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+        self.sum_after(key.into_key(), KeyAction::AddExpiring { amount, ttl_ms }).await
+    }
+
+    async fn sum_after(&self, key: Key, addition: KeyAction) -> Result<i64, ConditionError> {
+        let changed = self.change(key, KeyCondition::Any, addition).await?;
         let sum = changed.value.as_ref().and_then(|value| std::str::from_utf8(&value.bytes).ok());
         match sum.and_then(|text| text.parse().ok()) {
             Some(sum) => Ok(sum),

@@ -116,9 +116,10 @@ impl Callers {
             ClientRequest::Write(write) if write.value.is_some() => Operation::Put,
             ClientRequest::Write(_) => Operation::Delete,
             ClientRequest::ChangeKey(change) => match change.action {
-                KeyAction::Put { .. } | KeyAction::PutExpiring { .. } | KeyAction::Add(_) => {
-                    Operation::Put
-                }
+                KeyAction::Put { .. }
+                | KeyAction::PutExpiring { .. }
+                | KeyAction::Add(_)
+                | KeyAction::AddExpiring { .. } => Operation::Put,
                 KeyAction::Delete => Operation::Delete,
                 KeyAction::Keep => Operation::Get,
             },

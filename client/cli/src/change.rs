@@ -14,6 +14,7 @@ use quoit_client::{
 use serde_json::{Map, Value as Json};
 
 use crate::arguments::{KeyArguments, to_bytes};
+use crate::duration::TimeToLive;
 use crate::failure::CommandError;
 use crate::items::{report_written, siblings_json, written_json};
 use crate::output::{Output, put_bytes};
@@ -37,6 +38,9 @@ pub struct AddArguments {
     /// The number. A negative one is subtracted.
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     amount: i64,
+    /// How long the sum lives if the key has no value, such as 1h30m, 90s or 500ms [default: the table's].
+    #[arg(long)]
+    ttl: Option<TimeToLive>,
     /// Repeat the addition with this id, whose outcome was unknown. It counts once at most.
     #[arg(long, value_name = "ID")]
     pub(crate) repeats: Option<ChangeId>,
@@ -108,7 +112,7 @@ impl KeyChange {
     /// change can be repeated.
     pub async fn make(self, table: &Table, key: &Key) -> Result<ChangeDone, ConditionError> {
         let Self { condition, action, repeats } = self;
-        let is_addition = matches!(action, KeyAction::Add(_));
+        let is_addition = action.adds();
         let table = match repeats {
             Some(id) => table.clone().repeating(id),
             None => table.clone(),
@@ -126,10 +130,10 @@ pub(crate) async fn add(
     output: Output,
 ) -> Result<(), CommandError> {
     let (key, trace) = (arguments.key.to_key(), arguments.trace.id());
-    let AddArguments { amount, repeats, .. } = *arguments;
+    let AddArguments { amount, ttl, repeats, .. } = *arguments;
     let table = trace::apply(table(client, &arguments.key.table, repeats, output).await?, trace);
-    let (condition, action) = (KeyCondition::Any, KeyAction::Add(amount));
-    let change = KeyChange { condition, action, repeats };
+    let action = KeyAction::add(amount, ttl.map(TimeToLive::as_millis));
+    let change = KeyChange { condition: KeyCondition::Any, action, repeats };
     run(change, "added", &table, &key, trace, output).await
 }
 
@@ -166,7 +170,7 @@ pub(crate) async fn run(
     trace: Option<TraceId>,
     output: Output,
 ) -> Result<(), CommandError> {
-    let is_addition = matches!(change.action, KeyAction::Add(_));
+    let is_addition = change.action.adds();
     let ChangeDone { written, sum } = match change.make(table, key).await {
         Ok(made) => made,
         Err(ConditionError::NotMet(reading)) => {

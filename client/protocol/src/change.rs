@@ -17,7 +17,7 @@ use crate::message::{Head, Key, Sibling, WriteId, Written};
 
 /// The oldest client protocol with changes.
 pub const CHANGES_SINCE: u16 = 6;
-/// The oldest client protocol with [`KeyAction::PutExpiring`] and [`AskTime`].
+/// The oldest client protocol with [`KeyAction::PutExpiring`], [`KeyAction::AddExpiring`] and [`AskTime`].
 pub const EXACT_CHANGES_SINCE: u16 = 7;
 
 /// Asks a node for its hybrid time, so that a change does not [begin](ChangeId::begun) long before it is sent. Answered
@@ -130,6 +130,14 @@ pub enum KeyAction {
         /// When the value expires.
         expiry: Expiry,
     },
+    /// As [`KeyAction::Add`], with a time to live for a new value. Since the same protocols as
+    /// [`KeyAction::PutExpiring`].
+    AddExpiring {
+        /// The number to add.
+        amount: i64,
+        /// Time to live, in milliseconds, if the key has no value. An existing value keeps its time of expiry.
+        ttl_ms: u64,
+    },
 }
 
 impl KeyAction {
@@ -148,11 +156,21 @@ impl KeyAction {
         }
     }
 
+    /// Adds a number. A new value gets this time to live in milliseconds, or else that of the table.
+    pub fn add(amount: i64, ttl_ms: Option<u64>) -> Self {
+        ttl_ms.map_or(Self::Add(amount), |ttl_ms| Self::AddExpiring { amount, ttl_ms })
+    }
+
+    /// Whether the action adds a number.
+    pub fn adds(&self) -> bool {
+        matches!(self, Self::Add(_) | Self::AddExpiring { .. })
+    }
+
     /// The oldest client protocol that has this action.
     pub fn version_min(&self) -> u16 {
         match self {
             Self::Put { .. } | Self::Delete | Self::Add(_) | Self::Keep => CHANGES_SINCE,
-            Self::PutExpiring { .. } => EXACT_CHANGES_SINCE,
+            Self::PutExpiring { .. } | Self::AddExpiring { .. } => EXACT_CHANGES_SINCE,
         }
     }
 
@@ -160,7 +178,7 @@ impl KeyAction {
     pub fn value(&self) -> Option<&Bytes> {
         match self {
             Self::Put { value, .. } | Self::PutExpiring { value, .. } => Some(value),
-            Self::Delete | Self::Add(_) | Self::Keep => None,
+            Self::Delete | Self::Add(_) | Self::AddExpiring { .. } | Self::Keep => None,
         }
     }
 
@@ -231,7 +249,14 @@ mod tests {
         }
         let put = KeyAction::Put { value: value(), checksum: 7, ttl_ms: Some(9) };
         let exact = KeyAction::put_expiring(value(), Expiry::AtMs(9));
-        for action in [put, exact, KeyAction::Delete, KeyAction::Add(-3), KeyAction::Keep] {
+        for action in [
+            put,
+            exact,
+            KeyAction::add(1, Some(9)),
+            KeyAction::Delete,
+            KeyAction::Add(-3),
+            KeyAction::Keep,
+        ] {
             let bytes = rmp_serde::to_vec(&action).expect("plain data");
             assert_eq!(decode::<KeyAction>(&bytes), Ok(action));
         }

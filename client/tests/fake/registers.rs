@@ -94,7 +94,7 @@ impl Registers {
             KeyAction::Put { value, checksum, .. }
             | KeyAction::PutExpiring { value, checksum, .. } => (Some((value, checksum)), false),
             KeyAction::Delete => (None, false),
-            KeyAction::Add(amount) => {
+            KeyAction::Add(amount) | KeyAction::AddExpiring { amount, .. } => {
                 let number = value.map_or("0", |value| std::str::from_utf8(value).unwrap());
                 let sum = (number.parse::<i64>().unwrap() + amount).to_string();
                 let checksum = value_checksum(token, sum.as_bytes());

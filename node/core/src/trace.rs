@@ -119,9 +119,10 @@ impl TracedRequest {
             ClientRequest::Write(write) if write.value.is_some() => TracedOperation::Put,
             ClientRequest::Write(_) => TracedOperation::Delete,
             ClientRequest::ChangeKey(change) => match change.action {
-                KeyAction::Put { .. } | KeyAction::PutExpiring { .. } | KeyAction::Add(_) => {
-                    TracedOperation::Put
-                }
+                KeyAction::Put { .. }
+                | KeyAction::PutExpiring { .. }
+                | KeyAction::Add(_)
+                | KeyAction::AddExpiring { .. } => TracedOperation::Put,
                 KeyAction::Delete => TracedOperation::Delete,
                 KeyAction::Keep => TracedOperation::Get,
             },

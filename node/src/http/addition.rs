@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, StatusCode};
-use quoit_client::KeyAction;
 use serde_json::Number;
 
 use super::changes::{self, Changed, ExactConditions};
@@ -21,7 +20,8 @@ pub(super) async fn add(
     partition: Bytes,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    let query = Query::parse(request.uri().query(), &["sort", "timeout"])?;
+    let query = Query::parse(request.uri().query(), &["sort", "ttl", "timeout"])?;
+    let ttl = query.ttl()?;
     check_type(request.headers())?;
     body::check_headers(request.headers())?;
     let preconditions = Preconditions::of_headers(request.headers())?;
@@ -30,7 +30,7 @@ pub(super) async fn add(
     let target = gateway.table(table, query.timeout()?).await?;
     let key = keys::key(partition, &query, &target)?;
     let held = gateway.body_memory.read(request.into_body(), body::JSON_BYTES_MAX).await?;
-    let action = KeyAction::Add(amount(&held.bytes)?);
+    let action = changes::add_action(amount(&held.bytes)?, ttl);
     let Changed { done, .. } = conditions.change(&target, &key, action).await?;
     let Some(sum) = done.sum else {
         // An earlier attempt has added the number, and others have replaced the sum since.

@@ -34,9 +34,17 @@ pub(super) struct Changed {
 
 /// The action that writes a value. Without `ttl`, the value gets the time to live of its table.
 pub(super) fn put_action(value: Bytes, ttl: Option<Duration>) -> KeyAction {
-    let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
     // The client library computes the checksum.
-    KeyAction::Put { value, checksum: 0, ttl_ms }
+    KeyAction::Put { value, checksum: 0, ttl_ms: ttl.map(milliseconds) }
+}
+
+/// The action that adds a number. `ttl` concerns only a key without a value.
+pub(super) fn add_action(amount: i64, ttl: Option<Duration>) -> KeyAction {
+    KeyAction::add(amount, ttl.map(milliseconds))
+}
+
+fn milliseconds(ttl: Duration) -> u64 {
+    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Reads the id of a change.

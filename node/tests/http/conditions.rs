@@ -160,7 +160,7 @@ async fn a_repetition_that_fails_is_unknown_unless_a_node_has_searched_the_key()
     // The key lists the first change as refused, so the batch repeats another one.
     let id = format!("{:032x}{:016x}", 2, began.0);
     let line = |more: &str| format!(r#"{{"op":"add","key":"door","repeats":"{id}"{more}}}"#);
-    let lines = [line(r#","ttl":1"#), line(""), r#"{"op":"add","key":"door","ttl":1}"#.to_owned()];
+    let lines = [line(r#","ttl":0"#), line(""), r#"{"op":"add","key":"door","ttl":0}"#.to_owned()];
     let answer =
         nodes.ask("POST", "/v1/tables/locks/batch", &LINES, lines.join("\n").as_bytes()).await;
     let problems: Vec<_> = answer.lines().into_iter().map(|line| line["problem"].clone()).collect();
@@ -171,5 +171,26 @@ async fn a_repetition_that_fails_is_unknown_unless_a_node_has_searched_the_key()
         let refused = nodes.ask("POST", "/v1/tables/missing/batch", &LINES, body.as_bytes()).await;
         assert_eq!((refused.status, refused.json()["outcome"] == "unknown"), (404, is_unknown));
     }
+    nodes.stop().await;
+}
+
+#[tokio::test]
+async fn an_addition_gives_its_time_to_live_only_to_a_new_sum() {
+    let nodes = Nodes::start().await;
+    nodes.table("hits", r#"{"policy": "register"}"#).await;
+    let (key, json) = ("/v1/tables/hits/keys/ann", [("content-type", "application/json")]);
+    let line = br#"{"op":"add","key":"ben","ttl":3600}"#;
+    assert_eq!(nodes.ask("POST", "/v1/tables/hits/batch", &LINES, line).await.status, 200);
+    let of_batch = nodes.ask("GET", "/v1/tables/hits/keys/ben", &[], b"").await;
+    assert!(of_batch.headers.contains_key("quoit-expires-ms"), "{of_batch:?}");
+    let mut expiries = Vec::new();
+    for (node, (ttl, sum)) in [(3_600, "1"), (7_200, "2"), (1, "3")].into_iter().enumerate() {
+        let added =
+            nodes.ask_node(node, "POST", &format!("{key}/add?ttl={ttl}"), &json, b"1").await;
+        assert_eq!((added.status, &added.body[..]), (200, sum.as_bytes()));
+        let got = nodes.ask("GET", key, &[], b"").await;
+        expiries.push(got.headers["quoit-expires-ms"].clone());
+    }
+    assert!(expiries.iter().all(|expiry| *expiry == expiries[0]), "{expiries:?}");
     nodes.stop().await;
 }

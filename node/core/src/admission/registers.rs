@@ -16,8 +16,9 @@ use crate::peer::{Forward, ForwardChange, PeerMessage};
 use crate::time::Instant;
 use crate::turn::{Rebuild, Turn};
 
-/// The first version of the peer protocol in which a forwarded change may have [`KeyAction::PutExpiring`].
-const PUT_EXPIRING_SINCE: u16 = 7;
+/// The first version of the peer protocol in which a forwarded change may have [`KeyAction::PutExpiring`] or
+/// [`KeyAction::AddExpiring`].
+const EXPIRING_SINCE: u16 = 7;
 
 /// A client's request to write or to change one key. Only `register` tables have changes.
 #[derive(Debug)]
@@ -44,9 +45,10 @@ impl KeyMessage {
     /// The oldest peer protocol in which the request can be forwarded.
     pub(crate) fn peer_version_min(&self) -> u16 {
         match self {
-            Self::Change(ChangeKey { action: KeyAction::PutExpiring { .. }, .. }) => {
-                PUT_EXPIRING_SINCE
-            }
+            Self::Change(ChangeKey {
+                action: KeyAction::PutExpiring { .. } | KeyAction::AddExpiring { .. },
+                ..
+            }) => EXPIRING_SINCE,
             Self::Write(_) | Self::Change(_) => LAYOUT_SINCE,
         }
     }
@@ -204,6 +206,10 @@ impl Turn<'_> {
                 Action::Write(self.new_value(routed, None, 0, ValueExpiry::Never)?)
             }
             KeyAction::Add(amount) => Action::Add { amount, ttl_ms: routed.options.ttl_ms },
+            KeyAction::AddExpiring { amount, ttl_ms } => {
+                ValueExpiry::of_stated(Expiry::AfterMs(ttl_ms), &routed.options)?;
+                Action::Add { amount, ttl_ms: Some(ttl_ms) }
+            }
             KeyAction::Keep => Action::Keep,
         })
     }

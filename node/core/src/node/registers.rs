@@ -236,8 +236,8 @@ impl NodeCore {
         let is_any_reachable = !nodes.is_empty();
         nodes.retain(|node| *node == own || liveness.speaks(*node, version));
         if is_any_reachable && nodes.is_empty() {
-            let reason = "the key's nodes run an older version, whose changes know only times to live and no \
-                          other expiry: upgrade them first";
+            let reason = "the key's nodes run an older version, whose changes know no such expiry: upgrade \
+                          them first";
             return Err(not_done(FailureCode::Protocol, reason));
         }
         // The first one that answers and serves or, if none seems to, the first one.

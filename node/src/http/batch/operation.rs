@@ -10,7 +10,7 @@ use quoit_client::{ChangeId, Context, Key, KeyAction, KeyCondition};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value as Json, json};
 
-use crate::http::changes::{change_id, put_action};
+use crate::http::changes::{add_action, change_id, put_action};
 use crate::http::problem::Problem;
 use crate::http::query::ttl_of;
 use crate::http::tag::{context_of, context_text, unchanged};
@@ -101,7 +101,7 @@ pub(super) fn read(line: &[u8]) -> Result<Operation, Problem> {
     match (given.op, value) {
         (Verb::Put, None) => Err(Problem::invalid("the line has no value")),
         (Verb::Get | Verb::Delete | Verb::Add, Some(_)) => Err(only("value", "put")),
-        (Verb::Get | Verb::Delete | Verb::Add, None) if ttl.is_some() => Err(only("ttl", "put")),
+        (Verb::Get | Verb::Delete, None) if ttl.is_some() => Err(only("ttl", "put and add")),
         (Verb::Get | Verb::Add, None) if context.is_some() => {
             Err(only("context", "put and delete"))
         }
@@ -121,7 +121,7 @@ pub(super) fn read(line: &[u8]) -> Result<Operation, Problem> {
         (Verb::Delete, None) if is_change => Ok(change(key, condition, KeyAction::Delete, repeats)),
         (Verb::Delete, None) => Ok(Operation::Delete { key, context }),
         (Verb::Add, None) => {
-            Ok(change(key, condition, KeyAction::Add(given.amount.unwrap_or(1)), repeats))
+            Ok(change(key, condition, add_action(given.amount.unwrap_or(1), ttl), repeats))
         }
     }
 }
@@ -234,6 +234,11 @@ fn put_change(line: &mut Json, change: &KeyChange) {
         KeyAction::Add(amount) => {
             line["op"] = "add".into();
             line["amount"] = (*amount).into();
+        }
+        KeyAction::AddExpiring { amount, ttl_ms } => {
+            line["op"] = "add".into();
+            line["amount"] = (*amount).into();
+            line["ttl"] = (*ttl_ms as f64 / 1_000.0).into();
         }
         KeyAction::Keep | KeyAction::PutExpiring { .. } => unreachable!("no line has this action"),
     }
