@@ -242,6 +242,17 @@ impl Table {
         self.runtime.block_on(self.table.delete(key, context))
     }
 
+    /// Deletes all items of a partition key; see [`crate::Table::delete_partition`].
+    ///
+    /// # Errors
+    /// See [`crate::DeletePartitionError`].
+    pub fn delete_partition(
+        &self,
+        partition: impl KeyPart,
+    ) -> Result<u64, crate::DeletePartitionError> {
+        self.runtime.block_on(self.table.delete_partition(partition))
+    }
+
     /// Writes a value that replaces all current ones; see [`crate::Table::replace`].
     ///
     /// ```

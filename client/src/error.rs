@@ -27,6 +27,7 @@ quoit_ring::debug_as_sentence!(
     StatusError,
     crate::ConnectError,
     crate::ConditionError,
+    crate::DeletePartitionError,
     crate::UpdateError,
     crate::TypedError,
     crate::ParseContextError,

@@ -18,6 +18,7 @@ use crate::command;
 use crate::duration::TimeToLive;
 use crate::failure::CommandError;
 use crate::output::{Output, note, put_bytes};
+use crate::partition;
 use crate::render::count_of;
 use crate::trace::{self, TraceArguments};
 
@@ -68,6 +69,8 @@ pub struct GetArguments {
 
 /// Delete a key.
 ///
+/// Without --sort, items with a sort key stay, unless you use --all-items.
+///
 /// In a table with the policy `siblings`, delete reads the key first and deletes what it has read, unless you use
 /// --context or --blind.
 ///
@@ -77,6 +80,12 @@ pub struct GetArguments {
 pub struct DeleteArguments {
     #[command(flatten)]
     key: KeyArguments,
+    /// Delete all items of the key, one by one. Items that are written meanwhile may stay.
+    #[arg(
+        long,
+        conflicts_with_all = ["sort", "if_value", "if_context", "repeats", "context", "blind"]
+    )]
+    all_items: bool,
     #[command(flatten)]
     condition: ConditionArguments,
     #[command(flatten)]
@@ -253,12 +262,20 @@ pub(crate) async fn delete(
     let trace = arguments.trace.id();
     let table = change::table(client, &arguments.key.table, arguments.repeats(), output).await?;
     let table = trace::apply(arguments.levels.apply(table), trace);
-    if let Some(change) = arguments.condition.change(false, KeyAction::Delete) {
-        return change::run(change, "deleted", &table, &key, trace, output).await;
+    if arguments.all_items {
+        return partition::delete(&table, key.partition, output).await;
     }
-    let context = arguments.replaced.context(&table, &key, trace).await?;
-    let written = table.delete(&key, &context).await?;
-    report_written("deleted", &written, trace, output)
+    if let Some(change) = arguments.condition.change(false, KeyAction::Delete) {
+        change::run(change, "deleted", &table, &key, trace, output).await?;
+    } else {
+        let context = arguments.replaced.context(&table, &key, trace).await?;
+        let written = table.delete(&key, &context).await?;
+        report_written("deleted", &written, trace, output)?;
+    }
+    if key.sort.is_empty() {
+        partition::note_items_left(&table, &arguments.key).await;
+    }
+    Ok(())
 }
 
 pub(crate) async fn get(

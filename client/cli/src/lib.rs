@@ -38,6 +38,7 @@ pub mod members;
 mod order;
 mod output;
 mod overview;
+mod partition;
 mod problem;
 mod progress;
 mod render;

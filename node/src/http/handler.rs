@@ -19,7 +19,7 @@ use super::requester::{self, Requester};
 use super::response::{self, JSON, Response};
 use super::route::{DataRoute, Route};
 use super::traceparent::TraceParent;
-use super::{addition, batch, items, keys, listing, owners, tables};
+use super::{addition, batch, items, keys, listing, owners, partition, tables};
 use crate::audit::AuditLog;
 use crate::metrics::Metrics;
 use crate::telemetry::{FinishedRequest, Served, Telemetry};
@@ -204,6 +204,11 @@ impl DataHandler {
             }
             DataRoute::Add { table, partition } => {
                 addition::add(gateway, &table, partition, received.take()).await?
+            }
+            DataRoute::Items { table, partition }
+                if received.request().method() == Method::DELETE =>
+            {
+                partition::delete(gateway, &table, partition, received.take()).await?
             }
             DataRoute::Items { table, partition } => {
                 items::serve(gateway, &table, partition, received.take()).await?

@@ -48,6 +48,7 @@ mod lines;
 mod listing;
 mod owners;
 mod page;
+mod partition;
 mod problem;
 mod query;
 mod repetition;

@@ -25,7 +25,9 @@ pub(super) fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
     match route {
         DataRoute::Tables => Need::Connect,
         DataRoute::Table { table } if !is_read => Need::Change(table),
-        DataRoute::Key { table, .. } if !is_read => Need::Write(table),
+        DataRoute::Key { table, .. } | DataRoute::Items { table, .. } if !is_read => {
+            Need::Write(table)
+        }
         DataRoute::Add { table, .. } => Need::Write(table),
         DataRoute::Table { table }
         | DataRoute::Keys { table }

@@ -171,7 +171,8 @@ impl Route {
             Self::Healthz | Self::Readyz | Self::Metrics | Self::OpenApi => GET,
             Self::Page(_) | Self::Cluster => GET,
             Self::Data(route) => match route {
-                DataRoute::Tables | DataRoute::Keys { .. } | DataRoute::Items { .. } => GET,
+                DataRoute::Tables | DataRoute::Keys { .. } => GET,
+                DataRoute::Items { .. } => &[Method::GET, Method::HEAD, Method::DELETE],
                 DataRoute::Table { .. } => &[Method::GET, Method::HEAD, Method::PUT, Method::PATCH],
                 DataRoute::Key { .. } => &[Method::GET, Method::HEAD, Method::PUT, Method::DELETE],
                 DataRoute::Add { .. } | DataRoute::Batch { .. } => &[Method::POST],

@@ -183,6 +183,11 @@ impl Preconditions {
         self.check_with(|condition| exists && *condition == Condition::Any)
     }
 
+    /// Refuses a write to something that exists and has no tags, unless the preconditions are met.
+    pub(super) fn check_untagged_write(&self) -> Result<(), Problem> {
+        self.check_untagged(true).map_err(|_| has_no_tag().with_outcome(WriteOutcome::NotDone))
+    }
+
     /// Evaluates both headers, in the order of RFC 9110, section 13.2.2.
     fn check_with(&self, is_met: impl Fn(&Condition) -> bool) -> Result<(), Unmet> {
         if self.if_match.as_ref().is_some_and(|condition| !is_met(condition)) {
@@ -198,6 +203,13 @@ impl Preconditions {
 /// The condition that a key has not changed since the reading with this context.
 pub(super) fn unchanged(context: &Context) -> KeyCondition {
     KeyCondition::Context(Bytes::copy_from_slice(context.as_bytes()))
+}
+
+/// The problem of a precondition that is not met, for a path that has no entity tag.
+pub(super) fn has_no_tag() -> Problem {
+    let detail =
+        "this path exists and has no entity tag: If-Match and If-None-Match are for single keys";
+    Problem::new(Kind::PreconditionFailed, detail)
 }
 
 /// The problem of a precondition that is not met, with the current context and tag of the key.

@@ -361,3 +361,25 @@ async fn nodes_that_serve_no_data_show_the_owners_of_a_key_too() {
     assert_eq!(nodes.ask("GET", &format!("{path}?sort=a"), &[], b"").await.status, 400);
     nodes.stop().await;
 }
+
+#[tokio::test]
+async fn all_items_of_a_key_are_deleted_under_each_policy() {
+    let nodes = Nodes::start().await;
+    for policy in ["latest", "siblings", "register"] {
+        nodes.table(policy, &format!(r#"{{"policy": "{policy}"}}"#)).await;
+        // More items than a page has. In a `siblings` table, the one without a sort key gets two values.
+        let put =
+            |key, sort| format!(r#"{{"op":"put","key":"{key}","sort":"{sort}","value":"v"}}"#);
+        let mut lines: Vec<String> = (0..510).map(|sort| put("a", sort.to_string())).collect();
+        lines.extend([put("a", String::new()), put("a", String::new()), put("b", "1".into())]);
+        let table = format!("/v1/tables/{policy}");
+        nodes.ask("POST", &format!("{table}/batch"), &LINES, lines.join("\n").as_bytes()).await;
+        let items = format!("{table}/keys/a/items");
+        let refused = nodes.ask("DELETE", &items, &[("if-match", "\"x\"")], b"").await;
+        assert_eq!(refused.problem(), (412, "precondition-failed".into()));
+        assert_eq!(nodes.ask("DELETE", &items, &[], b"").await.json()["deleted"], 511, "{policy}");
+        let left = nodes.ask("GET", &format!("{table}/keys"), &[], b"").await.lines();
+        assert_eq!(left, [serde_json::json!({ "key": "b", "sort": "1" })], "{policy}");
+    }
+    nodes.stop().await;
+}

@@ -1,0 +1,44 @@
+//! `DELETE .../keys/{key}/items`: deletes all items of a partition key.
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use serde_json::json;
+
+use super::gateway::Gateway;
+use super::problem::{Kind, Problem, WriteOutcome};
+use super::query::{Query, TIMEOUT_MAX};
+use super::response::{self, Response};
+use super::tag::Preconditions;
+
+/// Answers with the number of deleted items.
+pub(super) async fn delete(
+    gateway: &Gateway,
+    table: &str,
+    partition: Bytes,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    let query = Query::parse(request.uri().query(), &["level", "r", "w", "timeout"])?;
+    let (read, write, timeout) = (query.level("r")?, query.level("w")?, query.timeout()?);
+    let preconditions = Preconditions::of_headers(request.headers())?;
+    let target = gateway.table(table, timeout).await?;
+    target.check_key_length(partition.len())?;
+    preconditions.check_untagged_write()?;
+    let mut table = target.table.with_timeout(timeout);
+    if let Some(level) = read {
+        table = table.with_read_level(level);
+    }
+    if let Some(level) = write {
+        table = table.with_write_level(level);
+    }
+    let partly = |problem: Problem| problem.with_outcome(WriteOutcome::Unknown);
+    match tokio::time::timeout(TIMEOUT_MAX, table.delete_partition(partition)).await {
+        Ok(Ok(deleted)) => Ok(response::json(StatusCode::OK, &json!({ "deleted": deleted }))),
+        Ok(Err(failure)) if failure.deleted == 0 => Err(failure.error.into()),
+        Ok(Err(failure)) => Err(partly(failure.error.into())),
+        Err(_) => {
+            let detail = "not all items were deleted in time: send the request again to continue";
+            Err(partly(Problem::new(Kind::UnknownOutcome, detail)))
+        }
+    }
+}
