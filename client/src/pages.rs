@@ -110,6 +110,8 @@ struct Export {
     in_flight: VecDeque<(Part, Submission)>,
     vnode_next: u32,
     vnodes: VnodeCount,
+    /// Whether each virtual node is returned whole before the next one.
+    is_ordered: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -125,8 +127,20 @@ impl Pages {
     }
 
     pub(crate) fn export(table: Table, vnodes: VnodeCount) -> Self {
-        let export =
-            Export { waiting: VecDeque::new(), in_flight: VecDeque::new(), vnode_next: 0, vnodes };
+        Self { table, state: State::Export(Export::new(vnodes)) }
+    }
+
+    /// An export in the order of the ring, which begins after a key in this virtual node.
+    pub(crate) fn export_after(
+        table: Table,
+        vnodes: VnodeCount,
+        after: Option<(VnodeIndex, Key)>,
+    ) -> Self {
+        let mut export = Export { is_ordered: true, ..Export::new(vnodes) };
+        if let Some((vnode, key)) = after {
+            export.waiting.push_back(Part { vnode, after: Some(key) });
+            export.vnode_next = vnode.0 + 1;
+        }
         Self { table, state: State::Export(export) }
     }
 
@@ -205,6 +219,11 @@ async fn page(table: &Table, submission: Submission) -> Result<Page, ReadError> 
 }
 
 impl Export {
+    fn new(vnodes: VnodeCount) -> Self {
+        let (waiting, in_flight) = (VecDeque::new(), VecDeque::new());
+        Self { waiting, in_flight, vnode_next: 0, vnodes, is_ordered: false }
+    }
+
     /// Returns the next page, which may be empty; `None` at the end of the table.
     async fn next(&mut self, table: &Table) -> Result<Option<Vec<Item>>, ReadError> {
         self.fill(table)?;
@@ -219,7 +238,7 @@ impl Export {
         match outcome {
             Ok(Answer::Page(page)) => {
                 if page.after.is_some() {
-                    self.waiting.push_back(Part { vnode: part.vnode, after: page.after });
+                    self.waiting.push_front(Part { vnode: part.vnode, after: page.after });
                 }
                 Ok(Some(page.items.into_iter().map(Item::from).collect()))
             }
@@ -248,13 +267,17 @@ impl Export {
                 after: part.after.clone(),
                 limit: PAGE_ITEMS_MAX,
             };
+            let place = match self.is_ordered {
+                true => self.in_flight.partition_point(|(other, _)| other.vnode < part.vnode),
+                false => self.in_flight.len(),
+            };
             match table.read(request) {
-                Ok(submission) => self.in_flight.push_back((part, submission)),
+                Ok(submission) => self.in_flight.insert(place, (part, submission)),
                 Err(error) => {
                     self.waiting.push_front(part);
-                    // Other requests of this client use up its limit: continue with those that are in flight.
+                    // Other requests of this client use up its limit: continue with those that come before this one.
                     let full = matches!(error, ReadError::Overloaded { .. });
-                    return if full && !self.in_flight.is_empty() { Ok(()) } else { Err(error) };
+                    return if full && place > 0 { Ok(()) } else { Err(error) };
                 }
             }
         }

@@ -358,6 +358,25 @@ impl Table {
         Pages::export(self.clone(), self.driver.record().vnodes)
     }
 
+    /// As [`Table::export`], but in an order that never changes: that of the ring. So a later export can continue after
+    /// the last key of this one, which need not exist any more. `None` begins with the first item.
+    ///
+    /// ```
+    /// # quoit_sandbox::with_table(async |carts| {
+    /// for name in ["alice", "bob", "carol"] {
+    ///     carts.replace(name, "3 apples").await?;
+    /// }
+    /// let all = carts.export_after(None).collect().await?;
+    /// let rest = carts.export_after(Some(all[0].key.clone())).collect().await?;
+    /// assert_eq!(rest, all[1..]);
+    /// # Ok(()) });
+    /// ```
+    pub fn export_after(&self, after: Option<Key>) -> Pages {
+        let record = self.driver.record();
+        let after = after.map(|key| (record.vnodes.vnode_of(record.token(&key.partition)), key));
+        Pages::export_after(self.clone(), record.vnodes, after)
+    }
+
     pub(crate) fn read(&self, request: Request) -> Result<Submission, ReadError> {
         self.driver
             .submit(request, self.profile.read_level, &self.profile)

@@ -73,6 +73,7 @@ fn check_path(path: &str) {
 }
 
 fn check_query(text: Option<&str>) {
+    super::listing::check_cursor(text.unwrap_or_default().as_bytes());
     for known in [
         &["r", "w", "timeout"][..],
         &["from", "to", "limit", "cursor", "level", "r", "timeout"],

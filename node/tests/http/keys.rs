@@ -170,7 +170,24 @@ async fn the_keys_of_a_table_are_listed() {
     assert_eq!(listed("?prefix=a").await, [apple, avocado]);
     assert_eq!(listed("?limit=2").await.len(), 2);
     assert_eq!(listed("?prefix=nothing").await, [""; 0]);
-    for wrong in ["?limit=0", "?from=a"] {
+    // One partition key has several pages, and other virtual nodes follow.
+    let put = |n: u32| {
+        format!(r#"{{"op":"put","key":"k{}","sort":"{n}","value":"v"}}"#, n.saturating_sub(600))
+    };
+    let lines: Vec<String> = (0..1_100).map(put).collect();
+    nodes.ask("POST", "/v1/tables/plain/batch", &LINES, lines.join("\n").as_bytes()).await;
+    for limit in ["", "&limit=170"] {
+        let (mut sorts, mut cursor) = (Vec::new(), Some(String::new()));
+        while let Some(text) = cursor {
+            let path = format!("{keys}?prefix=k{limit}&cursor={text}");
+            let lines = nodes.ask("GET", &path, &[], b"").await.lines();
+            cursor = lines.last().and_then(|line| line["cursor"].as_str()).map(str::to_owned);
+            sorts.extend(lines.iter().map(|line| line["sort"].as_str()?.parse::<u32>().ok()));
+        }
+        sorts.sort_unstable();
+        assert_eq!(sorts, (0..1_100).map(Some).collect::<Vec<_>>());
+    }
+    for wrong in ["?limit=0", "?from=a", "?cursor=%2B"] {
         let answer = nodes.ask("GET", &format!("{keys}{wrong}"), &[], b"").await;
         assert_eq!(answer.problem(), (400, "invalid".into()), "{wrong}");
     }
