@@ -327,8 +327,9 @@ impl EventLoop {
         self.transport.set_members(&members);
     }
 
-    /// Passes on what the transport and the storage need from the core's present record.
+    /// Passes on what the transport, the storage and HTTP need from the core's present record.
     fn share_record(&self) {
+        self.gateway.set_epoch(self.core.epoch());
         self.transport.set_hello(self.core.hello(self.advertise));
         self.storage.reader().set_coordinators_max(self.core.coordinators_max());
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quoit_client::{Client, ClientBuilder, Key, Level, Limits, Profile, Reading, Table, TraceId};
-use quoit_ring::{Member, NodeId};
+use quoit_ring::{Epoch, Member, NodeId};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
@@ -25,6 +25,8 @@ use crate::transport::TlsMaterial;
 
 /// Pause between two attempts to connect to the cluster.
 const CONNECT_PAUSE: Duration = Duration::from_millis(300);
+/// Part of a request's time that may go into fetching a newer cluster record: a quarter.
+const REFRESH_SHARE: u32 = 4;
 
 /// How the gateway connects to the cluster.
 #[derive(Debug, Clone)]
@@ -38,6 +40,8 @@ pub(super) struct ClusterAccess {
     contacts: Vec<SocketAddr>,
     /// The members in the latest cluster record. Empty until the node has a record.
     recorded: Vec<Member>,
+    /// The version of that record.
+    pub(super) epoch: Epoch,
     /// How often [`ClusterAccess::configure`] has changed the certificates.
     reloads: u64,
 }
@@ -156,6 +160,10 @@ impl Gateway {
     pub(super) async fn table(&self, name: &str, timeout: Duration) -> Result<Target, Problem> {
         let deadline = Instant::now() + timeout;
         let client = self.client(deadline).await?;
+        if client.record().epoch < self.access.borrow().epoch {
+            // The name may belong to another table now. If no node answers, the request is tried with what is known.
+            let _ = tokio::time::timeout(timeout / REFRESH_SHARE, client.refresh_record()).await;
+        }
         let table =
             tokio::time::timeout_at(deadline, client.table_now(name)).await.map_err(|_| {
                 Problem::new(
@@ -215,6 +223,7 @@ impl ClusterAccess {
             configured: config.cluster.members.clone(),
             contacts: config.cluster.contacts.clone(),
             recorded: Vec::new(),
+            epoch: Epoch(0),
             reloads: 0,
         }
     }
@@ -222,7 +231,12 @@ impl ClusterAccess {
     /// Changes the certificates and the configuration. Keeps the members of the cluster record.
     pub(super) fn configure(&mut self, config: &Config, tls: &TlsMaterial) {
         let recorded = std::mem::take(&mut self.recorded);
-        *self = Self { recorded, reloads: self.reloads + 1, ..Self::new(config, tls) };
+        *self = Self {
+            recorded,
+            epoch: self.epoch,
+            reloads: self.reloads + 1,
+            ..Self::new(config, tls)
+        };
     }
 
     /// Sets the members of the cluster record. Returns whether the client must connect again, because it has learned

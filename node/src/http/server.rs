@@ -119,6 +119,16 @@ impl GatewayIdentity {
             access.send_if_modified(|access| access.set_recorded(members));
         }
     }
+
+    /// Sets the version of the node's cluster record. An idle client does not notice a new one by itself.
+    pub(crate) fn set_epoch(&self, epoch: quoit_ring::Epoch) {
+        if let Some(access) = &self.0 {
+            access.send_if_modified(|access| {
+                access.epoch = epoch;
+                false
+            });
+        }
+    }
 }
 
 /// The thread of a running server. Dropping this value stops the server without waiting for it.

@@ -94,3 +94,30 @@ async fn a_table_has_one_number_of_replicas_or_one_for_each_datacenter() {
     }
     nodes.stop().await;
 }
+
+#[tokio::test]
+async fn the_first_request_to_a_table_that_was_made_again_finds_it() {
+    let nodes = Nodes::start().await;
+    nodes.table("again", "").await;
+    let builder =
+        quoit_client::ClientBuilder::from_directory(nodes.directory.path().join("data/client"));
+    let client = builder.expect("its directory").connect().await.expect("the cluster is up");
+    let (key, batch) = ("/v1/tables/again/keys/k", "/v1/tables/again/batch");
+    for is_batch in [false, true, false] {
+        assert_eq!(nodes.ask("GET", key, &[], b"").await.problem().1, "absent");
+        client.drop_table("again").await.expect("dropped");
+        let options = quoit_client::TableOptions::default();
+        let epoch = client.create_table("again", options).await.expect("created").epoch;
+        for node in 1..=3 {
+            let node = quoit_client::NodeId(node);
+            while client.status(node).await.expect("it is up").epoch < epoch {}
+        }
+        if is_batch {
+            let line = br#"{"op":"delete","key":"k"}"#;
+            assert_eq!(nodes.ask("POST", batch, &LINES, line).await.lines()[0]["status"], 204);
+        } else {
+            assert_eq!(nodes.ask("DELETE", key, &[], b"").await.status, 204);
+        }
+    }
+    nodes.stop().await;
+}
