@@ -94,7 +94,9 @@ pub(super) async fn admit(
     check_headers(request.headers())?;
     check_type(request)?;
     let timeout = query.timeout()?;
+    let preconditions = tag::Preconditions::of_headers(request.headers())?;
     let target = gateway.table(table, timeout).await?;
+    preconditions.check_untagged_write()?;
     let mut table = target.table.with_timeout(timeout);
     if let Some(level) = read {
         table = table.with_read_level(level);

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::HeaderMap;
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE};
+use hyper::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, HeaderValue};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::problem::{Kind, Problem};
@@ -86,9 +86,14 @@ pub(super) fn media_type(headers: &HeaderMap) -> Option<&str> {
 
 /// Refuses a body that is encoded, or a part of a value: it would be stored as if it were the value.
 pub(super) fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
-    if headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
+    // Several lines of a header are one list.
+    let lines = headers.get_all(CONTENT_ENCODING).iter();
+    let mut codings = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    let is_plain = |coding: &[u8]| coding.is_empty() || coding.eq_ignore_ascii_case(b"identity");
+    if !codings.all(|coding| is_plain(coding.trim_ascii())) {
         let detail = "values are stored as they are sent: remove the header Content-Encoding";
-        return Err(Problem::new(Kind::UnsupportedMediaType, detail));
+        let problem = Problem::new(Kind::UnsupportedMediaType, detail);
+        return Err(problem.with_header(ACCEPT_ENCODING, HeaderValue::from_static("identity")));
     }
     if headers.contains_key(CONTENT_RANGE) {
         return Err(Problem::invalid(

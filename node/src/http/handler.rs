@@ -18,6 +18,7 @@ use super::repetition::Repetition;
 use super::requester::{self, Requester};
 use super::response::{self, JSON, Response};
 use super::route::{DataRoute, Route};
+use super::tag::{self, Preconditions, Unmet};
 use super::traceparent::TraceParent;
 use super::{addition, batch, items, keys, listing, owners, partition, tables};
 use crate::audit::AuditLog;
@@ -107,6 +108,7 @@ impl Handler {
     async fn route(&self, caller: &Caller, received: &mut Received) -> Result<Response, Problem> {
         let request = received.request();
         check_host(request)?;
+        check_method(request.method())?;
         let route = Route::of(request.uri().path())?;
         if !route.methods().contains(request.method()) {
             return Err(method_not_allowed(&route));
@@ -187,6 +189,13 @@ impl DataHandler {
         received: &mut Received,
     ) -> Result<Response, Problem> {
         let permit = gateway.admit()?;
+        let request = received.request();
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        // Only single keys have entity tags, and writes check their preconditions before they change anything.
+        let preconditions = match is_read && !matches!(route, DataRoute::Key { .. }) {
+            true => Preconditions::of_headers(request.headers())?,
+            false => Preconditions::default(),
+        };
         let response = match route {
             DataRoute::Tables => tables::list(gateway, received.take()).await?,
             DataRoute::Table { table }
@@ -221,6 +230,11 @@ impl DataHandler {
                 admitted.serve(requester, received.take())
             }
         };
+        let response = match preconditions.check_untagged(true) {
+            Ok(()) => response,
+            Err(Unmet::Match) => return Err(tag::has_no_tag()),
+            Err(Unmet::NoneMatch) => response::empty(StatusCode::NOT_MODIFIED),
+        };
         // The answer takes memory until it is sent: keep the permit until then.
         Ok(response::holding(response, permit))
     }
@@ -244,6 +258,17 @@ fn check_host<T>(request: &Request<T>) -> Result<(), Problem> {
         (_, Some(_)) => "the request has more than one Host header",
     };
     Err(Problem::invalid(detail).closing())
+}
+
+/// Refuses a method that HTTP does not have (RFC 9110, section 9.1).
+fn check_method(method: &Method) -> Result<(), Problem> {
+    let known =
+        ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "QUERY"];
+    if known.contains(&method.as_str()) {
+        return Ok(());
+    }
+    let detail = "this server knows no such method; methods are written in capitals";
+    Err(Problem::new(Kind::UnknownMethod, detail).closing())
 }
 
 /// Whether this is a valid value of `Host`. An empty value is: clients send it for URIs without a host.

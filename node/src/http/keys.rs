@@ -49,22 +49,21 @@ async fn get(
     let target = gateway.table(table, query.timeout()?).await?;
     let key = key(partition, &query, &target)?;
     let reading = target.read(&key, level).await?;
-    match preconditions.check(Tag::of(&reading).as_ref()) {
-        _ if reading.is_absent() && !preconditions.has_if_match() => return Err(absent(&reading)),
-        Ok(()) => {}
-        Err(Unmet::Match) => return Err(tag::precondition_failed(&reading)),
-        Err(Unmet::NoneMatch) => {
-            let form = Form::choose(request.headers(), &reading)?;
-            let mut response = response::empty(StatusCode::NOT_MODIFIED);
-            representation::put_validators(response.headers_mut(), &reading, form);
-            return Ok(response);
-        }
-    }
+    // Preconditions count only if the request would succeed without them (RFC 9110, section 13.2.1).
+    let Some(tag) = Tag::of(&reading) else { return Err(absent(&reading)) };
     let form = Form::choose(request.headers(), &reading).map_err(|problem| {
         let context = tag::context_header(&reading.context);
         context.into_iter().fold(problem, |problem, (name, value)| problem.with_header(name, value))
     })?;
-    Ok(representation::render(&reading, form))
+    match preconditions.check(Some(&tag)) {
+        Err(Unmet::Match) => Err(tag::precondition_failed(&reading)),
+        Err(Unmet::NoneMatch) if tag::is_cached(request.headers(), &tag, form.letter()) => {
+            let mut response = response::empty(StatusCode::NOT_MODIFIED);
+            representation::put_validators(response.headers_mut(), &reading, form);
+            Ok(response)
+        }
+        Ok(()) | Err(Unmet::NoneMatch) => Ok(representation::render(&reading, form)),
+    }
 }
 
 async fn put(

@@ -37,6 +37,8 @@ pub(super) enum Kind {
     Absent,
     /// The path does not support the method.
     MethodNotAllowed,
+    /// HTTP has no such method.
+    UnknownMethod,
     /// The answer has none of the media types that the request accepts.
     NotAcceptable,
     /// The request body did not arrive in time.
@@ -88,6 +90,7 @@ impl Kind {
             Self::MethodNotAllowed => {
                 (S::METHOD_NOT_ALLOWED, "method-not-allowed", "Method not allowed")
             }
+            Self::UnknownMethod => (S::NOT_IMPLEMENTED, "unknown-method", "Unknown method"),
             Self::NotAcceptable => (S::NOT_ACCEPTABLE, "not-acceptable", "No acceptable format"),
             Self::TooSlow => (S::REQUEST_TIMEOUT, "too-slow", "Request body timed out"),
             Self::TableDiffers => {

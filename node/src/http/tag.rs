@@ -148,11 +148,6 @@ impl Preconditions {
         self.if_match.is_none() && self.if_none_match.is_none()
     }
 
-    /// Whether the request has `If-Match`, which requires a value.
-    pub(super) fn has_if_match(&self) -> bool {
-        self.if_match.is_some()
-    }
-
     /// The preconditions as the one condition of a change in a `register` table. `None` if there are several, or if no
     /// key of such a table can meet them: then read the key, and [check](Self::check) them.
     pub(super) fn as_condition(&self) -> Option<KeyCondition> {
@@ -198,6 +193,14 @@ impl Preconditions {
         }
         Ok(())
     }
+}
+
+/// Whether `If-None-Match` names the answer in this very form. A client that has the values in another form cannot use
+/// the status 304.
+pub(super) fn is_cached(headers: &HeaderMap, tag: &Tag, form: &str) -> bool {
+    let wanted = tag.text(form);
+    let mut texts = headers.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
+    texts.any(|text| text.trim() == "*" || text.contains(&wanted))
 }
 
 /// The condition that a key has not changed since the reading with this context.

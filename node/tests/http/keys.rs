@@ -88,11 +88,11 @@ async fn siblings_are_served_in_two_formats_and_replaced_by_context() {
     assert!(values.contains(&Some("apples")) && values.contains(&Some("/3BlYXJz")), "{values:?}");
     let page = nodes.ask("GET", key, &[("accept", "text/html")], b"").await;
     assert_eq!(page.problem(), (406, "not-acceptable".into()));
-    // The two formats have different tags, but either tag matches the same values.
+    // The two formats have different tags, and a client that has one of them does not have the other.
     let (in_parts, in_json) = (parts.header("etag"), documents.header("etag"));
     assert_ne!(in_parts, in_json);
-    for tag in [in_parts, in_json] {
-        assert_eq!(nodes.ask("GET", key, &[("if-none-match", tag)], b"").await.status, 304);
+    for (tag, status) in [(in_parts, 304), (in_json, 300)] {
+        assert_eq!(nodes.ask("GET", key, &[("if-none-match", tag)], b"").await.status, status);
     }
 
     let nothing: &[(&str, &str)] = &[];
@@ -398,5 +398,39 @@ async fn all_items_of_a_key_are_deleted_under_each_policy() {
         let left = nodes.ask("GET", &format!("{table}/keys"), &[], b"").await.lines();
         assert_eq!(left, [serde_json::json!({ "key": "b", "sort": "1" })], "{policy}");
     }
+    nodes.stop().await;
+}
+
+#[tokio::test]
+async fn preconditions_codings_and_methods_follow_rfc_9110() {
+    let nodes = Nodes::start().await;
+    nodes.table("t", "").await;
+    let put = nodes.ask("PUT", "/v1/tables/t/keys/k", &[], b"v").await;
+    let (other, cached) = (("if-match", "\"x\""), ("if-none-match", put.header("etag")));
+    let coding = |name| ("content-encoding", name);
+    for (method, path, headers, status) in [
+        ("GET", "/t/keys/absent", vec![("if-match", "*")], 404),
+        ("GET", "/t/keys/k", vec![other, ("accept", "image/png")], 406),
+        ("GET", "/t/keys/k", vec![other], 412),
+        ("GET", "/t/keys/k", vec![cached], 304),
+        ("GET", "/t/keys/k", vec![cached, ("accept", "application/json")], 200),
+        ("GET", "", vec![other], 412),
+        ("GET", "/t", vec![other], 412),
+        ("GET", "/t", vec![("if-match", "*")], 200),
+        ("GET", "/missing", vec![other], 404),
+        ("GET", "/t/keys", vec![("if-none-match", "*")], 304),
+        ("GET", "/t/keys/k/items", vec![other], 412),
+        ("POST", "/t/batch", vec![other, LINES[0]], 412),
+        ("POST", "/t/batch", vec![("if-none-match", "*"), LINES[0]], 412),
+        ("PUT", "/t/keys/k", vec![coding("identity"), coding("gzip")], 415),
+        ("BREW", "/t/keys/k", vec![], 501),
+    ] {
+        let body = if method == "POST" { r#"{"op":"delete","key":"k"}"# } else { "" };
+        let answer =
+            nodes.ask(method, &format!("/v1/tables{path}"), &headers, body.as_bytes()).await;
+        assert_eq!(answer.status, status, "{method} {path} {headers:?}");
+        assert_eq!(answer.headers.contains_key("accept-encoding"), status == 415);
+    }
+    assert_eq!(nodes.ask("GET", "/v1/tables/t/keys/k", &[], b"").await.body, &b"v"[..]);
     nodes.stop().await;
 }
