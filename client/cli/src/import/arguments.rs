@@ -41,9 +41,13 @@ pub struct ImportArguments {
     /// The column with the sort key.
     #[arg(long, value_name = "COLUMN")]
     pub(super) sort: Option<Column>,
-    /// The first line has the names of the columns, and is not stored.
+    /// The first line has the names of the columns, and is not stored. If it lacks the named columns, and exactly one of
+    /// the next lines has them, that line is the header, and those above it are left out.
     #[arg(long)]
     pub(super) header: bool,
+    /// Leave out this number of lines at the beginning of the file, such as titles.
+    #[arg(long, value_name = "LINES", default_value_t = 0)]
+    pub(super) skip_lines: u32,
     /// Treat quotes as ordinary characters: every line is one record.
     #[arg(long)]
     pub(super) no_quote: bool,

@@ -138,11 +138,24 @@ impl FirstLines<'_> {
 
     /// Returns the number of the line that has the names of the wanted columns.
     pub(crate) fn header_line(&self, delimiter: u8) -> Option<u64> {
-        let lines = self.lines(delimiter);
-        lines
-            .into_iter()
-            .find(|(_, record)| self.names_columns(record, delimiter))
-            .map(|(line, _)| line)
+        self.header_lines(delimiter).first().copied()
+    }
+
+    /// Returns the numbers of all such lines.
+    pub(crate) fn header_lines(&self, delimiter: u8) -> Vec<u64> {
+        let lines = self.lines(delimiter).into_iter();
+        let named = lines.filter(|(_, record)| self.names_columns(record, delimiter));
+        named.map(|(line, _)| line).collect()
+    }
+
+    /// Returns the number of the header's line, if no other line can be the header. A column
+    /// that is given by its number names no header: any row may hold this number.
+    pub(crate) fn only_header_line(&self, delimiter: u8) -> Option<u64> {
+        let is_named = self.columns.iter().all(|column| column.index(None).is_err());
+        match self.header_lines(delimiter)[..] {
+            [line] if is_named => Some(line),
+            _ => None,
+        }
     }
 
     /// Returns the first complete records that are not blank, with their line numbers.

@@ -15,6 +15,7 @@ use super::records::RecordCutter;
 use super::source::{self, Input, Text};
 use crate::command;
 use crate::failure::CommandError;
+use crate::render::{count_of, list_text};
 
 /// Maximum length of a record, in bytes. Longer ones are malformed, whatever the limits of the cluster are.
 const RECORD_BYTES_MAX: usize = 16 << 20;
@@ -45,17 +46,26 @@ pub(super) fn prepare(
     arguments: &ImportArguments,
     key_bytes_max: usize,
 ) -> Result<Prepared, CommandError> {
-    let text = source::text(input, is_live, arguments.encoding)
+    let mut text = source::text(input, is_live, arguments.encoding)
         .map_err(|error| refused(format!("{}: {error}", arguments.file.display())))?;
     if text.is_binary && arguments.format.is_none() {
         return Err(refused(binary_text(arguments, text.input.sample())));
     }
-    let format = arguments.format.unwrap_or_else(|| format_of(arguments, text.input.sample()));
-    if arguments.restore || format == Format::Jsonl {
-        prepare_json(text, arguments, key_bytes_max)
-    } else {
-        prepare_csv(text, arguments, key_bytes_max)
+    let mut skipped_bytes = 0;
+    if arguments.skip_lines > 0 {
+        let line_end = line_end(text.input.sample(), false);
+        let rest = text.input.skip_lines(arguments.skip_lines, line_end, is_live);
+        let rest = rest.map_err(|error| source::unreadable(&arguments.file, &error))?;
+        (text.input, skipped_bytes) =
+            rest.ok_or_else(|| refused("the file has fewer lines than --skip-lines leaves out"))?;
+        text.left_out.push("the lines of --skip-lines".to_owned());
     }
+    let format = arguments.format.unwrap_or_else(|| format_of(arguments, text.input.sample()));
+    let prepared = match arguments.restore || format == Format::Jsonl {
+        true => prepare_json(text, arguments, key_bytes_max)?,
+        false => prepare_csv(text, arguments, key_bytes_max)?,
+    };
+    Ok(Prepared { header_bytes: prepared.header_bytes + skipped_bytes, ..prepared })
 }
 
 /// Why a file without text is refused, and which commands take its bytes as they are.
@@ -136,7 +146,9 @@ fn prepare_json(
         }
         (Box::new(input), line_end)
     };
-    let cutter = RecordCutter::new(input, None, record_bytes_max).with_line_end(line_end);
+    let cutter = RecordCutter::new(input, None, record_bytes_max)
+        .with_line_end(line_end)
+        .after_lines(arguments.skip_lines);
     let finder = match &arguments.key {
         Some(key) => KeyFinder::json(key, arguments.sort.as_ref()),
         None => KeyFinder::Json { key: "key".to_owned(), sort: None },
@@ -171,26 +183,38 @@ fn prepare_csv(
 
     let quoted_by = quoting.then_some(delimiter);
     let mut cutter = RecordCutter::new(Box::new(input) as Input, quoted_by, RECORD_BYTES_MAX)
-        .with_line_end(line_end);
+        .with_line_end(line_end)
+        .after_lines(arguments.skip_lines);
     let mut header_bytes = 0;
     if named_for_excel(&sample).is_some() {
         let cut = cutter.next().map_err(|error| source::unreadable(&arguments.file, &error))?;
         header_bytes += cut.map_or(0, |cut| cut.file_bytes);
         left_out.push("the first line, which names the delimiter".to_owned());
     }
+    let skipped = u64::from(arguments.skip_lines);
     let mut header = None;
     if arguments.header {
-        let (record, file_bytes) = read_header(&mut cutter, delimiter, arguments)?;
+        let line = first_lines.only_header_line(delimiter).map(|line| line + skipped);
+        let Header { record, file_bytes, titles } =
+            read_header(&mut cutter, line.unwrap_or(0), delimiter, arguments)?;
         header = Some(record);
         header_bytes += file_bytes;
+        if let Some(line) = line.filter(|_| titles > 0) {
+            let titles = count_of(titles, "line");
+            notes.push(format!(
+                "line {line} is taken as the header; left out above it: {titles} with text"
+            ));
+            left_out.push("the lines above the header".to_owned());
+        }
         left_out.push("the header (add it with --header-line)".to_owned());
     }
     if line_end == b'\r' {
         left_out.push("the line ends".to_owned());
     }
     let header = header.as_deref();
-    let finder = KeyFinder::csv(delimiter, quoting, key, sort, header)
-        .map_err(|error| refused(no_column(&error, &first_lines, delimiter)))?;
+    let finder = KeyFinder::csv(delimiter, quoting, key, sort, header).map_err(|error| {
+        refused(no_column(&error, &first_lines.header_lines(delimiter), skipped))
+    })?;
     let columns = header.map(|header| count_fields(without_line_end(header), delimiter, quoting));
     let reader = Reader::new(cutter, finder, key_bytes_max)
         .with_columns(columns)
@@ -198,19 +222,33 @@ fn prepare_csv(
     Ok(Prepared { reader, header_bytes, left_out, notes, is_converted })
 }
 
-/// Returns the first line that is not blank, and the number of bytes that were read up to its end.
+/// The line with the names of the columns.
+struct Header {
+    record: Vec<u8>,
+    /// Number of bytes that were read up to its end.
+    file_bytes: u64,
+    /// Number of lines above it that are not blank.
+    titles: u64,
+}
+
+/// Reads the first line from `line_min` on that is not blank.
 fn read_header(
     cutter: &mut RecordCutter<Input>,
+    line_min: u64,
     delimiter: u8,
     arguments: &ImportArguments,
-) -> Result<(Vec<u8>, u64), CommandError> {
+) -> Result<Header, CommandError> {
     let quoting = !arguments.no_quote;
     let any = KeyFinder::Csv { delimiter, quoting, key: 0, sort: None };
-    let mut file_bytes = 0;
+    let (mut file_bytes, mut titles) = (0, 0);
     loop {
         let cut = cutter.next().map_err(|error| source::unreadable(&arguments.file, &error))?;
         let cut = cut.ok_or_else(|| refused("the file is empty: it has no header"))?;
         file_bytes += cut.file_bytes;
+        if cut.line < line_min {
+            titles += u64::from(!cut.record.is_ok_and(|record| is_blank(&record, &any)));
+            continue;
+        }
         let wrong = |why: Malformed| refused(format!("the header: {why}"));
         let record = cut.record.map_err(wrong)?;
         if !is_blank(&record, &any) {
@@ -219,7 +257,7 @@ fn read_header(
             if columns.is_some_and(|columns| columns > 1) {
                 return Err(wrong(Malformed::MixedLineEnds));
             }
-            return Ok((record, file_bytes));
+            return Ok(Header { record, file_bytes, titles });
         }
     }
 }
@@ -264,13 +302,19 @@ fn delimiter(
     }
 }
 
-/// Describes why a column was not found, and where the header is if it is not the first line.
-fn no_column(error: &ColumnError, first_lines: &FirstLines<'_>, delimiter: u8) -> String {
-    match first_lines.header_line(delimiter) {
-        Some(line) if matches!(error, ColumnError::UnknownName { .. }) => format!(
-            "{error}; the header seems to be line {line}: `tail -n +{line} FILE | quoit import ... -` \
-             leaves out what is above it"
+/// Describes why a column was not found, and how to name a header that is not the first line. `headers` are the lines
+/// that may be the header, counted after the `skipped` ones.
+fn no_column(error: &ColumnError, headers: &[u64], skipped: u64) -> String {
+    let lines: Vec<u64> = headers.iter().take(3).map(|line| line + skipped).collect();
+    match (error, lines.first()) {
+        (ColumnError::UnknownName { .. }, Some(first)) => format!(
+            "{error}; the names are in line {}: --skip-lines {} begins with line {first}",
+            list_text(&lines),
+            first - 1
         ),
+        (ColumnError::UnknownName { .. }, None) => {
+            format!("{error}; if the header is further down, use --skip-lines")
+        }
         _ => error.to_string(),
     }
 }

@@ -71,6 +71,12 @@ impl<R: Read> RecordCutter<R> {
         self
     }
 
+    /// Sets the number of lines of the file before the input, so that records have the numbers of the file.
+    pub(crate) fn after_lines(mut self, count: u32) -> Self {
+        self.line += u64::from(count);
+        self
+    }
+
     /// Whether the next record is already in memory. Otherwise a read is needed, which may block for ever.
     pub(crate) fn is_ready(&mut self) -> bool {
         self.find_end().is_some()

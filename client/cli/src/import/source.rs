@@ -3,7 +3,7 @@
 //! in UTF-8 or in an unknown encoding stays unchanged.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
 use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
@@ -75,6 +75,24 @@ impl Sampled {
     /// Whether the sample is the whole input.
     pub(crate) fn is_whole(&self) -> bool {
         self.is_whole
+    }
+
+    /// Leaves out lines, and takes a new sample. Returns the rest and the number of bytes that were left out; `None` if
+    /// the input has fewer lines.
+    pub(crate) fn skip_lines(
+        self,
+        count: u32,
+        line_end: u8,
+        is_live: bool,
+    ) -> io::Result<Option<(Self, u64)>> {
+        let (mut rest, mut bytes) = (BufReader::with_capacity(SAMPLE_BYTES_MAX, self), 0);
+        for _ in 0..count {
+            match rest.skip_until(line_end)? {
+                0 => return Ok(None),
+                length => bytes += length as u64,
+            }
+        }
+        Ok(Some((Self::new(Box::new(rest), is_live)?, bytes)))
     }
 }
 

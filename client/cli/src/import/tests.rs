@@ -300,10 +300,32 @@ fn a_quote_that_does_not_close_is_refused() {
 }
 
 #[test]
-fn a_header_below_a_title_is_found_and_the_error_shows_the_command() {
-    for text in ["Report,,\n,,\nid,name,city\n1,Zoe,Bonn\n", "Report\n\nid;name\n1;Zoe\n2;Anna\n"] {
-        check_refused("a.csv", text.as_bytes(), "--header --key id", "tail -n +3 FILE");
+fn a_header_below_titles_is_taken_if_no_other_line_can_be_the_header() {
+    for text in [
+        "Report,,\n,,\nid,name,city\n1,Zoe,Bonn\n2,Anna,Rome\n",
+        "Report\n\nid;name\n1;Zoe\n2;Anna\n",
+        "# Exported: \"today\r\n# by, me\r\nname,ID\r\nZoe,1\r\nAnna,2\r\n",
+        "sep=;\nReport\nid;name\n1;Zoe\n2;Anna\n",
+    ] {
+        let notes = check_keys("a.csv", text, "--header --key id", &["1", "2"]).notes;
+        assert!(
+            notes.iter().any(|note| note.starts_with("line 3 is taken as the header")),
+            "{notes:?}"
+        );
     }
+    let twice = b"Report\nid,name\n1,Zoe\nid,city\n2,Bonn\n";
+    check_refused("a.csv", twice, "--header --key id", "line 2 and 4: --skip-lines 1");
+    // A row that holds the number of the key's column is no header.
+    check_keys("a.csv", "id,name\n7,Zoe\n1,Anna\n", "--header --key 1", &["7", "1"]);
+}
+
+#[test]
+fn lines_are_skipped_before_the_format_is_determined_and_still_counted() {
+    check_keys("a.csv", "\"a, title\nb\n1;x\n2;y\n", "--skip-lines 2 --key 1", &["1", "2"]);
+    check_keys("a.txt", "# note\r{\"id\":1}\r", "--skip-lines 1 --key id", &["1"]);
+    check_keys("a.csv", "a\nb\nid,name\n1,x\n", "--skip-lines 1 --header --key id", &["1"]);
+    check_refused("a.csv", b"title\n1,x\n,y\n", "--skip-lines 1 --key 1", "line 3");
+    check_refused("a.csv", b"1,x\n", "--skip-lines 2 --key 1", "fewer lines");
 }
 
 #[test]
