@@ -87,7 +87,7 @@ pub use overview::ClusterOverview;
 pub use progress::{Progress, rate};
 pub use render::{NodeRow, bytes_text, count_of, count_text, node_rows, render_nodes_table};
 pub use repair::RepairArguments;
-pub use restoration::{INEXACT_EXPIRY, Restoration, StoredValue};
+pub use restoration::{COUNTERS_GO_BACK, INEXACT_EXPIRY, Restoration, StoredValue};
 pub use ring::{RingArguments, holder_json};
 pub use scrub::ScrubArguments;
 pub use shortage::{Shortage, shortages, shortages_among};

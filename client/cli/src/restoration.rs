@@ -20,6 +20,11 @@ pub const INEXACT_EXPIRY: &str = "some nodes run an older version, which knows n
      expire some milliseconds late, and values that never expired got the default time to live of the table, if it has \
      one; to correct this, upgrade all nodes and run the same command again";
 
+/// The warning for a `register` table that gets earlier values.
+pub const COUNTERS_GO_BACK: &str = "warning: counters in register tables go back to their earlier values, and hand out \
+     sums again: if these are fencing tokens, add more to each counter than it may have counted since, before clients \
+     use it";
+
 /// A value for a key, and when it expires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredValue {

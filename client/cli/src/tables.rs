@@ -202,7 +202,7 @@ fn created_text(table: &Table, wanted: &TableOptions) -> String {
     )
 }
 
-fn options_text(table: &Table) -> String {
+pub(crate) fn options_text(table: &Table) -> String {
     let TableOptions { read_level, write_level, policy, .. } = &table.options;
     let sloppy = if table.options.sloppy { ", sloppy" } else { "" };
     let replicas = table.replicas_text();

@@ -19,3 +19,21 @@ fn a_delete_says_that_items_stay_and_can_delete_all() {
     assert!(!said().contains("--all-items"), "{}", said());
     up.stop();
 }
+
+#[test]
+fn a_copy_gets_the_policy_that_the_export_names_or_the_import_says_which_it_has() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 1, &[]);
+    up.run(&["tables", "create", "seats", "--policy", "register"]);
+    up.run(&["add", "seats", "sold", "--ttl", "1h"]);
+    let file = scratch.path().join("seats.jsonl");
+    let file = file.to_str().expect("text");
+    up.fails(&["export", "seats", "--format", "jsonl", "--output", file], 0, "--policy register");
+    let import = ["import", file, "--create", "--restore", "--table"];
+    up.fails(&[&import[..], &["plain"]].concat(), 0, "latest: an export has no options");
+    up.fails(&[&import[..], &["plain", "--policy", "register"]].concat(), 2, "policy latest");
+    up.fails(&[&import[..], &["copy", "--policy", "register"]].concat(), 0, "fencing tokens");
+    assert_eq!(up.run(&["add", "copy", "sold"]), "2\n");
+    assert!(up.json(&["get", "copy", "sold"])["siblings"][0]["expires_ms"].is_u64());
+    up.stop();
+}

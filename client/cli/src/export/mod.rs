@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quoit_client::{Client, Item, Value};
+use quoit_client::{Client, ConflictPolicy, Item, Value};
 
 use crate::arguments::{ConnectionOptions, ReadLevelArguments};
 use crate::command;
@@ -131,16 +131,23 @@ pub(crate) async fn run(
     writer.finish(!arguments.no_final_newline)?;
     let seconds = progress.seconds();
     progress.finish();
-    let restore = restore_command(&options.program(), name, file);
-    tally.report(arguments, &restore, seconds, output)?;
+    let policy = table.definition().options.policy;
+    let restore = restore_command(&options.program(), name, policy, file);
+    tally.report(arguments, policy, &restore, seconds, output)?;
     tally.check_complete()
 }
 
 /// The command that restores the items of an export with the format `jsonl`.
-fn restore_command(program: &str, table: &str, exported: Option<&Path>) -> String {
+fn restore_command(
+    program: &str,
+    table: &str,
+    policy: ConflictPolicy,
+    exported: Option<&Path>,
+) -> String {
     let exported = exported.filter(|path| !is_pipe_or_device(path));
     let file = exported.map_or_else(|| "FILE".to_owned(), command::file);
-    format!("{program} import {} --restore {file}", command::option("--table", table))
+    let table = command::option("--table", table);
+    format!("{program} import {table} --create --policy {policy} --restore {file}")
 }
 
 /// Converts an error of the temporary files that sorting needs.
@@ -204,6 +211,7 @@ impl Tally {
     fn report(
         &self,
         arguments: &ExportArguments,
+        policy: ConflictPolicy,
         restore: &str,
         seconds: f64,
         output: Output,
@@ -211,6 +219,7 @@ impl Tally {
         let Self { items, values, bytes, with_siblings, with_line_ends, incomplete, .. } = self;
         if output.is_json() && arguments.file().is_some() {
             return output.json(&serde_json::json!({
+                "policy": policy.to_string(),
                 "items": items,
                 "values": values,
                 "bytes": bytes,
@@ -316,10 +325,18 @@ mod tests {
 
     #[test]
     fn the_command_that_restores_an_export_names_its_table_and_its_file() {
-        let command = restore_command("quoit", "carts", Some(Path::new("my carts.jsonl")));
-        assert_eq!(command, "quoit import --table carts --restore 'my carts.jsonl'");
-        let command = restore_command("quoit", "-old", None);
-        assert_eq!(command, "quoit import --table=-old --restore FILE");
+        let command = restore_command(
+            "quoit",
+            "carts",
+            ConflictPolicy::Register,
+            Some(Path::new("my carts.jsonl")),
+        );
+        assert_eq!(
+            command,
+            "quoit import --table carts --create --policy register --restore 'my carts.jsonl'"
+        );
+        let command = restore_command("quoit", "-old", ConflictPolicy::Latest, None);
+        assert_eq!(command, "quoit import --table=-old --create --policy latest --restore FILE");
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use encoding_rs::Encoding;
+use quoit_client::ConflictPolicy;
 
 use super::columns::Column;
 use super::delimiter::Delimiter;
@@ -72,9 +73,13 @@ pub struct ImportArguments {
         value_parser = clap::value_parser!(u16).range(1..=4_096)
     )]
     pub(super) in_flight: u16,
-    /// Create the table with the default options, if it does not exist.
+    /// Create the table if it does not exist, with the default options except for --policy.
     #[arg(long)]
     pub(super) create: bool,
+    /// The policy of the table: latest, siblings or register. A table with another one is refused [default: latest for a
+    /// new table].
+    #[arg(long)]
+    pub(super) policy: Option<ConflictPolicy>,
     #[command(flatten)]
     pub(super) levels: LevelArguments,
 }

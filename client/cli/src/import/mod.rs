@@ -30,14 +30,14 @@ mod writer;
 
 use std::time::Duration;
 
-use quoit_client::{Client, Table, TableError};
+use quoit_client::{Client, ConflictPolicy, Table, TableError, TableOptions};
 
 use crate::arguments::ConnectionOptions;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
 use crate::progress::Progress;
-use crate::restoration::Restoration;
-use crate::tables::default_options;
+use crate::restoration::{COUNTERS_GO_BACK, Restoration};
+use crate::tables::{default_options, options_text};
 
 pub use arguments::{Format, ImportArguments, OnError};
 pub use columns::{Column, ColumnError};
@@ -64,7 +64,18 @@ pub(crate) async fn run(
     if !output.is_json() {
         prepared.notes.iter().for_each(|text| note(text));
     }
-    let table = open_table(client, arguments).await?;
+    let may_be_export = prepared.reader.may_be_export();
+    let table = open_table(client, arguments, may_be_export).await?;
+    let policy = table.definition().options.policy;
+    if let Some(wanted) = arguments.policy.filter(|wanted| *wanted != policy) {
+        return Err(CommandError::BadInput(format!(
+            "the table {} has the policy {policy}, not {wanted}, and nothing was imported: name another table",
+            arguments.table
+        )));
+    }
+    if may_be_export && policy == ConflictPolicy::Register {
+        note(COUNTERS_GO_BACK);
+    }
     let table = arguments
         .levels
         .apply(table)
@@ -91,13 +102,25 @@ pub(crate) async fn run(
     report.show(arguments, options, output)
 }
 
-async fn open_table(client: &Client, arguments: &ImportArguments) -> Result<Table, CommandError> {
+async fn open_table(
+    client: &Client,
+    arguments: &ImportArguments,
+    may_be_export: bool,
+) -> Result<Table, CommandError> {
     let name = &arguments.table;
     match client.table(name).await {
         Err(TableError::Unknown { .. }) if arguments.create => {
             let options = default_options(client.record().members.len());
-            client.create_table(name, options).await?;
-            Ok(client.table(name).await?)
+            let policy = arguments.policy.unwrap_or(options.policy);
+            client.create_table(name, TableOptions { policy, ..options }).await?;
+            let table = client.table(name).await?;
+            if may_be_export && arguments.policy.is_none() {
+                note(&format!(
+                    "the table {name} is created with {}: an export has no options, so use --policy for another policy",
+                    options_text(table.definition())
+                ));
+            }
+            Ok(table)
         }
         Err(error @ TableError::Unknown { .. }) => {
             Err(CommandError::from(error).advised("or let the import make it with --create"))

@@ -117,6 +117,11 @@ impl Reader {
         Self { content, ..self }
     }
 
+    /// Whether the lines are exported items, or may be.
+    pub(crate) fn may_be_export(&self) -> bool {
+        self.content != Content::Values
+    }
+
     /// Sets whether spaces around keys are removed.
     pub(crate) fn trimming_keys(self, trims_keys: bool) -> Self {
         Self { trims_keys, ..self }
