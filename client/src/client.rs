@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quoit_protocol::change::ChangeId;
-use quoit_protocol::snapshot::{NodeSnapshots, SnapshotAction};
+use quoit_protocol::snapshot::{NodeSnapshots, Origins, SnapshotAction};
 use quoit_protocol::{AskRepair, Limits, TableChange, status::NodeStatus};
 use quoit_ring::{ClusterRecord, HybridTime, Level, NodeId, VnodeIndex};
 use quoit_session::{Answer, Instant, NodeRequest, Operation, OperationError, Request, Service};
@@ -334,6 +334,15 @@ impl Client {
         match self.ask_node(node, NodeRequest::Snapshots(action)).await? {
             Answer::Snapshots(snapshots) => Ok(*snapshots),
             other => unreachable!("the session answers with snapshots, not {other:?}"),
+        }
+    }
+
+    /// Asks a node to which snapshots its parts belong. For `quoit snapshot list`.
+    #[doc(hidden)]
+    pub async fn snapshot_origins(&self, node: NodeId) -> Result<Origins, StatusError> {
+        match self.ask_node(node, NodeRequest::Origins).await? {
+            Answer::Origins(origins) => Ok(origins),
+            other => unreachable!("the session answers with origins, not {other:?}"),
         }
     }
 

@@ -195,7 +195,9 @@ pub(crate) fn administrative(message: &ClientRequest) -> Option<(&'static str, O
         }
         ClientRequest::AskRepair(AskRepair { run: true, .. }) => Some(("run_repair", None)),
         ClientRequest::AskSnapshots(asked) => match &asked.action {
-            SnapshotAction::Create { name } => Some(("create_snapshot", Some(name.clone()))),
+            SnapshotAction::Create { name } | SnapshotAction::CreateWithId { name, .. } => {
+                Some(("create_snapshot", Some(name.clone())))
+            }
             SnapshotAction::Delete { name } => Some(("delete_snapshot", Some(name.clone()))),
             SnapshotAction::List => None,
         },
@@ -214,6 +216,7 @@ pub(crate) fn administrative(message: &ClientRequest) -> Option<(&'static str, O
         }),
         ClientRequest::AskRepair(_)
         | ClientRequest::AskMembers(_)
+        | ClientRequest::AskOrigins(_)
         | ClientRequest::AskActivity(_)
         | ClientRequest::Hello(_)
         | ClientRequest::Get(_)

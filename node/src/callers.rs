@@ -130,6 +130,7 @@ impl Callers {
             | ClientRequest::AskRepair(_)
             | ClientRequest::AskActivity(_)
             | ClientRequest::AskSnapshots(_)
+            | ClientRequest::AskOrigins(_)
             | ClientRequest::AskMembers(_)
             | ClientRequest::ChangeMembers(_) => Operation::Status,
             ClientRequest::Hello(_) | ClientRequest::AskRecord(_) | ClientRequest::AskTime(_) => {

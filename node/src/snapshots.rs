@@ -14,7 +14,9 @@ use std::time::Instant;
 
 use quoit_core::event::ConnectionId;
 use quoit_core::operation::not_done;
-use quoit_protocol::snapshot::{NodeSnapshots, SnapshotAction, SnapshotInfo, SnapshotState};
+use quoit_protocol::snapshot::{
+    NodeSnapshots, Origin, Origins, SnapshotAction, SnapshotInfo, SnapshotState,
+};
 use quoit_protocol::{ClientResponse, Failure, FailureCode};
 use quoit_ring::{ClusterRecord, NodeId};
 use quoit_storage::store::Durability;
@@ -100,12 +102,13 @@ impl SnapshotService {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Starts to answer a request. `record` is the current cluster record, which a new snapshot contains.
+    /// Starts to answer a request. One without an action asks for the origins. `record` is
+    /// the current cluster record, which a new snapshot contains.
     pub(crate) fn ask(
         &self,
         connection: ConnectionId,
         request: u64,
-        action: SnapshotAction,
+        action: Option<SnapshotAction>,
         record: Option<&ClusterRecord>,
     ) {
         let inner = self.inner.clone();
@@ -117,7 +120,11 @@ impl SnapshotService {
             let _ = inner.answers.send((connection, request, failure));
             return;
         }
-        let record = record.filter(|_| matches!(action, SnapshotAction::Create { .. })).cloned();
+        let creates = matches!(
+            action,
+            Some(SnapshotAction::Create { .. } | SnapshotAction::CreateWithId { .. })
+        );
+        let record = record.filter(|_| creates).cloned();
         tokio::task::spawn_blocking(move || {
             let response = inner.answer(action, record);
             inner.questions.fetch_sub(1, Ordering::Relaxed);
@@ -129,16 +136,23 @@ impl SnapshotService {
 impl Inner {
     fn answer(
         self: &Arc<Self>,
-        action: SnapshotAction,
+        action: Option<SnapshotAction>,
         record: Option<ClusterRecord>,
     ) -> ClientResponse {
-        let done = match action {
-            SnapshotAction::List => Ok(()),
-            SnapshotAction::Create { name } => self.begin(&name, record),
-            SnapshotAction::Delete { name } => self.delete(&name),
+        let listed = |()| Ok(Box::new(self.list()?).into());
+        let answer = match action {
+            None => self.origins(),
+            Some(SnapshotAction::List) => listed(()),
+            Some(SnapshotAction::Create { name }) => {
+                self.begin(&name, None, record).and_then(listed)
+            }
+            Some(SnapshotAction::CreateWithId { name, id }) => {
+                self.begin(&name, Some(id), record).and_then(listed)
+            }
+            Some(SnapshotAction::Delete { name }) => self.delete(&name).and_then(listed),
         };
-        match done.and_then(|()| self.list()) {
-            Ok(listed) => Box::new(listed).into(),
+        match answer {
+            Ok(answer) => answer,
             Err(SnapshotRefusal::Invalid(text)) => self.failure(FailureCode::Invalid, text),
             Err(SnapshotRefusal::NotServing(text)) => self.failure(FailureCode::NotServing, text),
             Err(SnapshotRefusal::Snapshot(error)) => {
@@ -167,6 +181,7 @@ impl Inner {
     fn begin(
         self: &Arc<Self>,
         name: &str,
+        id: Option<u64>,
         record: Option<ClusterRecord>,
     ) -> Result<(), SnapshotRefusal> {
         let name = parsed(name)?;
@@ -186,16 +201,16 @@ impl Inner {
         }
         let inner = self.clone();
         let making = name.clone();
-        let work = move || inner.make(making, record);
+        let work = move || inner.make(making, id, record);
         if let Err(error) = std::thread::Builder::new().name("quoit-snapshot".into()).spawn(work) {
             self.end(name, AttemptOutcome::Failed(error.to_string()));
         }
         Ok(())
     }
 
-    fn make(&self, name: SnapshotName, record: ClusterRecord) {
+    fn make(&self, name: SnapshotName, id: Option<u64>, record: ClusterRecord) {
         let began = Instant::now();
-        let outcome = match self.try_make(name.clone(), record) {
+        let outcome = match self.try_make(name.clone(), id, record) {
             Ok(manifest) => {
                 let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let (files, bytes) = (manifest.files.len(), manifest.bytes());
@@ -214,13 +229,19 @@ impl Inner {
         *self.last() = Some(Attempt { name, outcome });
     }
 
-    fn try_make(&self, name: SnapshotName, record: ClusterRecord) -> Result<Manifest, String> {
+    fn try_make(
+        &self,
+        name: SnapshotName,
+        id: Option<u64>,
+        record: ClusterRecord,
+    ) -> Result<Manifest, String> {
         let made_ms = self.clock.wall().0;
         let frozen = self.freezer.freeze().map_err(|error| error.to_string())?;
         let manifest = Manifest {
             format: Manifest::FORMAT,
             program: format!("quoit {}", env!("CARGO_PKG_VERSION")),
             name,
+            id,
             made_ms,
             node: self.node.to_string(),
             cluster: record.cluster.to_string(),
@@ -256,6 +277,16 @@ impl Inner {
         self.snapshots.delete(&name)?;
         tracing::info!(%name, "snapshot deleted");
         Ok(())
+    }
+
+    fn origins(&self) -> Result<ClientResponse, SnapshotRefusal> {
+        let origin = |listed: Listed| {
+            let Manifest { id, record, .. } = listed.manifest.ok()?;
+            let members = record.members.iter().map(|member| member.id).collect();
+            Some(Origin { name: listed.name.to_string(), id, members })
+        };
+        let snapshots = self.snapshots.list()?.into_iter().filter_map(origin).collect();
+        Ok(Origins { snapshots }.into())
     }
 
     fn list(&self) -> Result<NodeSnapshots, SnapshotRefusal> {

@@ -46,6 +46,7 @@ impl Tally {
                 Answer::Record(_)
                 | Answer::Status(_)
                 | Answer::Snapshots(_)
+                | Answer::Origins(_)
                 | Answer::Members(_)
                 | Answer::Time(_),
             ) => "fetched",

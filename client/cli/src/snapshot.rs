@@ -3,16 +3,19 @@
 //! Each member creates its own part of a snapshot. If a member is down, the others still create theirs, because
 //! an incomplete backup is better than none. The exit code then says that the snapshot is not complete.
 
+mod gaps;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
-use quoit_client::{Client, FailureCode};
+use quoit_client::{Client, FailureCode, StatusError, new_trace_id};
 use quoit_protocol::snapshot::{NodeSnapshots, SnapshotAction, SnapshotInfo, SnapshotState};
 use quoit_ring::NodeId;
 use serde_json::{Value, json};
 
+use self::gaps::Gaps;
 use crate::clock;
 use crate::command;
 use crate::failure::CommandError;
@@ -85,9 +88,7 @@ impl Answers {
         action: &SnapshotAction,
     ) -> Self {
         let asked = nodes.into_iter().map(|node| async move {
-            let answer =
-                tokio::time::timeout(ANSWER_TIMEOUT, client.snapshots(node, action.clone()));
-            (node, answer.await)
+            (node, tokio::time::timeout(ANSWER_TIMEOUT, ask_node(client, node, action)).await)
         });
         let mut answers = Self::default();
         for (node, answer) in join_all(asked).await {
@@ -125,6 +126,22 @@ impl Answers {
         for (node, why) in &self.silent {
             note(&format!("{node}: {why}"));
         }
+    }
+}
+
+/// Asks one node. If it is too old for ids, it makes its part of a snapshot without one.
+async fn ask_node(
+    client: &Client,
+    node: NodeId,
+    action: &SnapshotAction,
+) -> Result<NodeSnapshots, StatusError> {
+    match (client.snapshots(node, action.clone()).await, action) {
+        (Err(error), SnapshotAction::CreateWithId { name, .. })
+            if error.refusal().is_some_and(|(code, _)| code == FailureCode::Protocol) =>
+        {
+            client.snapshots(node, SnapshotAction::Create { name: name.clone() }).await
+        }
+        (answer, _) => answer,
     }
 }
 
@@ -168,7 +185,7 @@ async fn create(
     }
     let began = Instant::now();
     // Only nodes that have just answered are asked. The others count as failed.
-    let action = SnapshotAction::Create { name: name.to_owned() };
+    let action = SnapshotAction::CreateWithId { name: name.to_owned(), id: new_trace_id().0 };
     let begun = Answers::ask(client, existing.nodes.keys().copied(), &action).await;
     if let (true, Some(why)) = (begun.nodes.is_empty(), begun.invalid) {
         return Err(CommandError::BadInput(format!("no snapshot was made: {why}")));
@@ -279,14 +296,17 @@ fn report(
 
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     let answers = Answers::ask(client, members(client), &SnapshotAction::List).await;
+    let gaps = Gaps::ask(client, answers.nodes.keys().copied()).await;
     if output.is_json() {
-        return output.json(&list_json(&answers));
+        let mut json = list_json(&answers);
+        json["gaps"] = gaps.json();
+        return output.json(&json);
     }
     answers.note_silent();
     if answers.nodes.is_empty() {
         return Err(CommandError::NotDone("no node answers".to_owned()));
     }
-    output.text(&render(&answers))
+    output.text(&(render(&answers) + &gaps.render()))
 }
 
 fn render(answers: &Answers) -> String {

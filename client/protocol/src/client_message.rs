@@ -8,7 +8,7 @@ use crate::message::{
     AcceptLoss, AskRepair, AskStatus, Export, Failure, Get, Got, Head, Page, Scan, Write, Written,
 };
 use crate::record::{AskRecord, RecordAnswer};
-use crate::snapshot::{AskSnapshots, NodeSnapshots};
+use crate::snapshot::{AskOrigins, AskSnapshots, NodeSnapshots, Origins};
 use crate::status::NodeStatus;
 use crate::table_change::ChangeTables;
 use crate::trace::{TraceId, Traced};
@@ -32,6 +32,7 @@ crate::messages! {
         ChangeMembers(ChangeMembers) = 23,
         ChangeKey(Box<ChangeKey>) = 24,
         AskTime(AskTime) = 25,
+        AskOrigins(AskOrigins) = 26,
     }
 }
 
@@ -52,6 +53,7 @@ impl ClientRequest {
             | Self::AcceptLoss(_)
             | Self::AskRepair(_)
             | Self::AskSnapshots(_)
+            | Self::AskOrigins(_)
             | Self::AskActivity(_)
             | Self::AskMembers(_)
             | Self::ChangeMembers(_) => None,
@@ -78,5 +80,6 @@ crate::messages! {
         Snapshots(Box<NodeSnapshots>) = 79,
         Members(Box<Members>) = 80,
         Changed(Box<Changed>) = 81,
+        Origins(Origins) = 82,
     }
 }

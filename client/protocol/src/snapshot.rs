@@ -3,6 +3,9 @@
 use quoit_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
+/// The oldest client protocol with [`SnapshotAction::CreateWithId`] and [`AskOrigins`].
+pub const SNAPSHOT_IDS_SINCE: u16 = 7;
+
 /// Asks a node to create, list or delete snapshots of its data. Answered by [`NodeSnapshots`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskSnapshots {
@@ -25,6 +28,45 @@ pub enum SnapshotAction {
         /// Name of the snapshot.
         name: String,
     },
+    /// Start a snapshot whose parts a restore can tell from those of others with the same name.
+    CreateWithId {
+        /// Name of the snapshot.
+        name: String,
+        /// A random number, the same for all nodes.
+        id: u64,
+    },
+}
+
+impl SnapshotAction {
+    /// The oldest client protocol that has this action.
+    pub fn version_min(&self) -> u16 {
+        match self {
+            Self::List | Self::Create { .. } | Self::Delete { .. } => crate::PROTOCOL_VERSION_MIN,
+            Self::CreateWithId { .. } => SNAPSHOT_IDS_SINCE,
+        }
+    }
+}
+
+/// Asks a node to which snapshots its parts belong. Answered by [`Origins`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AskOrigins {}
+
+/// The origins of the complete snapshots on a node's disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origins {
+    /// One for each snapshot, ascending by name.
+    pub snapshots: Vec<Origin>,
+}
+
+/// The snapshot to which a node's part belongs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// Name of the snapshot.
+    pub name: String,
+    /// The id of [`SnapshotAction::CreateWithId`], if the part was made with one.
+    pub id: Option<u64>,
+    /// The members of the cluster at that time.
+    pub members: Vec<NodeId>,
 }
 
 /// The snapshots on a node's disk.

@@ -6,7 +6,7 @@
 /// A node closes the connection when it receives an unknown message or field. So these are sent only to nodes that
 /// speak at least the version:
 /// - 6: [`TableChange::Alter`], [`TableChange::CreatePlaced`], [`AskMembers`], [`ChangeMembers`] and [`ChangeKey`]; and the field `expiry` of [`Write`].
-/// - 7: [`AskTime`], [`KeyAction::PutExpiring`] and [`KeyAction::AddExpiring`].
+/// - 7: [`AskTime`], [`AskOrigins`], [`KeyAction::PutExpiring`], [`KeyAction::AddExpiring`] and [`SnapshotAction::CreateWithId`].
 ///
 /// At most one field of a message may be left out while it has its default, and it must be the last one. With two
 /// such fields, a decoder would take the second for the first.
@@ -19,6 +19,8 @@
 /// [`AskTime`]: crate::change::AskTime
 /// [`KeyAction::PutExpiring`]: crate::change::KeyAction::PutExpiring
 /// [`KeyAction::AddExpiring`]: crate::change::KeyAction::AddExpiring
+/// [`AskOrigins`]: crate::snapshot::AskOrigins
+/// [`SnapshotAction::CreateWithId`]: crate::snapshot::SnapshotAction::CreateWithId
 /// [`Write`]: crate::Write
 pub const PROTOCOL_VERSION: u16 = 7;
 /// The oldest client protocol that this program speaks.

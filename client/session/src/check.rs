@@ -168,6 +168,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         ClientResponse::Status(_)
         | ClientResponse::Traced(_)
         | ClientResponse::Snapshots(_)
+        | ClientResponse::Origins(_)
         | ClientResponse::Members(_) => HybridTime::ZERO,
     }
 }

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use quoit_protocol::activity::AskActivity;
 use quoit_protocol::change::{ChangeId, Changed, KeyAction, KeyCondition};
 use quoit_protocol::members::{AskMembers, ChangeMembers, MEMBERS_SINCE, Members, MembersChange};
-use quoit_protocol::snapshot::{AskSnapshots, NodeSnapshots, SnapshotAction};
+use quoit_protocol::snapshot::{
+    AskOrigins, AskSnapshots, NodeSnapshots, Origins, SNAPSHOT_IDS_SINCE, SnapshotAction,
+};
 use quoit_protocol::{
     AcceptLoss, AskRecord, AskRepair, AskStatus, ClientRequest, ClientResponse, Expiry, Failure,
     Got, Key, PROTOCOL_VERSION_MIN, Page, Seen, Stage, TableChange, TraceId, Written, expiry,
@@ -167,6 +169,8 @@ pub enum NodeRequest {
     Repair(AskRepair),
     /// Creates, lists or deletes snapshots on the node.
     Snapshots(SnapshotAction),
+    /// Asks to which snapshots the node's parts belong.
+    Origins,
     /// Asks for the members and their changes, as this node knows them.
     Members,
     /// Changes the members, through this node.
@@ -293,6 +297,7 @@ impl NodeRequest {
             | Self::Activity
             | Self::Time
             | Self::Members
+            | Self::Origins
             // The node's status or its list of snapshots shows whether one of these orders was carried out.
             | Self::AcceptLoss { .. }
             | Self::Repair(_)
@@ -307,8 +312,9 @@ impl NodeRequest {
             | Self::Activity
             | Self::Time
             | Self::AcceptLoss { .. }
-            | Self::Repair(_)
-            | Self::Snapshots(_) => PROTOCOL_VERSION_MIN,
+            | Self::Repair(_) => PROTOCOL_VERSION_MIN,
+            Self::Snapshots(action) => action.version_min(),
+            Self::Origins => SNAPSHOT_IDS_SINCE,
             Self::Members | Self::ChangeMembers(_) => MEMBERS_SINCE,
         }
     }
@@ -323,6 +329,7 @@ impl NodeRequest {
             Self::AcceptLoss { vnode } => AcceptLoss { vnode }.into(),
             Self::Repair(ask) => ask.into(),
             Self::Snapshots(action) => AskSnapshots { action }.into(),
+            Self::Origins => AskOrigins {}.into(),
             Self::Members => AskMembers {}.into(),
             Self::ChangeMembers(change) => ChangeMembers { change, deadline_ms }.into(),
         }
@@ -336,6 +343,7 @@ impl NodeRequest {
             {
                 Some(Answer::Snapshots(snapshots))
             }
+            (Self::Origins, ClientResponse::Origins(origins)) => Some(Answer::Origins(origins)),
             (Self::Members | Self::ChangeMembers(_), ClientResponse::Members(members))
                 if members.node == node =>
             {
@@ -368,6 +376,8 @@ pub enum Answer {
     Status(Box<NodeStatus>),
     /// Answer to [`NodeRequest::Snapshots`].
     Snapshots(Box<NodeSnapshots>),
+    /// Answer to [`NodeRequest::Origins`].
+    Origins(Origins),
     /// The members and their changes, with a consistent record. After a change, this record includes the change.
     Members(Box<Members>),
     /// Answer to [`NodeRequest::Time`].

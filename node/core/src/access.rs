@@ -190,6 +190,7 @@ impl Rights {
             ClientRequest::ChangeTables(change) => Need::Change(change.change.table()),
             ClientRequest::AskStatus(_)
             | ClientRequest::AskActivity(_)
+            | ClientRequest::AskOrigins(_)
             | ClientRequest::AskMembers(_) => Need::Observe,
             ClientRequest::AskRepair(what) if !what.run => Need::Observe,
             ClientRequest::AskSnapshots(asked) if asked.action == SnapshotAction::List => {

@@ -128,6 +128,7 @@ impl Counters {
             | ClientResponse::Record(_)
             | ClientResponse::Status(_)
             | ClientResponse::Snapshots(_)
+            | ClientResponse::Origins(_)
             | ClientResponse::Members(_)
             | ClientResponse::Traced(_) => {}
         }

@@ -128,8 +128,8 @@ pub enum Effect {
         connection: ConnectionId,
         /// The client's request id.
         request: u64,
-        /// The requested action.
-        action: SnapshotAction,
+        /// The requested action; `None` if the client asks for the origins of the snapshots.
+        action: Option<SnapshotAction>,
     },
 }
 

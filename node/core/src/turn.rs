@@ -438,6 +438,7 @@ impl Turn<'_> {
             | ClientResponse::Record(_)
             | ClientResponse::Status(_)
             | ClientResponse::Snapshots(_)
+            | ClientResponse::Origins(_)
             | ClientResponse::Members(_)
             | ClientResponse::Traced(_) => {}
         }

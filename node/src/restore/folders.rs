@@ -11,9 +11,13 @@ use quoit_storage_files::tables::TablesOptions;
 
 use super::merge::Source;
 use super::replicas::Replicas;
+use super::search;
 
 /// Size of the block caches of all folders together, in bytes.
 const BLOCK_CACHE_BYTES: u64 = 64 << 20;
+/// Time between the parts of a snapshot, in milliseconds, from which a restore doubts that parts without an id belong
+/// together. All nodes begin their parts at once, and have this long to say so.
+const APART_MS: u64 = 5_000;
 
 /// The folders of one snapshot, at most one from each node.
 pub(super) struct Folders {
@@ -27,7 +31,7 @@ impl Folders {
     pub(super) fn open(paths: &[PathBuf]) -> Result<Self, CommandError> {
         let wrong = |text: String| CommandError::BadInput(format!("{text}; nothing was restored"));
         let mut snapshots = BTreeMap::<NodeId, Snapshot>::new();
-        for path in paths {
+        for path in &search::snapshot_folders(paths).map_err(wrong)? {
             let snapshot = Snapshot::open(path).map_err(|error| {
                 let text = with_sources(&error);
                 match error {
@@ -63,6 +67,7 @@ impl Folders {
                 )));
             }
         }
+        check_identity(&snapshots).map_err(wrong)?;
         let records = snapshots.values().map(|snapshot| &snapshot.manifest.record);
         let Some(record) = records.max_by_key(|record| record.epoch).cloned() else {
             return Err(wrong("no folder was named".to_owned()));
@@ -165,6 +170,36 @@ impl Folders {
              folders of these nodes as well, or restore what there is with --allow-missing"
         )))
     }
+}
+
+/// Refuses parts of different snapshots that have the same name. Parts of older programs have no id, and the clocks of
+/// their nodes may have differed, so these get only a warning.
+fn check_identity(snapshots: &BTreeMap<NodeId, Snapshot>) -> Result<(), String> {
+    let mut by_id = BTreeMap::<Option<u64>, Vec<String>>::new();
+    for snapshot in snapshots.values() {
+        by_id.entry(snapshot.manifest.id).or_default().push(snapshot.folder.display().to_string());
+    }
+    let has_older_parts = by_id.remove(&None).is_some();
+    if by_id.len() > 1 {
+        let groups: Vec<String> = by_id.values().map(|folders| folders.join(" ")).collect();
+        return Err(format!(
+            "the folders are of {} different snapshots with the same name; name only those of one: {}",
+            groups.len(),
+            groups.join(", or ")
+        ));
+    }
+    let made = || snapshots.iter().map(|(node, snapshot)| (snapshot.manifest.made_ms, *node));
+    if let (Some((first_ms, first)), Some((last_ms, last))) = (made().min(), made().max())
+        && has_older_parts
+        && last_ms - first_ms > APART_MS
+    {
+        note(&format!(
+            "warning: the part of {last} was made {} s after that of {first}: unless their clocks differed that much, \
+             these are different snapshots with the same name",
+            (last_ms - first_ms) / 1_000
+        ));
+    }
+    Ok(())
 }
 
 fn describe(shortage: &Shortage) -> String {

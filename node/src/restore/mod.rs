@@ -9,6 +9,7 @@ mod folders;
 mod merge;
 mod replicas;
 mod report;
+mod search;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +47,7 @@ const KEY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Keys that are not in the snapshot stay, unless you use --exact. To continue an interrupted restore, run it again.
 #[derive(Debug, Args)]
 pub struct RestoreArguments {
-    /// The folders of one snapshot, one from each node.
+    /// The folders of one snapshot, one from each node, or a folder that holds them.
     #[arg(required = true, value_name = "FOLDER")]
     folders: Vec<PathBuf>,
     /// Only this table.
@@ -277,6 +278,12 @@ async fn open_table(
                      one would be left; restore into another table with --into",
                     was.name
                 )));
+            }
+            if policy != was.options.policy {
+                note(&format!(
+                    "the table {name} has the policy {policy}, and {} had {}",
+                    was.name, was.options.policy
+                ));
             }
             Ok(target(table, false))
         }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use quoit_cli::{
-    CommandError, INEXACT_EXPIRY, Output, bytes_text, count_of, count_text, note, rate,
+    COUNTERS_GO_BACK, CommandError, INEXACT_EXPIRY, Output, bytes_text, count_of, count_text, note,
+    rate,
 };
-use quoit_ring::{Table, TableId};
+use quoit_ring::{ConflictPolicy, Table, TableId};
 use serde_json::json;
 
 use super::folders::Folders;
@@ -60,6 +61,11 @@ impl Report {
         self.into.as_deref().unwrap_or(&table.name)
     }
 
+    /// Whether a `register` table is restored, whose counters may go back.
+    fn has_registers(&self) -> bool {
+        self.tables.iter().any(|table| table.options.policy == ConflictPolicy::Register)
+    }
+
     /// Prints the results. Returns the error of the restore, or an error if values were lost.
     pub(super) fn show(
         &self,
@@ -73,6 +79,9 @@ impl Report {
             if self.has_inexact_expiry {
                 note(INEXACT_EXPIRY);
             }
+        }
+        if self.has_registers() {
+            note(COUNTERS_GO_BACK);
         }
         result.map_err(|error| {
             error.advised(
@@ -174,6 +183,7 @@ impl Report {
             "keys_lost": lost,
             "damaged_records": damaged,
             "inexact_expiry": self.has_inexact_expiry,
+            "counters_go_back": self.has_registers(),
             "seconds": self.seconds,
         })
     }

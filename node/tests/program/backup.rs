@@ -177,7 +177,7 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     let dry = up.json(&args(&["restore", "--dry-run"], &others));
     assert_eq!(dry["tables"][0]["keys"].as_u64(), Some(names.len() as u64 + 1), "{dry}");
     up.fails(&args(&["restore"], &others[..1]), 2, "may lack acknowledged writes");
-    up.fails(&["restore", scratch.path().to_str().expect("text")], 2, "is no snapshot's folder");
+    up.fails(&["restore", &format!("{}/tables", folders[0])], 2, "is no snapshot's folder");
 
     // Restore into another, smaller cluster.
     let smaller = Up::start_sized(&scratch.path().join("smaller"), free_base_port(), 2, &[]);
@@ -234,4 +234,41 @@ fn an_exact_restore_deletes_earlier_keys_although_hybrid_time_is_ahead_of_the_cl
         assert_eq!(keys, [b"kept"], "{table}");
     }
     up.stop();
+}
+
+#[test]
+fn a_restore_finds_the_folders_of_one_snapshot_and_refuses_those_of_two() {
+    let scratch = tempfile::tempdir().expect("a directory");
+    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    up.run(&["tables", "create", "locks", "--policy", "register"]);
+    let backup = scratch.path().join("backup");
+    let [monday, tuesday] = ["monday", "tuesday"].map(|day| {
+        up.run(&["add", "locks", "token"]);
+        up.run(&["snapshot", "create", "nightly"]);
+        let folders = carry(&up, "nightly", &backup.join(day));
+        up.run(&["snapshot", "delete", "nightly"]);
+        folders
+    });
+    up.fails(&["restore", &monday[0], &monday[1], &tuesday[2]], 2, "2 different snapshots");
+    up.fails(&["restore", backup.join("monday").to_str().expect("text")], 0, "fencing tokens");
+    assert_eq!(up.run(&["get", "locks", "token"]).trim(), "1");
+    for name in ["one", "two"] {
+        up.run(&["snapshot", "create", name]);
+    }
+    up.fails(&["restore", up.directory.to_str().expect("text")], 2, "holds several snapshots");
+    up.stop();
+}
+
+#[test]
+fn the_plan_and_the_list_name_a_snapshot_whose_parts_leave() {
+    let scratch = tempfile::tempdir().expect("a directory");
+    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 4, &[]);
+    up.run(&["snapshot", "create", "monday"]);
+    assert!(!up.run(&["snapshot", "list"]).contains("incomplete"));
+    up.run(&["leave", "n4"]);
+    assert_eq!(up.json(&["plan"])["snapshots_at_risk"], serde_json::json!(["monday"]));
+    up.fails(&["apply", "--wait"], 0, "incomplete without n4: monday");
+    up.wait_for_states(&["serving"; 3]);
+    let listed = up.run(&["snapshot", "list"]);
+    assert!(listed.contains("monday is incomplete: the cluster lacks the parts of n4"), "{listed}");
 }

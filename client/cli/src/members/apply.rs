@@ -13,6 +13,7 @@ use serde_json::json;
 use super::addresses::check_addresses;
 use super::answers::Present;
 use super::changes::{Changes, KnownChanges, Learner};
+use super::disks::Disks;
 use super::plan::Proposal;
 use crate::command;
 use crate::failure::CommandError;
@@ -160,6 +161,11 @@ async fn start(
     check_name(&proposal.name, wanted)?;
     check_addresses(&proposal)?;
     approve(&proposal)?;
+    if !proposal.going().is_empty()
+        && let Some(text) = proposal.snapshots_text(&Disks::ask(client).await)
+    {
+        note(&text);
+    }
     let change = MembersChange::Apply(proposal.plan.clone());
     let answer = present.change(client, change).await?;
     if wait {

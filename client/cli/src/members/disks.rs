@@ -1,7 +1,7 @@
 //! What the members report about their disks and their speed. `quoit plan` estimates from it how much data moves, how
 //! long that takes, and whether there is space for it. `quoit status` estimates how long a running plan still takes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use quoit_client::{Client, SnapshotAction};
@@ -20,6 +20,8 @@ pub(super) struct Disks {
     /// Mean size of all these virtual nodes.
     pub(super) mean_vnode_bytes: Option<u64>,
     pub(super) free_bytes: BTreeMap<NodeId, u64>,
+    /// The names of the snapshots of each member that has answered.
+    pub(super) snapshots: BTreeMap<NodeId, Vec<String>>,
 }
 
 /// Maximum rates at which a member copies the data that it is to get, in bytes per second.
@@ -35,13 +37,25 @@ impl Disks {
     /// Asks all members at the same time. Nodes that are still to join are no members, and cannot be asked.
     pub(super) async fn ask(client: &Client) -> Self {
         let (view, _) = ClusterView::ask_reachable(client).await;
-        let free = view.answers.keys().map(|&node| async move {
+        let listed = view.answers.keys().map(|&node| async move {
             let answer = client.snapshots(node, SnapshotAction::List);
-            let snapshots = timeout(STATUS_PATIENCE, answer).await.ok()?.ok()?;
-            Some((node, snapshots.free_bytes))
+            timeout(STATUS_PATIENCE, answer).await.ok()?.ok()
         });
-        let free_bytes = join_all(free).await.into_iter().flatten().collect();
-        Self { free_bytes, ..Self::of(&view.answers) }
+        let mut disks = Self::of(&view.answers);
+        for listed in join_all(listed).await.into_iter().flatten() {
+            disks.free_bytes.insert(listed.node, listed.free_bytes);
+            let names = listed.snapshots.into_iter().map(|snapshot| snapshot.name);
+            disks.snapshots.insert(listed.node, names.collect());
+        }
+        disks
+    }
+
+    /// The names of the snapshots that lose parts if these members go. A member that has not answered may have a part of
+    /// each.
+    pub(super) fn snapshots_on(&self, going: &[NodeId]) -> Vec<String> {
+        let all: Vec<String> = self.snapshots.values().flatten().cloned().collect();
+        let names = going.iter().flat_map(|node| self.snapshots.get(node).unwrap_or(&all));
+        names.cloned().collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Computes the sizes of virtual nodes from the members' status.
@@ -53,7 +67,7 @@ impl Disks {
         Self {
             vnode_bytes: answers.iter().filter_map(of_member).collect(),
             mean_vnode_bytes: mean_vnode_bytes(answers.values()),
-            free_bytes: BTreeMap::new(),
+            ..Self::default()
         }
     }
 

@@ -247,7 +247,7 @@ impl Proposal {
             format!("To start this plan: {} apply {}{force}", command::client(), self.name)
         };
         format!(
-            "{}\n{}{}, {copied}. {}\n{}{}{}{}{}{next}\n",
+            "{}\n{}{}, {copied}. {}\n{}{}{}{}{}{}{next}\n",
             self.title(),
             grid.render(),
             count_of(self.moves() as u64, "move"),
@@ -257,7 +257,28 @@ impl Proposal {
             self.racks().render(),
             time_text(copy_seconds(&rows, rates)),
             space_text(&rows),
+            self.snapshots_text(disks).map_or_else(String::new, |text| text + ".\n"),
         )
+    }
+
+    /// The members that leave or are removed, with this plan or before.
+    pub(super) fn going(&self) -> Vec<NodeId> {
+        let layouts = self.started.layout.iter();
+        let going = layouts.flat_map(|layout| layout.leaving.iter().chain(&layout.dead));
+        going.copied().collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Says which snapshots lose parts with the members that go, if any does.
+    pub(super) fn snapshots_text(&self, disks: &Disks) -> Option<String> {
+        let names = disks.snapshots_on(&self.going());
+        (!names.is_empty()).then(|| {
+            format!(
+                "Snapshots do not move, so these become incomplete without {}: {}. Keep a copy of their folders, and \
+                 make a new snapshot after the plan",
+                list_text(&self.going()),
+                list_text(&names)
+            )
+        })
     }
 
     /// Says whether keys have fewer replicas while the plan runs, and whether data may be lost.
@@ -326,6 +347,7 @@ impl Proposal {
             "busy_copy_seconds_estimate": seconds.map(|(_, busy)| busy),
             "nodes": nodes.collect::<Vec<_>>(),
             "tables_at_risk": self.tables_at_risk(),
+            "snapshots_at_risk": disks.snapshots_on(&self.going()),
             "racks": self.racks().json(),
             "needs_force": self.force_text().is_some(),
         });

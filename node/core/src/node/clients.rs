@@ -81,8 +81,11 @@ impl NodeCore {
                 self.on_ask_status((connection, request), StatusDetail::Nothing, now, effects);
             }
             ClientRequest::AskSnapshots(asked) => {
-                let action = asked.action;
+                let action = Some(asked.action);
                 effects.push(Effect::Snapshots { connection, request, action });
+            }
+            ClientRequest::AskOrigins(_) => {
+                effects.push(Effect::Snapshots { connection, request, action: None });
             }
             ClientRequest::ChangeTables(change) => {
                 self.on_change_tables((connection, request), change, now, effects);

@@ -118,6 +118,9 @@ pub struct Manifest {
     pub program: String,
     /// The snapshot's name.
     pub name: SnapshotName,
+    /// A random number that the parts of one snapshot share. Older programs write none, and ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
     /// When the snapshot was created, by the node's own clock, in milliseconds since 1970.
     pub made_ms: u64,
     /// The node, such as `n1`.
@@ -144,8 +147,8 @@ pub enum ManifestError {
     NoFolder(String),
     /// The folder has no manifest, so it is no snapshot, or one that was never finished.
     #[error(
-        "{0} is no snapshot's folder: it has no {MANIFEST_FILE} (a folder without one was never \
-         finished)"
+        "{0} is no snapshot's folder: neither it nor a folder in it has a {MANIFEST_FILE}; if it is a copy of \
+         one, the copy is not complete"
     )]
     Absent(String),
     /// The manifest cannot be read.

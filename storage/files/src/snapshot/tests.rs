@@ -94,6 +94,7 @@ fn manifest(text: &str) -> Manifest {
         format: Manifest::FORMAT,
         program: "test".to_owned(),
         name: name(text),
+        id: None,
         made_ms: 1,
         node: "n1".to_owned(),
         cluster: record.cluster.to_string(),

@@ -1,0 +1,111 @@
+//! Finds the snapshots of which the members do not have all parts, for `quoit snapshot list`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use quoit_client::Client;
+use quoit_protocol::snapshot::Origin;
+use quoit_ring::NodeId;
+use serde_json::{Value, json};
+
+use super::{ANSWER_TIMEOUT, members};
+use crate::command;
+use crate::render::list_text;
+
+/// What is wrong with each snapshot that is not whole, by name.
+#[derive(Debug, Default)]
+pub(super) struct Gaps(BTreeMap<String, Gap>);
+
+#[derive(Debug)]
+struct Gap {
+    /// The members of that time that have left the cluster, or have answered without a part.
+    missing: Vec<NodeId>,
+    /// Whether the parts belong to several snapshots with the same name.
+    is_mixed: bool,
+}
+
+impl Gaps {
+    /// Asks these nodes. Those that are too old for the question, or do not answer, are taken to have their parts.
+    pub(super) async fn ask(client: &Client, nodes: impl Iterator<Item = NodeId>) -> Self {
+        let asked = nodes.map(|node| async move {
+            let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.snapshot_origins(node)).await;
+            Some((node, answer.ok()?.ok()?.snapshots))
+        });
+        Self::of(&join_all(asked).await.into_iter().flatten().collect(), &members(client))
+    }
+
+    fn of(answers: &BTreeMap<NodeId, Vec<Origin>>, members: &[NodeId]) -> Self {
+        let names: BTreeSet<&String> = answers.values().flatten().map(|it| &it.name).collect();
+        let gap = |name: &String| {
+            let parts = || answers.values().flatten().filter(|origin| origin.name == *name);
+            let is_missing = |node: &NodeId| match answers.get(node) {
+                Some(origins) => origins.iter().all(|origin| origin.name != *name),
+                None => !members.contains(node),
+            };
+            let former: BTreeSet<NodeId> = parts().flat_map(|it| &it.members).copied().collect();
+            let missing: Vec<NodeId> = former.into_iter().filter(is_missing).collect();
+            let is_mixed = parts().filter_map(|it| it.id).collect::<BTreeSet<_>>().len() > 1;
+            (is_mixed || !missing.is_empty()).then(|| (name.clone(), Gap { missing, is_mixed }))
+        };
+        Self(names.into_iter().filter_map(gap).collect())
+    }
+
+    pub(super) fn render(&self) -> String {
+        let mut text = String::new();
+        for (name, Gap { missing, is_mixed }) in &self.0 {
+            if *is_mixed {
+                text += &format!(
+                    "{name} is the name of different snapshots, whose parts cannot be restored together\n"
+                );
+            }
+            if !missing.is_empty() {
+                text += &format!(
+                    "{name} is incomplete: the cluster lacks the parts of {}; `{} restore --dry-run` says whether the \
+                     folders that you have are enough\n",
+                    list_text(missing),
+                    command::program()
+                );
+            }
+        }
+        text
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let gap = |(name, gap): (&String, &Gap)| {
+            let missing: Vec<String> = gap.missing.iter().map(ToString::to_string).collect();
+            json!({ "snapshot": name, "missing": missing, "mixed": gap.is_mixed })
+        };
+        self.0.iter().map(gap).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_are_missing_if_their_nodes_have_left_or_lost_them_but_not_if_these_are_silent() {
+        let origin = |name: &str, id, members: u64| Origin {
+            name: name.to_owned(),
+            id,
+            members: (1..=members).map(NodeId).collect(),
+        };
+        let first = vec![
+            origin("left", None, 4),
+            origin("lost", None, 3),
+            origin("twice", Some(1), 3),
+            origin("whole", Some(3), 3),
+        ];
+        let second =
+            vec![origin("left", None, 4), origin("twice", Some(2), 3), origin("whole", None, 3)];
+        let answers = [(NodeId(1), first), (NodeId(2), second)].into();
+        let gaps = Gaps::of(&answers, &[1, 2, 3].map(NodeId));
+        let expected = json!([
+            { "snapshot": "left", "missing": ["n4"], "mixed": false },
+            { "snapshot": "lost", "missing": ["n2"], "mixed": false },
+            { "snapshot": "twice", "missing": [], "mixed": true },
+        ]);
+        assert_eq!(gaps.json(), expected);
+        assert!(gaps.render().starts_with("left is incomplete: the cluster lacks the parts of n4"));
+    }
+}
