@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quoit_protocol::FailureCode;
-use quoit_ring::{ClusterId, ParseClusterIdError, Zone, canonical};
+use quoit_ring::{ClusterId, ParseClusterIdError, Zone, canonical, odd_character_hint};
 use quoit_session::{Configuration, OperationError, Request, Seed};
 use serde::Deserialize;
 use tokio::sync::{mpsc, watch};
@@ -157,13 +157,39 @@ impl ConnectError {
 #[serde(deny_unknown_fields)]
 struct ConfigurationFile {
     cluster: String,
-    contact_points: Vec<SocketAddr>,
+    contact_points: Vec<String>,
     authority: PathBuf,
     certificate: PathBuf,
     key: PathBuf,
     revoked: Option<PathBuf>,
     datacenter: Option<String>,
     rack: Option<String>,
+}
+
+impl ConfigurationFile {
+    /// Refuses an empty path, which would stand for the directory itself.
+    fn check_paths(&self) -> Result<(), String> {
+        let paths = [
+            ("authority", Some(&self.authority)),
+            ("certificate", Some(&self.certificate)),
+            ("key", Some(&self.key)),
+            ("revoked", self.revoked.as_ref()),
+        ];
+        match paths.iter().find(|(_, path)| path.is_some_and(|path| path.as_os_str().is_empty())) {
+            Some((name, _)) => Err(format!("{name} is empty: write the path of the file")),
+            None => Ok(()),
+        }
+    }
+
+    fn addresses(&self) -> Result<Vec<SocketAddr>, String> {
+        let address = |text: &String| {
+            text.parse().map_err(|_| {
+                let hint = odd_character_hint(text, 0).map_or_else(String::new, |it| format!("; {it}"));
+                format!("contact_points: {text:?} is no IP address with a port, such as \"192.0.2.1:7101\"{hint}")
+            })
+        };
+        self.contact_points.iter().map(address).collect()
+    }
 }
 
 impl Default for ClientBuilder {
@@ -224,8 +250,14 @@ impl ClientBuilder {
         let wrong = |message: String| ConnectError::Configuration { path: path.clone(), message };
         let text = String::from_utf8(read(&path)?)
             .map_err(|_| wrong("it is not UTF-8 text".to_owned()))?;
-        let file: ConfigurationFile =
-            toml::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+        let file: ConfigurationFile = toml::from_str(&text).map_err(|error| {
+            match error.span().and_then(|span| odd_character_hint(&text, span.start)) {
+                Some(hint) => wrong(format!("{}; {hint}", error.to_string().trim_end())),
+                None => wrong(error.to_string()),
+            }
+        })?;
+        file.check_paths().map_err(wrong)?;
+        let contact_points = file.addresses().map_err(wrong)?;
         let cluster = file
             .cluster
             .parse()
@@ -243,7 +275,7 @@ impl ClientBuilder {
         };
         let revoked = file.revoked.map(|path| directory.join(path));
         let revoked_pem = revoked.as_deref().map(read).transpose()?.unwrap_or_default();
-        let builder = Self::new().cluster(cluster).contact_points(file.contact_points);
+        let builder = Self::new().cluster(cluster).contact_points(contact_points);
         let builder = builder.identity(identity.read()?).revoked(revoked_pem);
         let builder = match (file.datacenter, file.rack) {
             (Some(datacenter), Some(rack)) => builder.zone(datacenter, rack),
@@ -411,6 +443,24 @@ fn seed() -> Result<Seed, ConnectError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mistake_in_the_file_is_refused_with_its_cause() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let good = "cluster = \"00112233445566778899aabbccddeeff\"\ncontact_points = [\"127.0.0.1:7101\"]\n\
+                    authority = \"a\"\ncertificate = \"c\"\nkey = \"k\"\n";
+        for (from, to, cause) in [
+            ("\"c\"", "\"\"", "certificate is empty"),
+            ("key =", "key\u{a0}=", "U+00A0"),
+            ("\"a\"", "“a”", "typographic quote"),
+            (":7101", ":", "with a port"),
+        ] {
+            std::fs::write(directory.path().join(CONFIGURATION_FILE), good.replace(from, to))
+                .expect("ours");
+            let error = ClientBuilder::from_directory(directory.path()).expect_err("it is wrong");
+            assert!(error.to_string().contains(cause), "{error}");
+        }
+    }
 
     #[test]
     fn the_place_that_was_named_last_counts() {

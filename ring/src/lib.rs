@@ -17,6 +17,7 @@ mod hybrid;
 pub mod layout;
 mod level;
 mod node;
+mod odd_characters;
 mod placement;
 mod quorum;
 mod record;
@@ -38,6 +39,7 @@ pub use node::{
     ClusterId, Member, NodeId, ParseClusterIdError, ParseNodeIdError, ParseZoneError, Zone,
     canonical,
 };
+pub use odd_characters::odd_character_hint;
 pub use placement::{DatacentersError, Placement};
 pub use quorum::{Quorum, QuorumError, QuorumPart};
 pub use record::{

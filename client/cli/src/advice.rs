@@ -48,10 +48,12 @@ fn start_advice_in(
     };
     match nodes.len() {
         1 => format!(
-            "its log says why it stopped; start it again{how}; it then receives what it missed"
+            "if it has stopped, its log says why; start it again{how}; it then receives what it missed; if it runs, check \
+             that UDP reaches its address"
         ),
         _ => format!(
-            "their logs say why they stopped; start them again{how}; they then receive what they missed"
+            "if they have stopped, their logs say why; start them again{how}; they then receive what they missed; if they \
+             run, check that UDP reaches their addresses"
         ),
     }
 }

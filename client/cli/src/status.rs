@@ -216,9 +216,9 @@ mod tests {
         let view = view(vec![sample::status(1, &[2]), sample::status(3, &[2])], &[2]);
         let text = view.render();
         let problem = "PROBLEM  n2 is down: no answer within 9 ms, and n1 and n3 cannot reach it\n         \
-                       -> its log says why it stopped; start it again, with `systemctl start quoit@2` \
+                       -> if it has stopped, its log says why; start it again, with `systemctl start quoit@2` \
                        on its host or with the command that `quoit up` printed; it then receives what it \
-                       missed\n";
+                       missed; if it runs, check that UDP reaches its address\n";
         // Only the table that cannot be written comes before the dead node.
         let first =
             "PROBLEM  table carts cannot be written at its level (all) in 4 of 4 virtual nodes";

@@ -9,6 +9,7 @@ use std::fmt;
 use std::fmt::Display;
 use std::ops::Range;
 
+use quoit_ring::odd_character_hint;
 use toml::de::{DeTable, DeValue};
 
 use names::{most_alike, same_but_for_unit, unit_of};
@@ -74,9 +75,14 @@ impl<'a> Document<'a> {
         text: &'a str,
         environment: &'a BTreeMap<String, String>,
     ) -> Result<Self, Problem> {
-        let root = DeTable::parse(text).map_err(|error| Problem {
-            place: error.span().map_or(Place::Whole, |span| line_of(text, &span)),
-            message: error.message().to_owned(),
+        let root = DeTable::parse(text).map_err(|error| {
+            let hint = error.span().and_then(|span| odd_character_hint(text, span.start));
+            let message = error.message();
+            Problem {
+                place: error.span().map_or(Place::Whole, |span| line_of(text, &span)),
+                message: hint
+                    .map_or_else(|| message.to_owned(), |hint| format!("{hint} ({message})")),
+            }
         })?;
         Ok(Self {
             text,

@@ -86,7 +86,8 @@ pub(super) fn read_cluster(
         });
     }
     section.mark_known("contacts");
-    let members = read_members(section);
+    // A member with a mistake is reported already. It must not be reported as missing too.
+    let (members, listed) = read_listed_members(section);
     if let Some(draft) = node {
         if draft.has_place && section.file_has("members") {
             section.wrong(
@@ -99,13 +100,15 @@ pub(super) fn read_cluster(
             draft.settings.listen = own.address;
             draft.settings.advertise = own.address;
         }
-        check_own(section, &members, &draft.settings);
+        if own.is_some() || members.len() == listed {
+            check_own(section, &members, &draft.settings);
+        }
         // A cluster that was founded with two spellings has both datacenters, and its nodes must still start.
         if !has_data(&draft.settings.data_directory) {
             check_datacenters(section, &members);
         }
     }
-    let count = u8::try_from(members.len()).unwrap_or(u8::MAX).max(1);
+    let count = u8::try_from(listed).unwrap_or(u8::MAX).max(1);
     let replication = section.number("replication", 1..=255, REPLICATION.min(count).into());
     let replication = u8::try_from(replication).unwrap_or(REPLICATION);
     if replication > count && !members.is_empty() {
@@ -182,11 +185,17 @@ fn read_cluster_id(section: &mut Section<'_>, tls: Option<&TlsSettings>) -> Opti
 
 /// The initial members, ascending by id. Members with mistakes are left out after a report.
 pub(super) fn read_members(section: &mut Section<'_>) -> Vec<Member> {
-    let mut members: Vec<Member> =
-        section.list("members", "cluster.members", read_member).into_iter().flatten().collect();
+    read_listed_members(section).0
+}
+
+/// As [`read_members`]. Also returns the length of the list, with the members that are left out.
+fn read_listed_members(section: &mut Section<'_>) -> (Vec<Member>, usize) {
+    let listed = section.list("members", "cluster.members", read_member);
+    let count = listed.len();
+    let mut members: Vec<Member> = listed.into_iter().flatten().collect();
     members.sort_by_key(|member| member.id);
     check_members(section, &members);
-    members
+    (members, count)
 }
 
 fn read_member(section: &mut Section<'_>) -> Option<Member> {

@@ -530,3 +530,29 @@ fn roles_are_read_and_written_again() {
     says(&client("role = \"admin\"\ntables = []"), "leave it out");
     says(&client("role = \"admin\"\ntable = [\"t\"]"), "did you mean tables?");
 }
+
+#[test]
+fn the_variables_of_kubernetes_services_are_no_settings() {
+    let of_services = [
+        ("QUOIT_HTTP_SERVICE_HOST", "10.0.0.1"),
+        ("QUOIT_HTTP_SERVICE_PORT_METRICS", "7201"),
+        ("QUOIT_HTTP_PORT", "tcp://10.0.0.1:7201"),
+        ("QUOIT_NODE_0_PORT_7101_UDP_ADDR", "10.0.0.1"),
+    ];
+    assert_eq!(with(&of_services), parse(&minimal()));
+    assert!(with(&[("QUOIT_HTTP_PORT", "7201")]).is_err(), "somebody has meant a setting");
+}
+
+#[test]
+fn a_mistake_is_reported_with_its_cause_alone() {
+    let text = minimal().replace("[cluster]\n", "[cluster]\nreplication = 3\n");
+    for (from, to, cause) in [
+        ("data_directory =", "data_directory\u{a0}=", "U+00A0"),
+        ("\"data\"", "“data”", "typographic quote"),
+        ("address = \"127.0.0.1:7101", "address = \"127.0.0.1:71o1", "71o1"),
+        ("address = \"127.0.0.1:7102", "address = \"127.0.0.1:71o2", "71o2"),
+    ] {
+        let problems = parse(&text.replacen(from, to, 1)).expect_err("it is wrong");
+        assert!(problems.len() == 1 && problems[0].message.contains(cause), "{problems:?}");
+    }
+}

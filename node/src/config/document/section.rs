@@ -277,9 +277,10 @@ impl<'a> Section<'a> {
             }
         }
         let prefix = variable(self.name, "");
-        for name in self.environment.into_iter().flat_map(BTreeMap::keys) {
+        for (name, value) in self.environment.into_iter().flatten() {
             if let Some(rest) = name.strip_prefix(&prefix)
                 && !self.overrides.contains(name)
+                && !is_of_service(name, value)
             {
                 self.unknown.push(Unknown {
                     section: self.name,
@@ -289,6 +290,18 @@ impl<'a> Section<'a> {
             }
         }
     }
+}
+
+/// Whether a variable is one of those that Kubernetes sets for each service. Those of a service with a name such as
+/// `quoit-http` look like settings.
+fn is_of_service(name: &str, value: &str) -> bool {
+    let protocols = ["TCP", "UDP", "SCTP"];
+    let is_url =
+        value.split_once("://").is_some_and(|(it, _)| protocols.contains(&&*it.to_uppercase()));
+    let words: Vec<&str> = name.split('_').collect();
+    (name.ends_with("_PORT") && is_url)
+        || words.windows(2).any(|pair| matches!(pair, ["SERVICE", "HOST" | "PORT"]))
+        || words.windows(3).any(|it| it[0] == "PORT" && protocols.contains(&it[2]))
 }
 
 /// Name of the environment variable that overrides a setting.
