@@ -58,9 +58,9 @@ struct Row<'a> {
 }
 
 impl Row<'_> {
-    /// The free space that the member needs: compactions take half as much again as the data.
+    /// The free space that the member needs: during compactions, the files take up to 1.9 times the data.
     fn needed_bytes(&self) -> Option<u64> {
-        self.to_copy.map(|bytes| bytes.saturating_add(bytes / 2))
+        self.to_copy.map(|bytes| bytes.saturating_add(bytes - bytes / 10))
     }
 
     /// Whether the member has too little free space; `None` if the data or the free space is unknown.
@@ -456,7 +456,7 @@ mod tests {
         let proposal = Proposal::of(&record.expect("a possible change")).expect("a possible plan");
         let rates = Some(CopyRates { idle: 256 << 20, busy: 16 << 20 });
         let of_all = |bytes: u64| (1..=3).map(|id| (NodeId(id), bytes)).collect();
-        let (vnode_bytes, free_bytes) = (of_all(8 << 30), of_all(24 << 30));
+        let (vnode_bytes, free_bytes) = (of_all(8 << 30), of_all(31 << 30));
         let mut disks = Disks { vnode_bytes, free_bytes, ..Disks::default() };
         let text = proposal.render(&disks, rates);
         assert!(text.contains("takes at least 1m4s, or 17m4s while clients are active."), "{text}");
@@ -467,7 +467,7 @@ mod tests {
 
         disks.free_bytes.insert(NodeId(3), 23 << 30);
         let text = proposal.render(&disks, rates);
-        let line = "n3 has too little free disk space: it has 23.0 GiB, and needs 24.0 GiB for";
+        let line = "n3 has too little free disk space: it has 23.0 GiB, and needs 30.4 GiB for";
         assert!(text.contains(line), "{text}");
         assert_eq!(proposal.json(&disks, rates)["nodes"][2]["lacks_space"], true);
     }
