@@ -23,6 +23,9 @@ const START_BITS: u32 = 20;
 const NEW_FILES: [&str; 2] = ["LOCK", "identity.new"];
 /// The directories with a node's data.
 const DATA_DIRECTORIES: [&str; 2] = ["log", "tables"];
+/// What an operator can do about a directory without a usable identity.
+const LOST_REMEDY: &str = "restore one of the two files from a backup, or move the directory away: the node then starts \
+                           empty, and the other replicas refill it";
 
 /// The identity of a data directory, as of this start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,10 +100,18 @@ pub enum IdentityError {
     /// The directory contains data but no identity.
     #[error(
         "the data directory holds data ({example}), but identity.a and identity.b are gone: \
-         restore one of them from a backup; do not start the node on an emptied directory: it \
-         would treat acknowledged writes as absent"
+         {LOST_REMEDY}"
     )]
     Gone {
+        /// One of the files found.
+        example: String,
+    },
+    /// A new directory contains a file of somebody else.
+    #[error(
+        "the data directory is new, but not empty: remove {example} from it, or name another directory in \
+         node.data_directory"
+    )]
+    Foreign {
         /// One of the files found.
         example: String,
     },
@@ -108,22 +119,17 @@ pub enum IdentityError {
     #[error("the data directory's identity cannot be used{}", lost_hint(.0))]
     File(#[from] SmallFileError),
     /// The copies are intact, but their content is not understood.
-    #[error(
-        "identity.a and identity.b are intact but not understood ({0}): restore them from a backup; \
-         do not start the node on an emptied directory"
-    )]
+    #[error("identity.a and identity.b are intact but not understood ({0}): {LOST_REMEDY}")]
     NotUnderstood(String),
     /// The files of the directory cannot be listed.
     #[error("the data directory cannot be read")]
     Disk(#[source] std::io::Error),
 }
 
-fn lost_hint(error: &SmallFileError) -> &'static str {
+fn lost_hint(error: &SmallFileError) -> String {
     match error {
-        SmallFileError::Damaged { .. } => {
-            " (do not start the node on an emptied directory: it would treat acknowledged writes as absent)"
-        }
-        _ => "",
+        SmallFileError::Damaged { .. } => format!(" ({LOST_REMEDY})"),
+        _ => String::new(),
     }
 }
 
@@ -207,19 +213,30 @@ impl Identity {
 /// this node's.
 fn check_new(disk: &dyn Disk) -> Result<(), IdentityError> {
     let root = disk.list("").map_err(IdentityError::Disk)?;
-    // The audit log may exist before there is any data.
-    let is_data =
-        |name: &String| !NEW_FILES.contains(&name.as_str()) && !name.starts_with(AUDIT_FILE);
-    if let Some(example) = root.into_iter().find(is_data) {
+    // The audit log may exist before there is any data. Hidden files, such as `.gitkeep`, are never the node's.
+    let is_visible = |name: &String| !name.starts_with('.');
+    let is_expected =
+        |name: &String| NEW_FILES.contains(&name.as_str()) || name.starts_with(AUDIT_FILE);
+    let (own, others): (Vec<_>, Vec<_>) = root
+        .into_iter()
+        .filter(|it| is_visible(it) && !is_expected(it))
+        .partition(|it| is_own_file(it));
+    if let Some(example) = own.into_iter().next() {
         return Err(IdentityError::Gone { example });
     }
     for directory in DATA_DIRECTORIES {
         let names = disk.list(directory).map_err(IdentityError::Disk)?;
-        if let Some(name) = names.first() {
+        if let Some(name) = names.into_iter().find(is_visible) {
             return Err(IdentityError::Gone { example: format!("{directory}/{name}") });
         }
     }
-    Ok(())
+    others.into_iter().next().map_or(Ok(()), |example| Err(IdentityError::Foreign { example }))
+}
+
+/// Whether a file at the top of a data directory is one that a node writes: a copy of a document, or a note of the tables.
+pub(crate) fn is_own_file(name: &str) -> bool {
+    let is_document = name.rsplit_once('.').is_some_and(|(_, it)| ["a", "b", "new"].contains(&it));
+    is_document || name.starts_with("tables.")
 }
 
 fn encode(identity: &Identity) -> Vec<u8> {

@@ -2,6 +2,7 @@
 //! all parts of a node, and runs the event loop until the node is told to stop.
 
 mod data;
+mod directory;
 mod join;
 
 use std::io;
@@ -44,6 +45,8 @@ use crate::transport::{
     self, InboundQueue, TlsMaterial, Transport, TransportConfig, TransportError, check_material,
 };
 use data::{Data, has_record, open_data, open_disk, recorded_members};
+pub use directory::DirectoryError;
+use directory::{Presence, check_rights};
 use join::Candidate;
 pub use join::{JoinClusterError, WAITS_TO_JOIN};
 
@@ -61,6 +64,9 @@ const READER_COUNT: usize = 2;
 /// Why a node did not start, or had to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
+    /// The node may not use its data directory, or the directory has gone.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
     /// The data directory cannot be used: another process uses it, or the system refuses access.
     #[error("cannot use the data directory {path}")]
     DataDirectory {
@@ -180,6 +186,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     let health = NodeHealth::new();
     let metrics = Metrics::new();
     let tls = read_credentials(&config)?;
+    check_rights(&config.node.data_directory)?;
     let audit = AuditLog::open(&config.audit)?;
     // `_export` sends the last spans when it is dropped. Declared early, it is dropped after everything that makes
     // spans.
@@ -213,6 +220,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         return Ok(());
     };
     let data = data?;
+    let presence = Presence::of(&config.node.data_directory);
     let core = NodeCore::new(core_config(&config, &data), data.recovered, clock.now());
     let (gossip, gossip_events, to_gossip) =
         start_gossip(&config, &transport, data.identity.generation()).await?;
@@ -297,6 +305,8 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     tokio::select! {
         ended = &mut running => return or_resume_panic(ended),
         () = wait_for_stop(&mut signals, reloader, &service) => {}
+        // Stop at once: an orderly stop would go on acknowledging writes.
+        lost = presence.lost() => return Err(lost.into()),
         // Without gossip, the node would not notice which peers are alive. Stop with an error, after which systemd
         // starts the node again.
         end = gossip_end => {

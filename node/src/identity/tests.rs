@@ -121,7 +121,7 @@ fn two_damaged_copies_are_an_error_that_says_what_to_do() {
     disk.zero("identity.a", 0, 64);
     disk.flip_bit("identity.b", 30, 0);
     let error = open(&disk).unwrap_err();
-    assert!(error.to_string().contains("do not start the node on an emptied directory"), "{error}");
+    assert!(error.to_string().contains("the other replicas refill it"), "{error}");
     let source = std::error::Error::source(&error).unwrap().to_string();
     assert!(source.contains("identity.a") && source.contains("backup"), "{source}");
 }
@@ -164,4 +164,14 @@ fn the_stored_format_never_changes() {
     for length in 0..bytes.len() {
         assert!(decode(&bytes[..length]).is_err());
     }
+}
+
+#[test]
+fn a_new_directory_may_have_hidden_files_and_others_are_to_be_removed() {
+    let disk = TwinDisk::new(9);
+    disk.plant(".gitkeep", b"");
+    disk.plant("notes.txt", b"mine");
+    refused(open(&disk), "remove notes.txt");
+    disk.lose("notes.txt");
+    assert_eq!(open(&disk).unwrap().boot_count, 1);
 }

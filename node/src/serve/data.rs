@@ -27,10 +27,11 @@ const OTHERS_MODE: u32 = 0o077;
 /// Bits of a file mode for everybody else.
 const EVERYBODY_MODE: u32 = 0o007;
 
-/// Identifies the current boot of the machine. If the system has no id for it, each start of the node counts as a
-/// boot.
+/// Identifies the current boot of the machine. The systemd units hide the system's file, and pass the id in a variable.
+/// Without either, each start of the node counts as a boot.
 fn boot_id() -> BootId {
-    let named = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let of_system = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok();
+    let named = of_system.or_else(|| std::env::var("QUOIT_BOOT_ID").ok()).unwrap_or_default();
     let number = u128::from_str_radix(&named.trim().replace('-', ""), 16);
     BootId(number.unwrap_or_else(|_| u128::from(random())).max(1))
 }

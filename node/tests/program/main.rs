@@ -9,6 +9,7 @@ mod cluster;
 mod commands;
 mod copies;
 mod datacenters;
+mod disks;
 mod items;
 mod library;
 mod members;
