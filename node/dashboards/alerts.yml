@@ -53,6 +53,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has met damage on its disk"
           action: "quoit scrub status; the others answer meanwhile, but look at the disk"
+      - alert: QuoitDiskNearlyFull
+        expr: quoit_disk_size_bytes > 0 and (quoit_disk_free_bytes < 2^30 or quoit_disk_free_bytes < ignoring (part) quoit_storage_bytes{part="tables"} / 2)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "the disk of {{ $labels.instance }} has too little space for compactions"
+          action: "quoit status; delete snapshots, enlarge the disk, or add nodes"
+      - alert: QuoitDiskFillsUp
+        expr: predict_linear(max_over_time(quoit_disk_free_bytes[10m])[6h:10m], 3 * 86400) < 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "the disk of {{ $labels.instance }} will be full within three days"
+          action: "unless data is moving to this node: enlarge the disk, or add nodes"
       - alert: QuoitHintsWait
         expr: quoit_hints_oldest_seconds > 6 * 3600
         labels: { severity: warning }

@@ -91,6 +91,7 @@ pub(crate) struct EventLoop {
     pub(crate) members: Vec<Member>,
     /// The directory whose file system is watched for free space.
     pub(crate) data_directory: PathBuf,
+    pub(crate) forecast: crate::disk_space::Forecast,
     pub(crate) callers: Callers,
     pub(crate) ready: bool,
     /// Whether the node has left the cluster. It then stops.

@@ -90,6 +90,8 @@ pub struct Metrics {
     read_siblings: Histogram,
     resident_bytes: Gauge,
     storage_queued_bytes: Gauge,
+    disk_free_bytes: Gauge,
+    disk_size_bytes: Gauge,
     status: StatusSeries,
     datacenters: DatacenterSeries,
     spans: Spans,
@@ -148,6 +150,8 @@ impl Metrics {
             read_siblings: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
             resident_bytes: Gauge::default(),
             storage_queued_bytes: Gauge::default(),
+            disk_free_bytes: Gauge::default(),
+            disk_size_bytes: Gauge::default(),
             recent: Recent::new(),
             status: StatusSeries::new(&mut registry),
             datacenters: DatacenterSeries::new(&mut registry),
@@ -201,6 +205,16 @@ impl Metrics {
             "storage_queued_bytes",
             "Writes that wait for the disk",
             self.storage_queued_bytes.clone(),
+        );
+        registry.register(
+            "disk_free_bytes",
+            "Free space of the disk with the data",
+            self.disk_free_bytes.clone(),
+        );
+        registry.register(
+            "disk_size_bytes",
+            "Size of the disk with the data",
+            self.disk_size_bytes.clone(),
         );
         Arc::new(self)
     }
@@ -300,6 +314,12 @@ impl Metrics {
     /// Updates the metrics of membership changes. `None`: the members have never changed.
     pub fn set_layout(&self, layout: Option<&Layout>) {
         self.status.show_layout(layout);
+    }
+
+    /// Sets the space of the disk.
+    pub fn set_disk_space(&self, space: quoit_core::DiskSpace) {
+        self.disk_free_bytes.set(gauge_value(space.free_bytes));
+        self.disk_size_bytes.set(gauge_value(space.size_bytes));
     }
 
     /// Sets the size of the writes that wait for the disk.

@@ -277,6 +277,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         initial_members: config.cluster.members.clone(),
         members: Vec::new(),
         data_directory: config.node.data_directory.clone(),
+        forecast: crate::disk_space::Forecast::default(),
         callers: Callers::new(rules, audit.clone()),
         ready: false,
         has_left: false,

@@ -7,10 +7,11 @@
 //! Cost for the node: the writer closes its memtable between two batches, with one fsync. The memtable is then
 //! flushed as usual, and files are linked.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quoit_core::event::ConnectionId;
 use quoit_core::operation::not_done;
@@ -28,6 +29,8 @@ use crate::storage_worker::Freezer;
 
 /// Maximum number of requests that are answered at the same time.
 const QUESTIONS_MAX: usize = 16;
+/// How often the space of the snapshots is measured while the disk is short of it.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An answer for the event loop to send, with the connection and the number of its request.
 pub(crate) type SnapshotAnswer = (ConnectionId, u64, ClientResponse);
@@ -60,6 +63,8 @@ struct Inner {
     clock: Clock,
     last: Mutex<Option<Attempt>>,
     questions: AtomicUsize,
+    /// When the space of the snapshots was last measured, and the result.
+    freeable: Mutex<Option<(Instant, u64)>>,
     answers: UnboundedSender<SnapshotAnswer>,
 }
 
@@ -98,8 +103,38 @@ impl SnapshotService {
             Durability::Periodic => "periodic",
         };
         let (last, questions) = (Mutex::new(None), AtomicUsize::new(0));
-        let inner = Inner { node, durability, snapshots, freezer, clock, last, questions, answers };
+        let inner = Inner {
+            node,
+            durability,
+            snapshots,
+            freezer,
+            clock,
+            last,
+            questions,
+            freeable: Mutex::default(),
+            answers,
+        };
         Self { inner: Arc::new(inner) }
+    }
+
+    /// How much deleting all snapshots would free at least on the file system of `data`, in bytes. Returns the last
+    /// measurement at once, and starts another one if it is due.
+    pub(crate) fn freeable_bytes(&self, data: &Path) -> u64 {
+        let mut freeable = self.inner.freeable.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes = freeable.map_or(0, |(_, bytes)| bytes);
+        if freeable.is_none_or(|(at, _)| at.elapsed() >= MEASURE_INTERVAL) {
+            *freeable = Some((Instant::now(), bytes));
+            let (inner, data) = (self.inner.clone(), data.to_owned());
+            tokio::task::spawn_blocking(move || {
+                let device = |path: &Path| std::fs::metadata(path).ok().map(|found| found.dev());
+                let is_same = device(&data) == device(inner.snapshots.root());
+                let listed = inner.snapshots.list().ok().filter(|_| is_same).unwrap_or_default();
+                let bytes = listed.iter().map(|listed| listed.own_bytes).sum();
+                *inner.freeable.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Some((Instant::now(), bytes));
+            });
+        }
+        bytes
     }
 
     /// Starts to answer a request. One without an action asks for the origins. `record` is

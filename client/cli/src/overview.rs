@@ -182,6 +182,7 @@ impl ClusterOverview {
             "tombstones": table_sum(|table| table.tombstones),
             "data_bytes": table_sum(|table| table.bytes),
             "disk_bytes": status.map(|status| status.storage.disk_bytes),
+            "disk_free_bytes": status.and_then(quoit_client::NodeStatus::disk_free_bytes),
             "memory_bytes": status.map(|status| status.storage.memory_bytes),
             "resident_bytes": measured.map(|measured| measured.resident_bytes),
             "clients": measured.map(|measured| measured.clients),

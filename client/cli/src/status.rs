@@ -112,9 +112,11 @@ impl ClusterView {
             text.push_str(&changes);
             text.push('\n');
         }
-        let headings =
-            ["NODE", "ADDRESS", "ZONE", "VNODES", "STATE", "RECORD", "UPTIME", "DISK", "MEMORY"];
-        let mut grid = Grid::new(&headings, &[3, 5, 6, 7, 8]).expendable(&[5, 3, 8, 2]);
+        let headings = [
+            "NODE", "ADDRESS", "ZONE", "VNODES", "STATE", "RECORD", "UPTIME", "DISK", "MEMORY",
+            "FREE",
+        ];
+        let mut grid = Grid::new(&headings, &[3, 5, 6, 7, 8, 9]).expendable(&[5, 3, 8, 2, 6]);
         for member in &self.record.members {
             let status = self.answers.get(&member.id);
             let figure =
@@ -129,6 +131,9 @@ impl ClusterView {
                 figure(|status| uptime_text(status.uptime_ms)),
                 figure(|status| bytes_text(status.storage.disk_bytes)),
                 figure(|status| bytes_text(status.storage.memory_bytes)),
+                figure(|status| {
+                    status.disk_free_bytes().map_or_else(|| "-".to_owned(), bytes_text)
+                }),
             ]);
         }
         text.push_str(&grid.render());
@@ -159,6 +164,7 @@ impl ClusterView {
                 "uptime_ms": status.map(|status| status.uptime_ms),
                 "version": status.map(|status| &status.version),
                 "disk_bytes": status.map(|status| status.storage.disk_bytes),
+                "disk_free_bytes": status.and_then(NodeStatus::disk_free_bytes),
                 "memory_bytes": status.map(|status| status.storage.memory_bytes),
                 "log_sequence": status.map(|status| status.storage.log_sequence),
                 "unreadable": status.map(|status| status.storage.unreadable),
@@ -204,10 +210,10 @@ mod tests {
             view.render(),
             "no problems\n\
              \n\
-             NODE  ADDRESS         ZONE         VNODES  STATE    RECORD  UPTIME     DISK  MEMORY\n\
-             n1    127.0.0.1:7401  local/rack1       3  serving       7    1m5s  3.0 MiB   512 B\n\
-             n2    127.0.0.1:7402  local/rack2       3  serving       7    1m5s  3.0 MiB   512 B\n\
-             n3    127.0.0.1:7403  local/rack3       2  serving       7    1m5s  3.0 MiB   512 B\n"
+             NODE  ADDRESS         ZONE         VNODES  STATE    RECORD  UPTIME     DISK  MEMORY  FREE\n\
+             n1    127.0.0.1:7401  local/rack1       3  serving       7    1m5s  3.0 MiB   512 B     -\n\
+             n2    127.0.0.1:7402  local/rack2       3  serving       7    1m5s  3.0 MiB   512 B     -\n\
+             n3    127.0.0.1:7403  local/rack3       2  serving       7    1m5s  3.0 MiB   512 B     -\n"
         );
     }
 

@@ -11,6 +11,10 @@ pub const RING_PARTS: usize = 64;
 
 /// The beginning of each of [`NodeStatus::problems`] that says why a plan for changes of members cannot go on.
 pub const PLAN_WAITS: &str = "the plan waits";
+/// Name of the entry in [`NodeStatus::counters`] with the free space of the node's disk. Older clients would refuse a field.
+pub const DISK_FREE_BYTES: &str = "disk_free_bytes";
+/// Name of the entry with the size of this disk.
+pub const DISK_SIZE_BYTES: &str = "disk_size_bytes";
 
 /// Name of the counter of a table's reads or writes. A node that knows these counters includes them in an answer
 /// with [`Activity`].
@@ -178,4 +182,11 @@ pub struct StorageStatus {
     pub log_sequence: u64,
     /// Number of reads since the start that met unreadable data.
     pub unreadable: u64,
+}
+
+impl NodeStatus {
+    /// The free space of the node's disk, in bytes; `None` if the node does not report it.
+    pub fn disk_free_bytes(&self) -> Option<u64> {
+        self.counters.iter().find(|(name, _)| name == DISK_FREE_BYTES).map(|(_, bytes)| *bytes)
+    }
 }

@@ -14,6 +14,23 @@ const CHECKS_MAX: u8 = 4;
 pub(crate) const DISK_HANGS: &str = "the disk hangs: it has completed no write for several seconds; until it answers, \
                                      this node stores and coordinates no writes, and the other replicas go on";
 
+/// The space of the file system with a node's data, without what only the superuser may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// The free part.
+    pub free_bytes: u64,
+    /// The free and the used part together.
+    pub size_bytes: u64,
+}
+
+impl DiskSpace {
+    /// The free part, in thousandths.
+    pub(crate) fn free_permille(self) -> u16 {
+        let permille = u128::from(self.free_bytes) * 1_000 / u128::from(self.size_bytes.max(1));
+        u16::try_from(permille).unwrap_or(u16::MAX)
+    }
+}
+
 /// Whether the thread that writes still answers.
 #[derive(Debug, Default)]
 pub(crate) struct DiskWatch {

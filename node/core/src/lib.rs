@@ -141,6 +141,7 @@ mod two_step_keys;
 
 pub use config::CoreConfig;
 pub use counters::{Counters, HintCounters};
+pub use disk_watch::DiskSpace;
 pub use event::{
     ConnectionId, Effect, Effects, Event, HintChanges, StorageAnswer, StorageRequest, Tag,
 };

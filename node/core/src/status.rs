@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use quoit_protocol::AskRepair;
 use quoit_protocol::activity::{Activity, Measured};
 use quoit_protocol::status::{
-    HintStatus, MemberStatus, NodeStatus, RepairStatus, StorageStatus, TableStatus, VnodeRepair,
+    DISK_FREE_BYTES, DISK_SIZE_BYTES, HintStatus, MemberStatus, NodeStatus, RepairStatus,
+    StorageStatus, TableStatus, VnodeRepair,
 };
 use quoit_ring::{NodeId, Placement, Table, VnodeIndex};
 use quoit_storage::layout::HintKind;
@@ -90,6 +91,7 @@ impl NodeCore {
             (true, false) => "degraded",
             (true, true) => "serving",
         };
+        problems.extend(self.shared().space_problem.clone());
         problems.extend(self.reload_problem());
         problems.extend(self.shared_id_problems());
         problems.extend(self.shared().continuity.twins.iter().map(Twin::to_string));
@@ -102,6 +104,11 @@ impl NodeCore {
             up: node == own || shared.liveness.is_up(node),
             clock_offset_ms: shared.liveness.offset_ms(node, now),
         });
+        let mut counters = self.counters().named();
+        if let Some(space) = shared.disk_space {
+            counters.push((DISK_FREE_BYTES.to_owned(), space.free_bytes));
+            counters.push((DISK_SIZE_BYTES.to_owned(), space.size_bytes));
+        }
         NodeStatus {
             node: own,
             state: state.to_owned(),
@@ -130,7 +137,7 @@ impl NodeCore {
                 log_sequence: figures.sequence,
                 unreadable: figures.unreadable,
             },
-            counters: self.counters().named(),
+            counters,
             hints: self.hint_statuses(now),
             scrub,
             repair: None,

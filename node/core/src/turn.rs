@@ -78,6 +78,10 @@ pub(crate) struct Shared {
     pub(crate) disk_watch: DiskWatch,
     pub(crate) load: Load,
     pub(crate) foreground: Foreground,
+    /// The space of the disk, as the driver has measured it last.
+    pub(crate) disk_space: Option<crate::DiskSpace>,
+    /// The driver's warning that this space is short.
+    pub(crate) space_problem: Option<String>,
     pub(crate) hedge_delay: HedgeDelay,
     /// The delay for reads that need nodes of other datacenters, from the response times of such nodes.
     pub(crate) far_hedge_delay: HedgeDelay,
@@ -174,6 +178,8 @@ impl Shared {
             disk_watch: DiskWatch::default(),
             load: Load::default(),
             foreground: Foreground::default(),
+            disk_space: None,
+            space_problem: None,
             hints,
             actors: Actors::default(),
             own_refusals: VecDeque::new(),

@@ -4,7 +4,7 @@
 use quoit_core::Now;
 
 use super::EventLoop;
-use crate::disk_space::free_permille;
+use crate::disk_space::{self, Forecast};
 use crate::memory;
 use crate::metrics::StoragePart;
 
@@ -13,7 +13,6 @@ impl EventLoop {
     pub(super) fn observe(&mut self, now: Now) {
         let passed = self.transport.stats();
         self.core.set_twins(passed.twins.clone());
-        self.core.set_free_disk(free_permille(&self.data_directory));
         if self.ready && !*self.stop.borrow() && !self.has_left {
             self.service.status(&self.status_line(passed.peers_connected));
         }
@@ -23,6 +22,7 @@ impl EventLoop {
         }
         self.storage.decide_removal(|lost| self.core.may_give_up(lost, now));
         let held = self.storage.reader().figures();
+        self.observe_space(held.size.disk_bytes, now);
         self.metrics.set_storage_bytes(StoragePart::Tables, held.size.disk_bytes);
         self.metrics.set_storage_bytes(StoragePart::Memory, held.memory_bytes);
         self.metrics.set_unreadable(held.unreadable);
@@ -39,6 +39,25 @@ impl EventLoop {
         }
         self.metrics.set_layout(self.core.record().and_then(|record| record.layout.as_ref()));
         self.metrics.second_is_over(memory::resident_bytes());
+    }
+
+    /// Measures the free space, and tells the core and the metrics. `table_bytes` is the size of the table files.
+    fn observe_space(&mut self, table_bytes: u64, now: Now) {
+        let Some(space) = disk_space::measure(&self.data_directory) else {
+            return self.core.set_disk_space(None, None);
+        };
+        // Moves and refills fill a disk quickly, but they end.
+        let is_moving =
+            self.core.record().is_some_and(|it| it.moves_to(self.node).next().is_some());
+        match is_moving || self.core.recovering().1 > 0 {
+            true => self.forecast = Forecast::default(),
+            false => self.forecast.note(now.instant.0 / 1_000, space.free_bytes),
+        }
+        let snapshot_bytes = || self.snapshots.freeable_bytes(&self.data_directory);
+        let problem =
+            disk_space::problem(space, table_bytes, self.forecast.full_in_hours(), snapshot_bytes);
+        self.core.set_disk_space(Some(space), problem);
+        self.metrics.set_disk_space(space);
     }
 
     /// The state of a serving node in one line, for the service manager.

@@ -153,6 +153,7 @@ fn nodes(overview: &ClusterOverview) -> Rows {
             Cell::optional(measured.map(|it| it.in_flight), Cell::count),
             Cell::optional(measured.map(|it| it.resident_bytes).filter(|it| *it > 0), Cell::bytes),
             Cell::optional(status.map(|status| status.storage.disk_bytes), Cell::bytes),
+            Cell::optional(status.and_then(quoit_client::NodeStatus::disk_free_bytes), Cell::bytes),
         ]
     };
     Rows {
@@ -168,9 +169,10 @@ fn nodes(overview: &ClusterOverview) -> Rows {
             "IN FLIGHT",
             "MEMORY",
             "DISK",
+            "FREE",
         ],
-        numeric: &[3, 4, 5, 6, 7, 8, 9, 10],
-        expendable: &[8, 1, 6, 7, 9],
+        numeric: &[3, 4, 5, 6, 7, 8, 9, 10, 11],
+        expendable: &[8, 1, 6, 7, 9, 10],
         rows: record.members.iter().map(row).collect(),
     }
 }

@@ -44,10 +44,10 @@ mod tests {
         assert!(problems.contains("PROBLEM  n3 is down: no answer within 9 ms"), "{problems}");
         assert_eq!(
             tables,
-            "NODE  ZONE         STATE    OPS/S  GET P99  PUT P99  SYNC P99  BUSY  IN FLIGHT    MEMORY     DISK\n\
-             n1    local/rack1  serving  1,230  1.25 ms  1.25 ms     90 us  12 %          3  80.0 MiB  3.0 MiB\n\
-             n2    local/rack2  serving  1,230  1.25 ms  1.25 ms     90 us  12 %          3  80.0 MiB  3.0 MiB\n\
-             n3    local/rack3  down         -        -        -         -     -          -         -        -\n\
+            "NODE  ZONE         STATE    OPS/S  GET P99  PUT P99  SYNC P99  BUSY  IN FLIGHT    MEMORY     DISK  FREE\n\
+             n1    local/rack1  serving  1,230  1.25 ms  1.25 ms     90 us  12 %          3  80.0 MiB  3.0 MiB     -\n\
+             n2    local/rack2  serving  1,230  1.25 ms  1.25 ms     90 us  12 %          3  80.0 MiB  3.0 MiB     -\n\
+             n3    local/rack3  down         -        -        -         -     -          -         -        -     -\n\
              \n\
              OPERATION  DONE/S  NOT DONE/S     P50      P99    MAX\n\
              get         2,400           0  300 us  1.25 ms  20 ms\n\

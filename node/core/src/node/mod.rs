@@ -33,7 +33,7 @@ use crate::continuity::{Continuity, ContinuityState};
 use quoit_storage::store::{CountedHints, Distrust};
 
 use crate::coordinator::unacknowledged::UnacknowledgedWrites;
-use crate::disk_watch::DISK_HANGS;
+use crate::disk_watch::{DISK_HANGS, DiskSpace};
 use crate::event::{Effects, Event, Tag};
 use crate::membership::Membership;
 use crate::operation::{OperationId, Origin, Progress, not_done};
@@ -349,6 +349,12 @@ impl NodeCore {
     /// little is free, the node copies no more virtual nodes.
     pub fn set_free_disk(&mut self, permille: Option<u16>) {
         self.membership.set_free_disk(permille);
+    }
+
+    /// Sets what the node's status says about the disk: its space, and a warning if that is short.
+    pub fn set_disk_space(&mut self, space: Option<DiskSpace>, problem: Option<String>) {
+        self.set_free_disk(space.map(DiskSpace::free_permille));
+        (self.shared.disk_space, self.shared.space_problem) = (space, problem);
     }
 
     /// Sets the reason why the last reload of configuration and certificates was refused; `None` once a reload

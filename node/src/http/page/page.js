@@ -241,6 +241,7 @@ function pairsOf(node) {
     ["Tombstones", count(node.tombstones)],
     ["Keys and values", bytes(node.data_bytes)],
     ["On disk", bytes(node.disk_bytes)],
+    ["Free on disk", node.disk_free_bytes === null ? nothing : bytes(node.disk_free_bytes)],
     ["Not flushed yet", bytes(node.memory_bytes)],
     ["Memory", node.resident_bytes ? bytes(node.resident_bytes) : nothing],
     ["Clients", count(node.clients)],
