@@ -15,7 +15,7 @@ use super::records::RecordCutter;
 use super::source::{self, Input, Text};
 use crate::command;
 use crate::failure::CommandError;
-use crate::render::{count_of, list_text};
+use crate::render::{count_of, names_text};
 
 /// Maximum length of a record, in bytes. Longer ones are malformed, whatever the limits of the cluster are.
 const RECORD_BYTES_MAX: usize = 16 << 20;
@@ -309,7 +309,7 @@ fn no_column(error: &ColumnError, headers: &[u64], skipped: u64) -> String {
     match (error, lines.first()) {
         (ColumnError::UnknownName { .. }, Some(first)) => format!(
             "{error}; the names are in line {}: --skip-lines {} begins with line {first}",
-            list_text(&lines),
+            names_text(&lines.iter().map(u64::to_string).collect::<Vec<_>>()),
             first - 1
         ),
         (ColumnError::UnknownName { .. }, None) => {

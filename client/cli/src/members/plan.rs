@@ -22,7 +22,7 @@ use super::disks::{CopyRates, Disks};
 use crate::command;
 use crate::failure::CommandError;
 use crate::output::Output;
-use crate::render::{Grid, bytes_text, count_of, list_text, uptime_text};
+use crate::render::{Grid, bytes_text, count_of, list_text, names_text, uptime_text};
 use crate::shortage::tables_at_risk;
 use crate::status::tables_text;
 
@@ -276,7 +276,7 @@ impl Proposal {
                 "Snapshots do not move, so these become incomplete without {}: {}. Keep a copy of their folders, and \
                  make a new snapshot after the plan",
                 list_text(&self.going()),
-                list_text(&names)
+                names_text(&names)
             )
         })
     }
