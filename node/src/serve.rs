@@ -60,6 +60,9 @@ const UNACKNOWLEDGED_WRITES_MAX: usize = 8_192;
 const RECOVERING: &str = "recovering: opening the tables and replaying the log";
 /// Number of storage threads that read.
 const READER_COUNT: usize = 2;
+/// How long a former owner keeps its data while the present owners are up, in milliseconds. The nodes begin their parts of
+/// a snapshot within 5 s.
+const LEFTOVER_MS: u64 = 15_000;
 
 /// Why a node did not start, or had to stop.
 #[derive(Debug, thiserror::Error)]
@@ -431,6 +434,7 @@ fn core_config(config: &Config, data: &Data) -> CoreConfig {
         repair_interval_ms: config.repair.interval_ms,
         repair_bytes_per_second: config.repair.bytes_per_second,
         repair_busy_bytes_per_second: config.repair.busy_bytes_per_second,
+        leftover_beside_owners_ms: LEFTOVER_MS,
         hint_age_ms_max: config.repair.hint_age_ms,
         hint_bytes_max: config.repair.hint_bytes,
         scrub_period_ms: config.repair.scrub_period_ms,

@@ -22,6 +22,7 @@ mod freezer;
 mod maintenance;
 mod polling;
 mod reads;
+mod reclaim;
 mod removal;
 mod requests;
 mod throttle;
@@ -147,13 +148,17 @@ impl StorageWorker {
             stopping: stopping.clone(),
         };
         threads.push(spawn("quoit-write", Box::new(move || writing.run()))?);
-        let (maintainer, stop) = (parts.maintainer.clone(), stopping.clone());
-        threads.push(spawn("quoit-flush", Box::new(move || flush_loop(&maintainer, &stop)))?);
+        let (maintainer, tables, stop) =
+            (parts.maintainer.clone(), parts.tables.clone(), stopping.clone());
+        threads
+            .push(spawn("quoit-flush", Box::new(move || flush_loop(&maintainer, &tables, &stop)))?);
         let writes = Arc::new(Mutex::new(Some(writes)));
         let freezer = Freezer::new(writes.clone(), parts.maintainer, parts.tables);
         let removal = Arc::new(Removal::default());
         let (compacted, asked, stop) = (freezer.clone(), removal.clone(), stopping.clone());
-        let work = move || compact_loop(&compacted, &asked, &stop);
+        let reclaim =
+            reclaim::Reclaim::new(parts.reader.clone(), freezer.tables().directory().to_owned());
+        let work = move || compact_loop(&compacted, &asked, reclaim, &stop);
         threads.push(spawn("quoit-compact", Box::new(work))?);
         let worker = Self {
             writes,

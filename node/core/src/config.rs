@@ -63,6 +63,9 @@ pub struct CoreConfig {
     /// How long a former owner of a virtual node keeps its data after the present owners have everything. Snapshots that
     /// different nodes make meanwhile still contain the data together.
     pub leftover_ms: u64,
+    /// A shorter time for the same, which counts while all present owners are up. Otherwise the former owner may have the
+    /// only copy.
+    pub leftover_beside_owners_ms: u64,
     /// Minimum age of a time before it can be settled. Nearly all writes that have begun before it have ended by then.
     pub settle_behind_ms: u64,
     /// Period in which the scrub reads and verifies all stored data; 0 switches the scrub off.
@@ -115,6 +118,7 @@ impl CoreConfig {
             copy_bytes_per_second: 256 << 20,
             copy_busy_bytes_per_second: 16 << 20,
             leftover_ms: 600_000,
+            leftover_beside_owners_ms: u64::MAX,
             settle_behind_ms: SETTLE_BEHIND_MS,
             scrub_period_ms: 7 * 86_400_000,
             hint_age_ms_max: 12 * 3_600_000,

@@ -76,6 +76,12 @@ impl Freezer {
         Ok(FrozenStore { sequence, flushed, tables })
     }
 
+    /// Writes everything that is committed to the table files.
+    pub(super) fn flush_memory(&self) -> Result<(), FreezeError> {
+        self.close(WriterCommand::CloseMemory)?;
+        self.maintainer.flush().map_err(FreezeError::Flush)
+    }
+
     /// Removes damaged key ranges from the tables by calling `remove`. Before that, the virtual nodes with
     /// these ranges are marked as distrusted, and the mark is durable. So a crash at any point leaves no key
     /// that seems to be absent although it was lost.

@@ -8,6 +8,7 @@ use quoit_storage::store::{Maintainer, is_held_by_others};
 use quoit_storage_files::tables::{Excision, Tables};
 
 use super::freezer::{FreezeError, Freezer};
+use super::reclaim::Reclaim;
 use super::removal::Removal;
 
 /// Pause after a failed flush or compaction.
@@ -36,7 +37,7 @@ fn lower_priority() {
 }
 
 /// Flushes the tables until the node stops.
-pub(super) fn flush_loop(maintainer: &Maintainer, stopping: &AtomicBool) {
+pub(super) fn flush_loop(maintainer: &Maintainer, tables: &Tables, stopping: &AtomicBool) {
     lower_priority();
     let mut has_failed = false;
     while !stopping.load(Ordering::Relaxed) {
@@ -51,12 +52,19 @@ pub(super) fn flush_loop(maintainer: &Maintainer, stopping: &AtomicBool) {
                 }
             }
         }
+        tables.limit_reclaim(false);
         std::thread::sleep(MAINTENANCE_INTERVAL);
     }
+    tables.limit_reclaim(true);
 }
 
 /// Compacts the tables until the node stops. Removes damaged blocks that prevent this, or that reads have met.
-pub(super) fn compact_loop(freezer: &Freezer, removal: &Removal, stopping: &AtomicBool) {
+pub(super) fn compact_loop(
+    freezer: &Freezer,
+    removal: &Removal,
+    mut reclaim: Reclaim,
+    stopping: &AtomicBool,
+) {
     lower_priority();
     let mut damaged_rounds = 0;
     let mut reported = ReportedDamage::new(removal);
@@ -66,6 +74,9 @@ pub(super) fn compact_loop(freezer: &Freezer, removal: &Removal, stopping: &Atom
                 damaged_rounds = 0;
                 if let Err(error) = reported.repair(freezer) {
                     tracing::warn!(%error, "cannot repair a damaged part of the tables; trying again later");
+                }
+                if let Err(error) = reclaim.run_if_due(freezer) {
+                    tracing::warn!(%error, "cannot reclaim the space of removed data; trying again later");
                 }
             }
             Err(EngineError::Damaged(reason)) => {

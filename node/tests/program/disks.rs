@@ -41,3 +41,31 @@ fn the_units_pass_the_id_of_the_boot_which_they_hide() {
         assert!(unit.lines().any(|line| line == "Environment=QUOIT_BOOT_ID=%b"));
     }
 }
+
+#[test]
+fn the_space_of_a_dropped_table_returns_without_further_writes() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 1, &[]);
+    let value = scratch.path().join("value");
+    let random =
+        (0..1_u64 << 18).flat_map(|n| n.pow(3).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
+    fs::write(&value, random.collect::<Vec<u8>>()).expect("ours");
+    for table in ["kept", "dropped"] {
+        up.run(&["tables", "create", table]);
+        up.run(&["put", table, "k", "--file", value.to_str().expect("text")]);
+    }
+    // A snapshot has the node flush its memory.
+    up.run(&["snapshot", "create", "s"]);
+    up.run(&["snapshot", "delete", "s"]);
+    let bytes = || -> u64 {
+        let files = fs::read_dir(up.directory.join("n1/data/tables/tables")).expect("there");
+        files.flatten().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+    };
+    assert!(bytes() > 4 << 20);
+    assert!(up.json(&["status"])["nodes"][0]["disk_free_bytes"].is_u64());
+    up.run(&["tables", "drop", "dropped", "--yes"]);
+    until("the space returns", || bytes() < 3 << 20);
+    let kept = up.command(&["get", "kept", "k"]).output().expect("it runs");
+    assert!(kept.stdout == fs::read(&value).expect("ours"));
+    up.stop();
+}

@@ -117,12 +117,18 @@ impl Leftovers {
         turn.shared.unsent = self.unsent().collect();
         turn.shared.has_leftovers =
             !self.to_look.is_empty() || !self.looks.is_empty() || !turn.shared.unsent.is_empty();
-        let (now, kept_ms) = (turn.instant(), turn.shared.config.leftover_ms);
-        let is_over = |leftover: &Leftover| {
+        let (now, config) = (turn.instant(), &turn.shared.config);
+        let is_over = |vnode: VnodeIndex, leftover: &Leftover| {
+            let are_owners_up =
+                || record.primaries(vnode, u8::MAX).all(|it| turn.shared.liveness.is_up(it));
+            let kept_ms = leftover.done_at.map(|done_at| now.ms_since(done_at));
             leftover.to_send.is_empty()
-                && leftover.done_at.is_some_and(|done_at| now.ms_since(done_at) >= kept_ms)
+                && kept_ms.is_some_and(|kept_ms| {
+                    kept_ms >= config.leftover_ms
+                        || (kept_ms >= config.leftover_beside_owners_ms && are_owners_up())
+                })
         };
-        let over = self.held.iter().filter(|(_, leftover)| is_over(leftover));
+        let over = self.held.iter().filter(|(vnode, leftover)| is_over(**vnode, leftover));
         let over = over.map(|(vnode, _)| *vnode).filter(|vnode| !is_distrusted(vnode)).collect();
         turn.shared.to_delete = self.to_delete(recovery);
         over

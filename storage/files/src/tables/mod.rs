@@ -14,6 +14,7 @@
 //! | `reported`, `excision`, `blocks`, `excised` | damage: find it, cut out blocks, compute indexes anew |
 //! | `failure` | classify errors |
 //! | `strategy`, `leftovers`, `write_behind` | help for flushes and compactions |
+//! | `reclaim` | a compaction of all files, for the space of removed entries |
 //! | `held` | the files of one moment, for snapshots |
 //!
 //! # Sequence numbers
@@ -83,6 +84,7 @@ mod open;
 mod options;
 mod overflow;
 mod pinned;
+mod reclaim;
 mod record;
 mod reported;
 mod row_cache;
@@ -126,6 +128,7 @@ pub use excision::Excision;
 pub use held::{HeldFile, HeldTables, SmallFiles};
 pub use open::remove_leftovers;
 pub use options::{Compression, OpenReport, TablesError, TablesOptions};
+pub use reclaim::FileContents;
 
 /// Offset of the log's sequences in lsm-tree's numbering. The tree's own commits have lower numbers.
 const NUMBERS_START: SeqNo = 1 << 32;
@@ -167,6 +170,7 @@ pub struct Tables {
     /// Damage that reads have met.
     reported: Reported,
     behind: WriteBehind,
+    brake: reclaim::Brake,
     _lock: File,
 }
 
@@ -205,6 +209,7 @@ impl Tables {
         Tables {
             views: Views::new(Files::of(&opened.tree, options)),
             rows: RowCache::new(options.row_cache_bytes),
+            brake: opened.brake,
             tree: opened.tree,
             commits: opened.commits,
             excised: Mutex::new(Excised::read(paths.excised())),
@@ -236,6 +241,11 @@ impl Tables {
     pub fn condemn(&self, reason: &str) -> Result<(), TablesError> {
         let path = self.paths.condemned();
         record::replace(&path, reason.as_bytes()).map_err(TablesError::io(&path))
+    }
+
+    /// The directory of the tables.
+    pub fn directory(&self) -> &Path {
+        &self.paths.directory
     }
 
     /// The greatest sequence that was ever inserted, as far as the tables know. The log must continue above it.

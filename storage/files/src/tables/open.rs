@@ -28,6 +28,7 @@ use lsm_tree::{
     config::{CompressionPolicy, PinningPolicy},
 };
 
+use super::reclaim::Brake;
 use super::{
     Compression, OpenReport, Tables, TablesError, TablesOptions,
     guard::{self, CURRENT_FILE, Contents, Flaw, Inspection, TABLES_FOLDER, says_damage},
@@ -45,6 +46,7 @@ const NOTE_BYTES_MAX: usize = 4_096;
 
 /// An open tree.
 pub(super) struct Opened {
+    pub(super) brake: Brake,
     pub(super) tree: Tree,
     /// The counter that numbers the tree's own commits.
     pub(super) commits: SequenceNumberCounter,
@@ -108,6 +110,9 @@ impl TreePaths {
     }
 }
 
+/// What the tables share with their tree: the counter of its commits, and the brake of its compactions.
+pub(super) type Handles<'a> = (&'a SequenceNumberCounter, &'a Brake);
+
 /// Opens the tree, creates it, or rebuilds it if it is damaged.
 pub(super) fn open(paths: &TreePaths, options: &TablesOptions) -> Result<Opened, TablesError> {
     let lock = paths.lock()?;
@@ -120,20 +125,21 @@ pub(super) fn open(paths: &TreePaths, options: &TablesOptions) -> Result<Opened,
     let commits = SequenceNumberCounter::default();
     let existed = options.expect_existing || marker != Marker::Missing;
     let mut created = false;
-    let opened = match attempt(paths, options, &commits, existed)? {
+    let brake = Brake::default();
+    let opened = match attempt(paths, options, (&commits, &brake), existed)? {
         Attempt::Open(tree) => tree,
         Attempt::Create => {
             created = true;
-            create(paths, options, &commits)?
+            create(paths, options, (&commits, &brake))?
         }
         Attempt::Rebuild(reason) => {
             set_aside(paths, &reason).map_err(TablesError::io(&paths.directory))?;
-            create(paths, options, &commits)?
+            create(paths, options, (&commits, &brake))?
         }
     };
     finish_open(paths, marker).map_err(TablesError::io(&paths.directory))?;
     let report = report(paths, created).map_err(TablesError::io(&paths.rebuilt()))?;
-    Ok(Opened { tree: opened, commits, report, lock })
+    Ok(Opened { tree: opened, commits, brake, report, lock })
 }
 
 /// Deletes the files that failed flushes and compactions, or a crash, have left in the tables' `directory`. An open
@@ -169,8 +175,8 @@ pub(super) fn open_frozen(
 ) -> Result<Tables, TablesError> {
     let lock = paths.lock()?;
     let commits = SequenceNumberCounter::default();
-    let failed = TablesError::io(&paths.directory);
-    let tree = match open_contained(&paths, options, &commits) {
+    let (failed, brake) = (TablesError::io(&paths.directory), Brake::default());
+    let tree = match open_contained(&paths, options, (&commits, &brake)) {
         Ok(tree) => tree,
         Err(OpenFailure::Io(error)) => return Err(failed(error)),
         Err(OpenFailure::Damaged(reason)) => {
@@ -178,7 +184,12 @@ pub(super) fn open_frozen(
         }
     };
     let report = OpenReport::Opened;
-    Ok(Tables::new(paths, Opened { tree, commits, report, lock }, Persisted::default(), options))
+    Ok(Tables::new(
+        paths,
+        Opened { tree, commits, brake, report, lock },
+        Persisted::default(),
+        options,
+    ))
 }
 
 /// The state of the tree before an open, and so what the open has to do.
@@ -194,7 +205,7 @@ enum Attempt {
 fn attempt(
     paths: &TreePaths,
     options: &TablesOptions,
-    commits: &SequenceNumberCounter,
+    handles: Handles<'_>,
     existed: bool,
 ) -> Result<Attempt, TablesError> {
     if let Some(reason) =
@@ -213,7 +224,7 @@ fn attempt(
             Ok(Attempt::Rebuild("the tables are gone".into()))
         }
         Ok(Inspection::Absent | Inspection::Empty) => Ok(Attempt::Create),
-        Ok(Inspection::Sound(contents)) => open_sound(paths, options, commits, &contents),
+        Ok(Inspection::Sound(contents)) => open_sound(paths, options, handles, &contents),
         Err(Flaw::Damaged(reason)) => Ok(Attempt::Rebuild(reason)),
         Err(Flaw::Newer(found)) => {
             Err(TablesError::NewerVersion { found: found.into(), known: FORMAT })
@@ -228,7 +239,7 @@ fn attempt(
 fn open_sound(
     paths: &TreePaths,
     options: &TablesOptions,
-    commits: &SequenceNumberCounter,
+    handles: Handles<'_>,
     contents: &Contents,
 ) -> Result<Attempt, TablesError> {
     let opening = paths.opening();
@@ -236,7 +247,7 @@ fn open_sound(
     if let Err(error) = link_copies(&paths.directory, &opening, contents) {
         tracing::warn!(%error, "opening the tables without a copy beside");
     }
-    let tree = match open_contained(paths, options, commits) {
+    let tree = match open_contained(paths, options, handles) {
         Ok(tree) => tree,
         Err(OpenFailure::Damaged(reason)) => return Ok(Attempt::Rebuild(reason)),
         Err(OpenFailure::Io(error)) => return Err(TablesError::io(&paths.directory)(error)),
@@ -261,9 +272,9 @@ pub(super) enum OpenFailure {
 pub(super) fn open_contained(
     paths: &TreePaths,
     options: &TablesOptions,
-    commits: &SequenceNumberCounter,
+    handles: Handles<'_>,
 ) -> Result<Tree, OpenFailure> {
-    let config = config(paths, options, commits);
+    let config = config(paths, options, handles);
     // Safe to catch: after a panic nothing of the tree is left, because the closure owns the config.
     let opened = catch_unwind(AssertUnwindSafe(|| config.open()));
     match opened {
@@ -280,10 +291,10 @@ pub(super) fn open_contained(
 fn create(
     paths: &TreePaths,
     options: &TablesOptions,
-    commits: &SequenceNumberCounter,
+    handles: Handles<'_>,
 ) -> Result<Tree, TablesError> {
     let failed = TablesError::io(&paths.directory);
-    let tree = match open_contained(paths, options, commits) {
+    let tree = match open_contained(paths, options, handles) {
         Ok(tree) => tree,
         Err(OpenFailure::Io(error)) => return Err(failed(error)),
         Err(OpenFailure::Damaged(reason)) => return Err(failed(io::Error::other(reason))),
@@ -292,7 +303,7 @@ fn create(
     Ok(tree)
 }
 
-fn config(paths: &TreePaths, options: &TablesOptions, commits: &SequenceNumberCounter) -> Config {
+fn config(paths: &TreePaths, options: &TablesOptions, handles: Handles<'_>) -> Config {
     let compression = match options.compression {
         Compression::None => CompressionPolicy::disabled(),
         // Do not compress levels 0 and 1: compactions soon rewrite them, and level 1 is small (see `strategy`).
@@ -302,7 +313,9 @@ fn config(paths: &TreePaths, options: &TablesOptions, commits: &SequenceNumberCo
             CompressionType::Lz4,
         ]),
     };
+    let (commits, brake) = handles;
     Config::new(&paths.directory, commits.clone(), SequenceNumberCounter::default())
+        .with_compaction_filter_factory(Some(Arc::new(brake.clone())))
         .use_cache(Arc::new(Cache::with_capacity_bytes(
             options.block_cache_bytes - options.pinned_bytes(),
         )))

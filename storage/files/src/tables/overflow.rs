@@ -18,6 +18,7 @@ use quoit_storage::engine::EngineError;
 use super::failure::caught;
 use super::guard::{self, CURRENT_FILE, Contents, Flaw, TABLES_FOLDER};
 use super::open::{OpenFailure, TreePaths, open_contained};
+use super::reclaim::Brake;
 use super::strategy::Strategy;
 use super::version_file::VersionFile;
 use super::{COLLECT_ALL, TablesOptions, record};
@@ -66,11 +67,13 @@ fn step(
     let newer: Vec<_> = older.levels[0].drain(..newer_count).collect();
     link_tables(&older, &paths.directory, &copy.directory, |_| true).map_err(failed)?;
     older.commit(&copy.directory, contents.version).map_err(failed)?;
-    let tree = match open_contained(copy, options, &SequenceNumberCounter::default()) {
-        Ok(tree) => tree,
-        Err(OpenFailure::Io(error)) => return Err(failed(error)),
-        Err(OpenFailure::Damaged(reason)) => return Err(Flaw::Damaged(reason)),
-    };
+    let tree =
+        match open_contained(copy, options, (&SequenceNumberCounter::default(), &Brake::default()))
+        {
+            Ok(tree) => tree,
+            Err(OpenFailure::Io(error)) => return Err(failed(error)),
+            Err(OpenFailure::Damaged(reason)) => return Err(Flaw::Damaged(reason)),
+        };
     // New files must not get the numbers of the runs that the copy lacks.
     let first_new = contents.tables.iter().max().map_or(0, |number| number + 1);
     tree.table_id_counter.set(first_new);

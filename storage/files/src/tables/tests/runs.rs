@@ -105,3 +105,23 @@ fn runs_of_large_values_are_compacted_before_their_blocks_outgrow_the_memory() {
     assert_eq!(pressures(VALUE_BYTES), (rising.concat(), 0, Pressure::None));
     assert_eq!(pressures(10), (vec![Pressure::None; 10], 10, Pressure::None));
 }
+
+#[test]
+fn a_reclaim_drops_removed_entries_unless_level_0_needs_a_compaction() {
+    let directory = overflowed(250);
+    let (tables, _) = open(directory.path());
+    let (entries, before) = (read_all(&tables), tables.file_contents());
+    assert_eq!(before.removals, 51);
+    assert!(!tables.reclaim().unwrap());
+    assert_eq!(tables.file_contents(), before);
+    tables.compact().unwrap();
+    let removal = vec![change(own(250), None)];
+    tables.insert(removal, Sequence(1_000)).unwrap();
+    flush_all(&tables);
+    assert!(tables.reclaim().unwrap());
+    let after = tables.file_contents();
+    assert_eq!((after.entries, after.removals), (200, 0));
+    assert_eq!(read_all(&tables), entries[..200]);
+    drop(tables);
+    assert_eq!(read_all(&open(directory.path()).0), entries[..200]);
+}
