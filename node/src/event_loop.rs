@@ -251,10 +251,11 @@ impl EventLoop {
     fn handle(&mut self, now: Now, batch: &mut EventBatch, effects: &mut Effects) {
         // Storage answers come first, since they complete operations that have already begun.
         for Answered { tag, answer, spent } in batch.answers.drain(..).flatten() {
-            if self.core.is_tracing()
-                && let Some(spent) = spent
-            {
-                self.core.note_spent(tag, spent, now);
+            if let Some(spent) = spent {
+                self.core.note_storage_time(tag, spent, now);
+                if self.core.is_tracing() {
+                    self.core.note_spent(tag, spent, now);
+                }
             }
             self.core.handle(now, Event::Storage { tag, answer }, effects);
         }
@@ -272,6 +273,10 @@ impl EventLoop {
                     let Some(rights) = rights else { continue };
                     if message.trace().is_some() {
                         self.core.note_arrival(self.clock.instant_of(at));
+                    }
+                    if message.head().is_some() {
+                        let waited_us = now.instant.0.saturating_sub(self.clock.instant_of(at).0);
+                        self.core.note_wait(waited_us, now);
                     }
                     self.callers.begin(connection, request, &message, at);
                     Event::Client { connection, request, message, rights }

@@ -423,6 +423,7 @@ fn bind_transport(
 }
 
 fn core_config(config: &Config, data: &Data) -> CoreConfig {
+    let defaults = CoreConfig::new(config.node.id, genesis(config, data), random());
     CoreConfig {
         boot_count: data.identity.boot_count,
         incarnation: data.identity.incarnation,
@@ -435,12 +436,14 @@ fn core_config(config: &Config, data: &Data) -> CoreConfig {
         repair_bytes_per_second: config.repair.bytes_per_second,
         repair_busy_bytes_per_second: config.repair.busy_bytes_per_second,
         leftover_beside_owners_ms: LEFTOVER_MS,
+        copy_busy_bytes_per_second: defaults.copy_bytes_per_second,
+        foreground_wait_ms: config.repair.foreground_wait_ms,
         hint_age_ms_max: config.repair.hint_age_ms,
         hint_bytes_max: config.repair.hint_bytes,
         scrub_period_ms: config.repair.scrub_period_ms,
         datacenter_interval_ms: config.repair.datacenter_interval_ms,
         datacenter_bytes_per_second: config.repair.datacenter_bytes_per_second,
-        ..CoreConfig::new(config.node.id, genesis(config, data), random())
+        ..defaults
     }
 }
 

@@ -56,6 +56,8 @@ pub struct CoreConfig {
     pub repair_bytes_per_second: u64,
     /// Maximum rate of exchanges while clients are active.
     pub repair_busy_bytes_per_second: u64,
+    /// Background work gets less time while more than one in a hundred requests of clients wait longer than this.
+    pub foreground_wait_ms: u64,
     /// Maximum rate at which this node copies the virtual nodes that it is to get, while no clients are active.
     pub copy_bytes_per_second: u64,
     /// The same limit while clients are active. The last part of each virtual node is copied without a limit.
@@ -115,6 +117,7 @@ impl CoreConfig {
             repair_interval_ms: 60_000,
             repair_bytes_per_second: 256 << 20,
             repair_busy_bytes_per_second: 1 << 20,
+            foreground_wait_ms: 5,
             copy_bytes_per_second: 256 << 20,
             copy_busy_bytes_per_second: 16 << 20,
             leftover_ms: 600_000,

@@ -129,6 +129,7 @@ mod relays;
 mod repair;
 pub mod replica;
 mod reserved_keys;
+mod share;
 mod slow_keys;
 mod states_in_transit;
 mod status;

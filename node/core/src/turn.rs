@@ -35,6 +35,7 @@ use crate::repair::anti_entropy::TokenBucket;
 use crate::repair::hints::Hints;
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
 use crate::reserved_keys::ReservedKeys;
+use crate::share::Share;
 use crate::slow_keys::SlowKeys;
 use crate::states_in_transit::StatesInTransit;
 use crate::time::{Instant, Now};
@@ -78,6 +79,8 @@ pub(crate) struct Shared {
     pub(crate) disk_watch: DiskWatch,
     pub(crate) load: Load,
     pub(crate) foreground: Foreground,
+    /// The time that background work may take while clients are active.
+    pub(crate) share: Share,
     /// The space of the disk, as the driver has measured it last.
     pub(crate) disk_space: Option<crate::DiskSpace>,
     /// The driver's warning that this space is short.
@@ -156,6 +159,7 @@ impl Shared {
         hints: Hints,
     ) -> Self {
         Self {
+            share: Share::new(config.foreground_wait_ms),
             distance_bucket: TokenBucket::of_distance(&config),
             hedge_delay: HedgeDelay::new(config.read_patience_ms),
             far_hedge_delay: HedgeDelay::new(config.far_patience_ms),

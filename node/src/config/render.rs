@@ -81,6 +81,7 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "interval_seconds = {}", repair.interval_ms / 1_000)?;
     writeln!(text, "mib_per_second = {}", repair.bytes_per_second / MIB)?;
     writeln!(text, "busy_mib_per_second = {}", repair.busy_bytes_per_second / MIB)?;
+    writeln!(text, "foreground_wait_ms = {}", repair.foreground_wait_ms)?;
     writeln!(text, "hint_hours = {}", repair.hint_age_ms / 3_600_000)?;
     writeln!(text, "hint_mib = {}", repair.hint_bytes / MIB)?;
     writeln!(text, "sloppy_mib = {}", repair.sloppy_bytes / MIB)?;

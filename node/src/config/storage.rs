@@ -43,9 +43,12 @@ pub struct RepairSettings {
     /// `mib_per_second`: maximum rate at which anti-entropy transfers data while there are no client requests. In
     /// bytes here.
     pub bytes_per_second: u64,
-    /// `busy_mib_per_second`: the same rate while there are client requests. The default is 1 because at 2 a busy
-    /// client's p99 doubled. In bytes here.
+    /// `busy_mib_per_second`: the same rate while there are client requests. The default is `mib_per_second`, so
+    /// that only the share of time counts. In bytes here.
     pub busy_bytes_per_second: u64,
+    /// `foreground_wait_ms`: background work gets less time while the p99 of the waits of clients' requests in the node's
+    /// queues is above this.
+    pub foreground_wait_ms: u64,
     /// `hint_hours`: maximum age of a hint. In milliseconds here.
     pub hint_age_ms: u64,
     /// `hint_mib`: maximum size of all hints together; 0 switches hints off. In bytes here.
@@ -110,10 +113,14 @@ pub(super) fn read(
 }
 
 pub(super) fn read_repair(section: &mut Section<'_>) -> RepairSettings {
+    let mib_per_second = positive(section, "mib_per_second", 1..=65_536, 256);
+    let busy_default = i64::try_from(mib_per_second).unwrap_or(i64::MAX);
     RepairSettings {
         interval_ms: positive(section, "interval_seconds", 0..=86_400, 60) * 1_000,
-        bytes_per_second: positive(section, "mib_per_second", 1..=65_536, 256) << 20,
-        busy_bytes_per_second: positive(section, "busy_mib_per_second", 1..=65_536, 1) << 20,
+        bytes_per_second: mib_per_second << 20,
+        busy_bytes_per_second: positive(section, "busy_mib_per_second", 1..=65_536, busy_default)
+            << 20,
+        foreground_wait_ms: positive(section, "foreground_wait_ms", 1..=10_000, 5),
         hint_age_ms: positive(section, "hint_hours", 1..=8_760, 12) * 3_600_000,
         hint_bytes: positive(section, "hint_mib", 0..=65_536, 256) << 20,
         sloppy_bytes: positive(section, "sloppy_mib", 1..=1 << 20, 1_024) << 20,

@@ -377,6 +377,9 @@ fn copy_seconds(rows: &[Row<'_>], rates: Option<CopyRates>) -> Option<(u64, u64)
 fn time_text(seconds: Option<(u64, u64)>) -> String {
     let Some((idle, busy)) = seconds.filter(|(_, busy)| *busy > 0) else { return String::new() };
     let (idle, busy) = (uptime_text(idle.max(1) * 1_000), uptime_text(busy * 1_000));
+    if idle == busy {
+        return format!("Copying takes at least {idle}, and longer while clients are active.\n");
+    }
     format!(
         "At the set speed, copying takes at least {idle}, or {busy} while clients are active.\n"
     )

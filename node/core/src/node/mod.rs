@@ -20,6 +20,7 @@ mod peers;
 mod queries;
 mod registers;
 mod storage;
+mod timings;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

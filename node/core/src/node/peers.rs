@@ -250,8 +250,9 @@ impl NodeCore {
             self.membership.coordination.delays_removal(compared, &turn)
                 && self.operations.is_writing(|vnode| vnode == compared.0)
         });
+        let exceeds_share = message.exceeds_share(&mut turn);
         let refusal = match turn.record() {
-            _ if waits_for_writes => Refusal::Overloaded,
+            _ if waits_for_writes || exceeds_share => Refusal::Overloaded,
             _ if turn.is_storage_full() || turn.shared.disk_watch.hangs() => Refusal::Overloaded,
             _ if !turn.shared.continuity.is_confirmed() => Refusal::Recovering,
             Err(_) => Refusal::WrongConfiguration,

@@ -26,8 +26,8 @@
 //! and `serve::fence`. Virtual nodes in a joint configuration are left out.
 //!
 //! **Limits.** An exchange has at most [`JOBS_MAX`] jobs. A message has at most [`ITEMS_MAX`] keys, and
-//! [`ROW_BYTES_MAX`] bytes of rows or a single row. A token bucket limits the rate of transfers (`rate_limit`); the
-//! rate is lower while clients are active on either side.
+//! [`ROW_BYTES_MAX`] bytes of rows or a single row. A token bucket limits the rate of transfers (`rate_limit`). While
+//! clients are active, each side also keeps to its share of the time (`crate::share`).
 //!
 //! **Other datacenters.** If datacenters count separately, exchanges with nodes of other ones are rarer, and have an
 //! additional rate limit. They also begin as soon as a lost connection is back, because writes may have been missed.
@@ -57,6 +57,7 @@ use crate::event::{Effect, StorageAnswer, Tag};
 use crate::operation::Routing;
 use crate::peer::{PeerMessage, Pushed, Reconciled};
 use crate::random::Random;
+use crate::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -76,6 +77,9 @@ pub(crate) const ROWS_MAX: usize = 4_096;
 pub(crate) const ROW_BYTES_MAX: usize = 1 << 20;
 /// Like [`ROW_BYTES_MAX`], while clients are active: merging the rows must not delay their writes.
 pub(crate) const BUSY_ROW_BYTES_MAX: usize = 16 << 10;
+/// Like [`BUSY_ROW_BYTES_MAX`], for a refill whose share of the time is measured. With smaller messages, round trips would
+/// limit it before its share does.
+const REFILL_ROW_BYTES_MAX: usize = 256 << 10;
 /// How long a peer is assumed to be busy with clients after it has said so, in milliseconds.
 pub(super) const PEER_BUSY_MS: u64 = 1_000;
 /// How long a request of an exchange may take before the exchange fails.
@@ -187,6 +191,11 @@ impl AntiEntropy {
     /// When [`AntiEntropy::on_deadline`] is to be called.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.wake
+    }
+
+    /// Whether this node refills lost data.
+    pub(crate) fn is_refilling(&self) -> bool {
+        self.is_refilling
     }
 
     /// Returns what was merged since the last call.
@@ -356,12 +365,13 @@ impl AntiEntropy {
         turn: &mut Turn<'_>,
         call: impl FnOnce(&mut Exchange, &mut ExchangeContext<'_>, &mut Turn<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
+        let work = if self.is_refilling { Work::Refill } else { Work::AntiEntropy };
         let Self { peers, requests, last_request, bucket, merged, .. } = self;
         let Some(peer) = peers.get_mut(&id) else { return Ok(()) };
         let now = turn.instant();
         let is_busy = peer.busy_until > now || turn.shared.foreground.is_busy(now);
         let mut context =
-            ExchangeContext { peer: id, requests, last_request, bucket, merged, is_busy };
+            ExchangeContext { peer: id, requests, last_request, bucket, merged, is_busy, work };
         match &mut peer.exchange {
             Some(exchange) => call(exchange, &mut context, turn),
             None => Ok(()),
@@ -436,6 +446,7 @@ struct ExchangeContext<'a> {
     merged: &'a mut Vec<Merged>,
     /// Whether clients are active at this node or at the peer.
     is_busy: bool,
+    work: Work,
 }
 
 impl ExchangeContext<'_> {
@@ -449,12 +460,17 @@ impl ExchangeContext<'_> {
     /// When the next transfer of the exchange may begin.
     fn ready_at(&mut self, turn: &mut Turn<'_>) -> Instant {
         let ready = self.bucket.ready_at(self.is_busy, turn.instant());
+        let ready = ready.max(turn.shared.share.ready_at(self.work, turn.instant()));
         ready.max(turn.distance_ready_at(self.peer))
     }
 
     /// Maximum size of the rows in a message, in bytes.
-    fn bytes_max(&self) -> usize {
-        if self.is_busy { BUSY_ROW_BYTES_MAX } else { ROW_BYTES_MAX }
+    fn bytes_max(&self, turn: &Turn<'_>) -> usize {
+        match self.work {
+            _ if !self.is_busy => ROW_BYTES_MAX,
+            Work::Refill if turn.shared.share.is_measured() => REFILL_ROW_BYTES_MAX,
+            _ => BUSY_ROW_BYTES_MAX,
+        }
     }
 }
 

@@ -29,7 +29,11 @@ use crate::peer::{
     RepairHead, RootsCompared, out_of_line_values, wire_values,
 };
 use crate::repair::messages::RepairRow;
+use crate::share::Work;
 use crate::turn::Turn;
+
+/// Debt of time from which on the steps of peers are refused, in milliseconds.
+const SERVING_DEBT_MS_MAX: u64 = 100;
 
 /// Maximum number of keys in an answer that are reported as unknown. If there are more, the answer says so with
 /// `hides_keys`.
@@ -82,6 +86,27 @@ impl ExchangeRequest {
             Self::Roots(roots) => &roots.vnodes,
             Self::Nodes(_) | Self::Reconcile(_) | Self::Push(_) | Self::HandOver(_) => &[],
         }
+    }
+
+    /// Whether the request waits for this node's share of the time. The peer sends it again soon. The last steps of a move
+    /// do not wait, and neither do hints, whose sender would pause for long.
+    pub(crate) fn exceeds_share(&self, turn: &mut Turn<'_>) -> bool {
+        let now = turn.instant();
+        let vnode = match self {
+            Self::Reconcile(message) => {
+                if message.items.is_empty() {
+                    turn.shared.share.on_refill(now);
+                }
+                message.vnode
+            }
+            Self::Push(message) => message.vnode,
+            Self::Roots(_) | Self::Nodes(_) | Self::HandOver(_) => return false,
+        };
+        // With less debt, the peer's pause would last longer than the debt does.
+        turn.shared.share.ready_at(Work::Serving, now) > now.plus_ms(SERVING_DEBT_MS_MAX)
+            && turn
+                .record()
+                .is_ok_and(|record| vnode.0 < record.vnodes.get() && !record.is_joint(vnode))
     }
 
     pub(crate) fn head(&self) -> &RepairHead {

@@ -40,6 +40,7 @@ use super::anti_entropy::{BUSY_ROW_BYTES_MAX, ROW_BYTES_MAX, TokenBucket};
 use super::hints::{DropReason, HintQueue};
 use crate::config::CoreConfig;
 use crate::event::{CoreTask, StorageRequest};
+use crate::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -255,6 +256,9 @@ impl Handoff {
             return None;
         }
         let mut ready_at = self.bucket.ready_at(is_busy, now);
+        if is_busy {
+            ready_at = ready_at.max(turn.shared.share.ready_at(Work::Hints, now));
+        }
         if let Some(Group { to, .. }) = pass.groups.front() {
             ready_at = ready_at.max(turn.distance_ready_at(*to));
         }

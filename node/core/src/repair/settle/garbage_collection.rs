@@ -11,12 +11,13 @@ use quoit_storage::store::{Change, Collectible, Mutation, MutationOutcome};
 
 use super::{Request, Settling};
 use crate::event::StorageRequest;
+use crate::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
 
 /// Maximum number of keys in a step.
 const KEYS_MAX: usize = 256;
-/// Pause between two steps while clients are active, in milliseconds.
+/// Pause between two steps while clients are active, in milliseconds, if the driver does not report the time of steps.
 const PAUSE_MS: u64 = 50;
 /// Pause before the virtual nodes in which something was left are collected again, in milliseconds.
 const RETRY_MS: u64 = 5_000;
@@ -160,7 +161,14 @@ impl Settling {
             (Some((vnode, _)), Some(next)) => Some((vnode, next)),
             (_, _) => None,
         };
-        let pause = if turn.shared.foreground.is_busy(now) { PAUSE_MS } else { 0 };
+        let share = &turn.shared.share;
+        let pause = match turn.shared.foreground.is_busy(now) {
+            true if share.is_measured() => {
+                share.ready_at(Work::GarbageCollection, now).ms_since(now)
+            }
+            true => PAUSE_MS,
+            false => 0,
+        };
         collection.not_before = now.plus_ms(pause);
         if pause == 0 {
             self.collect(turn);

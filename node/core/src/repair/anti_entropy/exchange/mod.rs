@@ -342,7 +342,7 @@ impl Exchange {
         on_answer: impl FnOnce(&mut Job, &JobContext<'_>) -> Result<Step, Failure>,
     ) -> Result<(), Failure> {
         self.follow_record(context, turn)?;
-        let (head, bytes_max) = (self.head(Requester::Job(vnode), turn), context.bytes_max());
+        let (head, bytes_max) = (self.head(Requester::Job(vnode), turn), context.bytes_max(turn));
         let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
         // The new record may have ended the job.
         let Some((job, pending)) = self.jobs.get_mut(&vnode) else {

@@ -26,6 +26,8 @@ use crate::repair::messages::RepairRow;
 
 /// Number of tree levels between two comparisons on the way down to the leaves.
 const STRIDE: u8 = 6;
+/// If one in this many leaves of a virtual node differs, all from the first to the last of them are compared.
+const DENSE_SHARE: usize = 8;
 
 /// What this replica is in the virtual node of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -231,7 +233,14 @@ impl Job {
             self.state = State::Hashing(depth, indices.clone());
             return Step::Storage(StorageRequest::Nodes { level: self.level(depth), indices });
         }
-        let first = leaves_of(record.vnodes, self.vnode).start;
+        let all = leaves_of(record.vnodes, self.vnode);
+        let first = all.start;
+        // Each range costs a round trip. If many leaves differ, as in a refill, to read those between them costs less.
+        if let (Some(&low), Some(&high)) = (self.leaves.first(), self.leaves.last())
+            && self.leaves.len() >= all.len() / DENSE_SHARE
+        {
+            self.leaves.extend(low..high);
+        }
         for leaf in std::mem::take(&mut self.leaves) {
             let (from, to) = leaf_range(first + leaf as usize);
             // Adjacent leaves become one range.

@@ -10,6 +10,7 @@ use crate::peer::{PeerMessage, Refusal};
 use crate::repair::anti_entropy::job::Failure;
 use crate::repair::anti_entropy::pending_request::{PendingRequest, bytes_of_rows};
 use crate::repair::anti_entropy::{BUSY_ROW_BYTES_MAX, ROW_BYTES_MAX, STEP_MS, TokenBucket};
+use crate::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -129,7 +130,8 @@ impl Transfers {
         let is_busy = self.is_busy(id.peer, turn);
         let config = &turn.shared.config;
         let bucket = self.bucket.get_or_insert_with(|| TokenBucket::of_copies(config, now));
-        bucket.ready_at(is_busy, now).max(turn.distance_ready_at(id.peer))
+        let ready = bucket.ready_at(is_busy, now).max(turn.shared.share.ready_at(Work::Moves, now));
+        ready.max(turn.distance_ready_at(id.peer))
     }
 
     pub(super) fn charge(&mut self, bytes: usize) {

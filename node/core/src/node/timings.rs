@@ -1,0 +1,37 @@
+//! What the driver reports about the time of requests. The share of background work follows from it (`crate::share`).
+
+use super::NodeCore;
+use crate::event::{CoreTask, Tag};
+use crate::share::Work;
+use crate::time::Now;
+use crate::trace::Spent;
+
+impl NodeCore {
+    /// Reports the time that a storage thread has spent on a request. Call this just before the answer is passed to
+    /// [`NodeCore::handle`].
+    pub fn note_storage_time(&mut self, tag: Tag, spent: Spent, now: Now) {
+        // The commit does not count: its sync is for the writes of clients in the same batch.
+        let (Spent::Read { waited_us, took_us }
+        | Spent::Write { waited_us, merged_us: took_us, .. }) = spent;
+        let work = match tag {
+            Tag::Operation(_) | Tag::Peer { .. } => return self.note_wait(waited_us, now),
+            Tag::Exchange(_) if self.anti_entropy.is_refilling() => {
+                self.shared.share.on_refill(now.instant);
+                Work::Refill
+            }
+            Tag::Exchange(_) => Work::AntiEntropy,
+            Tag::PeerExchange { .. } => Work::Serving,
+            Tag::Transfer(_) => Work::Moves,
+            Tag::Settling(_) => Work::GarbageCollection,
+            Tag::Core(CoreTask::NextHints { .. } | CoreTask::Handoff { .. }) => Work::Hints,
+            Tag::Core(_) => return,
+        };
+        let is_busy = self.shared.foreground.is_busy(now.instant);
+        self.shared.share.on_step(work, took_us, is_busy, now.instant);
+    }
+
+    /// Reports how long a request of a client has waited in a queue of this node.
+    pub fn note_wait(&mut self, waited_us: u64, now: Now) {
+        self.shared.share.on_wait(waited_us, now.instant);
+    }
+}
