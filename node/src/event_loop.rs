@@ -89,6 +89,8 @@ pub(crate) struct EventLoop {
     pub(crate) initial_members: Vec<Member>,
     /// The members of the record in force; empty before the first record.
     pub(crate) members: Vec<Member>,
+    /// The addresses in the record that belong to the place from which the cluster has moved.
+    pub(crate) relocation: crate::relocation::Relocation,
     /// The directory whose file system is watched for free space.
     pub(crate) data_directory: PathBuf,
     pub(crate) forecast: crate::disk_space::Forecast,
@@ -143,7 +145,7 @@ impl EventLoop {
             }
             None => &self.initial_members,
         };
-        addresses::tell_moved(members, &self.initial_members);
+        addresses::tell_moved(&self.relocation.members(members), &self.initial_members);
         self.connect_members(members);
         self.share_record();
         loop {
@@ -320,6 +322,7 @@ impl EventLoop {
 
     /// Stays connected to these members, and to no other nodes.
     fn connect_members(&self, members: &[Member]) {
+        let members = &self.relocation.members(members);
         self.gateway.set_members(members);
         if let Some(distance) = &self.distance {
             distance.set_far(addresses::far(members, &self.initial_members, self.node));

@@ -24,6 +24,7 @@ pub mod manual;
 pub mod memory;
 pub mod metrics;
 pub mod reload;
+mod relocation;
 pub mod restore;
 pub mod serve;
 pub mod service_manager;

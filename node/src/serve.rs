@@ -36,6 +36,8 @@ use crate::identity::IdentityError;
 use crate::log::LogLevel;
 use crate::metrics::Metrics;
 use crate::reload::{self, Reloader};
+use crate::relocation::Relocation;
+pub use crate::relocation::RelocationError;
 use crate::service_manager::ServiceManager;
 use crate::snapshots::SnapshotService;
 use crate::stop::{StopReason, StopSignals};
@@ -67,6 +69,9 @@ const LEFTOVER_MS: u64 = 15_000;
 /// Why a node did not start, or had to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
+    /// The node's folders are a copy of a cluster that runs.
+    #[error(transparent)]
+    Relocation(#[from] RelocationError),
     /// The node may not use its data directory, or the directory has gone.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
@@ -128,7 +133,7 @@ pub enum ServeError {
 impl ServeError {
     /// Whether the configuration is wrong, so that another start with it would fail too.
     pub fn is_bad_input(&self) -> bool {
-        matches!(self, Self::Join(_))
+        matches!(self, Self::Join(_) | Self::Relocation(RelocationError::Copy { .. }))
     }
 }
 
@@ -203,6 +208,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     let (stopper, stop) = watch::channel(false);
 
     let candidate = Candidate::new(&config, &tls, &clock, &health, &service);
+    let client = crate::credentials::client_builder(config.cluster.id, &tls);
     let distance = distance(&config);
     let (transport, inbound) = bind_transport(&config, tls, distance.clone())?;
     let disk = open_disk(&config)?;
@@ -217,7 +223,9 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     service.status(RECOVERING);
     health.set_unready(vec![RECOVERING.to_owned()]);
     // Until this node serves, HTTP reaches the cluster through the other members.
-    gateway.set_members(&recorded_members(&disk));
+    let recorded = recorded_members(&disk);
+    let relocation = Relocation::check(&config, &recorded, client, disk.clone()).await?;
+    gateway.set_members(&relocation.members(&recorded));
     let opening = recover(&config, clock.clone(), disk, joined);
     let Some(data) = until_stopped(opening, &service, &mut signals, &audit).await else {
         return Ok(());
@@ -279,6 +287,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         distance,
         initial_members: config.cluster.members.clone(),
         members: Vec::new(),
+        relocation,
         data_directory: config.node.data_directory.clone(),
         forecast: crate::disk_space::Forecast::default(),
         callers: Callers::new(rules, audit.clone()),

@@ -78,6 +78,7 @@ impl EventLoop {
             Effect::ToClient { connection, request, mut message } => {
                 self.callers.end(connection, request, &message, &self.metrics);
                 self.callers.adapt(connection, &mut message);
+                self.relocation.adapt(&mut message);
                 if let ClientResponse::Status(status) = &mut message
                     && let Some(activity) = &mut status.activity
                 {

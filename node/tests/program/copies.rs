@@ -1,11 +1,12 @@
-//! A table that is copied with an export and an import has the same items.
+//! Copies: of a table by an export and an import, and of all folders of a cluster.
 
 use std::fs;
 
 use quoit_client::{Context, Expiry, Key, Profile};
 
 use crate::backup::{client, held};
-use crate::cluster::Up;
+use crate::cluster::{Up, serve};
+use crate::disks::until;
 use crate::ports::free_base_port;
 
 /// The last time at which a value can expire, in milliseconds since 1970.
@@ -50,6 +51,51 @@ fn an_export_is_restored_exactly_even_into_a_table_with_a_default_time_to_live()
         assert_eq!(report["expired"], 1, "{report}");
         assert_eq!(report["inexact_expiry"], false, "{report}");
         assert_eq!(held(&client, "copy"), expected);
+    }
+    up.stop();
+}
+
+#[test]
+fn a_copy_of_a_cluster_does_not_start_beside_the_original_and_stays_apart_from_a_later_one() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let (original, copy) = (scratch.path().join("original"), scratch.path().join("copy"));
+    let (from, to) = (free_base_port(), free_base_port());
+    let up = Up::start(&original, from);
+    up.run(&["tables", "create", "t"]);
+    let keys: Vec<String> = (0..12).map(|number| format!("k{number}")).collect();
+    keys.iter().for_each(|key| drop(up.run(&["put", "t", key, "original", "--w", "all"])));
+    up.stop();
+    let copied = std::process::Command::new("cp").arg("-a").args([&original, &copy]).status();
+    assert!(copied.expect("cp is there").success());
+    for file in ["n1/quoit.toml", "n2/quoit.toml", "n3/quoit.toml", "client/client.toml"] {
+        let moved = |text: String, offset: u16| {
+            text.replace(&format!(":{}\"", from + offset), &format!(":{}\"", to + offset))
+        };
+        let text = fs::read_to_string(copy.join(file)).expect("copied");
+        fs::write(copy.join(file), [0, 1, 2, 100, 101, 102].into_iter().fold(text, moved))
+            .expect("ours");
+    }
+    let start = |node: &str| serve(&copy.join(node).join("quoit.toml"));
+    let up = Up::start(&original, from);
+    let mut refused = start("n1");
+    until("the copy refuses to start", || refused.try_wait().expect("ours").is_some());
+    assert_eq!(refused.wait().expect("ours").code(), Some(2));
+    up.stop();
+
+    // The copy's n3 never starts, so its record keeps the address of the original's.
+    let nodes = ["n1", "n2"].map(start);
+    let put = |key: &str| {
+        let mut put = std::process::Command::new(env!("CARGO_BIN_EXE_quoit"));
+        put.arg("--client").arg(copy.join("client")).args(["put", "t", key, "staging"]);
+        until("the copy takes a write", || put.output().expect("it runs").status.success());
+    };
+    put("first");
+    let up = Up::start(&original, from);
+    keys.iter().for_each(|key| put(key));
+    keys.iter()
+        .for_each(|key| assert_eq!(up.run(&["get", "t", key, "--r", "all"]).trim(), "original"));
+    for mut node in nodes {
+        node.wait().expect("it stops when its input is closed");
     }
     up.stop();
 }

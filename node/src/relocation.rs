@@ -1,0 +1,132 @@
+//! Keeps a cluster that starts at other addresses apart from whatever runs at its former ones.
+//!
+//! A copy of a cluster's folders has the id, the certificates and the cluster record of the original, and this record has
+//! the original's addresses. Nothing tells it from a cluster that has moved, except that the original still exists. So a
+//! node whose configuration has none of the record's addresses:
+//! - refuses to start if members answer at these addresses;
+//! - otherwise remembers them for good, never dials them, and does not name them to clients. The original may start later.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quoit_client::ClientBuilder;
+use quoit_protocol::{ClientResponse, SharedRecord};
+use quoit_ring::{ClusterRecord, Member, NodeId, canonical};
+use quoit_storage::disk::Disk;
+use quoit_storage::small_file::{SmallFile, SmallFileError};
+
+use crate::config::Config;
+
+/// Name of the document with the former addresses.
+const FORMER_FILE: &str = "former-addresses";
+/// How long a node waits for an answer from a former address.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why a node at a new address does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum RelocationError {
+    /// The cluster still runs at the addresses of the record. Nothing was changed.
+    #[error(
+        "{node} of this cluster runs at {address}, and this configuration has other addresses for all members: these \
+         folders are a copy, which would write into the original; for a copy, restore a snapshot into a new cluster; to \
+         move all nodes, stop them first; to move this one, leave the addresses of the others as they are"
+    )]
+    Copy {
+        /// A member that answers.
+        node: NodeId,
+        /// Its address.
+        address: SocketAddr,
+    },
+    /// The former addresses cannot be read or saved.
+    #[error(transparent)]
+    File(#[from] SmallFileError),
+}
+
+/// The members whose address in the cluster record must not be used, each with this address and the configured one.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Relocation(Vec<(NodeId, SocketAddr, SocketAddr)>);
+
+impl Relocation {
+    /// Checks the configuration against the members of the stored record, which are none for a new node.
+    pub(crate) async fn check(
+        config: &Config,
+        recorded: &[Member],
+        client: ClientBuilder,
+        disk: Arc<dyn Disk>,
+    ) -> Result<Self, RelocationError> {
+        let file = SmallFile::new(disk, FORMER_FILE);
+        let stored = file.load()?.and_then(|loaded| rmp_serde::from_slice(&loaded.bytes).ok());
+        let mut former: Vec<(NodeId, SocketAddr)> = stored.unwrap_or_default();
+        let is_listed = config.cluster.contacts.is_empty();
+        let present: Vec<_> = recorded.iter().map(|it| (it.id, canonical(it.address))).collect();
+        let is_named = |(id, address): &(NodeId, SocketAddr)| {
+            config.cluster.contacts.contains(address)
+                || config.cluster.members.iter().any(|it| (it.id, it.address) == (*id, *address))
+        };
+        // After the first start, the original may run again: this node stays apart from it.
+        let is_known = present.iter().all(|place| former.contains(place));
+        if !is_known && !present.iter().any(is_named) {
+            // Contacts may be outdated, so without a list only this node's own former address proves a copy.
+            let asked = present
+                .iter()
+                .filter(|(id, _)| config.cluster.members.iter().any(|member| member.id == *id));
+            let answers = join_all(asked.map(|place| answers_at(client.clone(), *place))).await;
+            if let Some((node, address)) = answers.into_iter().flatten().next() {
+                return Err(RelocationError::Copy { node, address });
+            }
+            if is_listed {
+                former = present;
+                file.save(&rmp_serde::to_vec(&former).expect("plain data always encodes"))?;
+            }
+        }
+        let moved = former.into_iter().filter_map(|(id, former)| {
+            let configured = config.cluster.members.iter().find(|member| member.id == id)?.address;
+            (configured != former).then_some((id, former, configured))
+        });
+        Ok(Self(moved.collect()))
+    }
+
+    /// The members with their configured addresses in place of former ones.
+    pub(crate) fn members(&self, members: &[Member]) -> Vec<Member> {
+        let moved = |member: &Member| {
+            let place = (member.id, canonical(member.address));
+            let found = self.0.iter().find(|(id, former, _)| (*id, *former) == place);
+            Member { address: found.map_or(member.address, |it| it.2), ..member.clone() }
+        };
+        members.iter().map(moved).collect()
+    }
+
+    /// Replaces the former addresses in a record that is sent to a client.
+    pub(crate) fn adapt(&self, response: &mut ClientResponse) {
+        let record = match response {
+            _ if self.0.is_empty() => return,
+            ClientResponse::Welcome(welcome) => &mut welcome.record,
+            ClientResponse::Record(answer) => &mut answer.record,
+            _ => return,
+        };
+        let Some(record) = record else { return };
+        let members = self.members(&record.members);
+        if members != record.members {
+            *record = SharedRecord::from(ClusterRecord { members, ..ClusterRecord::clone(record) });
+        }
+    }
+}
+
+/// Returns the member and its address if it runs there. Another member may have moved to this address.
+async fn answers_at(
+    client: ClientBuilder,
+    place: (NodeId, SocketAddr),
+) -> Option<(NodeId, SocketAddr)> {
+    let (node, address) = place;
+    let asked = async {
+        let client = client.contact_points([address]).connect().await.ok()?;
+        let is_there =
+            client.record().member(node).is_some_and(|it| canonical(it.address) == address);
+        let answers = is_there && client.status(node).await.is_ok();
+        client.close().await;
+        answers.then_some(place)
+    };
+    tokio::time::timeout(ANSWER_TIMEOUT, asked).await.ok().flatten()
+}
