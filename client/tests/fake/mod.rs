@@ -457,7 +457,8 @@ impl State {
             | ClientRequest::AcceptLoss(_)
             | ClientRequest::AskRepair(_)
             | ClientRequest::AskActivity(_)
-            | ClientRequest::AskSnapshots(_) => {
+            | ClientRequest::AskSnapshots(_)
+            | ClientRequest::AskOrigins(_) => {
                 failure(FailureCode::NotServing, false, "no status here").into()
             }
         }
