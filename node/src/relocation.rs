@@ -39,6 +39,12 @@ pub enum RelocationError {
         /// Its address.
         address: SocketAddr,
     },
+    /// All listed members have moved, and nothing says whether another one has too. Nothing was changed.
+    #[error(
+        "all members in [[cluster.members]] have other addresses than before, and {0} is not among them: list every \
+         member of the cluster with its present address, so that a copy does not connect to the original"
+    )]
+    Unlisted(NodeId),
     /// The former addresses cannot be read or saved.
     #[error(transparent)]
     File(#[from] SmallFileError),
@@ -75,6 +81,12 @@ impl Relocation {
             let answers = join_all(asked.map(|place| answers_at(client.clone(), *place))).await;
             if let Some((node, address)) = answers.into_iter().flatten().next() {
                 return Err(RelocationError::Copy { node, address });
+            }
+            let is_unlisted = |id: &NodeId| config.cluster.members.iter().all(|it| it.id != *id);
+            let unlisted = present.iter().map(|(id, _)| *id).find(is_unlisted);
+            // A list of one says nothing about the others: the only founder of a cluster may move alone.
+            if let Some(node) = unlisted.filter(|_| config.cluster.members.len() > 1) {
+                return Err(RelocationError::Unlisted(node));
             }
             if is_listed {
                 former = present;

@@ -133,7 +133,11 @@ pub enum ServeError {
 impl ServeError {
     /// Whether the configuration is wrong, so that another start with it would fail too.
     pub fn is_bad_input(&self) -> bool {
-        matches!(self, Self::Join(_) | Self::Relocation(RelocationError::Copy { .. }))
+        matches!(
+            self,
+            Self::Join(_)
+                | Self::Relocation(RelocationError::Copy { .. } | RelocationError::Unlisted(_))
+        )
     }
 }
 
