@@ -45,6 +45,7 @@ pub(super) fn flush_loop(maintainer: &Maintainer, tables: &Tables, stopping: &At
             Ok(()) => has_failed = false,
             Err(error) => {
                 tracing::warn!(%error, "cannot flush the tables; trying again");
+                tables.give_up_reclaim();
                 // The first failure frees the space that the log keeps for its next segments. Try again at once, before
                 // others take this space.
                 if std::mem::replace(&mut has_failed, true) {

@@ -16,6 +16,8 @@ use crate::disk_space;
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time after a start until the replayed memory is flushed. Removals in it are counted only then.
 const FLUSH_AFTER: Duration = Duration::from_secs(60);
+/// Pause after the disk had no room for a reclaim.
+const NO_ROOM_PAUSE: Duration = Duration::from_secs(60);
 /// A reclaim is due if the garbage is at least the data divided by this.
 const GARBAGE_SHARE: u64 = 10;
 /// Size of the files below which a reclaim is not worth its work, in bytes.
@@ -49,6 +51,21 @@ impl Sizes {
         self.peak = self.peak.max(bytes);
         // Steady expiry never ends, so a small fall does not count.
         std::mem::replace(&mut self.last, bytes).saturating_sub(bytes) > self.peak / 1_000
+    }
+
+    /// Estimates the free space that a reclaim needs: the part of the files that stays, and a tenth more for writes.
+    fn needed_bytes(self, files: FileContents) -> u64 {
+        let part = |kept: u64, all: u64| {
+            let bytes = u128::from(files.bytes) * u128::from(kept) / u128::from(all.max(1));
+            u64::try_from(bytes).unwrap_or(u64::MAX)
+        };
+        // A removal takes an older entry with it, and hardly any space itself.
+        let values = files.entries.saturating_sub(files.removals);
+        let kept = match self.peak > self.last {
+            true => part(self.last, self.peak),
+            false => part(values.saturating_sub(files.removals), values),
+        };
+        kept + kept / 10
     }
 
     /// Whether a reclaim is due. The sizes show a few large values that were removed. The files show removals from before
@@ -88,13 +105,14 @@ impl Reclaim {
             freezer.flush_memory().map_err(|error| error.to_string())?;
         }
         let files = freezer.tables().file_contents();
-        // The new files exist beside the old ones for a while, and writes need room too.
-        let needed = files.bytes.min(2 * self.sizes.last);
-        let has_room = disk_space::measure(&self.directory)
-            .is_none_or(|it| it.free_bytes > needed + needed / 4);
         // A reclaim would only meet the damage again.
-        if !self.sizes.is_due(files) || !has_room || figures.damage.is_some() {
+        if !self.sizes.is_due(files) || figures.damage.is_some() {
             return Ok(());
+        }
+        let needed = self.sizes.needed_bytes(files);
+        if disk_space::measure(&self.directory).is_some_and(|space| space.free_bytes < needed) {
+            self.look_at = began + NO_ROOM_PAUSE;
+            return Err(format!("that needs {} of free space", quoit_cli::bytes_text(needed)));
         }
         let reclaimed = Self::run(freezer);
         self.look_at = Instant::now() + LOOK_INTERVAL.max(began.elapsed() * PAUSE_FACTOR);
@@ -124,6 +142,9 @@ mod tests {
         assert!(sizes.is_due(FileContents { removals: 100, ..files }));
         assert!(sizes.note(901_000) && !sizes.is_due(files));
         assert!(!sizes.note(900_000) && sizes.is_due(files));
-        assert!(!sizes.is_due(FileContents { bytes: 1_000, ..files }));
+        let small = FileContents { bytes: 1_000, ..files };
+        assert!(!sizes.is_due(small));
+        assert_eq!(sizes.needed_bytes(small), 990);
+        assert_eq!(Sizes::default().needed_bytes(FileContents { removals: 200, ..small }), 825);
     }
 }

@@ -1,7 +1,7 @@
 //! Rewrites all files without removed entries, so that their space returns although nothing else is written.
 //!
 //! Meanwhile no other compaction runs. If writes come after all, level 0 would fill up and stop them. So this compaction
-//! gives up as soon as level 0 needs one of its own.
+//! gives up once level 0 needs one of its own. It can do so only at an entry that stays: lsm-tree shows no others to a filter.
 
 use std::io;
 use std::sync::Arc;
@@ -105,6 +105,11 @@ impl Tables {
         }
     }
 
+    /// Ends a running [`Tables::reclaim`]. Call this after a flush has failed, because the next one waits for it.
+    pub fn give_up_reclaim(&self) {
+        self.brake.change(RUNNING, GIVEN_UP);
+    }
+
     /// Ends a running [`Tables::reclaim`] if level 0 needs a compaction, or in any case if the node `is_stopping`.
     pub fn limit_reclaim(&self, is_stopping: bool) {
         let is_crowded = self.views.level_0().runs >= usize::from(LEVEL_0_RUNS);
@@ -112,7 +117,7 @@ impl Tables {
             self.brake.change(IDLE, OFF);
         }
         if is_stopping || is_crowded || self.pressure() != Pressure::None {
-            self.brake.change(RUNNING, GIVEN_UP);
+            self.give_up_reclaim();
         }
     }
 }
