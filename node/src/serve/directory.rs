@@ -63,7 +63,7 @@ pub(super) fn check_rights(top: &Path) -> Result<(), DirectoryError> {
         for entry in fs::read_dir(top.join(folder)).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             match folder {
-                _ if name.starts_with('.') => {}
+                _ if name.starts_with('.') || name == "lost+found" => {}
                 "" if name != "LOCK" && !is_own_file(&name) => {}
                 "" | "log" => check(entry.path(), change)?,
                 _ => check(entry.path(), Access::READ_OK)?,

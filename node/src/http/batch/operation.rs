@@ -40,6 +40,9 @@ struct OperationJson {
     if_context: Option<String>,
     #[serde(default, deserialize_with = "given")]
     repeats: Option<String>,
+    /// The last line of a list of keys may have this field, and programs turn such lines into operations.
+    #[serde(rename = "cursor")]
+    _cursor: Option<String>,
 }
 
 /// Reads a field that must not be `null`. Otherwise a condition without a value would count as no condition.
