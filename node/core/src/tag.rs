@@ -35,6 +35,8 @@ pub enum Tag {
         from: NodeId,
         /// The peer's request id.
         request: u64,
+        /// Whether the peer delivers hints.
+        is_hint: bool,
     },
     /// A step of settled time or of garbage collection.
     Settling(u64),

@@ -250,6 +250,7 @@ impl NodeCore {
             self.membership.coordination.delays_removal(compared, &turn)
                 && self.operations.is_writing(|vnode| vnode == compared.0)
         });
+        let is_hint = matches!(message, ExchangeRequest::HandOver(_));
         let exceeds_share = message.exceeds_share(&mut turn);
         let refusal = match turn.record() {
             _ if waits_for_writes || exceeds_share => Refusal::Overloaded,
@@ -259,7 +260,11 @@ impl NodeCore {
             Ok(record) => match message.admit(record, turn.own(), from, distrust) {
                 Ok(storage) => {
                     let until = now.instant.plus_ms(u64::from(head.deadline_ms));
-                    return turn.ask_storage(Tag::PeerExchange { from, request }, storage, until);
+                    return turn.ask_storage(
+                        Tag::PeerExchange { from, request, is_hint },
+                        storage,
+                        until,
+                    );
                 }
                 Err(NotServed::Malformed(what)) => return turn.refuse_malformed(from, what),
                 Err(NotServed::OtherRecord) => Refusal::WrongConfiguration,

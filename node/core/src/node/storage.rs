@@ -53,7 +53,7 @@ impl NodeCore {
                 let mut turn = Self::turn(&mut self.shared, now, effects);
                 self.anti_entropy.on_storage(number, answer, &mut turn);
             }
-            Tag::PeerExchange { from, request } => {
+            Tag::PeerExchange { from, request, .. } => {
                 let mut turn = Self::turn(&mut self.shared, now, effects);
                 serve::rebuild_blocked(&answer, &mut turn);
                 let (time, is_busy) = (turn.time(), turn.shared.foreground.is_busy(now.instant));

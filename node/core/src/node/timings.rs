@@ -20,6 +20,7 @@ impl NodeCore {
                 Work::Refill
             }
             Tag::Exchange(_) => Work::AntiEntropy,
+            Tag::PeerExchange { is_hint: true, .. } => Work::Hints,
             Tag::PeerExchange { .. } => Work::Serving,
             Tag::Transfer(_) => Work::Moves,
             Tag::Settling(_) => Work::GarbageCollection,

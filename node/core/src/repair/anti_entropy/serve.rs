@@ -34,6 +34,8 @@ use crate::turn::Turn;
 
 /// Debt of time from which on the steps of peers are refused, in milliseconds.
 const SERVING_DEBT_MS_MAX: u64 = 100;
+/// The same for hints, whose sender pauses for longer after a refusal.
+const HINTS_DEBT_MS_MAX: u64 = 1_000;
 
 /// Maximum number of keys in an answer that are reported as unknown. If there are more, the answer says so with
 /// `hides_keys`.
@@ -89,7 +91,7 @@ impl ExchangeRequest {
     }
 
     /// Whether the request waits for this node's share of the time. The peer sends it again soon. The last steps of a move
-    /// do not wait, and neither do hints, whose sender would pause for long.
+    /// do not wait.
     pub(crate) fn exceeds_share(&self, turn: &mut Turn<'_>) -> bool {
         let now = turn.instant();
         let vnode = match self {
@@ -100,7 +102,11 @@ impl ExchangeRequest {
                 message.vnode
             }
             Self::Push(message) => message.vnode,
-            Self::Roots(_) | Self::Nodes(_) | Self::HandOver(_) => return false,
+            Self::HandOver(_) => {
+                return turn.shared.share.ready_at(Work::Hints, now)
+                    > now.plus_ms(HINTS_DEBT_MS_MAX);
+            }
+            Self::Roots(_) | Self::Nodes(_) => return false,
         };
         // With less debt, the peer's pause would last longer than the debt does.
         turn.shared.share.ready_at(Work::Serving, now) > now.plus_ms(SERVING_DEBT_MS_MAX)
