@@ -98,6 +98,8 @@ impl Ledger {
                     });
                 }
             }
+            // W may be a majority of one datacenter only. The dots are judged all the same.
+            ConflictPolicy::Latest if self.is_over_datacenters => {}
             ConflictPolicy::Latest | ConflictPolicy::Register => {
                 let Some(latest_us) = known().map(|id| self.writes[id].began).max() else { return };
                 let may_win = |id: &u32| self.writes[id].ended() >= latest_us;

@@ -1,13 +1,17 @@
 //! The quiet period at the very end of a run: nothing else happens, so requests have no excuse to fail
 //! ([`crate::invariants::progress`]).
 
-use quoit_ring::{ConflictPolicy, Level};
+use quoit_core::Event as CoreEvent;
+use quoit_protocol::{Get, Head, Seen};
+use quoit_ring::{ConflictPolicy, HybridTime, Level};
 
+use super::operator::OPERATOR;
 use super::requests::PATIENCE_US;
 use super::{World, index_of, node_id};
 use crate::features::Feature;
 use crate::invariants::progress::{self, LEAD_MS_MAX};
 use crate::plan::{Action, Fault, Operation};
+use crate::workloads;
 
 /// First key of the quiet period. No other operation uses these keys.
 const FIRST_KEY: u32 = 2_000_000;
@@ -23,6 +27,8 @@ const HUNG_KEYS: u32 = 6;
 const ADDITIONS: (u64, u64) = (6, 500_000);
 /// How long a client is idle before and after the write of another one.
 const IDLE_US: u64 = 300_000;
+/// Lead that hybrid time gets before the checks that need one, in milliseconds. A restart causes up to a lease.
+const JUMP_MS: u64 = 4_000;
 
 impl World {
     /// Runs the quiet period.
@@ -91,6 +97,7 @@ impl World {
             return;
         }
         let (key, (additions, pause_us)) = ((table, FIRST_KEY), ADDITIONS);
+        self.put_time_ahead(key, JUMP_MS);
         let mut leads_ms = Vec::new();
         for _ in 0..additions {
             self.attempt(1, key, Action::AddOne);
@@ -119,6 +126,8 @@ impl World {
             return;
         };
         self.run_until(self.time_us + IDLE_US);
+        // Further than any lead that the idle client has seen.
+        self.put_time_ahead(key, self.lead_ms + JUMP_MS);
         if !self.attempt(2, key, Action::Put) {
             return;
         }
@@ -135,6 +144,34 @@ impl World {
             )
         });
         self.run_until(self.time_us + PATIENCE_US);
+    }
+
+    /// Puts the hybrid time of all nodes ahead of their clocks, by a read of a key from a client that has seen such a time.
+    fn put_time_ahead(&mut self, (table, key): (u32, u32), lead_ms: u64) {
+        let (Some(record), Some(id)) = (self.record.clone(), self.tables.get(table)) else {
+            return;
+        };
+        let key = workloads::key(key);
+        let vnode = record.vnodes.vnode_of(record.token(&key.partition));
+        let time = HybridTime::at(self.machines[0].now(self.time_us).wall).plus_ms(lead_ms);
+        let configuration = record.configuration(vnode);
+        let head = Head {
+            table: id,
+            vnode,
+            configuration,
+            time,
+            deadline_ms: 1_000,
+            level: None,
+            trace: None,
+        };
+        for node in 0..self.machines.len() {
+            let message =
+                Get { head: head.clone(), key: key.clone(), at_least: Seen::default() }.into();
+            // The answer belongs to no command of the operator.
+            let (connection, request, rights) = (OPERATOR, 0, self.rights.clone());
+            self.notify(node, CoreEvent::Client { connection, request, message, rights });
+        }
+        self.run_until(self.time_us + IDLE_US);
     }
 
     /// While one disk hangs, the other replicas serve all keys whose levels they can meet.
