@@ -415,7 +415,7 @@ mod tests {
         let mut screen = Screen::default();
         screen.on_overview(overview());
         let text = drawn_on(&mut screen, 80, 24);
-        let mut lines = text.lines().skip_while(|line| !line.contains("  -> its log says why"));
+        let mut lines = text.lines().skip_while(|line| !line.contains("  -> if it has stopped"));
         let below = lines.nth(1).unwrap_or_default().trim_start_matches('"');
         assert_eq!(below.len() - below.trim_start().len(), "  -> ".len(), "{text}");
     }
