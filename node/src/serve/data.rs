@@ -109,9 +109,8 @@ pub(super) fn open_data(
     let vnodes = record.record.as_ref().map_or(config.cluster.vnodes, |record| record.vnodes);
     let options = store_options(config, vnodes);
     let mut opened = store::open(disk, tables.clone(), options, lost.clone(), random())?;
-    let is_owner = |vnode| record.is_owner(config.node.id, vnode);
     let lost_power =
-        opened.writer.begin_run_owning(boot_id(), is_owner).map_err(OpenError::from)?;
+        record.begin_run(config.node.id, &mut opened.writer, boot_id()).map_err(OpenError::from)?;
     if lost_power {
         tracing::warn!(
             "the power failed while writes were not synced (storage.durability = \"periodic\"): this \

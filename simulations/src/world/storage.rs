@@ -131,9 +131,8 @@ impl Worker {
                 other => other.to_string(),
             })?;
         let lost_power = schedule.periodic_ms > 0
-            && opened
-                .writer
-                .begin_run_owning(boot, |vnode| record.is_owner(node, vnode))
+            && record
+                .begin_run(node, &mut opened.writer, boot)
                 .map_err(|error| error.to_string())?;
         let recovered = Recovered {
             record,

@@ -57,3 +57,8 @@ fn an_owner_that_has_lost_an_unused_seat_is_not_taken_for_faulty() {
 fn a_fallback_whose_disk_hangs_forwards_no_write_to_itself() {
     check(302_637, &[Feature::Sloppy, Feature::HungDisks]);
 }
+
+#[test]
+fn a_learner_counts_although_it_has_lost_its_power_as_its_first_move_finished() {
+    check(424_915, &[Feature::Register, Feature::OneReplica, Feature::Periodic]);
+}

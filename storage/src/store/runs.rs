@@ -119,6 +119,11 @@ impl Writer {
         Ok(has_only_lost_power)
     }
 
+    /// Whether the last loss of this store was a power failure, however long ago. Call this after the beginning of the run.
+    pub fn has_lost_power_last(&self) -> bool {
+        self.last_run().is_some_and(|last| last.era != Era(0) && last.era == self.vnodes.era())
+    }
+
     /// Syncs everything, and removes the note. To be called after the last write.
     ///
     /// # Errors

@@ -32,6 +32,7 @@ use quoit_protocol::SharedRecord;
 use quoit_ring::layout::Change;
 use quoit_ring::{ClusterRecord, Epoch, NodeId, voter_count};
 use quoit_storage::planted::{PlantedBug, is_planted};
+use quoit_storage::store::{BootId, CommitError, Writer};
 
 pub use acceptor::Vote;
 pub use change_result::ChangeResult;
@@ -115,11 +116,24 @@ pub struct RecordState {
 }
 
 impl RecordState {
-    /// Whether a node is an owner of a virtual node, for `Writer::begin_run_owning`. Before the first change of
-    /// members, a node counts as an owner of all.
-    pub fn is_owner(&self, node: NodeId, vnode: quoit_ring::VnodeIndex) -> bool {
+    /// Begins the run of a node's store. Returns whether a power failure is the only reason why the store distrusts
+    /// virtual nodes that the node owns, or may own already.
+    ///
+    /// # Errors
+    /// The disk has failed or is full.
+    pub fn begin_run(
+        &self,
+        node: NodeId,
+        writer: &mut Writer,
+        boot: BootId,
+    ) -> Result<bool, CommitError> {
+        // Before the first change of members, a node counts as an owner of all.
         let record = self.record.as_ref().filter(|record| record.layout.is_some());
-        record.is_none_or(|record| record.has_seat(node, vnode))
+        let is_owner = |vnode| record.is_none_or(|record| record.has_seat(node, vnode));
+        let lost_power = writer.begin_run_owning(boot, is_owner)?;
+        // The end of a joint configuration may have been decided, although this node has not stored it.
+        let may_own = record.is_some_and(|record| record.moves_to(node).any(|it| it.is_joint));
+        Ok(lost_power || (may_own && writer.has_lost_power_last()))
     }
 
     /// Decodes the documents [`RECORD_FILE`] and [`VOTE_FILE`]; `None` stands for a document that does not exist.

@@ -48,7 +48,7 @@ impl Worker {
         let bytes = |loaded: Option<quoit_storage::small_file::Loaded>| loaded.map(|it| it.bytes);
         let record = RecordState::read(bytes(record).as_deref(), bytes(vote).as_deref());
         let record = record.expect("whole");
-        let run = opened.writer.begin_run_owning(machine.boot, |vnode| record.is_owner(id, vnode));
+        let run = record.begin_run(id, &mut opened.writer, machine.boot);
         let lost_power = run.expect("the disk is well");
         let continuity = bytes(load(CONTINUITY_FILE));
         let scrub = bytes(load(SCRUB_FILE));

@@ -258,7 +258,7 @@ mod tests {
         assert!(push(NodeId(2), None, Some(Distrust::All)).is_ok());
         assert!(push(NodeId(2), Some(HybridTime(9)), None).is_ok());
         let refused = push(LEARNER, Some(HybridTime(9)), None);
-        assert!(matches!(refused, Err(NotServed::Malformed(_))));
+        assert!(matches!(refused, Err(NotServed::OtherRecord)));
     }
 
     #[test]
