@@ -29,6 +29,7 @@ impl NodeCore {
         let own = self.shared.config.node;
         if self.record().is_some_and(|record| record.member(own).is_none()) {
             self.membership = Membership::default();
+            self.draining = true;
             return effects.push(Effect::LeftCluster);
         }
         if !self.shared.continuity.is_confirmed() {
