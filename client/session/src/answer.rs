@@ -215,7 +215,15 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         let Attempt { node, link, .. } = self.attempts[&request];
+        // A node that is behind calls a change done if its own record needs none: it has not heard of a drop, say.
+        let pending = &self.operations[&id];
+        let is_outdated = matches!(pending.operation.request, Request::ChangeTables(_))
+            && answer.record.as_ref().is_some_and(|record| record.epoch < pending.epoch);
         match self.take_record(now, link, answer, effects) {
+            Ok(()) if is_outdated => {
+                self.close_attempt(request);
+                self.retry_elsewhere(now, id, node, "has an outdated cluster record", effects);
+            }
             Ok(()) => {
                 let record = self.record.clone().expect("a record was just adopted");
                 // Adopting the record may have closed connections, and so have ended this operation.

@@ -2,7 +2,7 @@
 
 use quoit_protocol::change::ChangeId;
 use quoit_protocol::{Failure, Stage, WriteId};
-use quoit_ring::{NodeId, Token, VnodeIndex};
+use quoit_ring::{Epoch, NodeId, Token, VnodeIndex};
 
 use crate::{Instant, LinkId, Operation, OperationId, Request, Trail};
 
@@ -64,6 +64,8 @@ pub(crate) struct Routing {
 pub(crate) struct Pending {
     pub(crate) operation: Operation,
     pub(crate) submitted: Instant,
+    /// Version of the client's cluster record when the operation was submitted; 0 if it had none.
+    pub(crate) epoch: Epoch,
     pub(crate) timer: Instant,
     pub(crate) phase: Phase,
     /// `None` until a cluster record is known, and for requests that are not for keys.
@@ -113,10 +115,11 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
-    pub(crate) fn new(now: Instant, operation: Operation) -> Self {
+    pub(crate) fn new(now: Instant, epoch: Epoch, operation: Operation) -> Self {
         let change_id = operation.request.repeated_change();
         Self {
             submitted: now,
+            epoch,
             timer: operation.deadline,
             operation,
             phase: Phase::WaitingForNode,

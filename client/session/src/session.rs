@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quoit_protocol::{ClientRequest, ClientResponse, Limits};
-use quoit_ring::{ClusterId, ClusterRecord, HybridTime, NodeId, Zone};
+use quoit_ring::{ClusterId, ClusterRecord, Epoch, HybridTime, NodeId, Zone};
 
 use crate::peer::{Peer, PeerId, Peers};
 use crate::pending::{Attempt, Pending, Phase};
@@ -261,7 +261,8 @@ impl Session {
             return;
         }
         let deadline = what.deadline;
-        let old = self.operations.insert(id, Box::new(Pending::new(now, what)));
+        let epoch = self.record.as_ref().map_or(Epoch(0), |record| record.epoch);
+        let old = self.operations.insert(id, Box::new(Pending::new(now, epoch, what)));
         assert!(old.is_none(), "the driver used an operation id twice");
         self.timers.insert((deadline, Timer::Operation(id)));
         self.dispatch(now, id, effects);

@@ -24,6 +24,7 @@ mod overload;
 mod registers;
 mod retries;
 mod routing;
+mod tables;
 mod traces;
 mod unknown_writes;
 mod versions;

@@ -257,6 +257,7 @@ impl<O: Clone> RecordConsensus<O> {
             && let Some(record) = &self.current
         {
             match change.next_record(record) {
+                Err(_) if change.is_table_changed(record, self.newest()) => return,
                 Err(result) => {
                     let change = self.changes.pop_front().expect("just seen");
                     events.push(change.end(result));
@@ -301,6 +302,15 @@ impl<O> PendingChange<O> {
         let made_count = next.0.saturating_sub(first.0) as usize;
         let is_any_gone = made().count() < made_count;
         is_any_gone.then_some(ChangeResult::Overtaken { may_be_done: self.is_proposed })
+    }
+
+    /// Whether `newest`, which is decided but still being saved, has another state of the table than `record`. Then
+    /// `record` must not give the result: the client may have been told of the later state already.
+    fn is_table_changed(&self, record: &ClusterRecord, newest: Option<&ClusterRecord>) -> bool {
+        let (Meaning::Create { name, .. } | Meaning::Alter { name, .. }) = &self.meaning else {
+            return false;
+        };
+        newest.is_some_and(|newest| newest.table(name) != record.table(name))
     }
 
     /// Returns the record to propose for this change, or the result if no record is needed. `Ok(None)`: the change

@@ -381,6 +381,32 @@ fn a_change_waits_for_the_record_of_its_table_and_leaves_a_later_table_alone() {
 }
 
 #[test]
+fn a_change_is_not_called_done_by_a_record_that_a_decided_one_undoes() {
+    let table = Table::new(TableId(1), "t", TableOptions::default());
+    let with_table = ClusterRecord { tables: vec![table], table_id_next: TableId(2), ..record(1) };
+    let dropped = ClusterRecord { epoch: Epoch(2), tables: Vec::new(), ..with_table.clone() };
+    let mut altered = ClusterRecord { epoch: Epoch(2), ..with_table.clone() };
+    altered.tables[0].options.write_level = Level::One;
+    let alteration =
+        TableAlteration { write_level: Some(Level::Quorum), ..TableAlteration::default() };
+    for (decided, change) in [
+        (dropped, TableChange::Create { name: "t".to_owned(), options: TableOptions::default() }),
+        (altered, TableChange::Alter { name: "t".to_owned(), alteration }),
+    ] {
+        let state = RecordState { record: Some(with_table.clone()), vote: Vote::default() };
+        let mut voter = Voter::new(NodeId(1), genesis(), state, Random::new(1), Instant(0));
+        vote_as(&mut voter, 0);
+        deliver(&mut voter, 2, Box::new(Decided { record: decided }));
+        let (mut effects, mut events) = (Effects::new(), Vec::new());
+        voter.on_change(7, change, Instant(0).plus_ms(500), Instant(0), &mut effects, &mut events);
+        assert_eq!(events, [], "the decided record is still being saved");
+        voter.on_record_saved(Ok(()), Instant(0), &mut effects, &mut events);
+        let sent = messages(effects);
+        assert!(sent.iter().any(|it| matches!(it, PeerMessage::Prepare(_))), "{sent:?}");
+    }
+}
+
+#[test]
 fn a_record_has_the_same_hash_on_older_nodes_that_drop_the_alteration_flag() {
     let with_table = |is_altered, write_level| {
         let options = TableOptions { write_level, ..TableOptions::default() };

@@ -1,0 +1,27 @@
+//! Changes of the tables.
+
+use quoit_protocol::{RecordAnswer, TableChange};
+use quoit_ring::{HybridTime, TableOptions};
+
+use super::*;
+
+fn answer_with(epoch: u64) -> Box<RecordAnswer> {
+    Box::new(RecordAnswer { record: Some(record(epoch, 3).into()), time: HybridTime::ZERO })
+}
+
+#[test]
+fn a_node_that_has_not_heard_of_a_drop_cannot_call_the_creation_of_the_table_done() {
+    let mut world = World::connected(3);
+    let (id, effects) = world.submit(Request::ChangeTables(TableChange::Drop { name: "t".into() }));
+    let mut effects = world.answer(&sent(effects), answer_with(2));
+    effects.retain(|effect| matches!(effect, Effect::Complete { .. }));
+    ended(effects, id).expect("the table is dropped");
+
+    let create = TableChange::Create { name: "t".into(), options: TableOptions::default() };
+    let (id, effects) = world.submit(Request::ChangeTables(create));
+    assert_eq!(world.answer(&sent(effects), answer_with(1)), []);
+    let again = sent(world.next());
+    let mut effects = world.answer(&again, answer_with(3));
+    effects.retain(|effect| matches!(effect, Effect::Complete { .. }));
+    assert!(matches!(ended(effects, id), Ok(Answer::Record(record)) if record.epoch.0 == 3));
+}
