@@ -58,7 +58,19 @@ impl World {
     /// Whether members are lost for good, and the others cannot decide without them. A voter that has restarted cannot
     /// vote until half of the other owners have answered it. After a loss of data, it cannot vote until a record names that.
     pub(super) fn needs_recovery(&self) -> bool {
-        let Some(record) = &self.record else { return false };
+        let known = self.record_of_survivors().filter(|_| self.are_faults_over());
+        self.record.as_deref().into_iter().chain(known).any(|record| self.lacks_voters(record))
+    }
+
+    /// The newest record of the members that are left, if all of them run. Lost voters may have decided a later one.
+    fn record_of_survivors(&self) -> Option<&ClusterRecord> {
+        let inside = self.machines.iter().filter(|machine| machine.standing == Standing::Inside);
+        let records = inside.map(|machine| machine.process.as_ref()?.core.record());
+        records.collect::<Option<Vec<_>>>()?.into_iter().max_by_key(|record| record.epoch)
+    }
+
+    /// Whether too few of the record's voters can vote.
+    fn lacks_voters(&self, record: &ClusterRecord) -> bool {
         let is_left = |node: NodeId| self.machines[index_of(node)].standing != Standing::Gone;
         let can_be_answered = |node: NodeId| {
             let is_owner = |it: &NodeId| record.layout.is_none() || record.owned_vnodes(*it) > 0;
