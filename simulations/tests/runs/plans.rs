@@ -62,3 +62,8 @@ fn a_fallback_whose_disk_hangs_forwards_no_write_to_itself() {
 fn a_learner_counts_although_it_has_lost_its_power_as_its_first_move_finished() {
     check(424_915, &[Feature::Register, Feature::OneReplica, Feature::Periodic]);
 }
+
+#[test]
+fn a_cluster_is_recovered_although_only_its_lost_voter_knew_the_last_record() {
+    check(431_112, &[Feature::Datacenters, Feature::DatacenterLosses]);
+}
