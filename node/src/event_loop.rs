@@ -77,6 +77,8 @@ pub(crate) struct EventLoop {
     pub(crate) limits: watch::Receiver<LimitSettings>,
     /// Why the last reload of the configuration was refused, if it was.
     pub(crate) reload_refusal: watch::Receiver<Option<String>>,
+    /// The fingerprints of the roles and revocations in force, for the status.
+    pub(crate) file_rules: watch::Receiver<crate::file_rules::FileRules>,
     /// Becomes `true` when the node has to stop.
     pub(crate) stop: watch::Receiver<bool>,
     /// The id of this node.

@@ -17,6 +17,7 @@ pub mod credentials;
 pub mod decoding;
 mod disk_space;
 mod event_loop;
+mod file_rules;
 pub mod http;
 pub mod identity;
 pub mod log;

@@ -22,6 +22,7 @@ use crate::config::{AccessRules, Config, ConfigError, LimitSettings, environment
 use crate::credentials::{
     CheckError, CredentialFileError, check_credentials, expiry_times, read_credentials,
 };
+use crate::file_rules::FileRules;
 use crate::http::{Authentication, AuthenticationError, GatewayIdentity};
 use crate::log::LogLevel;
 use crate::metrics::Metrics;
@@ -106,6 +107,8 @@ pub(crate) struct Reloader {
     pub(crate) limits: watch::Sender<LimitSettings>,
     /// Passes the roles of clients to the event loop.
     pub(crate) rules: watch::Sender<AccessRules>,
+    /// Passes the fingerprints of roles and revocations to the event loop.
+    pub(crate) file_rules: watch::Sender<FileRules>,
     /// Why the last reload was refused, for the node's status; `None` if it succeeded.
     pub(crate) refusal: watch::Sender<Option<String>>,
     pub(crate) metrics: Arc<Metrics>,
@@ -161,6 +164,7 @@ impl Reloader {
         self.transport.set_tls(&material)?;
         self.gateway.set(&self.running, &material);
         self.authentication.send_replace(Arc::new(authentication));
+        self.file_rules.send_replace(FileRules::of(&rules, &material));
         self.rules.send_replace(rules);
         self.metrics.set_certificates(expiry_times(&new, &material));
         self.running.access = new.access;

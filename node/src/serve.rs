@@ -31,6 +31,7 @@ use crate::clock::Clock;
 use crate::config::Config;
 use crate::credentials::{CredentialFileError, expiry_times, read_credentials};
 use crate::event_loop::{EventLoop, InlineReads};
+use crate::file_rules::FileRules;
 use crate::http::{Authentication, HttpError, HttpServer, NodeHealth};
 use crate::identity::IdentityError;
 use crate::log::LogLevel;
@@ -211,6 +212,8 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     let http = http.start(health.clone(), metrics.clone())?;
     let (stopper, stop) = watch::channel(false);
 
+    let rules = config.access.rules(config.is_local());
+    let (file_rules_changed, file_rules) = watch::channel(FileRules::of(&rules, &tls));
     let candidate = Candidate::new(&config, &tls, &clock, &health, &service);
     let client = crate::credentials::client_builder(config.cluster.id, &tls);
     let distance = distance(&config);
@@ -264,7 +267,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         answered,
     );
     let (limits_changed, limits) = watch::channel(config.limits);
-    let (rules_changed, rules) = watch::channel(config.access.rules(config.is_local()));
+    let (rules_changed, rules) = watch::channel(rules);
     let (refusal, reload_refusal) = watch::channel(None);
     let event_loop = EventLoop {
         core,
@@ -286,6 +289,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         limits,
         reload_refusal,
         stop,
+        file_rules,
         node: config.node.id,
         advertise: config.node.advertise,
         distance,
@@ -313,6 +317,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         authentication,
         limits: limits_changed,
         rules: rules_changed,
+        file_rules: file_rules_changed,
         refusal,
         metrics,
         audit,

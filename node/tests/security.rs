@@ -415,6 +415,63 @@ fn status_names_a_revoked_certificate_if_only_some_nodes_refuse_it() {
     assert!(text.contains("n1 refuses the certificate of this client"), "{text}");
     assert!(text.contains("certificate: Revoked") && text.contains("ca issue"), "{text}");
     assert!(!text.contains("UDP") && !text.contains("n1 is down"), "{text}");
+    let status = cluster.quoit("data/client", "status");
+    let text = String::from_utf8_lossy(&status.stdout);
+    assert!(text.contains("differ in their revoked certificates (n1 | n2 and n3)"), "{text}");
+}
+
+#[test]
+fn a_node_joins_only_with_the_roles_and_revocations_of_the_members() {
+    let mut cluster = Cluster::start();
+    cluster.issue("data", "shop --role read-write", "shop");
+    let (data, certificate) = (cluster.path("data"), cluster.path("shop/client.pem"));
+    let words = format!("ca revoke --dir {} {}", data.display(), certificate.display());
+    cluster.does("data/client", &words);
+    let add_list = |config: PathBuf| {
+        let text = fs::read_to_string(&config).expect("it was made");
+        let revoked = format!("[tls]\nrevoked = {:?}\n", data.join("revoked.pem"));
+        fs::write(&config, text.replace("[tls]\n", &revoked)).expect("ours");
+    };
+    let role = "[[access.clients]]\nname = \"reports\"\nrole = \"read-only\"\n";
+    (1..=3).for_each(|number| add_list(cluster.node(number).join("quoit.toml")));
+    cluster.configure(role);
+    cluster.reload();
+
+    let (place, port) = (cluster.path("n4"), cluster.base_port + 3);
+    let (dir, out) = (data.display(), place.display());
+    let words =
+        format!("ca invite --address 127.0.0.1:{port} --zone local/r4 --dir {dir} --out {out}");
+    cluster.does("data/client", &words);
+    let config = place.join("quoit.toml");
+    let serve = || {
+        let mut command = Command::new(PROGRAM);
+        command.args(["serve", "--config"]).arg(&config).stdin(Stdio::null());
+        command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the program starts")
+    };
+    let is_staged = || cluster.does("data/client", "plan").contains("n4 joins");
+    // Returns what the node has written if it ends by itself, and `None` if it stages its join.
+    let try_to_join = || {
+        let mut node = serve();
+        let began = Instant::now();
+        while node.try_wait().expect("a child").is_none() {
+            if is_staged() || began.elapsed() > LIMIT {
+                node.kill().expect("a child");
+                node.wait().expect("a child");
+                return None;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        let output = node.wait_with_output().expect("a child");
+        Some(String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let text = try_to_join().expect("it lacks both");
+    assert!(text.contains("other roles ([access]) and revoked certificates"), "{text}");
+    fs::write(&config, fs::read_to_string(&config).expect("invite made it") + role).expect("ours");
+    let text = try_to_join().expect("it lacks the list");
+    assert!(text.contains("other revoked certificates ([tls] revoked) than n3"), "{text}");
+    add_list(config.clone());
+    assert_eq!(try_to_join(), None);
+    assert!(is_staged());
 }
 
 #[test]

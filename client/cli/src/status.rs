@@ -6,6 +6,7 @@
 
 mod cluster_view;
 mod datacenters;
+mod file_rules;
 mod placement;
 mod problems;
 mod waits;

@@ -15,6 +15,10 @@ pub const PLAN_WAITS: &str = "the plan waits";
 pub const DISK_FREE_BYTES: &str = "disk_free_bytes";
 /// Name of the entry with the size of this disk.
 pub const DISK_SIZE_BYTES: &str = "disk_size_bytes";
+/// Name of the entry with a fingerprint of the roles that the node's configuration gives.
+pub const ROLES_FINGERPRINT: &str = "roles_fingerprint";
+/// Name of the entry with a fingerprint of the certificates that the node's files revoke.
+pub const REVOKED_FINGERPRINT: &str = "revoked_fingerprint";
 
 /// Name of the counter of a table's reads or writes. A node that knows these counters includes them in an answer
 /// with [`Activity`].
@@ -187,6 +191,11 @@ pub struct StorageStatus {
 impl NodeStatus {
     /// The free space of the node's disk, in bytes; `None` if the node does not report it.
     pub fn disk_free_bytes(&self) -> Option<u64> {
-        self.counters.iter().find(|(name, _)| name == DISK_FREE_BYTES).map(|(_, bytes)| *bytes)
+        self.counter(DISK_FREE_BYTES)
+    }
+
+    /// An entry of [`Self::counters`]; `None` if the node does not report it.
+    pub fn counter(&self, name: &str) -> Option<u64> {
+        self.counters.iter().find(|(known, _)| known == name).map(|(_, count)| *count)
     }
 }

@@ -90,7 +90,7 @@ pub(crate) struct ParsedList {
     /// The common name of the authority that claims to have signed the list.
     pub(crate) issuer: String,
     /// The number of the list, which grows with each list of an authority; 0 if the list has none.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// Serial numbers, without leading zeros, with the time of revocation.
     pub(crate) revoked: Vec<(Vec<u8>, SystemTime)>,
 }

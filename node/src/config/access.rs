@@ -1,6 +1,6 @@
 //! `[access]`: the roles of clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_core::access::{Grant, Rights, Role};
 
@@ -37,6 +37,20 @@ impl AccessSettings {
 }
 
 impl AccessRules {
+    /// The rules in a form that does not depend on their order: a client, a role and a table each. No client stands for
+    /// the default role, and no table for all tables.
+    pub(crate) fn statements(&self) -> BTreeSet<(Option<&str>, &'static str, Option<&str>)> {
+        let mut statements = BTreeSet::from([(None, self.default_role.name(), None)]);
+        for (name, grants) in &self.clients {
+            for Grant { role, tables } in grants {
+                let everywhere = tables.is_empty().then_some(None);
+                let tables = tables.iter().map(|table| Some(table.as_str())).chain(everywhere);
+                statements.extend(tables.map(|table| (Some(name.as_str()), role.name(), table)));
+            }
+        }
+        statements
+    }
+
     /// The rights of the bearer of a certificate. Nodes have all rights.
     pub fn rights_of(&self, bearer: &Bearer) -> Rights {
         match bearer {

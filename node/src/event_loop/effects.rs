@@ -79,10 +79,11 @@ impl EventLoop {
                 self.callers.end(connection, request, &message, &self.metrics);
                 self.callers.adapt(connection, &mut message);
                 self.relocation.adapt(&mut message);
-                if let ClientResponse::Status(status) = &mut message
-                    && let Some(activity) = &mut status.activity
-                {
-                    activity.measured = self.metrics.measured();
+                if let ClientResponse::Status(status) = &mut message {
+                    self.file_rules.borrow().report(status);
+                    if let Some(activity) = &mut status.activity {
+                        activity.measured = self.metrics.measured();
+                    }
                 }
                 self.transport.send_client(connection, request, &message);
             }

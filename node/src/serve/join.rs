@@ -15,17 +15,20 @@ use quoit_client::{Client, ClientBuilder, with_sources};
 use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::{Change, Rejected, Staged, apply};
 use quoit_ring::{ClusterId, ClusterRecord, HybridTime, Member, NodeId, WallTime};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::credentials::client_builder;
+use crate::file_rules::FileRules;
 use crate::http::NodeHealth;
 use crate::service_manager::ServiceManager;
 use crate::transport::TlsMaterial;
 
 /// Time between two questions to the cluster.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a member may take to report its roles and revocations, before the next one is asked.
+const RULES_PATIENCE: Duration = Duration::from_secs(2);
 /// The status of a node whose join is staged.
 pub const WAITS_TO_JOIN: &str = "waits to join: run quoit plan, then quoit apply";
 
@@ -36,6 +39,17 @@ pub enum JoinClusterError {
     /// The node's id belonged to a member that has left.
     #[error("this node cannot join: {0}")]
     FormerMember(Rejected),
+    /// Clients that the members refuse could use this node instead.
+    #[error(
+        "this node cannot join: it has other {what} than {member}, so it might serve clients that the members refuse. \
+         Copy these settings from the configuration of {member}, with the files that they name, and start it again"
+    )]
+    OtherRules {
+        /// A member that was asked.
+        member: NodeId,
+        /// The rules that differ, for people.
+        what: &'static str,
+    },
     /// There is nobody to ask.
     #[error(
         "{0} has no data, and cluster.contacts has no address but its own: write addresses of members there"
@@ -50,6 +64,7 @@ pub(super) struct Candidate {
     /// The addresses of others.
     contacts: Vec<SocketAddr>,
     builder: ClientBuilder,
+    rules: FileRules,
     clock: Clock,
     /// How far the node's clock may be ahead of the members' clocks.
     clock_offset_ms_max: u64,
@@ -94,6 +109,7 @@ impl Candidate {
             cluster: config.cluster.id,
             contacts,
             builder,
+            rules: FileRules::of(&config.access.rules(config.is_local()), tls),
             clock: clock.clone(),
             clock_offset_ms_max: config.clock.offset_bound_ms,
             health: Arc::clone(health),
@@ -122,6 +138,7 @@ impl Candidate {
                 Err(Problem::Rejected(rejected @ Rejected::FormerMember(_))) => {
                     return Err(JoinClusterError::FormerMember(rejected));
                 }
+                Err(Problem::Final(error)) => return Err(error),
                 // Other rejections may be due to changes that others have staged.
                 Err(Problem::Rejected(rejected)) => self.report_problem(&rejected.to_string()),
                 Err(Problem::NoAnswer(reason)) => self.report_problem(&reason),
@@ -163,12 +180,37 @@ impl Candidate {
             return Err(no_answer("a contact belongs to another cluster"));
         }
         let step = next_step(&record, &self.own, is_first).map_err(Problem::Rejected)?;
+        if step == Step::Stage || step == Step::Wait && is_first {
+            self.check_rules(client, &record).await?;
+        }
         if step == Step::Stage {
             let change = MembersChange::Stage(vec![Staged::Join(self.own.clone())]);
             let staged = client.change_members(None, change).await;
             staged.map_err(|error| Problem::NoAnswer(with_sources(&error)))?;
         }
         Ok((step, record))
+    }
+
+    /// Checks that some member has the roles and revocations of this node. Then the node serves no client that the cluster
+    /// refuses so far. Members of older versions do not report theirs.
+    async fn check_rules(&self, client: &Client, record: &ClusterRecord) -> Result<(), Problem> {
+        let (mut differing, mut has_answer) = (None, false);
+        for member in record.members.iter().map(|member| member.id) {
+            let Ok(Ok(status)) = timeout(RULES_PATIENCE, client.status(member)).await else {
+                continue;
+            };
+            has_answer = true;
+            match FileRules::reported(&status).map(|rules| self.rules.difference(rules)) {
+                Some(None) => return Ok(()),
+                Some(Some(what)) => differing = Some(JoinClusterError::OtherRules { member, what }),
+                None => {}
+            }
+        }
+        match differing {
+            Some(error) => Err(Problem::Final(error)),
+            None if has_answer => Ok(()),
+            None => Err(Problem::NoAnswer("no member has reported its roles".to_owned())),
+        }
     }
 
     fn report_problem(&mut self, reason: &str) {
@@ -190,6 +232,8 @@ impl Candidate {
 enum Problem {
     /// The join is not possible for the record.
     Rejected(Rejected),
+    /// The node cannot join with its present configuration.
+    Final(JoinClusterError),
     /// No member has answered or staged the join, for this reason.
     NoAnswer(String),
 }

@@ -155,7 +155,7 @@ pub(super) async fn show(
 }
 
 fn counter(status: &NodeStatus, name: &str) -> u64 {
-    status.counters.iter().find(|(known, _)| known == name).map_or(0, |(_, count)| *count)
+    status.counter(name).unwrap_or(0)
 }
 
 fn render(answers: &Answers) -> String {
