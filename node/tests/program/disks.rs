@@ -62,7 +62,7 @@ fn the_space_of_a_dropped_table_returns_without_further_writes() {
         files.flatten().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
     };
     assert!(bytes() > 4 << 20);
-    assert!(up.json(&["status"])["nodes"][0]["disk_free_bytes"].is_u64());
+    until("the disk is measured", || up.json(&["status"])["nodes"][0]["disk_free_bytes"].is_u64());
     up.run(&["tables", "drop", "dropped", "--yes"]);
     until("the space returns", || bytes() < 3 << 20);
     let kept = up.command(&["get", "kept", "k"]).output().expect("it runs");
