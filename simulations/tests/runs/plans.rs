@@ -67,3 +67,13 @@ fn a_learner_counts_although_it_has_lost_its_power_as_its_first_move_finished() 
 fn a_cluster_is_recovered_although_only_its_lost_voter_knew_the_last_record() {
     check(431_112, &[Feature::Datacenters, Feature::DatacenterLosses]);
 }
+
+#[test]
+fn a_damaged_key_of_a_dropped_table_holds_up_no_move() {
+    check(440_706, &[Feature::DroppedTables, Feature::Damage, Feature::MemberChanges]);
+}
+
+#[test]
+fn an_exchange_may_outlast_the_table_for_which_its_node_had_a_seat() {
+    check(441_563, &[Feature::DroppedTables, Feature::ManyReplicas]);
+}

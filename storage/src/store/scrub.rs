@@ -100,6 +100,9 @@ impl Reader {
                 key.table() < step.table_id_next && !step.tables.contains(&key.table());
             match Stored::open(key.bytes(), &sealed) {
                 Ok(stored) if is_dropped => found.dropped.push((key, stored.standing.placement)),
+                // No replica could rebuild it. Its placement is lost too, and any will do: its pairs are unknown, so its
+                // deletion takes nothing out of the digests.
+                Err(_) if is_dropped => found.dropped.push((key, Placement::new(1))),
                 Ok(stored) if stored.standing.incomplete => found.damaged.push(key),
                 Ok(stored) if codec::has_out_of_line(&stored.set) => {
                     with_values.push((key, stored.set));

@@ -227,6 +227,26 @@ fn the_scrub_lists_the_data_of_a_former_owner_and_reports_no_damage_there() {
 }
 
 #[test]
+fn the_scrub_lists_a_damaged_key_of_a_dropped_table_for_deletion() {
+    let mut rig = filled();
+    rig.flush();
+    rig.tables.misplace(key(2).bytes(), key(0).bytes());
+    let step = ScrubStep {
+        from: Bytes::new(),
+        entries_max: 100,
+        bytes_max: 1 << 20,
+        tables: [TableId(2)].into(),
+        table_id_next: TableId(3),
+        foreign: [].into(),
+    };
+    for (key, placement) in rig.reader.scrub(&step).dropped {
+        rig.apply(Mutation { placement, ..mutation(&key, Change::Drop) });
+    }
+    let found = rig.reader.scrub(&step);
+    assert!(found.damaged.is_empty() && found.dropped.is_empty(), "{found:?}");
+}
+
+#[test]
 fn out_of_line_values_are_deleted_with_or_without_their_key() {
     let key = StoredKey::new(Token(2 << 60), TableId(2), b"k", b"").unwrap();
     let mut rig = out_of_line::rig();

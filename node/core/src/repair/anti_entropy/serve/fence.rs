@@ -96,8 +96,10 @@ pub(super) fn check_push(
         return Ok(());
     }
     if push.authority.is_some() {
-        // A seat that no table uses any more goes without a new configuration number.
-        return Err(match push.head.epoch == record.epoch {
+        // A seat that no table uses any more goes without a new configuration number. So the peer may go on with an
+        // exchange that it has begun for that table, even under the new record.
+        let is_used = record.placements().contains(&placement);
+        return Err(match push.head.epoch == record.epoch && is_used {
             true => NotServed::Malformed("deletions in a virtual node that it does not own"),
             false => NotServed::OtherRecord,
         });
@@ -193,6 +195,8 @@ mod tests {
         assert!(matches!(check_push(&record, LEARNER, &push, None), Err(NotServed::OtherRecord)));
         record.epoch = push.head.epoch;
         assert!(matches!(check_push(&record, LEARNER, &push, None), Err(NotServed::Malformed(_))));
+        record.tables.clear();
+        assert!(matches!(check_push(&record, LEARNER, &push, None), Err(NotServed::OtherRecord)));
     }
 
     #[test]
