@@ -215,7 +215,7 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         let Attempt { node, link, .. } = self.attempts[&request];
-        // A node that is behind calls a change done if its own record needs none: it has not heard of a drop, say.
+        // A node with an old record may wrongly answer "done": if it has missed a drop, the table still seems to exist.
         let pending = &self.operations[&id];
         let is_outdated = matches!(pending.operation.request, Request::ChangeTables(_))
             && answer.record.as_ref().is_some_and(|record| record.epoch < pending.epoch);

@@ -37,8 +37,8 @@ impl AccessSettings {
 }
 
 impl AccessRules {
-    /// The rules in a form that does not depend on their order: a client, a role and a table each. No client stands for
-    /// the default role, and no table for all tables.
+    /// The rules in a form that does not depend on their order: a client, a role and a table each. The client is `None`
+    /// for the default role, and the table is `None` for a role in all tables.
     pub(crate) fn statements(&self) -> BTreeSet<(Option<&str>, &'static str, Option<&str>)> {
         let mut statements = BTreeSet::from([(None, self.default_role.name(), None)]);
         for (name, grants) in &self.clients {

@@ -161,7 +161,8 @@ impl Gateway {
         let deadline = Instant::now() + timeout;
         let client = self.client(deadline).await?;
         if client.record().epoch < self.access.borrow().epoch {
-            // The name may belong to another table now. If no node answers, the request is tried with what is known.
+            // The table may have been dropped and created again, so the client needs the newer record. If no node
+            // answers in time, the request goes on with the old record.
             let _ = tokio::time::timeout(timeout / REFRESH_SHARE, client.refresh_record()).await;
         }
         let table =

@@ -186,7 +186,7 @@ impl World {
     }
 
     /// After a start: forgets what the store had reported of the virtual nodes that it distrusted then, and still does.
-    /// It may now distrust further ones, because the power has failed.
+    /// Reports about virtual nodes that became distrusted only at this start, after a power failure, are kept.
     pub(super) fn forget_untrusted(&mut self, node: usize) {
         let distrusted = self.distrusted_by(node);
         let before = std::mem::replace(&mut self.machines[node].untrusted, distrusted.clone());

@@ -25,7 +25,8 @@ struct Gap {
 }
 
 impl Gaps {
-    /// Asks these nodes. Those that are too old for the question, or do not answer, are taken to have their parts.
+    /// Asks these nodes which snapshots they have parts of. No gap is reported for a node that does not answer, or whose
+    /// version does not know the request.
     pub(super) async fn ask(client: &Client, nodes: impl Iterator<Item = NodeId>) -> Self {
         let asked = nodes.map(|node| async move {
             let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.snapshot_origins(node)).await;

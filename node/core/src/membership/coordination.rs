@@ -22,8 +22,8 @@ use crate::turn::Turn;
 /// How long a change of members waits for the writes of an owner that loses its seat, in milliseconds.
 pub(super) const TAKE_OVER_MS: u64 = 5_000;
 
-/// The virtual nodes whose coordination this node has handed over, and those whose removal it delays. Each has the
-/// number of the joint configuration.
+/// Lists virtual nodes that are moving: those whose coordination this node has handed over, and those whose removal
+/// this node delays. Each entry includes the configuration number that the virtual node has during the move.
 #[derive(Debug, Default)]
 pub(crate) struct Coordination {
     /// When the learner has first asked for the coordination.
