@@ -55,8 +55,10 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) -> bool {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
-        // A repetition keeps the time of its first attempt.
-        if !matches!(pending.operation.request, Request::ChangeKey { .. }) || pending.uncertain > 0
+        // A repetition keeps the time of its first attempt, and a refused change takes the time of the refusal.
+        if !matches!(pending.operation.request, Request::ChangeKey { .. })
+            || pending.uncertain > 0
+            || pending.accepted_time.is_some()
         {
             return false;
         }

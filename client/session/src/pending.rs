@@ -2,7 +2,7 @@
 
 use quoit_protocol::change::ChangeId;
 use quoit_protocol::{Failure, Stage, WriteId};
-use quoit_ring::{Epoch, NodeId, Token, VnodeIndex};
+use quoit_ring::{Epoch, HybridTime, NodeId, Token, VnodeIndex};
 
 use crate::{Instant, LinkId, Operation, OperationId, Request, Trail};
 
@@ -74,6 +74,8 @@ pub(crate) struct Pending {
     pub(crate) write_id: Option<WriteId>,
     /// Id of a change, chosen before each attempt that is no repetition. Nodes recognise repetitions by it.
     pub(crate) change_id: Option<ChangeId>,
+    /// The time of the last refusal, once a node has refused the session's time as too far ahead. Attempts then carry it.
+    pub(crate) accepted_time: Option<HybridTime>,
     /// Since when a change waits in [`Phase::WaitingForTime`].
     pub(crate) time_asked_at: Option<Instant>,
     /// The caller's request, if that is an idempotent write in a `register` table (see [`crate::idempotent`]). It is not
@@ -126,6 +128,7 @@ impl Pending {
             routing: None,
             write_id: None,
             change_id,
+            accepted_time: None,
             time_asked_at: None,
             plain_write: None,
             is_change_unknown_to_nodes: false,

@@ -45,6 +45,11 @@ impl Session {
                 change.begun = change.begun.min(failure.time);
             }
         }
+        // Any answer of the node that is ahead puts the session's time ahead again, perhaps before the next attempt. So
+        // from here on, this operation follows the nodes that it asks.
+        if failure.code == FailureCode::TimeAhead || pending.accepted_time.is_some() {
+            pending.accepted_time = Some(failure.time);
+        }
         let in_doubt = is_write && failure.unknown;
         if is_write && !failure.unknown {
             pending.uncertain -= 1;

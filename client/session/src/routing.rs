@@ -185,7 +185,8 @@ impl Session {
             // While no earlier attempt can have made the change, each attempt gets a new id with the current time. A
             // node refuses a change if the key's list of changes does not go back to the time in the id.
             let repeated = pending.change_id.filter(|_| pending.uncertain > 0);
-            let new = || ChangeId { write: self.random.write_id(), begun: self.time };
+            let begun = pending.accepted_time.unwrap_or(self.time);
+            let new = || ChangeId { write: self.random.write_id(), begun };
             pending.change_id = Some(repeated.unwrap_or_else(new));
         }
         if is_separate {
@@ -204,9 +205,9 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         let request = self.next_request();
-        let mut time = self.time;
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
-        time = pending.change_id.map_or(time, |change| time.max(change.begun));
+        let time = pending.accepted_time.unwrap_or(self.time);
+        let time = pending.change_id.map_or(time, |change| time.max(change.begun));
         let message = message(now, pending, record, time);
         pending.open.push(request);
         pending.trail.attempts += 1;

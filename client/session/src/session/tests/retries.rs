@@ -81,6 +81,18 @@ fn a_session_whose_time_is_refused_adopts_the_time_of_the_node_and_tries_again()
 }
 
 #[test]
+fn a_refused_time_does_not_come_back_with_the_answer_to_another_operation() {
+    for request in [get(), put(false), change(KeyCondition::Absent, None)] {
+        let mut world = World::connected(3);
+        let (refused, other) = (sent(world.submit(request).1), sent(world.submit(get()).1));
+        let refusal = Failure { time: HybridTime(77), ..failure(FailureCode::TimeAhead, false) };
+        assert_eq!(world.answer(&refused, refusal), []);
+        world.answer(&other, Got { time: HybridTime(u64::MAX / 2), ..got(b"v", false) });
+        assert_eq!(sent(world.next()).message.head().map(|head| head.time), Some(HybridTime(77)));
+    }
+}
+
+#[test]
 fn attempts_are_bounded() {
     let mut world = World::connected(3);
     let (id, mut effects) = world.submit(put(false));
