@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quoit_protocol::FailureCode;
+use quoit_revocation::RevokedSerials;
 use quoit_ring::{ClusterId, ParseClusterIdError, Zone, canonical, odd_character_hint};
 use quoit_session::{Configuration, OperationError, Request, Seed};
 use serde::Deserialize;
@@ -78,6 +79,7 @@ pub struct ClientBuilder {
     contact_points: Vec<SocketAddr>,
     identity: Option<Identity>,
     revoked_pem: Vec<u8>,
+    revoked_serials: RevokedSerials,
     /// Files from which the credentials are read again for each connection.
     files: CredentialFiles,
     profile: Profile,
@@ -206,6 +208,7 @@ impl ClientBuilder {
             contact_points: Vec::new(),
             identity: None,
             revoked_pem: Vec::new(),
+            revoked_serials: RevokedSerials::default(),
             files: CredentialFiles::default(),
             profile: Profile::new(),
             zone: None,
@@ -314,6 +317,12 @@ impl ClientBuilder {
         self
     }
 
+    /// Further revoked certificates: those of the cluster record, which only the client inside a node knows.
+    #[doc(hidden)]
+    pub fn revoked_serials(self, revoked_serials: RevokedSerials) -> Self {
+        Self { revoked_serials, ..self }
+    }
+
     /// Timeout of a request (default: 5 s). A [`Table`](crate::Table) may override it.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.profile.timeout = Some(timeout);
@@ -392,7 +401,8 @@ impl ClientBuilder {
         if self.contact_points.is_empty() {
             return Err(ConnectError::Missing("the address of a node"));
         }
-        let credentials = Credentials::new(identity, self.revoked_pem, self.files)?;
+        let credentials =
+            Credentials::new(identity, self.revoked_pem, self.revoked_serials, self.files)?;
         let endpoint = tls::endpoint(&self.contact_points).map_err(ConnectError::Socket)?;
         let configuration = Configuration {
             cluster,

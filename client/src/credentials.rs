@@ -8,6 +8,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use quoit_revocation::RevokedSerials;
+
 use crate::tls::ClientTls;
 use crate::{ConnectError, Identity, with_sources};
 
@@ -70,6 +72,7 @@ impl Names {
 pub(crate) struct Credentials {
     files: CredentialFiles,
     names: Names,
+    serials: RevokedSerials,
     current: Mutex<Current>,
 }
 
@@ -88,12 +91,13 @@ impl Credentials {
     pub(crate) fn new(
         identity: Identity,
         revoked: Vec<u8>,
+        serials: RevokedSerials,
         files: CredentialFiles,
     ) -> Result<Arc<Self>, ConnectError> {
         let names = Names::new(&files);
-        let tls = ClientTls::new(&identity, &revoked, &names)?;
+        let tls = ClientTls::new(&identity, &revoked, &serials, &names)?;
         let current = Mutex::new(Current { identity, revoked, tls, problem: None });
-        Ok(Arc::new(Self { files, names, current }))
+        Ok(Arc::new(Self { files, names, serials, current }))
     }
 
     /// Reads the files again, and returns the configuration for a connection to `address`.
@@ -137,7 +141,7 @@ impl Credentials {
             if identity == current.identity && revoked == current.revoked {
                 return Ok(None);
             }
-            let tls = ClientTls::new(&identity, &revoked, &self.names)?;
+            let tls = ClientTls::new(&identity, &revoked, &self.serials, &self.names)?;
             Ok(Some(Current { identity, revoked, tls, problem: None }))
         });
         match reloaded {

@@ -36,7 +36,8 @@ pub(crate) async fn connect(transport: Option<TransportConfig>) -> Pair {
         key: "key".to_owned(),
         revoked: "revoked".to_owned(),
     };
-    let mut config = ClientTls::new(&identity, &[], &names).unwrap().config(address);
+    let mut config =
+        ClientTls::new(&identity, &[], &Default::default(), &names).unwrap().config(address);
     if let Some(transport) = transport {
         config.transport_config(Arc::new(transport));
     }

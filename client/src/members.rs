@@ -1,9 +1,10 @@
-//! Requests of operators about the members of the cluster.
+//! Requests of operators about the members of the cluster, and about its access rules.
 //!
 //! They are hidden from the documentation, because only the commands of the `quoit` program need them. Nothing is
 //! promised about them to other programs.
 
 use quoit_protocol::FailureCode;
+use quoit_protocol::access::{AccessAction, AccessAnswer};
 use quoit_protocol::members::{Members, MembersChange};
 use quoit_ring::NodeId;
 use quoit_session::{Answer, NodeRequest, OperationError, Request, Trail};
@@ -70,6 +71,20 @@ impl Client {
             None => Request::ChangeMembers(change),
         })
         .await
+    }
+
+    /// Asks a node about access rules, or changes them through this node.
+    #[doc(hidden)]
+    pub async fn access(
+        &self,
+        node: NodeId,
+        action: AccessAction,
+    ) -> Result<AccessAnswer, MembersError> {
+        let request = Request::Node { node, request: NodeRequest::Access(action) };
+        match self.perform(request).await.ok_or(MembersError::Closed)?? {
+            Answer::Access(answer) => Ok(*answer),
+            other => unreachable!("the session answers with access rules, not {other:?}"),
+        }
     }
 
     async fn about_members(&self, request: Request) -> Result<Members, MembersError> {

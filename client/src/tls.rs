@@ -8,7 +8,7 @@ use std::time::Duration;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Endpoint, EndpointConfig, TransportConfig};
 use quoit_quic::RECEIVED_PACKET_BYTES_MAX;
-use quoit_revocation::newest_lists;
+use quoit_revocation::{RevokedSerials, newest_lists};
 use quoit_ring::{ClusterId, NodeId};
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -39,9 +39,10 @@ impl ClientTls {
     pub(crate) fn new(
         identity: &Identity,
         revoked: &[u8],
+        serials: &RevokedSerials,
         names: &Names,
     ) -> Result<Self, ConnectError> {
-        let crypto = Arc::new(crypto(identity, revoked, names)?);
+        let crypto = Arc::new(crypto(identity, revoked, serials, names)?);
         let config = |remote: Ipv4Addr| {
             let mut config = ClientConfig::new(Arc::clone(&crypto) as _);
             config.transport_config(Arc::new(transport(remote.into())));
@@ -104,6 +105,7 @@ fn transport(remote: IpAddr) -> TransportConfig {
 fn crypto(
     identity: &Identity,
     revoked: &[u8],
+    serials: &RevokedSerials,
     names: &Names,
 ) -> Result<QuicClientConfig, ConnectError> {
     let wrong = |what: &str, error: String| ConnectError::Identity(format!("{what}: {error}"));
@@ -130,7 +132,8 @@ fn crypto(
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| wrong("TLS 1.3", error.to_string()))?
-        .with_webpki_verifier(verifier)
+        .dangerous()
+        .with_custom_certificate_verifier(serials.refusing(verifier))
         .with_client_auth_cert(chain, key)
         .map_err(|error| {
             wrong(&format!("{} and {}", names.certificate, names.key), error.to_string())

@@ -17,6 +17,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use quoit_protocol::access::AccessAction;
 use quoit_protocol::members::MembersChange;
 use quoit_protocol::snapshot::SnapshotAction;
 use quoit_protocol::{AskRepair, ClientRequest, TableChange};
@@ -214,6 +215,10 @@ pub(crate) fn administrative(message: &ClientRequest) -> Option<(&'static str, O
                 ("recover_cluster", Some(format!("version {}", record.epoch)))
             }
         }),
+        ClientRequest::AskAccess(ask) => match &ask.action {
+            AccessAction::Change(change) => Some(("change_access", Some(change.to_string()))),
+            AccessAction::Show | AccessAction::FromFiles(_) => None,
+        },
         ClientRequest::AskRepair(_)
         | ClientRequest::AskMembers(_)
         | ClientRequest::AskOrigins(_)

@@ -19,6 +19,7 @@ mod issued;
 mod members;
 mod parsed;
 mod renewal;
+mod secret;
 mod shown;
 mod subject;
 
@@ -44,6 +45,8 @@ pub use issued::{ISSUED, IssuedIds, note_issued, used_ids};
 pub use members::{MembersError, PreparedMembers, prepare_members};
 pub(crate) use parsed::{Parsed, ParsedList, date, hex};
 pub use renewal::{REVOKED, Renewed, parse_serial, put_renewed};
+pub use secret::CLUSTER_SECRET;
+pub(crate) use secret::{ClusterSecret, hand_out_secret, token_hash};
 pub use shown::{Description, show};
 pub use subject::Subject;
 
@@ -197,7 +200,7 @@ impl Authority {
     /// # Errors
     /// See [`AuthorityError`]; an existing authority is never overwritten.
     pub fn create(directory: &Path, days: u32, now: SystemTime) -> Result<Self, AuthorityError> {
-        Self::create_for(draw_cluster_id()?, directory, days, now)
+        Self::create_for(ClusterId(u128::from_be_bytes(random()?)), directory, days, now)
     }
 
     /// As [`Authority::create`], for an existing cluster whose authority is to be replaced.
@@ -391,10 +394,10 @@ fn validity(
     ))
 }
 
-fn draw_cluster_id() -> Result<ClusterId, AuthorityError> {
-    let mut bytes = [0; 16];
+fn random<const BYTES: usize>() -> Result<[u8; BYTES], AuthorityError> {
+    let mut bytes = [0; BYTES];
     getrandom::fill(&mut bytes).map_err(|error| AuthorityError::Making(error.to_string()))?;
-    Ok(ClusterId(u128::from_be_bytes(bytes)))
+    Ok(bytes)
 }
 
 /// Writes a certificate and its key, or neither if one of the files exists. The certificate is written last: if it

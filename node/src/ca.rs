@@ -1,6 +1,8 @@
 //! `quoit ca`: creates a cluster's authority, and issues, renews, shows and revokes certificates.
 
+mod asking;
 mod invite;
+mod revoke;
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -14,12 +16,13 @@ use quoit_core::access::{Grant, ParseRoleError, Role};
 use quoit_ring::{ClusterId, NodeId};
 
 use crate::authority::{
-    AUTHORITY_DAYS, Authority, AuthorityError, LEAF_DAYS, MembersError, REVOKED, Subject,
-    note_issued, parse_serial, prepare_members, put_renewed, show,
+    AUTHORITY_DAYS, Authority, AuthorityError, LEAF_DAYS, MembersError, Subject, hand_out_secret,
+    note_issued, prepare_members, put_renewed, show,
 };
 use crate::bearer::UNNAMED;
 use crate::config::{Config, ConfigError};
 pub use invite::InviteArguments;
+pub use revoke::RevokeArguments;
 
 /// The commands of `quoit ca`.
 #[derive(Debug, Subcommand)]
@@ -50,7 +53,7 @@ pub struct InitArguments {
 
 /// Create the certificate of a node or a client.
 ///
-/// Writes authority.pem, and node.pem and node.key or client.pem and client.key.
+/// Writes authority.pem, and node.pem, node.key and cluster.secret or client.pem and client.key.
 #[derive(Debug, Args)]
 pub struct IssueArguments {
     /// The authority's directory.
@@ -59,8 +62,7 @@ pub struct IssueArguments {
     /// The node's id, such as n1.
     #[arg(long, value_name = "ID", required_unless_present = "for_client")]
     node: Option<NodeId>,
-    /// Create the certificate of a client with this name. [access] in the nodes' configuration can give the name a
-    /// role.
+    /// Create the certificate of a client with this name. `quoit access grant` can give the name a role.
     #[arg(
         long,
         value_name = "NAME",
@@ -104,23 +106,6 @@ pub struct RenewArguments {
     /// How long the certificates are valid from now on, in days.
     #[arg(long, default_value_t = LEAF_DAYS)]
     days: u32,
-}
-
-/// Revoke certificates.
-///
-/// Adds the certificates to the list DIR/revoked.pem. Copy the list to every node, name it in [tls] revoked, and
-/// reload the nodes. They then also close open connections with these certificates.
-#[derive(Debug, Args)]
-pub struct RevokeArguments {
-    /// The authority's directory.
-    #[arg(long, value_name = "DIR")]
-    dir: PathBuf,
-    /// The certificates.
-    #[arg(value_name = "FILE", required_unless_present = "serial")]
-    certificates: Vec<PathBuf>,
-    /// The serial number of a certificate that is lost (may be repeated).
-    #[arg(long, value_name = "HEX")]
-    serial: Vec<String>,
 }
 
 /// Show the name, role, validity and issuer of certificates.
@@ -183,6 +168,9 @@ pub enum CaError {
     /// The system refuses what a connection needs. No file was written.
     #[error("the system refuses what a connection needs")]
     Runtime(#[source] std::io::Error),
+    /// The certificates are in the authority's list, but not all members refuse them yet.
+    #[error("{0}")]
+    NotInForce(CommandError),
     /// Standard output cannot be written.
     #[error("{0}")]
     Output(CommandError),
@@ -203,6 +191,7 @@ impl CaError {
             Self::Members(MembersError::Directory { .. })
             | Self::Client(_)
             | Self::NoRecord
+            | Self::NotInForce(_)
             | Self::Runtime(_)
             | Self::Output(_) => false,
         }
@@ -227,7 +216,7 @@ pub fn run(command: &CaCommand, options: &ConnectionOptions) -> Result<(), CaErr
         CaCommand::Issue(arguments) => Ok(issue(arguments)?),
         CaCommand::Invite(arguments) => invite::invite(arguments, options),
         CaCommand::Renew(arguments) => Ok(renew(arguments)?),
-        CaCommand::Revoke(arguments) => Ok(revoke(arguments)?),
+        CaCommand::Revoke(arguments) => revoke::revoke(arguments, options),
         CaCommand::Show(arguments) => show_files(arguments, options.json),
         CaCommand::Members(arguments) => members(arguments),
     }
@@ -258,6 +247,9 @@ fn issue(arguments: &IssueArguments) -> Result<(), AuthorityError> {
     let issued = authority.issue(&subject, arguments.days, SystemTime::now())?;
     issued.write(&arguments.out, stem)?;
     authority.write_certificate(&arguments.out)?;
+    if arguments.node.is_some() {
+        hand_out_secret(&arguments.dir, &arguments.out)?;
+    }
     if let Some(node) = arguments.node
         && let Err(error) = note_issued(&arguments.dir, [node])
     {
@@ -270,7 +262,7 @@ fn issue(arguments: &IssueArguments) -> Result<(), AuthorityError> {
     note(&format!("{stem}.pem, {stem}.key and authority.pem are in {}", arguments.out.display()));
     if matches!(&subject, Subject::Client(client) if client.grants.is_none()) {
         note(
-            "the certificate contains no role: [access] in the nodes' configuration decides, or use --role",
+            "the certificate contains no role: give it one with `quoit access grant`, or use --role",
         );
     }
     Ok(())
@@ -289,28 +281,6 @@ fn renew(arguments: &RenewArguments) -> Result<(), AuthorityError> {
         put_renewed(path, &renewed)?;
         say(&format!("renewed {}: {}, serial {}", path.display(), renewed.subject, renewed.serial));
     }
-    Ok(())
-}
-
-fn revoke(arguments: &RevokeArguments) -> Result<(), AuthorityError> {
-    let authority = Authority::open(&arguments.dir)?;
-    let (mut serials, mut told) = (Vec::new(), Vec::new());
-    for path in &arguments.certificates {
-        let (subject, serial) = authority.serial_of(path)?;
-        told.push(format!("revoked {}: {subject}", path.display()));
-        serials.push(serial);
-    }
-    for text in &arguments.serial {
-        serials.push(parse_serial(text)?);
-        told.push(format!("revoked {text}"));
-    }
-    let count = authority.revoke(&arguments.dir, &serials, SystemTime::now())?;
-    told.iter().for_each(|line| say(line));
-    note(&format!(
-        "revoked certificates in {}: {count}; copy this file to every node, name it there in [tls] revoked, \
-         and reload the nodes",
-        arguments.dir.join(REVOKED).display()
-    ));
     Ok(())
 }
 

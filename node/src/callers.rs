@@ -7,10 +7,13 @@ use std::time::Instant;
 
 use quoit_core::access::{Need, Rights};
 use quoit_core::event::ConnectionId;
+use quoit_core::operation::not_done;
+use quoit_protocol::access::ACCESS_SINCE;
 use quoit_protocol::change::EXACT_CHANGES_SINCE;
 use quoit_protocol::change::KeyAction;
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, Seen, TraceId};
-use tokio::sync::watch;
+use quoit_ring::ClusterRecord;
+use quoit_ring::access::Access;
 
 use crate::audit::{AuditLog, AuditOutcome, Entry, Via, administrative};
 use crate::bearer::Bearer;
@@ -39,15 +42,41 @@ struct InFlight {
 /// limits the number of requests; each closed connection is removed, and the transport limits the number of
 /// connections.
 pub(crate) struct Callers {
-    rules: watch::Receiver<AccessRules>,
+    rules: AccessRules,
+    /// The rules of the cluster record; `None` if it has never had any.
+    recorded: Option<Access>,
     audit: AuditLog,
     connected: HashMap<ConnectionId, Caller>,
     in_flight: HashMap<(ConnectionId, u64), InFlight>,
 }
 
 impl Callers {
-    pub(crate) fn new(rules: watch::Receiver<AccessRules>, audit: AuditLog) -> Self {
-        Self { rules, audit, connected: HashMap::new(), in_flight: HashMap::new() }
+    pub(crate) fn new(rules: AccessRules, audit: AuditLog) -> Self {
+        Self { rules, recorded: None, audit, connected: HashMap::new(), in_flight: HashMap::new() }
+    }
+
+    /// Takes the roles of the node's configuration.
+    pub(crate) fn set_rules(&mut self, rules: AccessRules) {
+        self.rules = rules;
+        self.judge_all();
+    }
+
+    /// Takes the rules of a cluster record. Returns whether they have changed.
+    pub(crate) fn follow(&mut self, record: &ClusterRecord) -> bool {
+        let recorded = record.extension.as_ref().map(|extension| &extension.access);
+        let has_changed = recorded != self.recorded.as_ref();
+        if has_changed {
+            self.recorded = recorded.cloned();
+            self.judge_all();
+        }
+        has_changed
+    }
+
+    fn judge_all(&mut self) {
+        let recorded = self.recorded.as_ref().unwrap_or(Access::NONE);
+        for caller in self.connected.values_mut() {
+            caller.rights = Arc::new(self.rules.rights_of(recorded, &caller.bearer));
+        }
     }
 
     /// The rights of a client. `find` looks up the client's certificate and address at its first request. `None` if
@@ -57,35 +86,52 @@ impl Callers {
         connection: ConnectionId,
         find: impl FnOnce() -> Option<(Arc<Bearer>, SocketAddr)>,
     ) -> Option<Arc<Rights>> {
-        if self.rules.has_changed().unwrap_or(false) {
-            let rules = self.rules.borrow_and_update();
-            for caller in self.connected.values_mut() {
-                caller.rights = Arc::new(rules.rights_of(&caller.bearer));
-            }
-        }
         if let Some(caller) = self.connected.get(&connection) {
             return Some(Arc::clone(&caller.rights));
         }
         let (bearer, address) = find()?;
-        let rights = Arc::new(self.rules.borrow().rights_of(&bearer));
+        let recorded = self.recorded.as_ref().unwrap_or(Access::NONE);
+        let rights = Arc::new(self.rules.rights_of(recorded, &bearer));
         let caller = Caller { bearer, address, rights: Arc::clone(&rights), version: 0 };
         self.connected.insert(connection, caller);
         Some(rights)
     }
 
-    /// Leaves the context of an absent key out of an answer to an older client, which takes every context that is not empty
-    /// for that of a key that was written.
+    /// Leaves out of an answer what its client may not see, or would not understand.
     pub(crate) fn adapt(&self, connection: ConnectionId, message: &mut ClientResponse) {
         let context = match message {
             ClientResponse::Got(got) if got.siblings.is_empty() => &mut got.context,
             ClientResponse::Changed(changed) if !changed.is_done => &mut changed.context,
+            ClientResponse::Welcome(_) | ClientResponse::Members(_) => {
+                return self.withhold_rules(connection, message);
+            }
             _ => return,
         };
+        // An older client takes every context that is not empty for that of a key that was written.
         let is_older = |caller: &Caller| caller.version < EXACT_CHANGES_SINCE;
         if self.connected.get(&connection).is_some_and(is_older)
             && Seen::of_context(context).is_some_and(|seen| seen.is_of_absent_key())
         {
             context.clear();
+        }
+    }
+
+    /// Keeps the access rules of the record from all but nodes and administrators that can read them.
+    fn withhold_rules(&self, connection: ConnectionId, message: &mut ClientResponse) {
+        let caller = self.connected.get(&connection);
+        let is_older_node =
+            |it: &Caller| it.version < ACCESS_SINCE && matches!(*it.bearer, Bearer::Node(_));
+        let may_see =
+            |it: &Caller| it.version >= ACCESS_SINCE && it.rights.refuse(Need::Operate).is_none();
+        if self.recorded.is_some() && caller.is_some_and(is_older_node) {
+            // The older node would join, and serve by HTTP, without knowing the rules.
+            let reason = "the cluster record has access rules, which the version of the asking node cannot read: upgrade it";
+            *message = not_done(FailureCode::Protocol, reason).into();
+        } else if let ClientResponse::Members(members) = message
+            && !caller.is_some_and(may_see)
+        {
+            let accepted = members.accepted.iter_mut().map(|accepted| &mut accepted.record);
+            members.record.iter_mut().chain(accepted).for_each(|record| record.extension = None);
         }
     }
 
@@ -131,6 +177,7 @@ impl Callers {
             | ClientRequest::AskActivity(_)
             | ClientRequest::AskSnapshots(_)
             | ClientRequest::AskOrigins(_)
+            | ClientRequest::AskAccess(_)
             | ClientRequest::AskMembers(_)
             | ClientRequest::ChangeMembers(_) => Operation::Status,
             ClientRequest::Hello(_) | ClientRequest::AskRecord(_) | ClientRequest::AskTime(_) => {
@@ -245,18 +292,19 @@ pub(crate) fn outcome(failure: &Failure) -> RequestOutcome {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
+    use quoit_protocol::members::{AcceptedRecord, Members};
     use quoit_protocol::{Got, Limits, Welcome};
-    use quoit_ring::{HybridTime, NodeId};
+    use quoit_ring::access::{Grant, Role};
+    use quoit_ring::{ClusterId, HybridTime, Member, NodeId, RingKey, VnodeCount, assignment};
 
     use super::*;
     use crate::bearer::NamedClient;
     use crate::config::AuditSettings;
 
     fn callers() -> Callers {
-        let (_rules, watched) = watch::channel(AccessRules::default());
         let off =
             AuditSettings { enabled: false, file: "audit".into(), file_bytes_max: 0, files: 0 };
-        Callers::new(watched, AuditLog::open(&off).unwrap())
+        Callers::new(AccessRules::default(), AuditLog::open(&off).unwrap())
     }
 
     fn welcome(version: u16) -> ClientResponse {
@@ -281,6 +329,47 @@ mod tests {
             assert!(
                 matches!(answer, ClientResponse::Got(got) if got.context.is_empty() == is_empty)
             );
+        }
+    }
+
+    #[test]
+    fn only_nodes_and_administrators_of_this_version_get_the_access_rules() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let member = Member { id: NodeId(1), address, zone: "d/r".parse().unwrap(), capacity: 1 };
+        let vnodes = VnodeCount::new(8).unwrap();
+        let mut record =
+            assignment::initial_record(ClusterId(7), RingKey(1, 2), vnodes, 1, vec![member])
+                .unwrap();
+        record.extension = Some(Box::default());
+        let client = |role| {
+            let grants = Some(vec![Grant { role, tables: Vec::new() }]);
+            Bearer::Client(NamedClient { name: "shop".to_owned(), grants })
+        };
+        for (bearer, version, expected) in [
+            (Bearer::Node(NodeId(2)), 7, Some([true; 2])),
+            (Bearer::Node(NodeId(2)), 6, None),
+            (client(Role::Admin), 7, Some([true; 2])),
+            (client(Role::Admin), 6, Some([false; 2])),
+            (client(Role::ReadWrite), 7, Some([false; 2])),
+        ] {
+            let (mut callers, connection) = (callers(), ConnectionId(1));
+            callers.follow(&record);
+            callers.rights(connection, || Some((Arc::new(bearer.clone()), address)));
+            callers.end(connection, 1, &welcome(version), &Metrics::new());
+            let accepted = Some(AcceptedRecord { ballot: (1, 1, 1), record: record.clone() });
+            let (record, copying) = (Some(record.clone()), Default::default());
+            let mut answer =
+                Box::new(Members { node: NodeId(1), votes_as: None, record, accepted, copying })
+                    .into();
+            callers.adapt(connection, &mut answer);
+            let records = match answer {
+                ClientResponse::Members(it) => {
+                    Some([it.record.unwrap(), it.accepted.unwrap().record])
+                }
+                _ => None,
+            };
+            let have_rules = records.map(|records| records.map(|it| it.extension.is_some()));
+            assert_eq!(have_rules, expected, "{bearer:?}, version {version}");
         }
     }
 

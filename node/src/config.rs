@@ -230,7 +230,7 @@ impl Config {
         let node = node.map(|draft| draft.settings);
         let default = http_listen(node.as_ref());
         let http = document.section("http", |section| http::read(section, directory, default));
-        let access = document.section("access", access::read);
+        let access = document.section("access", |section| access::read(section, directory));
         let data = node.as_ref().map(|node| node.data_directory.as_path());
         let data = data.unwrap_or(Path::new(""));
         let audit = document.section("audit", |section| logs::read_audit(section, directory, data));

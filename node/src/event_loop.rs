@@ -10,6 +10,7 @@
 //! Larger batches are cheaper, so under load the loop first lets other tasks run that may add more events. It
 //! does not do that if only single events come, since that would merely delay them.
 
+mod access;
 mod effects;
 mod inline_reads;
 mod observation;
@@ -32,8 +33,10 @@ use crate::addresses;
 use crate::callers::Callers;
 use crate::clock::Clock;
 use crate::config::LimitSettings;
+use crate::file_rules::{FileRules, Fingerprints};
 use crate::http::{GatewayIdentity, NodeHealth};
 use crate::metrics::Metrics;
+use crate::recorded_rules::RecordedRules;
 use crate::service_manager::ServiceManager;
 use crate::snapshots::{SnapshotAnswer, SnapshotService};
 use crate::storage_worker::{Answered, Answers, StorageWorker};
@@ -77,8 +80,11 @@ pub(crate) struct EventLoop {
     pub(crate) limits: watch::Receiver<LimitSettings>,
     /// Why the last reload of the configuration was refused, if it was.
     pub(crate) reload_refusal: watch::Receiver<Option<String>>,
-    /// The fingerprints of the roles and revocations in force, for the status.
-    pub(crate) file_rules: watch::Receiver<crate::file_rules::FileRules>,
+    /// The access rules in the node's files. A reload changes them.
+    pub(crate) file_rules: watch::Receiver<Arc<FileRules>>,
+    /// The fingerprints of these rules, for the status; `None` if they must be computed again.
+    pub(crate) fingerprints: Option<Fingerprints>,
+    pub(crate) recorded_rules: RecordedRules,
     /// Becomes `true` when the node has to stop.
     pub(crate) stop: watch::Receiver<bool>,
     /// The id of this node.
@@ -155,6 +161,7 @@ impl EventLoop {
             let began = std::time::Instant::now();
             let (now, events) = (self.clock.now(), batch.count());
             self.was_crowded = events > 1;
+            self.enforce_files();
             self.handle(now, &mut batch, &mut effects);
             self.carry_out(now, &mut effects).await;
             self.report(now, events, began);
@@ -339,7 +346,8 @@ impl EventLoop {
     }
 
     /// Passes on what the transport, the storage and HTTP need from the core's present record.
-    fn share_record(&self) {
+    fn share_record(&mut self) {
+        self.enforce_record();
         self.gateway.set_epoch(self.core.epoch());
         self.transport.set_hello(self.core.hello(self.advertise));
         self.storage.reader().set_coordinators_max(self.core.coordinators_max());
@@ -358,7 +366,14 @@ impl EventLoop {
         if *self.stop.borrow() || self.has_left {
             return;
         }
-        let reasons = self.core.not_ready(now);
+        let mut reasons = self.core.not_ready(now);
+        if !self.recorded_rules.are_known() {
+            if self.core.has_caught_up() {
+                self.enforce_record();
+            } else if reasons.is_empty() {
+                reasons.push("fetching the present access rules from the other members".to_owned());
+            }
+        }
         if reasons.is_empty() && !self.ready {
             tracing::info!("ready");
             self.ready = true;

@@ -24,6 +24,7 @@ pub mod log;
 pub mod manual;
 pub mod memory;
 pub mod metrics;
+pub mod recorded_rules;
 pub mod reload;
 mod relocation;
 pub mod restore;

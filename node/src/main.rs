@@ -472,7 +472,11 @@ fn not_done(error: impl Into<Box<dyn Error>>) -> Failure {
 }
 
 fn ca_failure(error: CaError) -> Failure {
-    if error.is_bad_input() { bad_input(error) } else { not_done(error) }
+    match error {
+        CaError::NotInForce(CommandError::Unknown(_)) => Failure::Unknown(error.into()),
+        _ if error.is_bad_input() => bad_input(error),
+        _ => not_done(error),
+    }
 }
 
 fn up_failure(error: UpError) -> Failure {

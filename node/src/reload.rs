@@ -18,14 +18,15 @@ use tokio::sync::watch;
 use toml::Table;
 
 use crate::audit::{AuditLog, AuditOutcome, Entry, Via};
-use crate::config::{AccessRules, Config, ConfigError, LimitSettings, environment};
+use crate::config::{Config, ConfigError, LimitSettings, environment};
 use crate::credentials::{
     CheckError, CredentialFileError, check_credentials, expiry_times, read_credentials,
 };
-use crate::file_rules::FileRules;
+use crate::file_rules::{FileRules, SecretError};
 use crate::http::{Authentication, AuthenticationError, GatewayIdentity};
 use crate::log::LogLevel;
 use crate::metrics::Metrics;
+use crate::recorded_rules::RecordedRules;
 use crate::transport::{TlsError, Transport};
 
 /// Maximum length of a refusal's reason in the node's status, in characters. The log has the whole reason.
@@ -33,17 +34,19 @@ const REASON_CHARACTERS_MAX: usize = 500;
 
 /// The settings that a reload applies. `value_bytes_max` is applied only up to the `set_bytes_max` of the last start,
 /// because the store keeps that limit.
-const RELOADED: [&str; 20] = [
+const RELOADED: [&str; 22] = [
     "tls.authority",
     "tls.certificate",
     "tls.key",
     "tls.revoked",
     "access.default_role",
     "access.clients",
+    "access.secret_file",
     "http.certificate",
     "http.key",
     "http.client_authority",
     "http.token_file",
+    "http.require_token",
     "log.level",
     "limits.key_bytes_max",
     "limits.value_bytes_max",
@@ -79,10 +82,13 @@ pub(crate) enum ReloadError {
     /// A start would refuse the files of HTTP.
     #[error(transparent)]
     Authentication(#[from] AuthenticationError),
+    /// A start would refuse the cluster secret.
+    #[error(transparent)]
+    Secret(#[from] SecretError),
     /// Other hosts reach the HTTP server, and the new settings would serve data without authentication.
     #[error(
         "until the node is restarted, it listens for HTTP on {0}, which other hosts reach: this needs \
-         http.certificate and http.key, and http.token_file or http.client_authority"
+         http.certificate and http.key, and http.require_token, http.token_file or http.client_authority"
     )]
     Unguarded(SocketAddr),
     /// The host's clock is before 1970.
@@ -105,10 +111,9 @@ pub(crate) struct Reloader {
     pub(crate) authentication: watch::Sender<Arc<Authentication>>,
     /// Passes the limits to the event loop.
     pub(crate) limits: watch::Sender<LimitSettings>,
-    /// Passes the roles of clients to the event loop.
-    pub(crate) rules: watch::Sender<AccessRules>,
-    /// Passes the fingerprints of roles and revocations to the event loop.
-    pub(crate) file_rules: watch::Sender<FileRules>,
+    /// Passes the access rules of the files to the event loop.
+    pub(crate) file_rules: watch::Sender<Arc<FileRules>>,
+    pub(crate) recorded_rules: RecordedRules,
     /// Why the last reload was refused, for the node's status; `None` if it succeeded.
     pub(crate) refusal: watch::Sender<Option<String>>,
     pub(crate) metrics: Arc<Metrics>,
@@ -160,16 +165,23 @@ impl Reloader {
         if self.running.http.data && !listen.ip().is_loopback() && !new.http.is_guarded() {
             return Err(ReloadError::Unguarded(listen));
         }
-        let authentication = Authentication::open(&new.http, &rules, cluster, &material)?;
+        let authentication = Authentication::open(
+            &new.http,
+            &rules,
+            cluster,
+            &material,
+            self.recorded_rules.clone(),
+        )?;
+        let file_rules = FileRules::read(&new, rules, &material, authentication.tokens())?;
         self.transport.set_tls(&material)?;
         self.gateway.set(&self.running, &material);
         self.authentication.send_replace(Arc::new(authentication));
-        self.file_rules.send_replace(FileRules::of(&rules, &material));
-        self.rules.send_replace(rules);
+        self.file_rules.send_replace(Arc::new(file_rules));
         self.metrics.set_certificates(expiry_times(&new, &material));
         self.running.access = new.access;
         self.running.http.tls = new.http.tls;
         self.running.http.token_file = new.http.token_file;
+        self.running.http.require_token = new.http.require_token;
         // This cannot fail for a wrong level: the level was checked with the configuration.
         if let Some(log_level) = &self.log_level
             && let Err(error) = log_level.set(&new.log.level)
@@ -303,6 +315,7 @@ mod tests {
         let all = config(&[
             ("QUOIT_TLS_REVOKED", "r"),
             ("QUOIT_ACCESS_DEFAULT_ROLE", "none"),
+            ("QUOIT_ACCESS_SECRET_FILE", "s"),
             ("QUOIT_HTTP_DATA", "true"),
             ("QUOIT_HTTP_CERTIFICATE", "c"),
             ("QUOIT_HTTP_KEY", "k"),

@@ -32,10 +32,12 @@ use crate::config::Config;
 use crate::credentials::{CredentialFileError, expiry_times, read_credentials};
 use crate::event_loop::{EventLoop, InlineReads};
 use crate::file_rules::FileRules;
+pub use crate::file_rules::SecretError;
 use crate::http::{Authentication, HttpError, HttpServer, NodeHealth};
 use crate::identity::IdentityError;
 use crate::log::LogLevel;
 use crate::metrics::Metrics;
+use crate::recorded_rules::RecordedRules;
 use crate::reload::{self, Reloader};
 use crate::relocation::Relocation;
 pub use crate::relocation::RelocationError;
@@ -47,7 +49,7 @@ use crate::telemetry::Telemetry;
 use crate::transport::{
     self, InboundQueue, TlsMaterial, Transport, TransportConfig, TransportError, check_material,
 };
-use data::{Data, has_record, open_data, open_disk, recorded_members};
+use data::{Data, has_record, open_data, open_disk, stored_record};
 pub use directory::DirectoryError;
 use directory::{Presence, check_rights};
 use join::Candidate;
@@ -106,6 +108,9 @@ pub enum ServeError {
     /// A certificate or key file cannot be read.
     #[error(transparent)]
     CredentialFile(#[from] CredentialFileError),
+    /// The cluster secret cannot be used.
+    #[error(transparent)]
+    Secret(#[from] SecretError),
     /// The file with the offset of a test clock cannot be used.
     #[error("cannot read clock.offset_file, {}: leave this setting out, it is only for tests", path.display())]
     ClockFile {
@@ -179,8 +184,9 @@ pub fn check_files(config: &Config) -> Result<(), ServeError> {
     let tls = read_credentials(config)?;
     check_material(&tls, config.node.id, config.cluster.id).map_err(TransportError::Tls)?;
     let rules = config.access.rules(config.is_local());
-    Authentication::open(&config.http, &rules, config.cluster.id, &tls)
+    Authentication::open(&config.http, &rules, config.cluster.id, &tls, RecordedRules::default())
         .map_err(HttpError::Authentication)?;
+    FileRules::read(config, rules, &tls, &[])?;
     Ok(())
 }
 
@@ -205,16 +211,20 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     // spans.
     let (telemetry, _export) = Telemetry::start(&config.telemetry, config.node.id, &metrics)
         .map_err(ServeError::System)?;
+    let recorded_rules = RecordedRules::default();
     // Start HTTP before the recovery, which may take long: health checks get answers meanwhile.
-    let http = HttpServer::open(&config, &tls, audit.clone())?.with_telemetry(telemetry.clone());
+    let http = HttpServer::open(&config, &tls, &recorded_rules, audit.clone())?
+        .with_telemetry(telemetry.clone());
     let (gateway, authentication) = (http.identity(), http.authentication());
     metrics.set_certificates(expiry_times(&config, &tls));
     let http = http.start(health.clone(), metrics.clone())?;
     let (stopper, stop) = watch::channel(false);
 
     let rules = config.access.rules(config.is_local());
-    let (file_rules_changed, file_rules) = watch::channel(FileRules::of(&rules, &tls));
-    let candidate = Candidate::new(&config, &tls, &clock, &health, &service);
+    let files =
+        Arc::new(FileRules::read(&config, rules.clone(), &tls, authentication.borrow().tokens())?);
+    let (file_rules_changed, file_rules) = watch::channel(Arc::clone(&files));
+    let candidate = Candidate::new(&config, &tls, files, &clock, &health, &service);
     let client = crate::credentials::client_builder(config.cluster.id, &tls);
     let distance = distance(&config);
     let (transport, inbound) = bind_transport(&config, tls, distance.clone())?;
@@ -230,7 +240,13 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     service.status(RECOVERING);
     health.set_unready(vec![RECOVERING.to_owned()]);
     // Until this node serves, HTTP reaches the cluster through the other members.
-    let recorded = recorded_members(&disk);
+    let stored = stored_record(&disk);
+    if let Some(record) = stored.as_ref().or(joined.as_ref())
+        && recorded_rules.follow(record, false)
+    {
+        gateway.reconnect();
+    }
+    let recorded = stored.map_or_else(Vec::new, |record| record.members);
     let relocation = Relocation::check(&config, &recorded, client, disk.clone()).await?;
     gateway.set_members(&relocation.members(&recorded));
     let opening = recover(&config, clock.clone(), disk, joined);
@@ -267,7 +283,6 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         answered,
     );
     let (limits_changed, limits) = watch::channel(config.limits);
-    let (rules_changed, rules) = watch::channel(rules);
     let (refusal, reload_refusal) = watch::channel(None);
     let event_loop = EventLoop {
         core,
@@ -290,6 +305,8 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         reload_refusal,
         stop,
         file_rules,
+        fingerprints: None,
+        recorded_rules: recorded_rules.clone(),
         node: config.node.id,
         advertise: config.node.advertise,
         distance,
@@ -316,7 +333,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         gateway,
         authentication,
         limits: limits_changed,
-        rules: rules_changed,
+        recorded_rules,
         file_rules: file_rules_changed,
         refusal,
         metrics,

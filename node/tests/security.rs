@@ -1,6 +1,8 @@
 //! Roles of clients, revocation, and the replacement of certificates, tokens and authorities while a cluster serves.
 
 mod ports;
+#[path = "security/recorded.rs"]
+mod recorded;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -32,11 +34,17 @@ struct Cluster {
 
 impl Cluster {
     fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    /// `arguments` are further ones for `quoit up`.
+    fn start_with(arguments: &[&str]) -> Self {
         let scratch = tempfile::tempdir().expect("a temporary directory");
         let base_port = free_base_port();
         let mut process = Command::new(PROGRAM)
             .args(["up", "--vnodes", "16", "--base-port", &base_port.to_string(), "--dir"])
             .arg(scratch.path().join("data"))
+            .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -242,8 +250,11 @@ fn roles_are_kept_changed_and_revoked_while_the_cluster_serves() {
 
     // After a revocation, open connections end and new ones are refused.
     let certificate = cluster.path("shop/client.pem");
-    let words =
-        format!("ca revoke --dir {} {}", cluster.path("data").display(), certificate.display());
+    let words = format!(
+        "ca revoke --file-only --dir {} {}",
+        cluster.path("data").display(),
+        certificate.display()
+    );
     cluster.does("data/client", &words);
     let list = cluster.path("data/revoked.pem");
     for number in 1..=3 {
@@ -304,8 +315,11 @@ fn roles_are_kept_changed_and_revoked_while_the_cluster_serves() {
     fs::write(&path, format!("{}\nrevoked = {list:?}\n", lines.join("\n"))).expect("ours");
     cluster.does("careful", "get carts one");
     let certificate = cluster.node(2).join("node.pem");
-    let words =
-        format!("ca revoke --dir {} {}", cluster.path("data").display(), certificate.display());
+    let words = format!(
+        "ca revoke --file-only --dir {} {}",
+        cluster.path("data").display(),
+        certificate.display()
+    );
     cluster.does("data/client", &words);
     cluster.fails("careful", "get carts one", 3, "Revoked");
     cluster.does("data/client", "get carts one");
@@ -403,7 +417,7 @@ fn status_names_a_revoked_certificate_if_only_some_nodes_refuse_it() {
     let mut cluster = Cluster::start();
     cluster.issue("data", "audit --role read-only", "reader");
     let (data, certificate) = (cluster.path("data"), cluster.path("reader/client.pem"));
-    let words = format!("ca revoke --dir {} {}", data.display(), certificate.display());
+    let words = format!("ca revoke --file-only --dir {} {}", data.display(), certificate.display());
     cluster.does("data/client", &words);
     // The other two nodes have no list of revoked certificates yet.
     let config = cluster.node(1).join("quoit.toml");
@@ -425,7 +439,7 @@ fn a_node_joins_only_with_the_roles_and_revocations_of_the_members() {
     let mut cluster = Cluster::start();
     cluster.issue("data", "shop --role read-write", "shop");
     let (data, certificate) = (cluster.path("data"), cluster.path("shop/client.pem"));
-    let words = format!("ca revoke --dir {} {}", data.display(), certificate.display());
+    let words = format!("ca revoke --file-only --dir {} {}", data.display(), certificate.display());
     cluster.does("data/client", &words);
     let add_list = |config: PathBuf| {
         let text = fs::read_to_string(&config).expect("it was made");

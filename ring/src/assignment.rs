@@ -131,6 +131,7 @@ pub fn initial_record(
         voters: members[..voters].iter().map(|member| member.id).collect(),
         incarnations: Vec::new(),
         layout: None,
+        extension: None,
         configurations: vec![ConfigurationNumber(1); owners.len()],
         members,
         owners,

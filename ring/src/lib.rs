@@ -4,12 +4,13 @@
 //! - [`Token`], [`VnodeIndex`]: the position of a partition key on the ring.
 //! - [`NodeId`], [`Member`], [`Zone`]: the nodes of a cluster, and their datacenters and racks.
 //! - [`ClusterRecord`]: one version of members, owners and tables. [`assignment`] computes owners, and [`layout`]
-//!   changes members.
+//!   changes members. [`access`] has the roles, access tokens and revocations in the record.
 //! - [`HybridTime`], [`HybridClock`]: the time that orders writes.
 //! - [`CorrectedClock`]: the wall time by which values expire.
 //! - [`Level`], [`TableOptions`]: consistency levels and the options of a table. [`Quorum`]: the answers that a level
 //!   needs.
 
+pub mod access;
 pub mod assignment;
 mod corrected;
 mod error_text;
@@ -43,7 +44,8 @@ pub use odd_characters::odd_character_hint;
 pub use placement::{DatacentersError, Placement};
 pub use quorum::{Quorum, QuorumError, QuorumPart};
 pub use record::{
-    ClusterRecord, JointLists, Preference, REPLICAS_MAX, RecordError, VOTERS_MAX, voter_count,
+    ClusterRecord, Extension, JointLists, Preference, REPLICAS_MAX, RecordError, VOTERS_MAX,
+    voter_count,
 };
 pub use spelling::{Misspelling, check_spelling};
 pub use table::{

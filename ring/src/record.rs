@@ -9,11 +9,13 @@
 //! datacenters play no role for the replicas of a key.
 
 mod clients;
+mod encoding;
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::Access;
 use crate::layout::{Layout, moved_row};
 use crate::{
     ClusterId, ConfigurationNumber, Epoch, Member, NodeId, Placement, RingKey, Table, TableId,
@@ -36,7 +38,7 @@ pub fn voter_count(candidates: usize) -> usize {
 }
 
 /// One version of the cluster: members, owners, tables and voters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct ClusterRecord {
     /// The cluster.
     pub cluster: ClusterId,
@@ -64,9 +66,19 @@ pub struct ClusterRecord {
     #[serde(default)]
     pub incarnations: Vec<(NodeId, u64)>,
     /// The state of membership changes. Absent until the first one: then the record has the same bytes as in versions
-    /// without this field, which must stay the last one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// without this field.
+    #[serde(default)]
     pub layout: Option<Layout>,
+    /// What only programs with version 7 of the protocols can read. Absent until its first use.
+    #[serde(default)]
+    pub extension: Option<Box<Extension>>,
+}
+
+/// The parts of the cluster record that version 7 of the protocols has added.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Extension {
+    /// Roles, access tokens and revocations.
+    pub access: Access,
 }
 
 /// One entry of a preference list.
@@ -160,6 +172,9 @@ impl ClusterRecord {
             || self.incarnations.iter().any(|(node, _)| self.member(*node).is_none())
         {
             return wrong("its incarnations are not in order or not of members");
+        }
+        if self.access().check().is_err() {
+            return wrong("its access rules have a wrong name or too many entries");
         }
         let Some(layout) = &self.layout else {
             let has_numbers = |table: &Table| !table.datacenters.is_empty();

@@ -129,8 +129,7 @@ pub enum TableOptionsError {
 impl TableOptions {
     /// Checks the options for a cluster of `members`.
     pub fn check(&self, name: &str, members: usize) -> Result<(), TableOptionsError> {
-        let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
-        if name.is_empty() || name.len() > 64 || !name.chars().all(good) {
+        if !is_table_name(name) {
             return Err(TableOptionsError::Name(name.chars().take(80).collect()));
         }
         if self.replication == 0 || usize::from(self.replication) > members {
@@ -143,6 +142,12 @@ impl TableOptions {
         }
         Ok(())
     }
+}
+
+/// Whether a table may have this name.
+pub(crate) fn is_table_name(name: &str) -> bool {
+    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
+    (1..=64).contains(&name.len()) && name.chars().all(good)
 }
 
 /// A change of a table's options. What is `None` stays as it is.

@@ -119,6 +119,12 @@ features! {
     Damage = 15,
     /// Wall clocks are wrong, or jump.
     WrongClocks = 25,
+    /// An administrator changes the access rules in the cluster record.
+    Revocations = 25,
+    /// Storage reports its times, so background work keeps to its share.
+    TimedSteps = 30,
+    /// Additions name a time to live.
+    ExpiringCounters = 40,
 }
 
 impl Feature {
@@ -176,6 +182,11 @@ impl Feature {
             Self::LargeValues => action(
                 |it| matches!(it, Action::PutLarge(bytes) | Action::ReplaceLarge(bytes) if bytes >= OUT_OF_LINE_BYTES),
             ),
+            Self::Revocations => !schedule.extras.revocations_ms.is_empty(),
+            Self::TimedSteps => schedule.extras.step_us.is_some(),
+            Self::ExpiringCounters => {
+                schedule.extras.counter_ttl_ms.is_some() && action(|it| it == Action::AddOne)
+            }
             Self::WrongClocks => {
                 fault() || schedule.machines.iter().any(|it| it.offset_ms.abs() > RIGHT_CLOCK_MS)
             }
@@ -198,6 +209,7 @@ impl Feature {
             self,
             Self::OwnNumbers
                 | Self::ManyReplicas
+                | Self::Revocations
                 | Self::LateTables
                 | Self::MemberLosses
                 | Self::DatacenterJoins

@@ -47,6 +47,7 @@ impl Tally {
                 | Answer::Status(_)
                 | Answer::Snapshots(_)
                 | Answer::Origins(_)
+                | Answer::Access(_)
                 | Answer::Members(_)
                 | Answer::Time(_),
             ) => "fetched",

@@ -81,7 +81,7 @@ impl ConnectionOptions {
 
     /// Returns the directory that holds client.toml. If a user names the directory of `quoit up`, this is its
     /// subdirectory `client`. A user may also name client.toml itself.
-    fn directory(&self) -> PathBuf {
+    pub fn directory(&self) -> PathBuf {
         let has_file = |directory: &Path| directory.join("client.toml").exists();
         let named = self.client_directory.as_path();
         let within = named.join("client");

@@ -19,6 +19,7 @@
 //! orders that an export offers ([`Order`]). The import's last message says whether they do, and which flags
 //! restore the file.
 
+mod access;
 mod advice;
 mod arguments;
 mod bench;
@@ -60,6 +61,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
+pub use access::{AccessArguments, TokenArguments, change_access};
 pub use advice::advise_for;
 pub use arguments::{ConnectionOptions, KeyArguments, LevelArguments, ReadLevelArguments};
 pub use bench::{ArrivalKind, BenchArguments, Distribution, Workload};
@@ -135,6 +137,8 @@ pub enum ClientCommand {
     Apply(ApplyArguments),
     Cancel(CancelArguments),
     Recover(RecoverArguments),
+    Access(AccessArguments),
+    Token(TokenArguments),
 }
 
 impl ClientCommand {
@@ -238,6 +242,8 @@ pub async fn execute(
         ClientCommand::Plan(arguments) => members::plan(&client, arguments, output).await,
         ClientCommand::Apply(arguments) => members::apply(&client, arguments, of_change).await,
         ClientCommand::Cancel(arguments) => members::cancel(&client, arguments, of_change).await,
+        ClientCommand::Access(arguments) => access::run(&client, arguments, output).await,
+        ClientCommand::Token(arguments) => access::run_token(&client, arguments, output).await,
         ClientCommand::Recover(arguments) => members::recover(&client, arguments, of_change).await,
     };
     client.close().await;

@@ -45,6 +45,7 @@ pub(crate) fn record() -> ClusterRecord {
         voters: (1..=3).map(NodeId).collect(),
         incarnations: Vec::new(),
         layout: None,
+        extension: None,
     }
 }
 

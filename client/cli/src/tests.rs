@@ -39,6 +39,11 @@ fn the_command_line_is_consistent() {
 #[test]
 fn valid_lines_parse() {
     for line in [
+        "quoit access grant shop --role read-only --table t --table u --add",
+        "quoit access forget --serial 0a",
+        "quoit access import --node n1",
+        "quoit token create shop --role admin --table t",
+        "quoit token delete shop --id 0a0b0c0d",
         "quoit put t k v",
         "quoit put t k",
         "quoit put t k -",
@@ -209,6 +214,8 @@ fn every_command_says_what_it_does() {
         ("apply", "Start the plan"),
         ("cancel", "Discard the staged changes"),
         ("recover", "Continue a cluster"),
+        ("access", "Give roles to clients"),
+        ("token", "Create and delete access tokens"),
         ("serve", "Runs a node"),
     ] {
         let command = program.find_subcommand(name).expect("it is a subcommand");

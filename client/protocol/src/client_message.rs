@@ -1,5 +1,6 @@
 //! All messages between clients and nodes, with their kinds.
 
+use crate::access::{AccessAnswer, AskAccess};
 use crate::activity::AskActivity;
 use crate::change::{AskTime, ChangeKey, Changed};
 use crate::hello::{Hello, Welcome};
@@ -33,6 +34,7 @@ crate::messages! {
         ChangeKey(Box<ChangeKey>) = 24,
         AskTime(AskTime) = 25,
         AskOrigins(AskOrigins) = 26,
+        AskAccess(AskAccess) = 27,
     }
 }
 
@@ -54,6 +56,7 @@ impl ClientRequest {
             | Self::AskRepair(_)
             | Self::AskSnapshots(_)
             | Self::AskOrigins(_)
+            | Self::AskAccess(_)
             | Self::AskActivity(_)
             | Self::AskMembers(_)
             | Self::ChangeMembers(_) => None,
@@ -81,5 +84,6 @@ crate::messages! {
         Members(Box<Members>) = 80,
         Changed(Box<Changed>) = 81,
         Origins(Origins) = 82,
+        Access(Box<AccessAnswer>) = 83,
     }
 }

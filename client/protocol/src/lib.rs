@@ -1,5 +1,6 @@
 //! The protocol between clients and nodes: frames, messages, and the logic that depends on contexts.
 
+pub mod access;
 pub mod activity;
 pub mod change;
 mod client_message;

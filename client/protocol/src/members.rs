@@ -54,7 +54,8 @@ pub struct Members {
     /// The incarnation under which the node votes: 0 if it has never lost its data, `None` while it does not know
     /// whether it has. Only `quoit recover` needs it.
     pub votes_as: Option<u64>,
-    /// The whole cluster record; `None` while the node has none. Clients of data get the record without `layout`.
+    /// The whole cluster record; `None` while the node has none. Clients of data get the record without `layout`. Only
+    /// administrators and nodes get its `extension`: they continue the record in a recovery or a join.
     pub record: Option<ClusterRecord>,
     /// The later version that the node has accepted as a voter, if any. It may have been decided. Only `quoit recover`
     /// needs it.

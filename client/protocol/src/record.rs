@@ -26,8 +26,7 @@ pub struct RecordAnswer {
 /// A cluster record with its encoding, which is computed only once. With 1,024 virtual nodes, encoding takes longer
 /// than the rest of the answer, and after a change all clients ask for the record at the same time.
 ///
-/// In a message, the record is a byte string that contains its encoding, without [`ClusterRecord::layout`]: clients do
-/// not need it, and those of the first release refuse it. If datacenters count separately, the tables say so instead.
+/// In a message, the record is a byte string that contains the encoding of [`ClusterRecord::for_clients`].
 #[derive(Debug, Clone)]
 pub struct SharedRecord {
     record: Arc<ClusterRecord>,
@@ -43,10 +42,7 @@ impl SharedRecord {
 
 impl From<ClusterRecord> for SharedRecord {
     fn from(record: ClusterRecord) -> Self {
-        let encoded = match record.layout {
-            None => rmp_serde::to_vec(&record),
-            Some(_) => rmp_serde::to_vec(&record.for_clients()),
-        };
+        let encoded = rmp_serde::to_vec(&record.for_clients());
         let encoded = encoded.expect("plain data always encodes into memory");
         Self { record: Arc::new(record), encoded: encoded.into() }
     }

@@ -2,12 +2,18 @@
 //!
 //! A file may contain several lists of one authority, because somebody has appended the new one to the old one. TLS
 //! uses only the first that it finds, so an old list could hide what was revoked since.
+//!
+//! [`RevokedSerials`] has the revocations of the cluster record, which no authority has signed.
+
+mod serials;
 
 use rustls_pki_types::CertificateRevocationListDer;
 use rustls_pki_types::pem::PemObject;
 use x509_parser::num_bigint::BigUint;
 use x509_parser::oid_registry::OID_X509_EXT_ISSUER_DISTRIBUTION_POINT;
 use x509_parser::revocation_list::CertificateRevocationList;
+
+pub use serials::{Refusing, RevokedSerials, common_name, trimmed};
 
 /// The certificates that a list covers. A newer list replaces an older one with the same scope.
 #[derive(PartialEq)]

@@ -74,6 +74,7 @@ pub(crate) fn verify_size(request: &Request, limits: &Limits) -> Result<(), Oper
         | Request::Node { request: NodeRequest::ChangeMembers(change), .. } => {
             change.encoded_bytes()
         }
+        Request::Node { request: NodeRequest::Access(action), .. } => action.encoded_bytes(),
         Request::Record | Request::Members | Request::Node { .. } => 0,
     };
     bounded("the request", whole, BODY_BYTES_MAX - REQUEST_SURROUNDINGS_BYTES).map(|_| ())
@@ -169,6 +170,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         | ClientResponse::Traced(_)
         | ClientResponse::Snapshots(_)
         | ClientResponse::Origins(_)
+        | ClientResponse::Access(_)
         | ClientResponse::Members(_) => HybridTime::ZERO,
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoit_protocol::access::{ACCESS_SINCE, AccessAction, AccessAnswer, AskAccess};
 use quoit_protocol::activity::AskActivity;
 use quoit_protocol::change::{ChangeId, Changed, KeyAction, KeyCondition};
 use quoit_protocol::members::{AskMembers, ChangeMembers, MEMBERS_SINCE, Members, MembersChange};
@@ -173,6 +174,8 @@ pub enum NodeRequest {
     Origins,
     /// Asks for the members and their changes, as this node knows them.
     Members,
+    /// Asks about access rules, or changes them through this node.
+    Access(AccessAction),
     /// Changes the members, through this node.
     ChangeMembers(MembersChange),
 }
@@ -292,6 +295,7 @@ impl NodeRequest {
     /// Whether the outcome is reported as unknown if the answer is lost. See [`Request::is_write`].
     fn is_write(&self) -> bool {
         match self {
+            Self::Access(action) => matches!(action, AccessAction::Change(_)),
             Self::ChangeMembers(_) => true,
             Self::Status
             | Self::Activity
@@ -314,6 +318,7 @@ impl NodeRequest {
             | Self::AcceptLoss { .. }
             | Self::Repair(_) => PROTOCOL_VERSION_MIN,
             Self::Snapshots(action) => action.version_min(),
+            Self::Access(_) => ACCESS_SINCE,
             Self::Origins => SNAPSHOT_IDS_SINCE,
             Self::Members | Self::ChangeMembers(_) => MEMBERS_SINCE,
         }
@@ -329,6 +334,7 @@ impl NodeRequest {
             Self::AcceptLoss { vnode } => AcceptLoss { vnode }.into(),
             Self::Repair(ask) => ask.into(),
             Self::Snapshots(action) => AskSnapshots { action }.into(),
+            Self::Access(action) => AskAccess { action, deadline_ms }.into(),
             Self::Origins => AskOrigins {}.into(),
             Self::Members => AskMembers {}.into(),
             Self::ChangeMembers(change) => ChangeMembers { change, deadline_ms }.into(),
@@ -342,6 +348,9 @@ impl NodeRequest {
                 if snapshots.node == node =>
             {
                 Some(Answer::Snapshots(snapshots))
+            }
+            (Self::Access(_), ClientResponse::Access(answer)) if answer.node == node => {
+                Some(Answer::Access(answer))
             }
             (Self::Origins, ClientResponse::Origins(origins)) => Some(Answer::Origins(origins)),
             (Self::Members | Self::ChangeMembers(_), ClientResponse::Members(members))
@@ -380,6 +389,8 @@ pub enum Answer {
     Origins(Origins),
     /// The members and their changes, with a consistent record. After a change, this record includes the change.
     Members(Box<Members>),
+    /// Answer to [`NodeRequest::Access`].
+    Access(Box<AccessAnswer>),
     /// Answer to [`NodeRequest::Time`].
     Time(HybridTime),
 }

@@ -269,6 +269,7 @@ fn record(addresses: &[SocketAddr]) -> ClusterRecord {
         voters: vec![NodeId(1)],
         incarnations: Vec::new(),
         layout: None,
+        extension: None,
     };
     record.check().unwrap();
     record
@@ -458,7 +459,8 @@ impl State {
             | ClientRequest::AskRepair(_)
             | ClientRequest::AskActivity(_)
             | ClientRequest::AskSnapshots(_)
-            | ClientRequest::AskOrigins(_) => {
+            | ClientRequest::AskOrigins(_)
+            | ClientRequest::AskAccess(_) => {
                 failure(FailureCode::NotServing, false, "no status here").into()
             }
         }

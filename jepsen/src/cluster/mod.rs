@@ -9,6 +9,7 @@ pub(crate) mod namespaces;
 mod network;
 mod node;
 mod program;
+mod revocation;
 mod upgrade;
 
 use std::fmt::Write as _;

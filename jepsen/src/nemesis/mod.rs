@@ -83,6 +83,9 @@ pub(crate) async fn run(
     let (nemesis, survives_loss) = (options.nemesis, options.workload.survives_loss());
     let level = options.levels.unwrap_or(Level::Quorum);
     let mut state = State { victim, copy: None, strobes: Vec::new(), survives_loss, level };
+    if nemesis.changes_members() {
+        cluster.revoke_a_client().await?;
+    }
     loop {
         let gap = Duration::from_millis(random.u64(GAP_MS));
         sleep_until((Instant::now() + gap).min(until)).await;
@@ -113,6 +116,9 @@ pub(crate) async fn run(
         record_changes(cluster, &mut relayed, recorder);
         if faults.iter().any(|fault| fault.must_be_recovered()) {
             cluster.wait_until_recovered(client).await?;
+        }
+        if nemesis.changes_members() {
+            cluster.check_revocation().await?;
         }
         recorder.nemesis("recovered", "", "");
     }

@@ -8,70 +8,11 @@
 //! enough here, and the request fails later, when the table is looked up.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
 
 use quoit_protocol::ClientRequest;
 use quoit_protocol::snapshot::SnapshotAction;
+pub use quoit_ring::access::{Grant, ParseRoleError, Role};
 use quoit_ring::{ClusterRecord, TableId};
-
-/// A set of permissions. Each role includes the permissions of the roles before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub enum Role {
-    /// No permissions.
-    #[default]
-    None,
-    /// Read, scan and export.
-    ReadOnly,
-    /// Also write and delete.
-    ReadWrite,
-    /// Also create, alter and drop tables. If the role is valid for all tables: also operate the cluster.
-    Admin,
-}
-
-impl Role {
-    /// All roles, from the fewest permissions to the most.
-    pub const ALL: [Self; 4] = [Self::None, Self::ReadOnly, Self::ReadWrite, Self::Admin];
-
-    /// Name of the role in configurations, certificates and commands.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::ReadOnly => "read-only",
-            Self::ReadWrite => "read-write",
-            Self::Admin => "admin",
-        }
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
-    }
-}
-
-/// The text is not the name of a role.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no role: choose \"none\", \"read-only\", \"read-write\" or \"admin\"")]
-pub struct ParseRoleError(String);
-
-impl FromStr for Role {
-    type Err = ParseRoleError;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let found = Self::ALL.into_iter().find(|role| role.name() == text);
-        found.ok_or_else(|| ParseRoleError(text.chars().take(64).collect()))
-    }
-}
-
-/// A role and the tables for which it is valid.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Grant {
-    /// The role.
-    pub role: Role,
-    /// Names of the tables; empty for all tables.
-    pub tables: Vec<String>,
-}
 
 /// The name and the permissions of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,7 +36,7 @@ pub enum Need<'a> {
     Change(&'a str),
     /// See the state of nodes.
     Observe,
-    /// Give orders to nodes: start repairs, accept losses, make snapshots.
+    /// Give orders to nodes: start repairs, accept losses, make snapshots, see and change the access rules.
     Operate,
 }
 
@@ -151,13 +92,11 @@ impl Rights {
         Some(match table {
             Some(table) => format!(
                 "{name} may not {what} table {table}: its role there is {had}, and {needed} is \
-                 needed; an administrator can grant it, in [access] of the nodes' configuration or \
-                 with a new certificate"
+                 needed; an administrator can grant it with `quoit access grant`"
             ),
             None => format!(
                 "{name} may not {what}: its role (in all tables) is {had}, and {needed} is needed; \
-                 an administrator can grant it, in [access] of the nodes' configuration or with a new \
-                 certificate"
+                 an administrator can grant it with `quoit access grant`"
             ),
         })
     }
@@ -199,6 +138,7 @@ impl Rights {
             ClientRequest::AskRepair(_)
             | ClientRequest::AcceptLoss(_)
             | ClientRequest::AskSnapshots(_)
+            | ClientRequest::AskAccess(_)
             | ClientRequest::ChangeMembers(_) => Need::Operate,
         };
         self.refuse(need)

@@ -129,6 +129,7 @@ impl Counters {
             | ClientResponse::Status(_)
             | ClientResponse::Snapshots(_)
             | ClientResponse::Origins(_)
+            | ClientResponse::Access(_)
             | ClientResponse::Members(_)
             | ClientResponse::Traced(_) => {}
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quoit_protocol::access::FileQuestion;
 use quoit_protocol::snapshot::SnapshotAction;
 use quoit_protocol::{ClientRequest, ClientResponse};
 use quoit_ring::NodeId;
@@ -122,6 +123,15 @@ pub enum Effect {
     Note(String),
     /// Export the trace of a client's request, which is answered now.
     Traced(Box<FinishedTrace>),
+    /// Answer a client from the node's files of access rules, which the core does not know.
+    AccessFiles {
+        /// The client's connection.
+        connection: ConnectionId,
+        /// The client's request id.
+        request: u64,
+        /// What the client asks for.
+        question: FileQuestion,
+    },
     /// Create, list or delete snapshots, and answer the client. Snapshots are files, which the core does not know.
     Snapshots {
         /// The client's connection.

@@ -26,6 +26,9 @@ pub const PEER_VERSION: u16 = 7;
 /// The oldest peer protocol that has changes of members and `register` tables. From the first such change on, and as
 /// long as there is such a table, a node talks only to peers that speak it.
 pub const LAYOUT_SINCE: u16 = 6;
+/// The oldest peer protocol that has [`quoit_ring::Extension`]. Once the record has an extension, a node talks only to
+/// peers that speak this protocol.
+pub const EXTENSION_SINCE: u16 = 7;
 /// The oldest peer protocol that this program speaks.
 pub const PEER_VERSION_MIN: u16 = 5;
 

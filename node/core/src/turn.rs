@@ -449,6 +449,7 @@ impl Turn<'_> {
             | ClientResponse::Status(_)
             | ClientResponse::Snapshots(_)
             | ClientResponse::Origins(_)
+            | ClientResponse::Access(_)
             | ClientResponse::Members(_)
             | ClientResponse::Traced(_) => {}
         }

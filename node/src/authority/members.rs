@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! DIR/authority/authority.{pem,key}   only for its owner: anyone with the key can create nodes
-//! DIR/n1/node.{pem,key}               and authority.pem; the key may be read by DIR's group
+//! DIR/n1/node.{pem,key}               and authority.pem, cluster.secret; DIR's group may read them
 //! DIR/client/client.toml              and client.{pem,key}, authority.pem; for its owner only; its
 //!                                     role is admin
 //! ```
@@ -21,7 +21,8 @@ use quoit_ring::{ClusterId, Member};
 use super::file::{read, write_new};
 use super::{
     AUTHORITY_CERTIFICATE, AUTHORITY_DAYS, AUTHORITY_KEY, Authority, AuthorityError,
-    CLIENT_CONFIGURATION, LEAF_DAYS, OWNER_ONLY, Subject, client_configuration, note_issued,
+    CLIENT_CONFIGURATION, LEAF_DAYS, OWNER_ONLY, Subject, client_configuration, hand_out_secret,
+    note_issued,
 };
 
 /// Name of the authority's directory.
@@ -88,8 +89,9 @@ pub fn prepare_members(
         // The setgid bit is inherited from the directory above.
         make_directory(&place, 0o750)?;
         if issue(&authority, &Subject::Node(member.id), &place, "node", GROUP_READS, now)? {
-            made.push(place);
+            made.push(place.clone());
         }
+        hand_out_secret(&directory.join(AUTHORITY_DIRECTORY), &place)?;
     }
     // The authority may be on a medium that cannot be written. `quoit ca invite` then relies on the cluster's answer.
     let _ = note_issued(&directory.join(AUTHORITY_DIRECTORY), members.iter().map(|it| it.id));

@@ -3,6 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::digest::{SHA256, digest};
+use quoit_revocation::{common_name, trimmed};
+use quoit_ring::access::Hex;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use time::OffsetDateTime;
@@ -100,32 +102,24 @@ impl ParsedList {
     pub(crate) fn read_pem(pem: &[u8]) -> Result<Vec<Self>, String> {
         CertificateRevocationListDer::pem_slice_iter(pem)
             .map(|der| {
-                let der = der.map_err(|error| format!("it is not in PEM format ({error})"))?;
-                let (_, list) = x509_parser::parse_x509_crl(&der)
-                    .map_err(|error| format!("it holds no readable list ({error})"))?;
-                let revoked = list.iter_revoked_certificates().map(|one| {
-                    (trimmed(one.raw_serial()), moment(one.revocation_date.timestamp()))
-                });
-                let number = list.crl_number().and_then(|number| number.try_into().ok());
-                Ok(Self {
-                    issuer: common_name(list.issuer()),
-                    number: number.unwrap_or_default(),
-                    revoked: revoked.collect(),
-                })
+                Self::read(&der.map_err(|error| format!("it is not in PEM format ({error})"))?)
             })
             .collect()
     }
-}
 
-fn common_name(name: &x509_parser::x509::X509Name<'_>) -> String {
-    let first = name.iter_common_name().next().and_then(|name| name.as_str().ok());
-    first.map_or_else(|| name.to_string(), str::to_owned)
-}
-
-/// A serial number without leading zeros. DER adds a zero byte in front of some numbers.
-fn trimmed(serial: &[u8]) -> Vec<u8> {
-    let zeros = serial.iter().take_while(|byte| **byte == 0).count();
-    serial[zeros..].to_vec()
+    pub(crate) fn read(der: &CertificateRevocationListDer<'_>) -> Result<Self, String> {
+        let (_, list) = x509_parser::parse_x509_crl(der)
+            .map_err(|error| format!("it holds no readable list ({error})"))?;
+        let revoked = list
+            .iter_revoked_certificates()
+            .map(|one| (trimmed(one.raw_serial()), moment(one.revocation_date.timestamp())));
+        let number = list.crl_number().and_then(|number| number.try_into().ok());
+        Ok(Self {
+            issuer: common_name(list.issuer()),
+            number: number.unwrap_or_default(),
+            revoked: revoked.collect(),
+        })
+    }
 }
 
 fn moment(timestamp: i64) -> SystemTime {
@@ -139,7 +133,7 @@ fn moment(timestamp: i64) -> SystemTime {
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    Hex(bytes).to_string()
 }
 
 /// Formats a time by RFC 3339, to the second.

@@ -11,6 +11,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use quoit_ring::WallTime;
+use quoit_ring::access::{Revocation, SERIAL_BYTES_MAX};
 use rcgen::{CertificateRevocationListParams, KeyIdMethod, RevokedCertParams, SerialNumber};
 
 use super::file::{read, replace};
@@ -20,8 +22,6 @@ use crate::bearer::bearer;
 
 /// File name of the list of revoked certificates.
 pub const REVOKED: &str = "revoked.pem";
-/// Maximum length of a serial number, in bytes (RFC 5280).
-const SERIAL_BYTES_MAX: usize = 20;
 /// Maximum number of certificates in a list.
 const REVOKED_MAX: usize = 100_000;
 
@@ -117,11 +117,16 @@ impl Authority {
         Ok(list.len())
     }
 
-    /// The subject and the serial number of a certificate that is to be revoked.
+    /// The revocation of a certificate of this authority, of which only the serial number is known.
+    pub fn revocation(&self, serial: Vec<u8>) -> Revocation {
+        Revocation { issuer: self.common_name.clone(), serial, expires: None }
+    }
+
+    /// The subject of a certificate, and its revocation.
     ///
     /// # Errors
     /// [`AuthorityError::NotIssued`] if another authority signed the certificate.
-    pub fn serial_of(&self, path: &Path) -> Result<(Subject, Vec<u8>), AuthorityError> {
+    pub fn revocation_of(&self, path: &Path) -> Result<(Subject, Revocation), AuthorityError> {
         let pem = read(path)?;
         let not_issued =
             |message: String| AuthorityError::NotIssued { path: path.to_owned(), message };
@@ -132,7 +137,9 @@ impl Authority {
         check::is_issued(&self.certificate_pem, &pem, valid_then).map_err(not_issued)?;
         let subject =
             bearer(&parsed.der, self.cluster).map_err(|error| not_issued(error.to_string()))?;
-        Ok((subject.into(), parsed.serial))
+        let expires = parsed.not_after.duration_since(UNIX_EPOCH).ok();
+        let expires = expires.and_then(|since| since.as_millis().try_into().ok()).map(WallTime);
+        Ok((subject.into(), Revocation { issuer: parsed.issuer, serial: parsed.serial, expires }))
     }
 }
 
@@ -186,8 +193,7 @@ fn first(pem: &str) -> Result<Parsed, String> {
 /// A random serial number of 16 bytes, also as hexadecimal digits. The first byte is such that DER encodes the number
 /// as positive, without leading zeros.
 pub(super) fn draw_serial() -> Result<(SerialNumber, String), AuthorityError> {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(|error| AuthorityError::Making(error.to_string()))?;
+    let mut bytes = super::random::<16>()?;
     bytes[0] = bytes[0] & 0x7f | 0x40;
     Ok((SerialNumber::from(bytes.to_vec()), hex(&bytes)))
 }

@@ -360,7 +360,8 @@ fn a_new_authority_renews_only_certificates_of_its_predecessor() {
 fn a_revoked_certificate_is_listed_once_and_cannot_be_renewed() {
     let (directory, authority) = authority();
     let tls = credentials(directory.path(), &authority, &Subject::admin());
-    let (subject, serial) = authority.serial_of(&tls.certificate).unwrap();
+    let (subject, revocation) = authority.revocation_of(&tls.certificate).unwrap();
+    let serial = revocation.serial;
     assert_eq!(subject, Subject::admin());
     let lost = parse_serial("0a:FF").unwrap();
     assert_eq!(lost, [10, 255]);
@@ -379,7 +380,7 @@ fn a_revoked_certificate_is_listed_once_and_cannot_be_renewed() {
     }
     let (elsewhere, other) = self::authority();
     let foreign = credentials(elsewhere.path(), &other, &Subject::admin());
-    assert!(authority.serial_of(&foreign.certificate).is_err());
+    assert!(authority.revocation_of(&foreign.certificate).is_err());
 }
 
 #[test]

@@ -6,21 +6,19 @@ use std::time::SystemTime;
 
 use clap::Args;
 use quoit_cli::{CommandError, ConnectionOptions, command, note, say};
-use quoit_client::{Client, ClientBuilder, Identity, with_sources};
-use quoit_core::access::{Grant, Role};
-use quoit_ring::{ClusterRecord, Member, NodeId, Zone, canonical};
+use quoit_client::with_sources;
+use quoit_core::access::Role;
+use quoit_ring::{ClusterRecord, Member, NodeId, Zone};
 use serde_json::json;
 
 use super::CaError;
+use super::asking::{connect, parse_address};
 use crate::authority::{
-    Authority, AuthorityError, Invitation, IssuedIds, LEAF_DAYS, NODE_CONFIGURATION, Subject,
-    used_ids,
+    Authority, Invitation, IssuedIds, LEAF_DAYS, NODE_CONFIGURATION, hand_out_secret, used_ids,
 };
 
 /// Maximum number of contacts that are written by default.
 const CONTACTS: usize = 3;
-/// Validity of the certificate with which this command asks the cluster, in days.
-const ASKING_DAYS: u32 = 1;
 
 /// Create the directory of a new node: its certificate, its key and a configuration.
 ///
@@ -52,15 +50,6 @@ pub struct InviteArguments {
     /// How long the certificate is valid, in days.
     #[arg(long, default_value_t = LEAF_DAYS)]
     days: u32,
-}
-
-fn parse_address(text: &str) -> Result<SocketAddr, String> {
-    match text.parse::<SocketAddr>() {
-        Ok(address) if address.port() != 0 && !address.ip().is_unspecified() => {
-            Ok(canonical(address))
-        }
-        _ => Err("write an IP address and a port that others reach, such as 10.0.0.4:7101".into()),
-    }
 }
 
 pub(super) fn invite(
@@ -97,6 +86,7 @@ pub(super) fn invite(
     let member = Member { id: node, address: *address, zone: zone.clone(), capacity: *capacity };
     let invitation = Invitation { member, contacts, days: *days };
     authority.invite(out, &invitation, SystemTime::now())?;
+    hand_out_secret(dir, out)?;
     if options.json {
         say(&json!({ "node": node.to_string(), "directory": out.display().to_string() })
             .to_string());
@@ -134,7 +124,11 @@ async fn ask(
     authority: &Authority,
     options: &ConnectionOptions,
 ) -> Result<ClusterRecord, CaError> {
-    let client = connect(&arguments.contact, authority, options).await?;
+    let client = match arguments.contact.as_slice() {
+        [] => options.connect().await,
+        contacts => connect(contacts, authority, ("invite", Role::ReadOnly), options).await,
+    };
+    let client = client.map_err(CaError::Client)?;
     let members = client.members(None).await;
     client.close().await;
     let members = members.map_err(|error| CaError::Client(CommandError::from(error)))?;
@@ -143,39 +137,6 @@ async fn ask(
         return Err(CaError::OtherCluster);
     }
     Ok(record)
-}
-
-/// Connects to these contacts, with a new certificate of the authority. Without contacts, connects as the client's
-/// commands do.
-async fn connect(
-    contacts: &[SocketAddr],
-    authority: &Authority,
-    options: &ConnectionOptions,
-) -> Result<Client, CaError> {
-    if contacts.is_empty() {
-        return options.connect().await.map_err(CaError::Client);
-    }
-    let mut builder = ClientBuilder::new()
-        .cluster(authority.cluster())
-        .contact_points(contacts.iter().copied())
-        .identity(identity(authority)?)
-        .name("quoit ca invite");
-    if let Some(timeout) = options.timeout() {
-        builder = builder.request_timeout(timeout).connect_timeout(timeout);
-    }
-    builder.connect().await.map_err(|error| CaError::Client(CommandError::from(error)))
-}
-
-/// The identity of a client that may see the members, and no more than that.
-fn identity(authority: &Authority) -> Result<Identity, AuthorityError> {
-    let grant = Grant { role: Role::ReadOnly, tables: Vec::new() };
-    let subject = Subject::client("invite", Some(grant))?;
-    let issued = authority.issue(&subject, ASKING_DAYS, SystemTime::now())?;
-    Ok(Identity {
-        authority_pem: authority.certificate_pem().as_bytes().to_vec(),
-        certificate_pem: issued.certificate_pem.into_bytes(),
-        key_pem: issued.key_pem.into_bytes(),
-    })
 }
 
 #[cfg(test)]

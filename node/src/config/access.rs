@@ -1,14 +1,14 @@
 //! `[access]`: the roles of clients.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use quoit_core::access::{Grant, Rights, Role};
+use quoit_ring::access::{Access, NAME_LENGTH_MAX};
 
 use super::document::Section;
+use super::values::non_empty;
 use crate::bearer::Bearer;
-
-/// Maximum length of a client's name here, in characters.
-const NAME_LENGTH_MAX: usize = 255;
 
 /// `[access]`
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -18,6 +18,9 @@ pub struct AccessSettings {
     pub default_role: Option<Role>,
     /// `[[access.clients]]`: roles by the client's name. They replace the roles in the client's certificate.
     pub clients: BTreeMap<String, Vec<Grant>>,
+    /// `secret_file`: the cluster secret, from which access tokens are derived. Default: `cluster.secret` beside the
+    /// node's key, if that file exists.
+    pub secret_file: Option<PathBuf>,
 }
 
 /// The roles of all clients: [`AccessSettings`] with the default role filled in.
@@ -37,39 +40,32 @@ impl AccessSettings {
 }
 
 impl AccessRules {
-    /// The rules in a form that does not depend on their order: a client, a role and a table each. The client is `None`
-    /// for the default role, and the table is `None` for a role in all tables.
-    pub(crate) fn statements(&self) -> BTreeSet<(Option<&str>, &'static str, Option<&str>)> {
-        let mut statements = BTreeSet::from([(None, self.default_role.name(), None)]);
-        for (name, grants) in &self.clients {
-            for Grant { role, tables } in grants {
-                let everywhere = tables.is_empty().then_some(None);
-                let tables = tables.iter().map(|table| Some(table.as_str())).chain(everywhere);
-                statements.extend(tables.map(|table| (Some(name.as_str()), role.name(), table)));
-            }
-        }
-        statements
+    /// The role of clients without any other, unless the cluster record has one.
+    pub(crate) fn default_role(&self) -> Role {
+        self.default_role
     }
 
-    /// The rights of the bearer of a certificate. Nodes have all rights.
-    pub fn rights_of(&self, bearer: &Bearer) -> Rights {
+    /// The rights of the bearer of a certificate, given the `recorded` rules of the cluster. Nodes have all rights.
+    pub fn rights_of(&self, recorded: &Access, bearer: &Bearer) -> Rights {
         match bearer {
             Bearer::Node(node) => Rights::all(format!("node {node}")),
-            Bearer::Client(client) => self.rights_by_name(&client.name, client.grants.as_deref()),
+            Bearer::Client(client) => {
+                self.rights_by_name(recorded, &client.name, client.grants.as_deref())
+            }
         }
     }
 
-    /// The rights of a client. The roles in this configuration come first, then the client's `own` roles (from its
-    /// certificate or token), then the default role.
-    pub fn rights_by_name(&self, name: &str, own: Option<&[Grant]>) -> Rights {
-        match self.clients.get(name).map(Vec::as_slice).or(own) {
-            Some(grants) => Rights::new(name, grants),
-            None => Rights::new(name, &[Grant { role: self.default_role, tables: Vec::new() }]),
-        }
+    /// The rights of a client. The `recorded` roles of the cluster come first, then those in this configuration, then the
+    /// client's `own` roles (from its certificate or token), then the default roles in the same order.
+    pub fn rights_by_name(&self, recorded: &Access, name: &str, own: Option<&[Grant]>) -> Rights {
+        let granted = recorded.clients.get(name).or_else(|| self.clients.get(name));
+        let role = recorded.default_role.unwrap_or(self.default_role);
+        let by_default = [Grant { role, tables: Vec::new() }];
+        Rights::new(name, granted.map(Vec::as_slice).or(own).unwrap_or(&by_default))
     }
 }
 
-pub(super) fn read(section: &mut Section<'_>) -> AccessSettings {
+pub(super) fn read(section: &mut Section<'_>, directory: &Path) -> AccessSettings {
     let text = section.text("default_role");
     let default_role = section.parse("default_role", text);
     let mut clients: BTreeMap<String, Vec<Grant>> = BTreeMap::new();
@@ -77,7 +73,9 @@ pub(super) fn read(section: &mut Section<'_>) -> AccessSettings {
     for (name, grant) in given.into_iter().flatten() {
         clients.entry(name).or_default().push(grant);
     }
-    AccessSettings { default_role, clients }
+    let text = section.text("secret_file");
+    let secret_file = non_empty(section, "secret_file", text).map(|text| directory.join(text));
+    AccessSettings { default_role, clients, secret_file }
 }
 
 fn read_client(section: &mut Section<'_>) -> Option<(String, Grant)> {

@@ -27,6 +27,8 @@ pub struct HttpSettings {
     /// `token_file`: a file with one token per line. A client without a certificate must send one of them to get
     /// data.
     pub token_file: Option<PathBuf>,
+    /// `require_token`: whether a client without a certificate must send a token, even before the cluster has one.
+    pub require_token: bool,
     /// `connections_max`: maximum number of open connections.
     pub connections_max: usize,
     /// `connections_per_source_max`: maximum number of open connections from one address.
@@ -44,9 +46,9 @@ impl HttpSettings {
 
     /// Whether data may be served to other hosts: by HTTPS, and only to clients that authenticate.
     pub fn is_guarded(&self) -> bool {
-        self.tls
-            .as_ref()
-            .is_some_and(|tls| tls.client_authority.is_some() || self.token_file.is_some())
+        self.tls.as_ref().is_some_and(|tls| {
+            tls.client_authority.is_some() || self.token_file.is_some() || self.require_token
+        })
     }
 }
 
@@ -103,6 +105,7 @@ pub(super) fn read(
         page,
         tls,
         token_file,
+        require_token: section.switch("require_token", false),
         connections_max: count(section, "connections_max", 8..=100_000, default),
         connections_per_source_max: count(
             section,
@@ -121,8 +124,8 @@ pub(super) fn read(
             "listen",
             format!(
                 "{listen} is reached from other hosts, and with {served} = true whoever reaches it \
-                 {what}: set http.certificate and http.key, and http.client_authority or \
-                 http.token_file, or listen on 127.0.0.1"
+                 {what}: set http.certificate and http.key, and http.require_token, \
+                 http.client_authority or http.token_file, or listen on 127.0.0.1"
             ),
         );
     }

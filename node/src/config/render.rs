@@ -50,6 +50,7 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
             writeln!(text, "{name} = {}", path(file))?;
         }
     }
+    writeln!(text, "require_token = {}", http.require_token)?;
     writeln!(text, "connections_max = {}", http.connections_max)?;
     writeln!(text, "connections_per_source_max = {}", http.connections_per_source_max)?;
     writeln!(text, "in_flight_max = {}", http.in_flight_max)?;
@@ -130,6 +131,9 @@ fn write_access(config: &Config, text: &mut String) -> fmt::Result {
             writeln!(text, "# default_role = \"admin\"  # only this host reaches the cluster")?;
         }
         None => writeln!(text, "# default_role = \"none\"")?,
+    }
+    if let Some(file) = &access.secret_file {
+        writeln!(text, "secret_file = {}", path(file))?;
     }
     for (name, grants) in &access.clients {
         for grant in grants {

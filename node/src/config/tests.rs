@@ -7,6 +7,8 @@ use quoit_protocol::Limits;
 use quoit_ring::Zone;
 use quoit_storage::store::Durability;
 
+use quoit_ring::access::Access;
+
 use super::*;
 
 const CLUSTER: &str = "00112233445566778899aabbccddeeff";
@@ -337,7 +339,7 @@ fn data_for_other_hosts_needs_https_and_authentication() {
         "[http]\nlisten = \"192.0.2.1:80\"\ndata = true\ntoken_file = \"tokens\"",
         "line 30: http.listen: 192.0.2.1:80 is reached from other hosts, and with http.data = true \
          whoever reaches it has the data: set http.certificate and http.key, and \
-         http.client_authority or http.token_file, or listen on 127.0.0.1",
+         http.require_token, http.client_authority or http.token_file, or listen on 127.0.0.1",
     );
     for who in ["token_file", "client_authority"] {
         let http =
@@ -354,7 +356,7 @@ fn data_for_other_hosts_needs_https_and_authentication() {
         "[http]\nlisten = \"192.0.2.1:80\"\npage = true",
         "line 30: http.listen: 192.0.2.1:80 is reached from other hosts, and with http.page = true \
          whoever reaches it sees the cluster, and some of its keys: set http.certificate and http.key, \
-         and http.client_authority or http.token_file, or listen on 127.0.0.1",
+         and http.require_token, http.client_authority or http.token_file, or listen on 127.0.0.1",
     );
 }
 
@@ -499,21 +501,37 @@ fn roles_are_read_and_written_again() {
     );
     let config = parse(&text).unwrap();
     assert_eq!(parse(&config.to_toml()).unwrap(), config);
-    let rights = config.access.rules(false).rights_by_name("shop", None);
+    let rights = config.access.rules(false).rights_by_name(Access::NONE, "shop", None);
     assert_eq!(rights.role_in("carts"), Role::ReadWrite);
     assert_eq!(rights.role_in("salaries"), Role::ReadOnly);
     // Roles in the configuration replace those in the certificate, and those come before the default role.
     let own = [Grant { role: Role::Admin, tables: Vec::new() }];
     let rules = config.access.rules(false);
-    assert_eq!(rules.rights_by_name("shop", Some(&own)).role_in("salaries"), Role::ReadOnly);
-    assert_eq!(rules.rights_by_name("till", Some(&own)).role_in("salaries"), Role::Admin);
-    assert_eq!(rules.rights_by_name("till", Some(&[])).role_in("salaries"), Role::None);
-    assert_eq!(rules.rights_by_name("till", None).role_in("salaries"), Role::ReadOnly);
+    assert_eq!(
+        rules.rights_by_name(Access::NONE, "shop", Some(&own)).role_in("salaries"),
+        Role::ReadOnly
+    );
+    assert_eq!(
+        rules.rights_by_name(Access::NONE, "till", Some(&own)).role_in("salaries"),
+        Role::Admin
+    );
+    assert_eq!(
+        rules.rights_by_name(Access::NONE, "till", Some(&[])).role_in("salaries"),
+        Role::None
+    );
+    assert_eq!(
+        rules.rights_by_name(Access::NONE, "till", None).role_in("salaries"),
+        Role::ReadOnly
+    );
 
     // If other hosts reach a member, the default role is `none` unless it is set.
     let usual = parse(&minimal()).unwrap();
     let role = |config: &Config| {
-        config.access.rules(config.is_local()).rights_by_name("till", None).role_in("carts")
+        config
+            .access
+            .rules(config.is_local())
+            .rights_by_name(Access::NONE, "till", None)
+            .role_in("carts")
     };
     assert_eq!(role(&usual), Role::Admin);
     let text = minimal().replace("127.0.0.1:7103", "192.0.2.3:7103");

@@ -80,7 +80,7 @@ impl EventLoop {
                 self.callers.adapt(connection, &mut message);
                 self.relocation.adapt(&mut message);
                 if let ClientResponse::Status(status) = &mut message {
-                    self.file_rules.borrow().report(status);
+                    self.fingerprints().report(status);
                     if let Some(activity) = &mut status.activity {
                         activity.measured = self.metrics.measured();
                     }
@@ -135,6 +135,10 @@ impl EventLoop {
                     began: began.unwrap_or(UNIX_EPOCH),
                 })
             }),
+            Effect::AccessFiles { connection, request, question } => {
+                let message = self.answer_from_files(question).unwrap_or_else(Into::into);
+                effects.push(Effect::ToClient { connection, request, message });
+            }
             Effect::Snapshots { connection, request, action } => {
                 self.snapshots.ask(connection, request, action, self.core.record());
             }

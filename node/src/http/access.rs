@@ -1,8 +1,8 @@
 //! Which clients may read and write data by HTTP, and with which rights.
 //!
 //! A client shows a token or a certificate. Either gives the client a name, and may give it a role. A role that the
-//! section `[access]` of the configuration gives to the name has priority. If neither tokens nor client certificates
-//! are configured, every program on this host is accepted.
+//! cluster record or the configuration gives to the name has priority. If neither of them has tokens, and client
+//! certificates are not configured, every program on this host is accepted.
 //!
 //! That must not include web pages of other sites that are open in a browser on this host. Two attacks are possible:
 //!
@@ -19,15 +19,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use aws_lc_rs::digest::{SHA256, digest};
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{HeaderMap, Uri};
 use quoit_core::access::{Grant, Rights, Role};
 use quoit_ring::ClusterId;
+use quoit_ring::access::{Access as Recorded, AccessToken};
 use rustls::pki_types::CertificateDer;
 
 use super::problem::{Kind, Problem};
-use crate::authority::Parsed;
+use crate::authority::{Parsed, token_hash};
 use crate::bearer::bearer;
 use crate::config::AccessRules;
 
@@ -43,23 +43,13 @@ const LOCAL: &str = "local";
 /// Name of a client whose token has no name in the file.
 const UNNAMED_TOKEN: &str = "token";
 
-/// The SHA-256 of a token. The tokens themselves are not kept in memory.
-type Fingerprint = [u8; 32];
-
-/// A line of the file of tokens.
-#[derive(Debug)]
-struct Token {
-    fingerprint: Fingerprint,
-    /// The name of the clients that show this token.
-    name: String,
-    /// The role that the line gives, if it gives one.
-    grants: Option<Vec<Grant>>,
-}
-
 /// The tokens, certificates and rules by which clients get rights. The default accepts all clients on this host.
 #[derive(Debug, Default)]
 pub struct Access {
-    tokens: Vec<Token>,
+    /// The lines of the file of tokens.
+    pub(super) tokens: Vec<AccessToken>,
+    /// Whether a token is needed although the file has none.
+    pub(super) requires_token: bool,
     /// Whether client certificates are accepted.
     by_certificate: bool,
     /// Whether plain connections are refused.
@@ -119,6 +109,7 @@ impl Access {
     /// The rights of a request's client, or the reason why the client is not accepted.
     pub(super) fn check(
         &self,
+        recorded: &Recorded,
         remote: &Remote,
         headers: &HeaderMap,
         uri: &Uri,
@@ -128,17 +119,21 @@ impl Access {
             return Err(Problem::new(Kind::HttpsRequired, detail).closing());
         }
         if let Some(certificate) = remote.certificates.first().filter(|_| self.by_certificate) {
-            return Ok(self.rights_of(certificate));
-        }
-        if self.tokens.is_empty() && !self.by_certificate {
-            check_host(headers, uri)?;
-            return Ok(self.rules.rights_by_name(LOCAL, None));
+            return Ok(self.rights_of(recorded, certificate));
         }
         let shown = headers.get(AUTHORIZATION).and_then(bearer_token);
-        if let Some(token) = shown.and_then(|token| self.find(token)) {
-            return Ok(self.rules.rights_by_name(&token.name, token.grants.as_deref()));
+        if let Some(token) = shown.and_then(|token| self.find(recorded, token)) {
+            return Ok(self.rules.rights_by_name(recorded, &token.name, token.grants.as_deref()));
         }
-        let detail = match (self.tokens.is_empty(), self.by_certificate) {
+        let wants_token = self.requires_token || !self.tokens.is_empty();
+        // Once the cluster has tokens, a caller without one needs a role of its own. A deleted token is refused even then.
+        let is_cluster_open =
+            !recorded.uses_tokens || (shown.is_none() && recorded.clients.contains_key(LOCAL));
+        if is_cluster_open && !wants_token && !self.by_certificate {
+            check_host(headers, uri)?;
+            return Ok(self.rules.rights_by_name(recorded, LOCAL, None));
+        }
+        let detail = match (!wants_token && !recorded.uses_tokens, self.by_certificate) {
             (true, _) => "send a client certificate",
             (false, false) => "send a token: Authorization: Bearer TOKEN",
             (false, true) => "send a token (Authorization: Bearer TOKEN) or a client certificate",
@@ -147,25 +142,23 @@ impl Access {
     }
 
     /// Compares with every token, each in constant time, so that the response time tells nothing about the tokens.
-    fn find(&self, token: &[u8]) -> Option<&Token> {
-        let shown = fingerprint(token);
-        let is_shown = |token: &&Token| verify_slices_are_equal(&token.fingerprint, &shown).is_ok();
-        self.tokens.iter().fold(None, |found, token| is_shown(&token).then_some(token).or(found))
+    fn find<'a>(&'a self, recorded: &'a Recorded, token: &[u8]) -> Option<&'a AccessToken> {
+        let shown = token_hash(token);
+        let is_shown = |token: &&AccessToken| verify_slices_are_equal(&token.hash, &shown).is_ok();
+        // The last match counts, so the record replaces the file.
+        let all = self.tokens.iter().chain(&recorded.tokens);
+        all.fold(None, |found, token| is_shown(&token).then_some(token).or(found))
     }
 
     /// The rights of a client with this certificate. A certificate of the cluster's authority gives a name and roles.
     /// A certificate of another authority gives only a name: its subject.
-    fn rights_of(&self, certificate: &CertificateDer<'static>) -> Rights {
+    fn rights_of(&self, recorded: &Recorded, certificate: &CertificateDer<'static>) -> Rights {
         if let Some(Ok(bearer)) = self.cluster.map(|cluster| bearer(certificate, cluster)) {
-            return self.rules.rights_of(&bearer);
+            return self.rules.rights_of(recorded, &bearer);
         }
         let name = Parsed::read(certificate).map_or_else(|_| "?".to_owned(), |one| one.subject);
-        self.rules.rights_by_name(&name, None)
+        self.rules.rights_by_name(recorded, &name, None)
     }
-}
-
-fn fingerprint(token: &[u8]) -> Fingerprint {
-    digest(&SHA256, token).as_ref().try_into().expect("SHA-256 gives 32 bytes")
 }
 
 fn bearer_token(value: &HeaderValue) -> Option<&[u8]> {
@@ -175,7 +168,7 @@ fn bearer_token(value: &HeaderValue) -> Option<&[u8]> {
 
 /// Reads the file of tokens. Each line has a token and, optionally, a name, a role and tables: `TOKEN shop
 /// role=read-only table=carts`. Empty lines and lines that begin with `#` are ignored.
-fn read_tokens(path: &Path) -> Result<Vec<Token>, TokenError> {
+fn read_tokens(path: &Path) -> Result<Vec<AccessToken>, TokenError> {
     let failed = |source| TokenError::Read { path: path.to_owned(), source };
     let wrong = |message: String| TokenError::Wrong { path: path.to_owned(), message };
     if fs::metadata(path).map_err(failed)?.len() > FILE_BYTES_MAX {
@@ -203,8 +196,10 @@ fn read_tokens(path: &Path) -> Result<Vec<Token>, TokenError> {
             let message = format!("line {}: write a name before {name}", number + 1);
             return Err(wrong(message));
         }
-        let (fingerprint, name) = (fingerprint(token.as_bytes()), name.to_owned());
-        tokens.push(Token { fingerprint, name, grants });
+        let (hash, name) = (token_hash(token.as_bytes()), name.to_owned());
+        // Of several lines with one token, the last counts.
+        tokens.retain(|earlier: &AccessToken| earlier.hash != hash);
+        tokens.push(AccessToken { name, hash, salt: None, grants });
     }
     if tokens.is_empty() {
         return Err(wrong("it contains no token: write one per line".to_owned()));
@@ -283,7 +278,7 @@ mod tests {
     }
 
     fn status(access: &Access, remote: &Remote, headers: &HeaderMap) -> u16 {
-        match access.check(remote, headers, &Uri::from_static("/v1/tables")) {
+        match access.check(Recorded::NONE, remote, headers, &Uri::from_static("/v1/tables")) {
             Ok(_) => 200,
             Err(problem) => problem.status().as_u16(),
         }
@@ -320,7 +315,14 @@ mod tests {
         let access = with(&text).unwrap();
         let rights = |token: &str| {
             let headers = headers(AUTHORIZATION, &format!("Bearer {token}"));
-            access.check(&Remote::default(), &headers, &Uri::from_static("/v1/tables")).unwrap()
+            access
+                .check(
+                    Recorded::NONE,
+                    &Remote::default(),
+                    &headers,
+                    &Uri::from_static("/v1/tables"),
+                )
+                .unwrap()
         };
         let shop = rights("the-token-of-a-shop");
         assert_eq!((shop.name(), shop.role_in("carts")), ("shop", Role::ReadWrite));
@@ -328,6 +330,12 @@ mod tests {
         // No rule gives these names a role.
         assert_eq!(rights("the-token-of-billing").role_in("carts"), Role::None);
         assert_eq!((rights(TOKEN).name(), rights(TOKEN).role_in("carts")), ("token", Role::None));
+    }
+
+    #[test]
+    fn a_node_that_requires_a_token_refuses_everybody_while_there_is_none() {
+        let access = Access { requires_token: true, ..Access::default() };
+        assert_eq!(status(&access, &Remote::default(), &HeaderMap::new()), 401);
     }
 
     #[test]

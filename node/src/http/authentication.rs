@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use hyper::{HeaderMap, Uri};
 use quoit_core::access::Rights;
 use quoit_ring::ClusterId;
+use quoit_ring::access::AccessToken;
 use rustls::pki_types::UnixTime;
 use tokio_rustls::TlsAcceptor;
 
@@ -15,6 +16,7 @@ use super::access::{Access, Remote, TokenError};
 use super::problem::{Kind, Problem};
 use super::tls::{self, Accepting, HttpsError};
 use crate::config::{AccessRules, HttpSettings};
+use crate::recorded_rules::RecordedRules;
 use crate::transport::{TlsError, TlsMaterial, revocation_lists};
 
 /// Tokens or certificates that cannot be used. Nothing was started.
@@ -32,10 +34,11 @@ pub enum AuthenticationError {
 }
 
 /// The tokens, certificates and rules by which HTTP requests are authenticated. The default has none of
-/// them: it accepts requests of this host only.
+/// them: it accepts no request for data.
 #[derive(Default)]
 pub struct Authentication {
     access: Access,
+    recorded: RecordedRules,
     tls: Option<Accepting>,
     generation: u64,
 }
@@ -65,14 +68,21 @@ impl Authentication {
         rules: &AccessRules,
         cluster: ClusterId,
         own: &TlsMaterial,
+        recorded: RecordedRules,
     ) -> Result<Self, AuthenticationError> {
         let revoked = revocation_lists(own)?;
         let tls = settings.tls.as_ref().map(|tls| tls::accepting(tls, &revoked)).transpose()?;
         let by_certificate =
             settings.tls.as_ref().is_some_and(|tls| tls.client_authority.is_some());
         let access = Access::new(settings.token_file.as_deref(), by_certificate, tls.is_some())?;
-        let access = access.with_rules(rules.clone(), cluster);
-        Ok(Self { access, tls, generation: GENERATIONS.fetch_add(1, Ordering::Relaxed) })
+        let mut access = access.with_rules(rules.clone(), cluster);
+        access.requires_token = settings.require_token;
+        Ok(Self { access, recorded, tls, generation: GENERATIONS.fetch_add(1, Ordering::Relaxed) })
+    }
+
+    /// The lines of the file of tokens.
+    pub(crate) fn tokens(&self) -> &[AccessToken] {
+        &self.access.tokens
     }
 
     /// The number that tells this value from those before and after a reload.
@@ -106,6 +116,19 @@ impl Authentication {
                 return Err(Problem::new(Kind::Unauthorized, detail).closing());
             }
         }
-        self.access.check(&caller.remote, headers, uri)
+        let Some(recorded) = self.recorded.get() else {
+            let detail = "this node is starting, and does not know the cluster's access rules yet: ask another node";
+            return Err(Problem::new(Kind::Unavailable, detail).closing());
+        };
+        if caller
+            .remote
+            .certificates
+            .first()
+            .is_some_and(|own| self.recorded.revoked().check(own).is_err())
+        {
+            let detail = "the certificate of this connection is revoked";
+            return Err(Problem::new(Kind::Unauthorized, detail).closing());
+        }
+        self.access.check(&recorded, &caller.remote, headers, uri)
     }
 }

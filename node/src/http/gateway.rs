@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quoit_client::{Client, ClientBuilder, Key, Level, Limits, Profile, Reading, Table, TraceId};
+use quoit_revocation::RevokedSerials;
 use quoit_ring::{Epoch, Member, NodeId};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
@@ -42,8 +43,10 @@ pub(super) struct ClusterAccess {
     recorded: Vec<Member>,
     /// The version of that record.
     pub(super) epoch: Epoch,
-    /// How often [`ClusterAccess::configure`] has changed the certificates.
-    reloads: u64,
+    /// The certificates that the cluster record revokes.
+    pub(super) revoked: RevokedSerials,
+    /// How often the certificates or the revocations have changed.
+    pub(super) reloads: u64,
 }
 
 /// A client of the cluster, and the certificates with which it has connected.
@@ -225,6 +228,7 @@ impl ClusterAccess {
             contacts: config.cluster.contacts.clone(),
             recorded: Vec::new(),
             epoch: Epoch(0),
+            revoked: RevokedSerials::default(),
             reloads: 0,
         }
     }
@@ -235,6 +239,7 @@ impl ClusterAccess {
         *self = Self {
             recorded,
             epoch: self.epoch,
+            revoked: self.revoked.clone(),
             reloads: self.reloads + 1,
             ..Self::new(config, tls)
         };
@@ -278,7 +283,11 @@ async fn connect(access: watch::Receiver<ClusterAccess>) -> Connected {
     loop {
         let (builder, reloads) = {
             let access = access.borrow();
-            let builder = access.builder.clone().contact_points(access.contact_points());
+            let builder = access
+                .builder
+                .clone()
+                .contact_points(access.contact_points())
+                .revoked_serials(access.revoked.clone());
             let builder = match access.datacenter() {
                 Some(datacenter) => builder.datacenter(datacenter),
                 None => builder,

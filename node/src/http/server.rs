@@ -33,6 +33,7 @@ use super::tls;
 use crate::audit::AuditLog;
 use crate::config::{Config, HttpSettings};
 use crate::metrics::Metrics;
+use crate::recorded_rules::RecordedRules;
 use crate::telemetry::Telemetry;
 use crate::transport::TlsMaterial;
 use crate::transport::admission::Source;
@@ -112,6 +113,13 @@ impl GatewayIdentity {
         }
     }
 
+    /// Connects to the cluster again, so that the certificates of all nodes are verified again.
+    pub(crate) fn reconnect(&self) {
+        if let Some(access) = &self.0 {
+            access.send_modify(|access| access.reloads += 1);
+        }
+    }
+
     /// Sets the members of the cluster record, for later connections. A connected client follows the record by itself.
     pub(crate) fn set_members(&self, members: &[Member]) {
         if let Some(access) = &self.0 {
@@ -169,15 +177,22 @@ impl HttpServer {
     ///
     /// # Errors
     /// See [`HttpError`].
-    pub fn open(config: &Config, own: &TlsMaterial, audit: AuditLog) -> Result<Self, HttpError> {
+    pub fn open(
+        config: &Config,
+        own: &TlsMaterial,
+        recorded: &RecordedRules,
+        audit: AuditLog,
+    ) -> Result<Self, HttpError> {
         let HttpSettings { listen, data, page, connections_max, in_flight_max, .. } = config.http;
         let connections_per_source_max = config.http.connections_per_source_max;
         let rules = config.access.rules(config.is_local());
-        let authentication = Authentication::open(&config.http, &rules, config.cluster.id, own)?;
+        let authentication =
+            Authentication::open(&config.http, &rules, config.cluster.id, own, recorded.clone())?;
         let authentication = watch::Sender::new(Arc::new(authentication));
         let identity = GatewayIdentity((data || page).then(|| {
-            let (access, _) = watch::channel(ClusterAccess::new(config, own));
-            Arc::new(access)
+            let mut access = ClusterAccess::new(config, own);
+            access.revoked = recorded.revoked().clone();
+            Arc::new(watch::Sender::new(access))
         }));
         let gateway = identity.0.as_ref().map(|access| GatewayOptions {
             access: access.subscribe(),

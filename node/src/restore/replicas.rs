@@ -105,6 +105,7 @@ mod tests {
             voters: vec![NodeId(1)],
             incarnations: Vec::new(),
             layout: Some(Layout::default()),
+            extension: None,
         }
     }
 

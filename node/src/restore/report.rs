@@ -6,6 +6,7 @@ use quoit_cli::{
     COUNTERS_GO_BACK, CommandError, INEXACT_EXPIRY, Output, bytes_text, count_of, count_text, note,
     rate,
 };
+use quoit_ring::access::Access;
 use quoit_ring::{ConflictPolicy, Table, TableId};
 use serde_json::json;
 
@@ -25,6 +26,8 @@ pub(super) struct Report {
     pub(super) counts: MergeCounts,
     pub(super) deleted: u64,
     pub(super) seconds: f64,
+    /// Whether the snapshot's cluster record has access rules, which a restore leaves out.
+    has_access_rules: bool,
     /// Whether a table was created.
     pub(super) created: bool,
     /// Whether this is a dry run, which writes nothing.
@@ -47,6 +50,7 @@ impl Report {
             counts: MergeCounts::default(),
             deleted: 0,
             seconds: 0.0,
+            has_access_rules: folders.record.access() != Access::NONE,
             created: false,
             is_dry: false,
             has_inexact_expiry: false,
@@ -79,6 +83,11 @@ impl Report {
             if self.has_inexact_expiry {
                 note(INEXACT_EXPIRY);
             }
+        }
+        if self.has_access_rules {
+            note(
+                "the roles, tokens and revocations of the snapshot's cluster are not restored: see `quoit access list`",
+            );
         }
         if self.has_registers() {
             note(COUNTERS_GO_BACK);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quoit_core::continuity::{CONTINUITY_FILE, ContinuityState};
 use quoit_core::record::{RECORD_FILE, RecordState, VOTE_FILE};
 use quoit_core::{Recovered, SCRUB_FILE, ScrubState};
-use quoit_ring::{ClusterRecord, Member, VnodeCount};
+use quoit_ring::{ClusterRecord, VnodeCount};
 use quoit_storage::disk::Disk;
 use quoit_storage::small_file::{SmallFile, SmallFileError};
 use quoit_storage::store::{self, BootId, OpenError, Opened, StoreOptions};
@@ -65,11 +65,11 @@ pub(super) fn has_record(
     Ok(read_small(disk, RECORD_FILE)?.is_some())
 }
 
-/// The members of the stored cluster record. Empty without a readable record: [`open_data`] reports what is wrong.
-pub(super) fn recorded_members(disk: &Arc<dyn Disk>) -> Vec<Member> {
+/// The stored cluster record. `None` without a readable record: [`open_data`] reports what is wrong.
+pub(super) fn stored_record(disk: &Arc<dyn Disk>) -> Option<ClusterRecord> {
     let bytes = read_small(disk, RECORD_FILE).ok().flatten();
     let state = bytes.and_then(|bytes| RecordState::read(Some(&bytes[..]), None).ok());
-    state.and_then(|state| state.record).map_or_else(Vec::new, |record| record.members)
+    state.and_then(|state| state.record)
 }
 
 /// Opens the store and the tables. This may take long, because the commit log is replayed. `joined` is the cluster

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::credentials::client_builder;
-use crate::file_rules::FileRules;
+use crate::file_rules::{FileRules, Fingerprints};
 use crate::http::NodeHealth;
 use crate::service_manager::ServiceManager;
 use crate::transport::TlsMaterial;
@@ -42,7 +42,8 @@ pub enum JoinClusterError {
     /// Clients that the members refuse could use this node instead.
     #[error(
         "this node cannot join: it has other {what} than {member}, so it might serve clients that the members refuse. \
-         Copy these settings from the configuration of {member}, with the files that they name, and start it again"
+         Move the rules of the members into the cluster record with `quoit access import`, or copy these settings from \
+         {member}, and start this node again"
     )]
     OtherRules {
         /// A member that was asked.
@@ -64,7 +65,7 @@ pub(super) struct Candidate {
     /// The addresses of others.
     contacts: Vec<SocketAddr>,
     builder: ClientBuilder,
-    rules: FileRules,
+    rules: Arc<FileRules>,
     clock: Clock,
     /// How far the node's clock may be ahead of the members' clocks.
     clock_offset_ms_max: u64,
@@ -90,6 +91,7 @@ impl Candidate {
     pub(super) fn new(
         config: &Config,
         tls: &TlsMaterial,
+        rules: Arc<FileRules>,
         clock: &Clock,
         health: &Arc<NodeHealth>,
         service: &Arc<ServiceManager>,
@@ -109,7 +111,7 @@ impl Candidate {
             cluster: config.cluster.id,
             contacts,
             builder,
-            rules: FileRules::of(&config.access.rules(config.is_local()), tls),
+            rules,
             clock: clock.clone(),
             clock_offset_ms_max: config.clock.offset_bound_ms,
             health: Arc::clone(health),
@@ -194,13 +196,14 @@ impl Candidate {
     /// Checks that some member has the roles and revocations of this node. Then the node serves no client that the cluster
     /// refuses so far. Members of older versions do not report theirs.
     async fn check_rules(&self, client: &Client, record: &ClusterRecord) -> Result<(), Problem> {
+        let own = self.rules.fingerprints(record.access());
         let (mut differing, mut has_answer) = (None, false);
         for member in record.members.iter().map(|member| member.id) {
             let Ok(Ok(status)) = timeout(RULES_PATIENCE, client.status(member)).await else {
                 continue;
             };
             has_answer = true;
-            match FileRules::reported(&status).map(|rules| self.rules.difference(rules)) {
+            match Fingerprints::reported(&status).map(|rules| own.difference(rules)) {
                 Some(None) => return Ok(()),
                 Some(Some(what)) => differing = Some(JoinClusterError::OtherRules { member, what }),
                 None => {}

@@ -78,6 +78,7 @@ use quoit_core::peer::{Class, KIND_GOSSIP, PeerHello, PeerMessage};
 use quoit_protocol::frame::{SHARED_STREAM_BODY_BYTES_MAX, put_frame};
 use quoit_protocol::{ClientResponse, FailureCode};
 use quoit_quic::{Distance, RECEIVED_PACKET_BYTES_MAX};
+use quoit_revocation::RevokedSerials;
 use quoit_ring::{ClusterId, NodeId};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::time::timeout;
@@ -173,7 +174,7 @@ impl Transport {
     pub fn bind(config: TransportConfig) -> Result<(Self, InboundQueue), TransportError> {
         let TransportConfig { listen, node, cluster, tls, limits, distance } = config;
         let limits = limits.raised_to_minimum();
-        let tls = TlsConfigs::new(&tls, node, cluster, &limits)?;
+        let tls = TlsConfigs::new(&tls, node, cluster, &limits, RevokedSerials::default())?;
         let failed = |source: io::Error| match source.kind() {
             io::ErrorKind::AddrInUse => TransportError::AddressInUse { address: listen },
             io::ErrorKind::AddrNotAvailable => TransportError::AddressNotHere { address: listen },
@@ -224,7 +225,8 @@ impl Transport {
     /// certificates stay in use. Call within the runtime.
     pub fn set_tls(&self, material: &TlsMaterial) -> Result<(), TlsError> {
         let shared = self.shared();
-        let tls = TlsConfigs::new(material, shared.node, shared.cluster, &shared.limits)?;
+        let revoked = shared.tls().revoked.clone();
+        let tls = TlsConfigs::new(material, shared.node, shared.cluster, &shared.limits, revoked)?;
         let has_changed = tls.material != shared.tls().material;
         // Stored before the signal, so that the diallers use the new certificates.
         *shared.tls.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(tls.replacing());
@@ -233,6 +235,15 @@ impl Transport {
         }
         tokio::spawn(revalidation::revalidate_all(Arc::clone(shared)));
         Ok(())
+    }
+
+    /// Sets the issuers and serial numbers of the certificates that the cluster record revokes. Their connections are
+    /// closed before this returns.
+    pub fn set_revoked<'a>(&self, certificates: impl Iterator<Item = (&'a str, &'a [u8])>) {
+        let shared = self.shared();
+        if shared.tls().revoked.replace(certificates) {
+            shared.links().iter().for_each(|link| revalidation::close_if_revoked(shared, link));
+        }
     }
 
     /// Sets the limits for connections that are accepted from here on.

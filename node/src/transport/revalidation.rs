@@ -25,8 +25,17 @@ pub(super) async fn revalidate_all(shared: Arc<Shared>) {
 /// Call it after the connection was registered. Then either this check or [`revalidate_all`] compares the
 /// connection with the new certificates.
 pub(super) fn revalidate_new(shared: &Shared, link: &Arc<Link>) {
+    close_if_revoked(shared, link);
     if shared.tls().has_replaced {
         revalidate(shared, link);
+    }
+}
+
+/// Closes a connection whose certificate the cluster record revokes. This verifies no signature, so it is quick.
+pub(super) fn close_if_revoked(shared: &Shared, link: &Link) {
+    let chain = chain_of(link.connection.peer_identity());
+    if let Some(Err(error)) = chain.first().map(|own| shared.tls().revoked.check(own)) {
+        close(shared, link, &error);
     }
 }
 
@@ -42,6 +51,10 @@ fn revalidate(shared: &Shared, link: &Arc<Link>) {
         // open only until its requests are answered.
         return;
     }
+    close(shared, link, &error);
+}
+
+fn close(shared: &Shared, link: &Link, error: &Error) {
     let (address, error) = (link.address, error.to_string());
     let error = with_dates(&error);
     tracing::warn!(%address, %error, "closing a connection whose certificate is no longer accepted");

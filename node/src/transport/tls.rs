@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quoit_core::peer::ALPN_PEER;
 use quoit_protocol::ALPN_CLIENT;
-use quoit_revocation::newest_lists;
+use quoit_revocation::{RevokedSerials, newest_lists};
 use quoit_ring::{ClusterId, NodeId};
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -133,6 +133,8 @@ pub(super) struct TlsConfigs {
     pub(super) material: TlsMaterial,
     /// Verifies the certificates of open connections again.
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
+    /// The certificates that the cluster record revokes. `verifier` does not know them.
+    pub(super) revoked: RevokedSerials,
     /// Whether these settings replaced others while the node was running.
     pub(super) has_replaced: bool,
     /// A secret derived from the private key: the same after a restart, and unknown to others.
@@ -146,11 +148,12 @@ impl TlsConfigs {
         node: NodeId,
         cluster: ClusterId,
         limits: &Limits,
+        revoked: RevokedSerials,
     ) -> Result<Self, TlsError> {
         let identity = Identity::new(material)?;
         identity.check(node, cluster)?;
-        let server = Arc::new(identity.server()?);
-        let client = Arc::new(identity.client()?);
+        let server = Arc::new(identity.server(&revoked)?);
+        let client = Arc::new(identity.client(&revoked)?);
         let accept = |remote| {
             let mut config = quinn::ServerConfig::with_crypto(Arc::clone(&server) as _);
             config.transport_config(Arc::new(limits.accepted(remote)));
@@ -171,6 +174,7 @@ impl TlsConfigs {
             dial_elsewhere: dial(ELSEWHERE),
             material: material.clone(),
             verifier: identity.verifier()?,
+            revoked,
             has_replaced: false,
             secret: identity.secret(),
         })
@@ -262,11 +266,11 @@ impl Identity {
             .map_err(|error| TlsError::Unusable(error.to_string()))
     }
 
-    fn server(&self) -> Result<QuicServerConfig, TlsError> {
+    fn server(&self, revoked: &RevokedSerials) -> Result<QuicServerConfig, TlsError> {
         let mut config = rustls::ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| explain_error(&error))?
-            .with_client_cert_verifier(self.verifier()?)
+            .with_client_cert_verifier(revoked.refusing(self.verifier()?))
             .with_single_cert(self.chain.clone(), self.key.clone_key())
             .map_err(|error| explain_error(&error))?;
         config.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_CLIENT.to_vec()];
@@ -274,11 +278,12 @@ impl Identity {
         QuicServerConfig::try_from(config).map_err(|error| TlsError::Unusable(error.to_string()))
     }
 
-    fn client(&self) -> Result<QuicClientConfig, TlsError> {
+    fn client(&self, revoked: &RevokedSerials) -> Result<QuicClientConfig, TlsError> {
         let mut config = rustls::ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| explain_error(&error))?
-            .with_webpki_verifier(self.server_verifier()?)
+            .dangerous()
+            .with_custom_certificate_verifier(revoked.refusing(self.server_verifier()?))
             .with_client_auth_cert(self.chain.clone(), self.key.clone_key())
             .map_err(|error| explain_error(&error))?;
         config.alpn_protocols = vec![ALPN_PEER.to_vec()];

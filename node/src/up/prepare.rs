@@ -26,7 +26,7 @@ use super::resize::{record_of, resize};
 use super::{BASE_PORT, NODES, UpError, UpOptions, distance, ports};
 use crate::authority::{
     AUTHORITY_CERTIFICATE, AUTHORITY_DAYS, AUTHORITY_KEY, Authority, CLIENT_CONFIGURATION,
-    NODE_CONFIGURATION, Subject, client_configuration,
+    NODE_CONFIGURATION, Subject, client_configuration, hand_out_secret,
 };
 use crate::config::{Config, ConfigError, REPLICATION, address_list, environment};
 
@@ -313,8 +313,9 @@ fn prepare_node(
     now: SystemTime,
 ) -> Result<PreparedNode, UpError> {
     let id = NodeId(number.into());
-    let directory = directory.join(id.to_string());
+    let (of_authority, directory) = (directory, directory.join(id.to_string()));
     prepare_credentials(&directory, authority, &Subject::Node(id), "node", now)?;
+    hand_out_secret(of_authority, &directory)?;
     let config_path = directory.join(NODE_CONFIGURATION);
     write_if_missing(&config_path, &config_text(authority.cluster(), manifest, number))?;
     let config = load_config(&config_path)?;

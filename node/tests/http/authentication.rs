@@ -134,6 +134,15 @@ async fn data_requires_https_and_a_token_or_client_certificate() {
     assert_eq!(ask_encrypted(&renewed, address, &with_token).await.status, 401);
     let bearer = [("authorization", "Bearer another-token-that-nobody-guesses")];
     assert_eq!(ask_encrypted(&renewed, address, &bearer).await.status, 200);
+
+    // A revocation in the cluster record also holds on a connection that is open already.
+    let open = connect(&connector(&issued.cert.pem(), Some(&client)), address)
+        .await
+        .expect("the certificate is good");
+    let client = client.display();
+    run_ca(&format!("revoke --strict --client {client} --dir {client}/.. {client}/client.pem"));
+    let revoked = client::ask_on(open, address, client::request("GET", "/v1/tables"), "").await;
+    assert_eq!(revoked.problem(), (401, "unauthorized".into()));
     nodes.stop().await;
 }
 

@@ -8,13 +8,13 @@ use super::{ClusterRecord, RecordError};
 use crate::{Level, Table};
 
 impl ClusterRecord {
-    /// The record without its layout, which clients of the first release refuse. If datacenters count separately, each
-    /// table says so by its number of replicas in each of them.
+    /// The record without its access rules, and without its layout, which clients of the first release refuse. If
+    /// datacenters count separately, each table says so by its number of replicas in each of them.
     ///
     /// A single datacenter is shown as one that does not count separately wherever that names the same replicas. So
     /// clients of all releases use local levels there without naming it.
     pub fn for_clients(&self) -> Self {
-        let mut shown = Self { layout: None, ..self.clone() };
+        let mut shown = Self { layout: None, extension: None, ..self.clone() };
         if self.layout.is_none() || !self.is_separate() {
             return shown;
         }

@@ -27,6 +27,7 @@ fn record() -> ClusterRecord {
         voters: [1, 2, 3].map(NodeId).to_vec(),
         incarnations: Vec::new(),
         layout: None,
+        extension: None,
     }
 }
 

@@ -31,6 +31,7 @@ pub(crate) mod promises;
 pub(crate) mod reads;
 pub(crate) mod records;
 pub(crate) mod refused;
+pub(crate) mod revocations;
 pub(crate) mod settling;
 pub(crate) mod sums;
 pub(crate) mod tables;
@@ -116,6 +117,7 @@ pub(crate) struct Checks {
     pub(crate) cuts: Verdict,
     pub(crate) promises: promises::Promises,
     pub(crate) progress: Verdict,
+    pub(crate) revocations: revocations::Revocations,
 }
 
 impl Checks {
@@ -150,11 +152,12 @@ impl Checks {
             cuts: Verdict::default(),
             promises: promises::Promises::new(schedule),
             progress: Verdict::default(),
+            revocations: revocations::Revocations::default(),
         }
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 27] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 28] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -183,6 +186,7 @@ impl Checks {
             (26, "local levels go on while datacenters cannot reach each other", &self.cuts),
             (27, "nodes keep their promises in register tables", &self.promises.verdict),
             (28, "requests do not fail without need", &self.progress),
+            (29, "an acknowledged revocation reaches every member", &self.revocations.verdict),
         ]
     }
 

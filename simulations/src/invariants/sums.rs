@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quoit_core::event::ConnectionId;
-use quoit_protocol::change::{ChangeId, KeyAction};
+use quoit_protocol::change::ChangeId;
 use quoit_protocol::{ClientRequest, ClientResponse};
 
 use super::Verdict;
@@ -22,7 +22,7 @@ pub(crate) struct Sums {
 impl Sums {
     pub(crate) fn on_request(&mut self, request: (ConnectionId, u64), message: &ClientRequest) {
         if let ClientRequest::ChangeKey(change) = message
-            && matches!(change.action, KeyAction::Add { .. })
+            && change.action.adds()
         {
             self.asked.insert(request, change.id);
         }

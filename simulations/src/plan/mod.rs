@@ -89,6 +89,21 @@ pub struct Schedule {
     /// The datacenters of the machines, if they count separately; `None` if all machines are in one.
     #[serde(default)]
     pub datacenters: Option<Datacenters>,
+    /// Features that need no faults or operations of their own.
+    #[serde(default)]
+    pub extras: Extras,
+}
+
+/// Features that are laid over a schedule.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extras {
+    /// When an administrator revokes a certificate, in milliseconds after the start of the load.
+    pub revocations_ms: Vec<u64>,
+    /// The time that storage reports for each request, in microseconds. Without reports, background work has no share
+    /// of time to keep.
+    pub step_us: Option<u64>,
+    /// The time to live that additions name, in milliseconds. It must outlast the run: the checkers need all additions.
+    pub counter_ttl_ms: Option<u64>,
 }
 
 /// Default of [`Schedule::bucket_ends_ms`]: early enough for floors to rise during a run of half a

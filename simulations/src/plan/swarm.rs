@@ -62,6 +62,7 @@ fn draw_mixed(seed: u64, profile: Profile) -> Schedule {
         handles: Vec::new(),
         bucket_ends_ms: BUCKET_ENDS_MS,
         bounds: Bounds::default(),
+        extras: Default::default(),
         forms_slowly: !measured && seed % 16 == 11,
         periodic_ms: 0,
         expects_loss: !measured && random.below(20) == 0,

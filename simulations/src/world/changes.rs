@@ -36,7 +36,7 @@ impl World {
             _ => (KeyCondition::Any, None),
         };
         let action = match operation.action {
-            Action::AddOne => KeyAction::Add(1),
+            Action::AddOne => KeyAction::add(1, self.schedule.extras.counter_ttl_ms),
             _ => put(operation.id, &[]),
         };
         self.begin_change(operation, condition, required, action);

@@ -117,6 +117,9 @@ impl World {
             (0..self.machines.len()).filter(|node| self.is_member(*node)).collect();
         for node in members {
             let process = self.machines[node].process.as_ref();
+            if let Some(record) = process.and_then(|process| process.core.record()) {
+                self.checks.revocations.check_member(node, record);
+            }
             let count = process.map(|process| process.core.operation_count());
             self.checks.convergence.expect(count == Some(0), || {
                 format!("n{} is down or still coordinates: {count:?}", node + 1)

@@ -79,6 +79,10 @@ pub(crate) enum Event {
     Change(usize),
     /// A planned command of the operator begins.
     Command(usize),
+    /// All nodes get a burst of requests.
+    Burst,
+    /// A planned revocation begins.
+    Revoke(usize),
     /// The operator begins the next command that waits.
     NextCommand,
     /// The operator has waited long enough for the answer to a request.
@@ -191,6 +195,8 @@ impl World {
             Event::Submit(at) => self.submit(at),
             Event::Change(at) => self.change_table(at),
             Event::Command(at) => self.order(self.schedule.membership.commands[at].command),
+            Event::Revoke(at) => self.revoke(at as u64),
+            Event::Burst => self.burst(),
             Event::NextCommand => self.begin_command(),
             Event::Operate { request } => self.on_operator_waited(request),
             Event::LoseVoters(voters) => self.lose_voters(&voters),

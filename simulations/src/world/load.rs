@@ -82,6 +82,12 @@ impl World {
             let at_us = self.begun_us + self.schedule.membership.commands[at].at_ms * 1_000;
             self.queue.push(at_us, Event::Command(at));
         }
+        for (at, at_ms) in self.schedule.extras.revocations_ms.iter().enumerate() {
+            self.queue.push(self.begun_us + at_ms * 1_000, Event::Revoke(at));
+        }
+        if self.schedule.extras.step_us.is_some() {
+            self.queue.push(self.begun_us, Event::Burst);
+        }
         true
     }
 

@@ -11,6 +11,7 @@
 //! - `network`, `clients`: connections between nodes, and connections of clients;
 //! - `load`, `requests`, `conditions`, `changes`, `tables`: operations, conditional puts, changes of
 //!   keys in `register` tables, and changes of tables;
+//! - `access`, `bursts`: changes of the access rules, and requests that only keep nodes busy;
 //! - `faults`, `echoes`: faults, and old merges that are repeated;
 //! - `members`, `operator`, `moments`, `moves`: machines that join and leave, the commands for that,
 //!   faults at certain moments of it, and the checks at the end;
@@ -25,6 +26,8 @@
 //!   off;
 //! - `trace`: the trace hash and the log of a run.
 
+mod access;
+mod bursts;
 mod changes;
 mod clients;
 mod conditions;

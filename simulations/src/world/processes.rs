@@ -4,6 +4,7 @@ use quoit_core::{CoreConfig, Effect, Event as CoreEvent, NodeCore};
 use quoit_ring::TableId;
 use quoit_storage::store::BootId;
 
+use super::access::ADMINISTRATOR;
 use super::events::{Event, Task};
 use super::exposure::Loss;
 use super::machine::{Process, Standing};
@@ -180,6 +181,12 @@ impl World {
         };
         let is_dead = process.core.record().is_some_and(|record| record.is_dead(node_id(node)));
         let is_write = is_dead && moves::is_write(&event);
+        if let (CoreEvent::Storage { tag, .. }, Some(step_us)) =
+            (&event, self.schedule.extras.step_us)
+        {
+            let spent = quoit_core::Spent::Read { waited_us: step_us, took_us: step_us };
+            process.core.note_storage_time(*tag, spent, now);
+        }
         process.core.handle(now, event, &mut effects);
         if is_write {
             moves::check_dead_member(&mut self.checks.moves, node, &effects);
@@ -207,6 +214,9 @@ impl World {
             Effect::ToPeer { to, request, message } => {
                 self.send_peer(node, index_of(to), request, &message);
             }
+            Effect::ToClient { connection: ADMINISTRATOR, request, message } => {
+                self.on_revocation_answered(request, &message);
+            }
             Effect::ToClient { connection: OPERATOR, request, message } => {
                 self.on_operator_answered(request, &message);
             }
@@ -221,6 +231,7 @@ impl World {
                 self.checks.records.on_followed(node, &record);
                 self.checks.owners.on_record(&record);
                 self.checks.tables.on_record(&record);
+                self.checks.revocations.on_record(&record);
                 if let Some(process) = &self.machines[node].process {
                     let count = process.core.coordinators_max();
                     process.worker.reader.set_coordinators_max(count);
@@ -244,7 +255,10 @@ impl World {
             Effect::LeftCluster => self.schedule_task(0, node, Task::Leave),
             // Simulated clients request no snapshots, which consist of files. Facts for gossip and
             // trace spans have no use here.
-            Effect::Publish { .. } | Effect::Traced(_) | Effect::Snapshots { .. } => {}
+            Effect::Publish { .. }
+            | Effect::Traced(_)
+            | Effect::Snapshots { .. }
+            | Effect::AccessFiles { .. } => {}
             Effect::Note(text) => {
                 let at_us = self.time_us;
                 self.trace.line(at_us, || format!("n{} notes: {text}", node + 1));

@@ -1,11 +1,9 @@
 //! The quiet period at the very end of a run: nothing else happens, so requests have no excuse to fail
 //! ([`crate::invariants::progress`]).
 
-use quoit_core::Event as CoreEvent;
 use quoit_protocol::{Get, Head, Seen};
 use quoit_ring::{ConflictPolicy, HybridTime, Level};
 
-use super::operator::OPERATOR;
 use super::requests::PATIENCE_US;
 use super::{World, index_of, node_id};
 use crate::features::Feature;
@@ -164,13 +162,7 @@ impl World {
             level: None,
             trace: None,
         };
-        for node in 0..self.machines.len() {
-            let message =
-                Get { head: head.clone(), key: key.clone(), at_least: Seen::default() }.into();
-            // The answer belongs to no command of the operator.
-            let (connection, request, rights) = (OPERATOR, 0, self.rights.clone());
-            self.notify(node, CoreEvent::Client { connection, request, message, rights });
-        }
+        self.ask_all_nodes(&Get { head, key, at_least: Seen::default() });
         self.run_until(self.time_us + IDLE_US);
     }
 

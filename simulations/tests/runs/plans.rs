@@ -1,13 +1,15 @@
 //! Ordinary runs whose plans end only if several features work together.
 
 use quoit_simulations::features::Feature;
-use quoit_simulations::plan::{self, Profile};
+use quoit_simulations::plan::{self, Extras, Profile, Schedule};
 use quoit_simulations::run::run;
 
 /// Plays a seed, and checks that its run still has the features that it was chosen for.
 #[track_caller]
 fn check(seed: u64, features: &[Feature]) {
-    let report = run(&plan::draw(seed, Profile::Wide), false);
+    // Extras change the order of events, for which these seeds were chosen.
+    let schedule = Schedule { extras: Extras::default(), ..plan::draw(seed, Profile::Wide) };
+    let report = run(&schedule, false);
     assert_eq!(report.violation, None, "{report}");
     let has_all = features.iter().all(|feature| feature.has_occurred(&report));
     assert!(has_all, "the seed has another run: {report}");
@@ -76,4 +78,9 @@ fn a_damaged_key_of_a_dropped_table_holds_up_no_move() {
 #[test]
 fn an_exchange_may_outlast_the_table_for_which_its_node_had_a_seat() {
     check(441_563, &[Feature::DroppedTables, Feature::ManyReplicas]);
+}
+
+#[test]
+fn a_key_is_changed_although_one_of_its_primaries_has_a_time_that_the_others_refuse() {
+    check(470_297, &[Feature::Register, Feature::WrongClocks]);
 }

@@ -203,6 +203,7 @@ fn a_read_includes_a_write_that_was_just_acknowledged() {
         handles: vec![],
         bucket_ends_ms: plan::BUCKET_ENDS_MS,
         bounds: plan::Bounds::default(),
+        extras: Default::default(),
         forms_slowly: false,
         periodic_ms: 0,
         expects_loss: false,

@@ -132,7 +132,7 @@ impl Present {
 }
 
 /// Whether nothing was changed because this member cannot change anything at the moment.
-fn is_for_another(error: &MembersError) -> bool {
+pub(crate) fn is_for_another(error: &MembersError) -> bool {
     match error {
         MembersError::NotDone(_) | MembersError::UnknownNode(_) => true,
         MembersError::Refused { code, .. } => {

@@ -26,6 +26,7 @@ pub use self::stage::{
     ReplaceArguments, stage_missing,
 };
 
+pub(crate) use self::answers::is_for_another;
 pub(crate) use self::apply::apply;
 pub(crate) use self::changes::Changes;
 pub(crate) use self::plan::show as plan;

@@ -74,6 +74,11 @@ pub(crate) async fn recover(
     let recovered = recovered.map_err(|rejected| CommandError::BadInput(rejected.to_string()))?;
     check_silent(&recovered, lost, &answers.members)?;
     let tables = tables_at_risk(&record, lost);
+    // Only the lost members may have known the cluster's very first rule, so the warning does not depend on the record.
+    note(&format!(
+        "the latest revocations, roles and deletions of tokens may be lost: look at `{} access list` afterwards",
+        command::client()
+    ));
     if !arguments.yes {
         confirm_recovery(lost, &tables)?;
     }

@@ -6,6 +6,7 @@ use quoit_protocol::status::{REVOKED_FINGERPRINT, ROLES_FINGERPRINT};
 use quoit_ring::NodeId;
 
 use super::ClusterView;
+use crate::command;
 use crate::problem::Problem;
 use crate::render::list_text;
 
@@ -33,7 +34,8 @@ impl ClusterView {
                     "the members differ in their {rules} ({}): a client that one refuses may use another",
                     lists.join(" | ")
                 );
-                let remedy = format!("make {setting} the same on all nodes, and reload them");
+                let remedy = format!("move the right ones into the cluster record with `{} access import --node NODE`, or make {setting} the \
+                     same on all nodes, and reload them", command::client());
                 Problem::of_cluster(what).remedied(remedy)
             })
         })

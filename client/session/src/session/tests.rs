@@ -58,6 +58,7 @@ fn record(epoch: u64, members: u64) -> ClusterRecord {
         voters: vec![NodeId(1)],
         incarnations: Vec::new(),
         layout: None,
+        extension: None,
     };
     record.check().unwrap();
     record

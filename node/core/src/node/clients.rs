@@ -94,6 +94,9 @@ impl NodeCore {
             ClientRequest::ChangeMembers(change) => {
                 self.on_change_members((connection, request), change, now, effects);
             }
+            ClientRequest::AskAccess(ask) => {
+                self.on_ask_access((connection, request), ask, now, effects)
+            }
             ClientRequest::Get(get) => self.on_get(origin, get, now, effects),
             ClientRequest::Write(write) => self.begin_write(origin, write, now, effects),
             ClientRequest::ChangeKey(change) => self.begin_change(origin, *change, now, effects),

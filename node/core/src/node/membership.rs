@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use quoit_protocol::FailureCode;
 use quoit_protocol::members::{
     AcceptedRecord, ChangeMembers, CopyingStatus, Members, MembersChange,
 };
-use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::layout::{Change, Staged};
 use quoit_ring::{ConfigurationNumber, NodeId, VnodeIndex};
 
@@ -167,6 +167,9 @@ impl NodeCore {
                 RecordEvent::MembersChange(from, result) => {
                     self.answer_change_members(*from, result, now, effects);
                 }
+                RecordEvent::AccessChange(from, result) => {
+                    self.answer_change_access(*from, result, now, effects);
+                }
                 RecordEvent::NewEra => self.begin_era_for_recovered(now, effects),
             }
         }
@@ -179,30 +182,8 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let failure = match result {
-            ChangeResult::Done => return self.on_ask_members(from, effects),
-            ChangeResult::Invalid(reason) => not_done(FailureCode::Invalid, reason.clone()),
-            ChangeResult::NoRecord => not_done(
-                FailureCode::NotServing,
-                "this node has not received the list of members yet: ask another",
-            ),
-            ChangeResult::Overloaded => not_done(
-                FailureCode::Overloaded,
-                "too many changes of members and tables are waiting: try again",
-            ),
-            ChangeResult::Unknown => Failure {
-                unknown: true,
-                ..not_done(
-                    FailureCode::Unavailable,
-                    "no majority of the voters has agreed in time, so the change may have been made or not: run \
-                     quoit plan to see",
-                )
-            },
-            ChangeResult::UnknownTable
-            | ChangeResult::Replaced { .. }
-            | ChangeResult::Overtaken { .. } => {
-                unreachable!("a change of the members refers to no table")
-            }
+        let Some(failure) = result.operator_failure("quoit plan") else {
+            return self.on_ask_members(from, effects);
         };
         let (connection, request) = from;
         let origin = Origin::Client { connection, request };

@@ -4,9 +4,10 @@
 //! source of the event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data,
 //! `membership` those of changes of members, `configurations` what these mean for operations, `operations` the
 //! operations in progress, `known_writes` the results of repeatable writes, `registers` the requests for `register`
-//! tables, `key_queues` those of them that wait, `damage` the removal of damaged blocks, and `queries` what the core
-//! tells about itself.
+//! tables, `key_queues` those of them that wait, `damage` the removal of damaged blocks, `access` the access rules in
+//! the record, and `queries` what the core tells about itself.
 
+mod access;
 mod clients;
 mod configurations;
 mod continuity;

@@ -5,7 +5,7 @@ use quoit_ring::{ClusterRecord, Epoch, NodeId, WallTime};
 use super::NodeCore;
 use crate::counters::Counters;
 use crate::event::ConnectionId;
-use crate::handshake::{LAYOUT_SINCE, PEER_VERSION, PEER_VERSION_MIN, PeerHello};
+use crate::handshake::{EXTENSION_SINCE, LAYOUT_SINCE, PEER_VERSION, PEER_VERSION_MIN, PeerHello};
 use crate::repair::settle::owners;
 use crate::time::Now;
 
@@ -49,6 +49,7 @@ impl NodeCore {
         let has_layout = consensus.current().is_some_and(|record| record.layout.is_some());
         PeerHello {
             version_min: match has_layout || consensus.has_registers() {
+                _ if self.has_extension() => EXTENSION_SINCE,
                 true => LAYOUT_SINCE,
                 false => PEER_VERSION_MIN,
             },

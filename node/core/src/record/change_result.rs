@@ -1,4 +1,8 @@
-//! What becomes of a change of the tables or the members for which a client waits.
+//! What becomes of a change of the cluster record for which a client waits.
+
+use quoit_protocol::{Failure, FailureCode};
+
+use crate::operation::not_done;
 
 /// The result of a change.
 #[derive(Debug, Clone, PartialEq)]
@@ -26,4 +30,33 @@ pub enum ChangeResult {
     Unknown,
     /// Too many changes wait at this node. Nothing was changed.
     Overloaded,
+}
+
+impl ChangeResult {
+    /// The failure of a change of the members or the access rules; `None` if the change is done. `command` shows the
+    /// operator whether a change was made.
+    pub(crate) fn operator_failure(&self, command: &str) -> Option<Failure> {
+        Some(match self {
+            Self::Done => return None,
+            Self::Invalid(reason) => not_done(FailureCode::Invalid, reason.clone()),
+            Self::NoRecord => not_done(
+                FailureCode::NotServing,
+                "this node has not received the list of members yet: ask another",
+            ),
+            Self::Overloaded => not_done(
+                FailureCode::Overloaded,
+                "too many changes of members and tables are waiting: try again",
+            ),
+            Self::Unknown => {
+                let reason = format!(
+                    "no majority of the voters has agreed in time, so the change may have been made or not: run \
+                     {command} to see"
+                );
+                Failure { unknown: true, ..not_done(FailureCode::Unavailable, reason) }
+            }
+            Self::UnknownTable | Self::Replaced { .. } | Self::Overtaken { .. } => {
+                unreachable!("the change refers to no table")
+            }
+        })
+    }
 }

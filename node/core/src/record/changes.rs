@@ -11,7 +11,7 @@
 //!   on purpose.
 //! - After its deadline, no change is proposed.
 //!
-//! For changes of the members, see [`OperatorChange`].
+//! For changes of the members and the access rules, see [`OperatorChange`].
 //!
 //! **Nodes of older versions** accept a record with an altered table, and use its options for each request. But they
 //! drop the field that says that a table was altered. If an older node proposes the next record, or if a proposer
@@ -75,7 +75,7 @@ enum Meaning {
         name: String,
         alteration: TableAlteration,
     },
-    Members(OperatorChange),
+    Operator(OperatorChange),
     /// Follow this record of a recovered cluster, which is being saved.
     Recover(RecordId),
 }
@@ -88,7 +88,7 @@ impl<O> PendingChange<O> {
     /// Notes that this record is proposed for the change.
     fn on_proposed(&mut self, record: &ClusterRecord) {
         self.is_proposed = true;
-        if let Meaning::Members(change) = &mut self.meaning {
+        if let Meaning::Operator(change) = &mut self.meaning {
             change.on_proposed(record);
         }
     }
@@ -99,9 +99,8 @@ impl<O> PendingChange<O> {
             Meaning::Create { .. } | Meaning::Drop { .. } | Meaning::Alter { .. } => {
                 RecordEvent::Change(self.origin, result)
             }
-            Meaning::Members(_) | Meaning::Recover(_) => {
-                RecordEvent::MembersChange(self.origin, result)
-            }
+            Meaning::Operator(change) => change.end(self.origin, result),
+            Meaning::Recover(_) => RecordEvent::MembersChange(self.origin, result),
         }
     }
 }
@@ -143,17 +142,37 @@ impl<O: Clone> RecordConsensus<O> {
         effects: &mut Effects,
         events: &mut Vec<RecordEvent<O>>,
     ) {
+        self.on_operator_change(
+            origin,
+            OperatorChange::of_members(change),
+            deadline,
+            now,
+            effects,
+            events,
+        );
+    }
+
+    /// Like [`Self::on_change_members`], for any change by an operator.
+    pub(crate) fn on_operator_change(
+        &mut self,
+        origin: O,
+        change: OperatorChange,
+        deadline: Instant,
+        now: Instant,
+        effects: &mut Effects,
+        events: &mut Vec<RecordEvent<O>>,
+    ) {
         let refused = match self.changes.len() {
             _ if self.current.is_none() => ChangeResult::NoRecord,
             CHANGES_MAX.. => ChangeResult::Overloaded,
             _ => {
-                let meaning = Meaning::Members(OperatorChange::new(change));
+                let meaning = Meaning::Operator(change);
                 let change = PendingChange { origin, meaning, deadline, is_proposed: false };
                 self.changes.push_back(change);
                 return self.work_on_changes(now, effects, events);
             }
         };
-        events.push(RecordEvent::MembersChange(origin, refused));
+        events.push(change.end(origin, refused));
     }
 
     /// Follows the record of a recovered cluster, although no majority of the voters has decided it. The result is
@@ -284,7 +303,7 @@ impl<O> PendingChange<O> {
             }
             // `next_record` compares these with the tables of the record.
             Meaning::Drop { .. } | Meaning::Alter { .. } => return None,
-            Meaning::Members(change) => return change.follow(record, id),
+            Meaning::Operator(change) => return change.follow(record, id),
             Meaning::Recover(wanted) if id == *wanted => return Some(ChangeResult::Done),
             Meaning::Recover(wanted) => {
                 // The wanted record could not be saved, and a later one has come into force.
@@ -370,7 +389,7 @@ impl<O> PendingChange<O> {
                 next.tables.retain(|table| table.id != doomed);
                 next = narrow(&next, record.table_by_id(doomed).expect("just found"));
             }
-            Meaning::Members(change) => {
+            Meaning::Operator(change) => {
                 return change.next_record(record, self.is_proposed).map(Some);
             }
             Meaning::Recover(_) => return Ok(None),

@@ -36,6 +36,7 @@ use quoit_storage::store::{BootId, CommitError, Writer};
 
 pub use acceptor::Vote;
 pub use change_result::ChangeResult;
+pub(crate) use members::OperatorChange;
 
 pub use crate::document::StateError;
 use crate::document::{read_file, write_file};
@@ -158,6 +159,8 @@ pub enum RecordEvent<O> {
     Change(O, ChangeResult),
     /// A change of the members has ended: the client that waits for it, and the result.
     MembersChange(O, ChangeResult),
+    /// A change of the access rules has ended: the client that waits for it, and the result.
+    AccessChange(O, ChangeResult),
     /// The node has followed versions that are lost, and must distrust all its data before it follows the record of the
     /// recovered cluster. Answered by [`RecordConsensus::on_new_era_expected`].
     NewEra,

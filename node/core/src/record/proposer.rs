@@ -216,7 +216,10 @@ impl<O: Clone> RecordConsensus<O> {
         let current = self.current.as_deref()?;
         // Before the first change of members, an undecided version can wait for the next proposal of any node. The first
         // change itself cannot: nodes judge the next command by the record that they follow, and may refuse it.
-        let (_, accepted) = self.accepted().filter(|(_, record)| record.layout.is_some())?;
+        // Nor can access rules: they must not come into force days after their request.
+        let is_urgent =
+            |record: &ClusterRecord| record.layout.is_some() || record.extension.is_some();
+        let (_, accepted) = self.accepted().filter(|(_, record)| is_urgent(record))?;
         let is_next = accepted.epoch.0 == current.epoch.0 + 1;
         let rank = current.voters.iter().take_while(|voter| **voter != self.node).count();
         (is_next && self.is_named()).then_some(rank as u64)

@@ -25,7 +25,7 @@ fn next(bench: &Bench) -> ClusterRecord {
     record
 }
 
-fn follow(bench: &mut Bench, record: &ClusterRecord) -> Effects {
+pub fn follow(bench: &mut Bench, record: &ClusterRecord) -> Effects {
     bench.peer(2, 0, Box::new(Decided { record: record.clone() }));
     bench.storage(Tag::Core(CoreTask::Record), StorageAnswer::Saved(Ok(())))
 }

@@ -43,6 +43,7 @@ fn record() -> ClusterRecord {
         voters: vec![NodeId(1), NodeId(2)],
         incarnations: Vec::new(),
         layout: None,
+        extension: None,
     }
 }
 

@@ -111,6 +111,7 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
         handles: Vec::new(),
         bucket_ends_ms: BUCKET_ENDS_MS,
         bounds: Bounds::default(),
+        extras: Default::default(),
         forms_slowly: false,
         periodic_ms: 0,
         expects_loss: false,

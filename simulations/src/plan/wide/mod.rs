@@ -15,7 +15,7 @@ use quoit_core::random::Random;
 
 use super::cluster::{draw_hints, draw_machine, draw_network, draw_rarities};
 use super::kinds::synchronise_clocks;
-use super::{Bounds, Datacenters, Membership, Rarities, Schedule, narrow, stream};
+use super::{Bounds, Datacenters, Extras, Membership, Rarities, Schedule, narrow, stream};
 use crate::features::Feature;
 
 /// Maximum error of an expiry while all clocks are nearly right, in milliseconds. Expiry follows hybrid time by up to
@@ -23,6 +23,9 @@ use crate::features::Feature;
 const EXPIRY_ERROR_MS: u64 = 1_000;
 /// Maximum time by which a value of a `register` table expires early while all clocks are equal, in milliseconds.
 const REGISTER_EARLY_MS: u64 = 20;
+
+/// Time to live of counters, in milliseconds: a century, which is more than any clock is wrong.
+const COUNTER_TTL_MS: u64 = 36_500 * 86_400_000;
 
 /// The run that is being planned.
 struct Run {
@@ -84,6 +87,7 @@ pub(super) fn draw(seed: u64) -> Schedule {
         handles: Vec::new(),
         bucket_ends_ms: 6_000 + random.below(14_000),
         bounds: Bounds { judges_quiet_period: true, ..Bounds::default() },
+        extras: Default::default(),
         forms_slowly: random.below(16) == 0,
         periodic_ms: 0,
         expects_loss: false,
@@ -97,6 +101,7 @@ pub(super) fn draw(seed: u64) -> Schedule {
     load::plan(&mut run);
     faults::plan(&mut run);
     set_clocks(&mut run);
+    draw_extras(&mut run);
     run.schedule.put_in_order();
     run.schedule
 }
@@ -177,6 +182,17 @@ fn set_clocks(run: &mut Run) {
         schedule.machines.iter_mut().for_each(|it| (it.offset_ms, it.drift_ppm) = (0, 0));
         schedule.bounds.register_early_ms = Some(REGISTER_EARLY_MS);
     }
+}
+
+fn draw_extras(run: &mut Run) {
+    let mut random = run.random("extras");
+    // The first revocation needs all members, so one comes before the faults.
+    let times_ms = [0].into_iter().chain((0..8).map(|_| random.below(run.length_ms)));
+    run.schedule.extras = Extras {
+        revocations_ms: times_ms.filter(|_| run.has(Feature::Revocations)).collect(),
+        step_us: run.has(Feature::TimedSteps).then(|| pick(&[200, 2_000, 8_000], &mut random)),
+        counter_ttl_ms: run.has(Feature::ExpiringCounters).then_some(COUNTER_TTL_MS),
+    };
 }
 
 /// One of some choices.

@@ -89,6 +89,7 @@ fn manifest(text: &str) -> Manifest {
         voters: vec![NodeId(1)],
         incarnations: Vec::new(),
         layout: None,
+        extension: None,
     };
     Manifest {
         format: Manifest::FORMAT,

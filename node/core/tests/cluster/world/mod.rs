@@ -374,7 +374,8 @@ impl World {
             | Effect::LeftCluster
             | Effect::Note(_)
             | Effect::Traced(_)
-            | Effect::Snapshots { .. } => {}
+            | Effect::Snapshots { .. }
+            | Effect::AccessFiles { .. } => {}
         }
     }
 }

@@ -1,0 +1,170 @@
+//! Asks the members which access rules they enforce, changes the rules, and waits until the change has reached them all.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quoit_client::{Client, MembersError};
+use quoit_protocol::access::{AccessAction, AccessAnswer};
+use quoit_ring::access::{Access, AccessChange};
+use quoit_ring::{ClusterRecord, Epoch, NodeId};
+use tokio::time::{sleep, timeout};
+
+use crate::command;
+use crate::failure::CommandError;
+use crate::members::is_for_another;
+use crate::output::note;
+use crate::render::list_text;
+use crate::status::STATUS_PATIENCE;
+
+/// How long a command waits until a member enforces a change.
+const SPREAD_PATIENCE: Duration = Duration::from_secs(5);
+/// Pause between two questions to a member that does not enforce a change yet.
+const ASK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The newest access rules that a member has reported.
+pub(super) struct Rules {
+    pub(super) access: Access,
+    pub(super) epoch: Epoch,
+    /// The members that enforce these rules.
+    pub(super) enforcing: Vec<NodeId>,
+    /// The members that have older rules, or have not answered.
+    pub(super) behind: Vec<NodeId>,
+}
+
+impl Rules {
+    pub(super) async fn ask(client: &Client) -> Result<Self, CommandError> {
+        let nodes = living_members(client).await?;
+        let (mut answers, mut errors) = (Vec::new(), Vec::new());
+        for answer in ask_each(client, &nodes, &AccessAction::Show).await {
+            match answer {
+                Ok(answer) => answers.push(answer),
+                Err(error) => errors.push(error),
+            }
+        }
+        // A member with the newest record comes first, because changes are sent to the first one.
+        answers.sort_by_key(|answer| std::cmp::Reverse(answer.epoch));
+        let Some(newest) = answers.first() else {
+            // A refusal says more than a missing answer.
+            let error =
+                errors.into_iter().min_by_key(|error| matches!(error, CommandError::NotDone(_)));
+            return Err(
+                error.unwrap_or_else(|| CommandError::NotDone("no member is alive".to_owned()))
+            );
+        };
+        let enforcing = answers.iter().filter(|answer| answer.rules == newest.rules);
+        let enforcing: Vec<NodeId> = enforcing.map(|answer| answer.node).collect();
+        let behind = nodes.into_iter().filter(|node| !enforcing.contains(node)).collect();
+        Ok(Self { access: newest.rules.clone(), epoch: newest.epoch, enforcing, behind })
+    }
+
+    /// All members that are not declared dead, ascending.
+    pub(super) fn members(&self) -> Vec<NodeId> {
+        let mut members = [&self.enforcing[..], &self.behind].concat();
+        members.sort_unstable();
+        members
+    }
+
+    /// Has the cluster decide a change, and waits for the members. Returns the rules after the change.
+    pub(super) async fn change(
+        &self,
+        client: &Client,
+        change: AccessChange,
+    ) -> Result<Self, CommandError> {
+        let AccessAnswer { node, epoch, rules, .. } = self.decide(client, change).await?;
+        let own_answer = client.access(node, AccessAction::Show).await;
+        let is_locked_out = matches!(own_answer, Err(MembersError::Forbidden { .. }));
+        if is_locked_out {
+            note(
+                "this client has given up the role admin; `quoit ca issue --role admin` makes one with another name",
+            );
+        }
+        let mut nodes = self.members();
+        // A member may have joined since the first question.
+        if let Some(record) =
+            client.members(Some(node)).await.ok().and_then(|members| members.record)
+        {
+            nodes = living(&record);
+        }
+        let waits = nodes
+            .iter()
+            .map(|node| timeout(SPREAD_PATIENCE, wait_for(client, *node, epoch, is_locked_out)));
+        let mut changed = Self { access: rules, epoch, enforcing: Vec::new(), behind: Vec::new() };
+        for (node, waited) in nodes.iter().zip(join_all(waits).await) {
+            match waited {
+                Ok(()) => changed.enforcing.push(*node),
+                Err(_) => changed.behind.push(*node),
+            }
+        }
+        Ok(changed)
+    }
+
+    async fn decide(
+        &self,
+        client: &Client,
+        change: AccessChange,
+    ) -> Result<AccessAnswer, CommandError> {
+        let action = AccessAction::Change(Box::new(change));
+        let mut nodes = self.enforcing.iter().peekable();
+        loop {
+            let node = nodes.next().expect("the member that has reported the rules enforces them");
+            return match client.access(*node, action.clone()).await {
+                Err(error) if is_for_another(&error) && nodes.peek().is_some() => continue,
+                Err(MembersError::Unknown { trail }) => Err(CommandError::Unknown(format!(
+                    "it is not known whether the rules were changed ({trail}); the command can be repeated"
+                ))),
+                answer => Ok(answer?),
+            };
+        }
+    }
+
+    /// Says where a change is in force. Fails unless that is everywhere.
+    pub(super) fn conclude(&self) -> Result<(), CommandError> {
+        if self.behind.is_empty() {
+            note(&format!("in force on {}", list_text(&self.enforcing)));
+            return Ok(());
+        }
+        Err(CommandError::Unknown(format!(
+            "the change is decided, but {} may still use the old rules; a member gets the change as soon as it reaches \
+             the others: see `{} access list`",
+            list_text(&self.behind),
+            command::client()
+        )))
+    }
+}
+
+/// Members that were declared dead never answer again.
+async fn living_members(client: &Client) -> Result<Vec<NodeId>, CommandError> {
+    let record = client.members(None).await?.record.map_or_else(|| client.record(), Into::into);
+    Ok(living(&record))
+}
+
+fn living(record: &ClusterRecord) -> Vec<NodeId> {
+    record.members.iter().map(|member| member.id).filter(|node| !record.is_dead(*node)).collect()
+}
+
+/// Asks these members at the same time. The answers have the order of `nodes`.
+pub(super) async fn ask_each(
+    client: &Client,
+    nodes: &[NodeId],
+    action: &AccessAction,
+) -> Vec<Result<AccessAnswer, CommandError>> {
+    let ask = |node: NodeId| async move {
+        match timeout(STATUS_PATIENCE, client.access(node, action.clone())).await {
+            Ok(answer) => Ok(answer?),
+            Err(_) => Err(CommandError::NotDone(format!("{node} has not answered in time"))),
+        }
+    };
+    join_all(nodes.iter().copied().map(ask)).await
+}
+
+/// Returns when a member enforces the record of `epoch`. If that record takes the role from this client, the member shows
+/// it by a refusal.
+async fn wait_for(client: &Client, node: NodeId, epoch: Epoch, is_locked_out: bool) {
+    loop {
+        match client.access(node, AccessAction::Show).await {
+            Ok(answer) if answer.epoch >= epoch => return,
+            Err(MembersError::Forbidden { .. }) if is_locked_out => return,
+            _ => sleep(ASK_INTERVAL).await,
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Requests of operators about roles, access tokens and revocations.
+
+use std::fmt;
+
+use quoit_ring::access::{Access, AccessChange};
+use quoit_ring::{Epoch, NodeId};
+use serde::{Deserialize, Serialize};
+
+/// The oldest client protocol with these requests, and with [`quoit_ring::Extension`] in records.
+pub const ACCESS_SINCE: u16 = 7;
+
+/// Asks a node about access rules, or to change those of the cluster. Answered by [`AccessAnswer`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AskAccess {
+    /// What the node is to do.
+    pub action: AccessAction,
+    /// Time until the client stops waiting for the answer, in milliseconds.
+    pub deadline_ms: u32,
+}
+
+/// What a node can do about access rules.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessAction {
+    /// Tell the rules of the record that the node enforces.
+    Show,
+    /// Change the rules of the cluster, and then tell them.
+    Change(Box<AccessChange>),
+    /// Answer from the node's own files.
+    FromFiles(FileQuestion),
+}
+
+/// A question that a node answers from its own files. Nothing changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FileQuestion {
+    /// The rules in the node's configuration, its file of tokens and its lists of revoked certificates.
+    Rules,
+    /// A new access token for the client with this name, derived from the cluster secret. The token becomes valid when the
+    /// rules of the answer are added to the record.
+    NewToken(String),
+}
+
+impl AccessAction {
+    /// Size of the action in a message.
+    pub fn encoded_bytes(&self) -> usize {
+        rmp_serde::to_vec(self).expect("plain data always encodes into memory").len()
+    }
+}
+
+/// The answer to [`AskAccess`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessAnswer {
+    /// The node that answers.
+    pub node: NodeId,
+    /// The version of the record that the node enforces; 0 without a record.
+    pub epoch: Epoch,
+    /// The rules that were asked for.
+    pub rules: Access,
+    /// The token that [`FileQuestion::NewToken`] asks for.
+    pub token: Option<TokenText>,
+}
+
+/// An access token as a client sends it. `Debug` hides the text, so that no log gets it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenText(pub String);
+
+impl fmt::Debug for TokenText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("TokenText").finish_non_exhaustive()
+    }
+}

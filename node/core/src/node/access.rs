@@ -1,0 +1,105 @@
+//! Answers operators about the access rules in the cluster record ([`quoit_ring::access`]). The driver enforces the rules
+//! from [`Effect::FollowRecord`] on, and that effect precedes every answer which names the record's version.
+
+use quoit_protocol::access::{AccessAction, AccessAnswer, AskAccess};
+use quoit_protocol::{Failure, FailureCode};
+use quoit_ring::access::Access;
+use quoit_ring::{ClusterRecord, NodeId};
+
+use super::NodeCore;
+use crate::event::{Effect, Effects};
+use crate::handshake::EXTENSION_SINCE;
+use crate::operation::{Origin, not_done};
+use crate::record::{ChangeResult, OperatorChange};
+use crate::time::Now;
+use crate::turn::ClientRequestId;
+
+impl NodeCore {
+    /// Whether this node has compared its record with those of its peers, and knows of no later one. Until then, a node
+    /// that has just started may have access rules of any age.
+    pub fn has_caught_up(&self) -> bool {
+        let shared = &self.shared;
+        let is_ahead = |node| shared.liveness.epoch(node) > self.epoch();
+        shared.continuity.is_confirmed() && !shared.consensus.members().any(is_ahead)
+    }
+
+    pub(super) fn has_extension(&self) -> bool {
+        self.record().is_some_and(|record| record.extension.is_some())
+    }
+
+    pub(super) fn on_ask_access(
+        &mut self,
+        from: ClientRequestId,
+        ask: AskAccess,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let (connection, request) = from;
+        let change = match ask.action {
+            AccessAction::Show => return self.tell_access(from, effects),
+            AccessAction::FromFiles(question) => {
+                return effects.push(Effect::AccessFiles { connection, request, question });
+            }
+            AccessAction::Change(change) => {
+                OperatorChange::of_access(*change, self.corrected_wall(now))
+            }
+        };
+        if let Some(failure) = self.extension_refusal() {
+            let origin = Origin::Client { connection, request };
+            return Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+        }
+        let deadline_ms = ask.deadline_ms.clamp(1, self.shared.config.deadline_ms_max);
+        let deadline = now.instant.plus_ms(u64::from(deadline_ms));
+        let mut events = Vec::new();
+        let consensus = &mut self.shared.consensus;
+        consensus.on_operator_change(from, change, deadline, now.instant, effects, &mut events);
+        self.on_record_events(events, now, effects);
+    }
+
+    /// Why the record must not get its extension yet. A member of an older version could follow no later record, and
+    /// the version of a member that is away is unknown.
+    fn extension_refusal(&self) -> Option<Failure> {
+        let record = self.record().filter(|record| record.extension.is_none())?;
+        let liveness = &self.shared.liveness;
+        let is_upgraded = |node: NodeId| {
+            node == self.shared.config.node
+                || (liveness.is_connected(node) && liveness.speaks(node, EXTENSION_SINCE))
+        };
+        let mut members = self.shared.consensus.members();
+        let node = members.find(|node| !record.is_dead(*node) && !is_upgraded(*node))?;
+        Some(if liveness.is_connected(node) {
+            let reason = format!(
+                "{node} runs an older version, which cannot read access rules in the cluster record: upgrade it first"
+            );
+            not_done(FailureCode::Invalid, reason)
+        } else {
+            let reason = format!(
+                "{node} cannot be reached, and the first access rule in the cluster record needs all members: start \
+                 {node}, or remove it"
+            );
+            not_done(FailureCode::Unavailable, reason)
+        })
+    }
+
+    pub(super) fn answer_change_access(
+        &mut self,
+        from: ClientRequestId,
+        result: &ChangeResult,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let Some(failure) = result.operator_failure("quoit access list") else {
+            return self.tell_access(from, effects);
+        };
+        let (connection, request) = from;
+        let origin = Origin::Client { connection, request };
+        Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+    }
+
+    fn tell_access(&self, (connection, request): ClientRequestId, effects: &mut Effects) {
+        let rules = self.record().map_or(Access::NONE, ClusterRecord::access).clone();
+        let answer =
+            AccessAnswer { node: self.shared.config.node, epoch: self.epoch(), rules, token: None };
+        effects.push(Effect::ToClient { connection, request, message: Box::new(answer).into() });
+    }
+}

@@ -1,0 +1,81 @@
+//! Effects of requests about the access rules in the cluster record.
+
+use quoit_core::handshake::{EXTENSION_SINCE, LAYOUT_SINCE};
+use quoit_core::peer::PeerMessage;
+use quoit_core::{Effect, Effects, Event};
+use quoit_protocol::ClientResponse;
+use quoit_protocol::access::{AccessAction, AskAccess};
+use quoit_protocol::members::{ChangeMembers, MembersChange};
+use quoit_ring::access::{AccessChange, Role};
+use quoit_ring::layout::recover;
+use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId, WallTime};
+
+use crate::bench::Bench;
+use crate::membership::follow;
+
+const CHANGE: AccessChange = AccessChange::SetDefault(Some(Role::None));
+
+fn change(bench: &mut Bench) -> Effects {
+    bench.client(AskAccess { action: AccessAction::Change(Box::new(CHANGE)), deadline_ms: 500 })
+}
+
+fn bench_with_rules() -> (Bench, ClusterRecord) {
+    let mut bench = Bench::new(ConflictPolicy::Latest);
+    let record = bench
+        .core
+        .record()
+        .expect("it has one")
+        .with_access(&CHANGE, WallTime(0))
+        .expect("a valid change");
+    follow(&mut bench, &record);
+    (bench, record)
+}
+
+fn proposes(effects: &[Effect]) -> bool {
+    effects
+        .iter()
+        .any(|effect| matches!(effect, Effect::ToPeer { message: PeerMessage::Prepare(_), .. }))
+}
+
+#[track_caller]
+fn refusal(effects: &[Effect]) -> &str {
+    match effects {
+        [Effect::ToClient { message: ClientResponse::Failure(failure), .. }] => &failure.message,
+        _ => panic!("{effects:?}"),
+    }
+}
+
+#[test]
+fn the_first_rule_needs_all_members_connected_and_upgraded() {
+    let (mut bench, node) = (Bench::new(ConflictPolicy::Latest), NodeId(3));
+    bench.handle(Event::PeerDisconnected { node });
+    assert!(refusal(&change(&mut bench)).contains("n3 cannot be reached"));
+    bench.handle(Event::PeerConnected { node, version: LAYOUT_SINCE });
+    assert!(refusal(&change(&mut bench)).contains("n3 runs an older version"));
+    bench.handle(Event::PeerConnected { node, version: EXTENSION_SINCE });
+    assert!(proposes(&change(&mut bench)));
+}
+
+/// The record of this node has the change already, but may be outdated.
+#[test]
+fn a_later_rule_is_proposed_while_a_member_is_away_even_if_it_seems_to_change_nothing() {
+    let (mut bench, _) = bench_with_rules();
+    bench.handle(Event::PeerDisconnected { node: NodeId(3) });
+    assert!(proposes(&change(&mut bench)));
+}
+
+#[test]
+fn with_rules_in_the_record_a_node_refuses_older_peers() {
+    let hello = bench_with_rules().0.core.hello(([127, 0, 0, 1], 7_000).into());
+    assert_eq!(hello.version_min, EXTENSION_SINCE);
+}
+
+#[test]
+fn a_recovery_that_drops_the_rules_is_refused() {
+    let (mut bench, record) = bench_with_rules();
+    let recovered =
+        recover(&ClusterRecord { extension: None, ..record }, &[], &[]).expect("all are left");
+    let change = MembersChange::Recover(Box::new(recovered));
+    let effects = bench.client(ChangeMembers { change, deadline_ms: 500 });
+    assert!(refusal(&effects).contains("lacks the cluster's access rules"));
+}

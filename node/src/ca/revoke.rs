@@ -1,0 +1,96 @@
+//! `quoit ca revoke`: adds certificates to the authority's list, and to the cluster record.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use clap::Args;
+use quoit_cli::{CommandError, ConnectionOptions, change_access, note, say};
+use quoit_ring::access::{Access, AccessChange, Revocation, Role};
+
+use super::CaError;
+use super::asking::{connect, parse_address};
+use crate::authority::{Authority, REVOKED, parse_serial};
+
+/// Revoke certificates.
+///
+/// Adds the certificates to the cluster record: all nodes then refuse them, and close their connections. Also adds them
+/// to the list DIR/revoked.pem, for clients, and for nodes while the cluster cannot change its record.
+#[derive(Debug, Args)]
+pub struct RevokeArguments {
+    /// The authority's directory.
+    #[arg(long, value_name = "DIR")]
+    dir: PathBuf,
+    /// The certificates.
+    #[arg(value_name = "FILE", required_unless_present = "serial")]
+    certificates: Vec<PathBuf>,
+    /// The serial number of a certificate that is lost (may be repeated).
+    #[arg(long, value_name = "HEX")]
+    serial: Vec<String>,
+    /// The address of a member (may be repeated) [default: the contact points of --client].
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
+    contact: Vec<SocketAddr>,
+    /// Fail unless all members refuse the certificates. Otherwise the command only warns.
+    #[arg(long)]
+    strict: bool,
+    /// Only write the list, and leave the cluster alone.
+    #[arg(long, conflicts_with_all = ["contact", "strict"])]
+    file_only: bool,
+}
+
+pub(super) fn revoke(
+    arguments: &RevokeArguments,
+    options: &ConnectionOptions,
+) -> Result<(), CaError> {
+    let authority = Authority::open(&arguments.dir)?;
+    let (mut revoked, mut told) = (Vec::new(), Vec::new());
+    for path in &arguments.certificates {
+        let (subject, revocation) = authority.revocation_of(path)?;
+        told.push(format!("revoked {}: {subject}", path.display()));
+        revoked.push(revocation);
+    }
+    for text in &arguments.serial {
+        revoked.push(authority.revocation(parse_serial(text)?));
+        told.push(format!("revoked {text}"));
+    }
+    // The list comes first: it is the remedy if the cluster cannot be changed.
+    let serials: Vec<_> = revoked.iter().map(|revocation| revocation.serial.clone()).collect();
+    let count = authority.revoke(&arguments.dir, &serials, SystemTime::now())?;
+    told.iter().for_each(|line| say(line));
+    let list =
+        format!("revoked certificates in {}: {count}", arguments.dir.join(REVOKED).display());
+    let by_hand =
+        "copy this file to every node, name it there in [tls] revoked, and reload the nodes";
+    if arguments.file_only {
+        note(&format!("{list}; {by_hand}"));
+        return Ok(());
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let recording = record(revoked, &arguments.contact, &authority, options);
+    let Err(error) = runtime.map_err(CaError::Runtime)?.block_on(recording) else {
+        note(&list);
+        return Ok(());
+    };
+    note(&format!("{list}; run this command again when all members can be reached, or {by_hand}"));
+    let error = error.prefixed("nodes may still accept these certificates");
+    if arguments.strict {
+        return Err(CaError::NotInForce(error));
+    }
+    // An authority that is kept offline revokes without any cluster, and its scripts expect success.
+    note(&format!("warning: {error}"));
+    Ok(())
+}
+
+async fn record(
+    revoked: Vec<Revocation>,
+    contacts: &[SocketAddr],
+    authority: &Authority,
+    options: &ConnectionOptions,
+) -> Result<(), CommandError> {
+    // The certificate of --client may be the one that is revoked.
+    let client = connect(contacts, authority, ("revoke", Role::Admin), options).await?;
+    let result =
+        change_access(&client, AccessChange::Add(Access { revoked, ..Access::default() })).await;
+    client.close().await;
+    result
+}
