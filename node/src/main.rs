@@ -40,12 +40,14 @@ use serde_json::json;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// What `--version` prints after the name.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILT_COMMIT"), ")");
 /// The default directory of `quoit up`. The client's commands also look for a cluster there.
 const UP_DIRECTORY: &str = "quoit-data";
 
 /// A leaderless, replicated key-value store.
 #[derive(Debug, Parser)]
-#[command(name = "quoit", version, max_term_width = 100)]
+#[command(name = "quoit", version = VERSION, max_term_width = 100)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

@@ -115,9 +115,9 @@ impl ClusterView {
         }
         let headings = [
             "NODE", "ADDRESS", "ZONE", "VNODES", "STATE", "RECORD", "UPTIME", "DISK", "MEMORY",
-            "FREE",
+            "FREE", "VERSION",
         ];
-        let mut grid = Grid::new(&headings, &[3, 5, 6, 7, 8, 9]).expendable(&[5, 3, 8, 2, 6]);
+        let mut grid = Grid::new(&headings, &[3, 5, 6, 7, 8, 9]).expendable(&[5, 3, 8, 2, 6, 10]);
         for member in &self.record.members {
             let status = self.answers.get(&member.id);
             let figure =
@@ -135,6 +135,7 @@ impl ClusterView {
                 figure(|status| {
                     status.disk_free_bytes().map_or_else(|| "-".to_owned(), bytes_text)
                 }),
+                figure(|status| status.version.clone()),
             ]);
         }
         text.push_str(&grid.render());
@@ -211,10 +212,10 @@ mod tests {
             view.render(),
             "no problems\n\
              \n\
-             NODE  ADDRESS         ZONE         VNODES  STATE    RECORD  UPTIME     DISK  MEMORY  FREE\n\
-             n1    127.0.0.1:7401  local/rack1       3  serving       7    1m5s  3.0 MiB   512 B     -\n\
-             n2    127.0.0.1:7402  local/rack2       3  serving       7    1m5s  3.0 MiB   512 B     -\n\
-             n3    127.0.0.1:7403  local/rack3       2  serving       7    1m5s  3.0 MiB   512 B     -\n"
+             NODE  ADDRESS         ZONE         VNODES  STATE    RECORD  UPTIME     DISK  MEMORY  FREE  VERSION\n\
+             n1    127.0.0.1:7401  local/rack1       3  serving       7    1m5s  3.0 MiB   512 B     -  0.1.0\n\
+             n2    127.0.0.1:7402  local/rack2       3  serving       7    1m5s  3.0 MiB   512 B     -  0.1.0\n\
+             n3    127.0.0.1:7403  local/rack3       2  serving       7    1m5s  3.0 MiB   512 B     -  0.1.0\n"
         );
     }
 
