@@ -1,5 +1,7 @@
 //! The arguments of the command line.
 
+mod topology;
+
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};

@@ -8,29 +8,32 @@
 
 use std::error::Error;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use quoit_client::with_sources;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::arguments::{Arguments, Command, CommonArguments, PlantedArguments, TestArguments};
+use crate::arguments::{
+    Arguments, Command, CommonArguments, PlantedArguments, StoriesArguments, TestArguments,
+};
 use crate::checker::{self, Model};
-use crate::cluster::{ClusterError, Disk, DiskKind, NetworkKind, Program, namespaces};
+use crate::cluster::{
+    ClusterError, Disk, DiskKind, NetworkKind, Program, namespaces, new_directory,
+};
 use crate::datacenters::Datacenters;
 use crate::history::{edn, json, number};
 use crate::nemesis::Nemesis;
 use crate::runner::{self, TestOptions, TestRun};
+use crate::stories::StoryOptions;
 use crate::workload::Workload;
 use crate::{matrix, planted, report, stories};
 
 /// Maximum size of a history's file, in bytes.
 const HISTORY_BYTES_MAX: u64 = 2 << 30;
-/// Default folder for the results.
-const RESULTS: &str = "target/jepsen";
 /// Exit codes. See the module's docs.
 const INVALID: u8 = 1;
 const NOT_RUN: u8 = 2;
@@ -48,7 +51,9 @@ pub fn run() -> ExitCode {
         }
         Command::Planted(PlantedArguments { time, only, seed, common }) => check_rights(&common)
             .and_then(|()| planted::run(Duration::from_secs(time), &only, seed, &common)),
-        Command::Stories(arguments) => stories::run(&arguments),
+        Command::Stories(StoriesArguments { only, quoit, out }) => {
+            stories::run(&StoryOptions { only, quoit, out })
+        }
         Command::List => {
             list();
             Ok(true)
@@ -115,7 +120,7 @@ fn test(arguments: TestArguments) -> Result<bool, Box<dyn Error>> {
         (Nemesis::Upgrade, Some(_)) | (_, None) => {}
         (_, Some(_)) => return Err("--old is only for the nemesis upgrade: leave it out".into()),
     }
-    let datacenters = Datacenters::of(&arguments)?;
+    let datacenters = arguments.datacenters()?;
     let common = &arguments.common;
     let is_outside = !namespaces::is_inside();
     let disks = arguments.nemesis.disks();
@@ -134,7 +139,7 @@ async fn test_inside(
     datacenters: Datacenters,
 ) -> Result<bool, Box<dyn Error>> {
     let interrupt = watch_signals()?;
-    let common = arguments.common;
+    let (nodes, common) = (arguments.node_count(), arguments.common);
     let program = Program::find(common.quoit.as_deref()).await?;
     let old_program = match &arguments.old {
         Some(path) => Some(Program::find(Some(path.as_path())).await?),
@@ -147,7 +152,7 @@ async fn test_inside(
         workload: arguments.workload,
         nemesis: arguments.nemesis,
         time: Duration::from_secs(arguments.time),
-        nodes: arguments.nodes.unwrap_or_else(|| datacenters.default_nodes(arguments.nemesis)),
+        nodes,
         datacenters,
         levels: arguments.levels,
         rate: arguments.rate,
@@ -163,22 +168,6 @@ async fn test_inside(
     println!("{name}, seed {seed}, results in {}", directory.display());
     let run = runner::run(&options, interrupt).await?;
     finish(&options, run)
-}
-
-/// The folder for results: the named one, which must be new or empty, or else a new one whose name ends with `name`.
-pub(crate) fn new_directory(named: Option<&Path>, name: &str) -> Result<PathBuf, Box<dyn Error>> {
-    let directory = match named {
-        Some(directory) => directory.to_owned(),
-        None => {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-            Path::new(RESULTS).join(format!("{now}-{name}"))
-        }
-    };
-    let directory = std::path::absolute(directory)?;
-    if directory.exists() && fs::read_dir(&directory)?.next().is_some() {
-        return Err(format!("{} is not empty: choose another --out", directory.display()).into());
-    }
-    Ok(directory)
 }
 
 /// Checks the history and writes the report.

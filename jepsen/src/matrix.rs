@@ -233,7 +233,6 @@ mod tests {
 
     use super::*;
     use crate::arguments::{Arguments, Command};
-    use crate::datacenters::Datacenters;
 
     #[test]
     fn each_story_is_played_with_register_tables_and_with_latest_ones() {
@@ -241,7 +240,7 @@ mod tests {
             .map(|line| {
                 let parsed = Arguments::try_parse_from(format!("j test {line}").split(' '));
                 let Command::Test(test) = parsed.expect(&line).command else { panic!("{line}") };
-                Datacenters::of(&test).expect(&line);
+                test.datacenters().expect(&line);
                 (test.nemesis, test.workload.table().policy)
             })
             .collect();

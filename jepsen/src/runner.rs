@@ -137,8 +137,13 @@ pub(crate) async fn run(
     let mut random = Rng::with_seed(options.seed ^ 0x6e65_6d65);
     let until = Instant::now() + options.time;
     let (mut interrupted, mut has_found) = (false, false);
+    let course = nemesis::Course {
+        nemesis: options.nemesis,
+        survives_loss: options.workload.survives_loss(),
+        level: options.levels.unwrap_or(Level::Quorum),
+    };
     let disturbed = tokio::select! {
-        end = nemesis::run(options, &mut cluster, &client, until, &recorder, &mut random) => end,
+        end = nemesis::run(course, &mut cluster, &client, until, &recorder, &mut random) => end,
         _ = interrupt.wait_for(|stop| *stop) => { interrupted = true; Ok(()) }
         () = wait_for_anomaly(options, &recorder) => { has_found = true; Ok(()) }
     };

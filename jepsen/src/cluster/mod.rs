@@ -1,6 +1,7 @@
 //! A cluster of real `quoit serve` processes, each with its own address, data directory, certificate
 //! and clock.
 
+mod directory;
 mod disk;
 mod error;
 mod http;
@@ -21,6 +22,7 @@ use fastrand::Rng;
 use quoit_client::{Client, ClientBuilder, NodeId, NodeStatus};
 use tokio::time::{Instant, sleep};
 
+pub(crate) use directory::new_directory;
 pub(crate) use disk::{CutReport, Disk, DiskFaults, DiskKind, Keep};
 pub(crate) use error::{ClusterError, file};
 pub(crate) use membership::{MEMBERS_MIN, Standing};

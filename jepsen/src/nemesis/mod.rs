@@ -26,7 +26,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::cluster::{Cluster, ClusterError, DiskFaults, LOSS_PERCENT_MAX};
 use crate::recorder::Recorder;
 use crate::relay::Counts;
-use crate::runner::TestOptions;
 
 use self::catalog::Fault;
 pub(crate) use self::catalog::Nemesis;
@@ -48,6 +47,15 @@ const COPY_AGE_MIN: Duration = Duration::from_secs(20);
 /// Time that nodes and clients get to notice that other nodes are lost, or that a disk hangs. Requests may fail
 /// meanwhile.
 const NOTICE: Duration = Duration::from_secs(12);
+
+/// The faults of a test, and what its workload allows.
+pub(crate) struct Course {
+    pub(crate) nemesis: Nemesis,
+    /// Whether acknowledged writes survive the loss of one node.
+    pub(crate) survives_loss: bool,
+    /// The level of all requests.
+    pub(crate) level: Level,
+}
 
 /// What the nemesis remembers from one fault to the next.
 #[derive(Debug)]
@@ -71,7 +79,7 @@ struct State {
 /// # Errors
 /// [`ClusterError`] if a fault cannot be caused, or the cluster does not recover from one.
 pub(crate) async fn run(
-    options: &TestOptions,
+    Course { nemesis, survives_loss, level }: Course,
     cluster: &mut Cluster,
     client: &Client,
     until: Instant,
@@ -80,8 +88,6 @@ pub(crate) async fn run(
 ) -> Result<(), ClusterError> {
     let mut relayed = Counts::default();
     let victim = random.usize(..cluster.nodes.len());
-    let (nemesis, survives_loss) = (options.nemesis, options.workload.survives_loss());
-    let level = options.levels.unwrap_or(Level::Quorum);
     let mut state = State { victim, copy: None, strobes: Vec::new(), survives_loss, level };
     if nemesis.changes_members() {
         cluster.revoke_a_client().await?;

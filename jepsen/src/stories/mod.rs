@@ -14,7 +14,7 @@ use std::error::Error;
 use std::fmt::Display;
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -23,13 +23,11 @@ use serde_json::Value as Json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::arguments::StoriesArguments;
-use crate::cli::new_directory;
 use crate::cluster::{
     Cluster, ClusterError, ClusterOptions, DiskKind, NetworkKind, Program, namespaces,
+    new_directory,
 };
-use crate::datacenters::Datacenters;
-use crate::nemesis::Nemesis;
+use crate::datacenters::{Datacenters, NODES_EACH};
 
 /// Number of stories.
 pub(crate) const COUNT: u8 = 4;
@@ -49,30 +47,40 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Deadline for a command of an operator.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Which stories to play, and with what.
+pub(crate) struct StoryOptions {
+    /// The number of the only story; `None` for all.
+    pub(crate) only: Option<u8>,
+    /// The `quoit` program; `None` for the one beside this program.
+    pub(crate) quoit: Option<PathBuf>,
+    /// The folder for the files of the nodes; `None` for a new one.
+    pub(crate) out: Option<PathBuf>,
+}
+
 /// Plays one story, or all of them. Returns whether all steps have succeeded.
 ///
 /// # Errors
 /// If a story cannot be played.
-pub(crate) fn run(arguments: &StoriesArguments) -> Result<bool, Box<dyn Error>> {
-    let Some(number) = arguments.only else { return play_all(arguments) };
+pub(crate) fn run(options: &StoryOptions) -> Result<bool, Box<dyn Error>> {
+    let Some(number) = options.only else { return play_all(options) };
     if !namespaces::is_inside() {
         namespaces::enter()?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(play(number, arguments))
+    runtime.block_on(play(number, options))
 }
 
 /// Plays all stories, each in a process of its own.
-fn play_all(arguments: &StoriesArguments) -> Result<bool, Box<dyn Error>> {
+fn play_all(options: &StoryOptions) -> Result<bool, Box<dyn Error>> {
     namespaces::check()?;
     let mut is_valid = true;
     for number in 1..=COUNT {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["stories", "--only", &number.to_string()]);
-        if let Some(quoit) = &arguments.quoit {
+        if let Some(quoit) = &options.quoit {
             command.arg("--quoit").arg(quoit);
         }
-        if let Some(out) = &arguments.out {
+        if let Some(out) = &options.out {
             command.arg("--out").arg(out.join(format!("story-{number}")));
         }
         match command.status()?.code() {
@@ -84,9 +92,9 @@ fn play_all(arguments: &StoriesArguments) -> Result<bool, Box<dyn Error>> {
     Ok(is_valid)
 }
 
-async fn play(number: u8, arguments: &StoriesArguments) -> Result<bool, Box<dyn Error>> {
-    let program = Program::find(arguments.quoit.as_deref()).await?;
-    let directory = new_directory(arguments.out.as_deref(), &format!("story-{number}"))?;
+async fn play(number: u8, options: &StoryOptions) -> Result<bool, Box<dyn Error>> {
+    let program = Program::find(options.quoit.as_deref()).await?;
+    let directory = new_directory(options.out.as_deref(), &format!("story-{number}"))?;
     let subject = SUBJECTS[usize::from(number) - 1];
     println!("story {number}: {subject}, files in {}", directory.display());
     let story = async {
@@ -170,7 +178,7 @@ async fn start(
     members: u16,
 ) -> Result<Cluster, ClusterError> {
     let mut cluster = Cluster::prepare(&ClusterOptions {
-        nodes: datacenters.default_nodes(Nemesis::None),
+        nodes: NODES_EACH * datacenters.count,
         initial_members: members,
         datacenters,
         network: NetworkKind::Namespaces,

@@ -1,0 +1,116 @@
+//! The datacenters and nodes that the arguments of a test ask for, and the combinations that make no sense.
+
+use quoit_client::Level;
+
+use super::TestArguments;
+use crate::datacenters::{Datacenters, NODES_EACH};
+use crate::nemesis::Nemesis;
+use crate::workload::Workload;
+
+/// Distance of several datacenters unless the command line has one, in milliseconds.
+const DISTANCE_MS: u16 = 40;
+
+impl TestArguments {
+    /// The datacenters that these arguments name.
+    ///
+    /// # Errors
+    /// A text that says which argument to change.
+    pub(crate) fn datacenters(&self) -> Result<Datacenters, String> {
+        let Self { workload, nemesis, datacenters, distance, levels, nodes, .. } = self;
+        let count = *datacenters;
+        if count == 1 && distance.is_some() {
+            return Err(
+                "--distance is the time between datacenters: add --datacenters 2".to_owned()
+            );
+        }
+        if count == 1 && (*nemesis == Nemesis::DatacenterCut || nemesis.changes_last_datacenter()) {
+            return Err(format!(
+                "{} needs several datacenters: add --datacenters 2",
+                nemesis.name()
+            ));
+        }
+        if nemesis.is_story() && matches!(workload, Workload::Session | Workload::Sloppy) {
+            let (nemesis, workload) = (nemesis.name(), workload.name());
+            return Err(format!(
+                "{nemesis} checks promises of quorums: choose another workload than {workload}"
+            ));
+        }
+        if *nemesis == Nemesis::DatacenterBurn {
+            // Otherwise most of the voters could be lost.
+            if count < 3 {
+                return Err(
+                    "datacenter-burn needs three datacenters: add --datacenters 3".to_owned()
+                );
+            }
+            if *levels == Some(Level::LocalQuorum) {
+                return Err("a datacenter that burns takes local writes with it: choose another level than \
+                            local-quorum"
+                    .to_owned());
+            }
+        }
+        let is_for_one =
+            matches!(nemesis, Nemesis::Members | Nemesis::GrowShrink | Nemesis::Upgrade);
+        if count > 1 && is_for_one {
+            let nemesis = nemesis.name();
+            return Err(format!("{nemesis} is for one datacenter: leave --datacenters out"));
+        }
+        if let Some(nodes) = nodes.filter(|nodes| *nodes < count) {
+            return Err(format!("{nodes} nodes in {count} datacenters: choose more --nodes"));
+        }
+        if let Some(level) = levels.filter(|level| !workload.holds_at(*level)) {
+            let workload = workload.name();
+            return Err(format!(
+                "{workload} cannot be checked at the level {level}: choose local-quorum, quorum, each-quorum or all \
+                 with set, insert, scan, blind, register, delete, latest or counter"
+            ));
+        }
+        Ok(Datacenters { count, distance_ms: distance.unwrap_or(DISTANCE_MS) })
+    }
+
+    /// Number of nodes in all datacenters together.
+    pub(crate) fn node_count(&self) -> u16 {
+        self.nodes.unwrap_or(match self.datacenters {
+            1 => self.nemesis.default_nodes(),
+            count => NODES_EACH * count,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::arguments::{Arguments, Command};
+
+    fn datacenters(line: &str) -> Result<Datacenters, String> {
+        let line = format!("j test --workload {line}");
+        let parsed = Arguments::try_parse_from(line.split(' ')).expect("valid arguments");
+        let Command::Test(arguments) = parsed.command else { panic!("not a test: {line}") };
+        arguments.datacenters()
+    }
+
+    #[test]
+    fn arguments_that_contradict_each_other_are_refused() {
+        let both = "insert --datacenters 2 --nemesis datacenter-cut --levels local-quorum";
+        assert_eq!(datacenters(both), Ok(Datacenters { count: 2, distance_ms: DISTANCE_MS }));
+        for (line, remedy) in [
+            ("set --distance 40", "add --datacenters 2"),
+            ("set --nemesis datacenter-cut", "add --datacenters 2"),
+            ("set --datacenters 2 --nemesis members", "leave --datacenters out"),
+            ("set --datacenters 2 --nemesis datacenter-burn", "add --datacenters 3"),
+            (
+                "set --datacenters 3 --nemesis datacenter-burn --levels local-quorum",
+                "choose another level",
+            ),
+            ("set --datacenters 3 --nodes 2", "choose more --nodes"),
+            ("cas --nemesis datacenter-join", "add --datacenters 2"),
+            ("session --datacenters 2 --nemesis datacenter-loss", "another workload"),
+            ("set --levels one", "choose local-quorum"),
+            ("cas --levels quorum", "choose local-quorum"),
+        ] {
+            let refusal = datacenters(line).expect_err(line);
+            assert!(refusal.contains(remedy), "{line}: {refusal}");
+        }
+    }
+}
