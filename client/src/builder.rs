@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quoit_protocol::FailureCode;
+use quoit_protocol::{AskRecord, FailureCode};
 use quoit_revocation::RevokedSerials;
 use quoit_ring::{ClusterId, ParseClusterIdError, Zone, canonical, odd_character_hint};
 use quoit_session::{Configuration, OperationError, Request, Seed};
@@ -435,7 +435,7 @@ impl ClientBuilder {
             dropped_count,
         );
         let submission = handle
-            .submit(Request::Record, None, &Profile::new().timeout(self.connect_timeout))
+            .submit(Request::new(AskRecord {}), None, &Profile::new().timeout(self.connect_timeout))
             .map_err(ConnectError::from_session)?;
         match submission.outcome().await {
             Some(Ok(_)) => Ok(Client::new(handle)),

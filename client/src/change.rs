@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quoit_protocol::change::{ChangeId, KeyAction, KeyCondition};
+use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
 use quoit_protocol::{Expiry, FailureCode, Key, expiry};
 use quoit_ring::{ConflictPolicy, Level};
 use quoit_session::{Answer, Request, Trail};
@@ -299,7 +299,7 @@ impl Table {
         let action = self
             .with_time_to_live(action)
             .map_err(|error| ChangeFailure::Failed { id: repeats, error })?;
-        let request = Request::ChangeKey { table, key, condition, action, repeats };
+        let request = Request::new(ChangeKey::new(table, key, condition, action, repeats));
         let Answered { answer, service, took } = self.send_change(request, repeats).await?;
         let Answer::Changed(mut changed) = answer else {
             unreachable!("a change is answered with `Changed`, not {answer:?}")

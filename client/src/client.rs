@@ -4,11 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use quoit_protocol::activity::AskActivity;
 use quoit_protocol::change::ChangeId;
-use quoit_protocol::snapshot::{NodeSnapshots, Origins, SnapshotAction};
-use quoit_protocol::{AskRepair, Limits, TableChange, status::NodeStatus};
+use quoit_protocol::facts::Describe;
+use quoit_protocol::snapshot::{AskOrigins, AskSnapshots, NodeSnapshots, Origins, SnapshotAction};
+use quoit_protocol::{
+    AcceptLoss, AskRecord, AskRepair, AskStatus, Body, ChangeTables, ClientRequest, Limits,
+    TableChange, status::NodeStatus,
+};
 use quoit_ring::{ClusterRecord, HybridTime, Level, NodeId, VnodeIndex};
-use quoit_session::{Answer, Instant, NodeRequest, Operation, OperationError, Request, Service};
+use quoit_session::{Answer, Instant, Operation, OperationError, Request, Service};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -233,7 +238,7 @@ impl Client {
     /// Asks a node for its cluster record, and returns the newest record that the client knows then.
     pub async fn refresh_record(&self) -> Result<Arc<ClusterRecord>, ReadError> {
         self.driver
-            .submit(Request::Record, None, &self.driver.profile)
+            .submit(Request::new(AskRecord {}), None, &self.driver.profile)
             .map_err(|error| ReadError::from_session(error, ""))?
             .read("")
             .await
@@ -245,7 +250,7 @@ impl Client {
         name: &str,
         change: TableChange,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let outcome = self.perform(Request::ChangeTables(change)).await;
+        let outcome = self.perform(Request::new(ChangeTables::new(change))).await;
         outcome
             .ok_or(TableChangeError::Closed)?
             .map(record_of)
@@ -263,22 +268,20 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn status(&self, node: NodeId) -> Result<NodeStatus, StatusError> {
-        self.status_after(node, NodeRequest::Status).await
+        Ok(*self.ask_node(node, AskStatus {}).await?)
     }
 
     /// Asks this node for its status and its current load: [`Activity`](crate::Activity) is set once the node has
     /// the cluster record.
     pub async fn activity(&self, node: NodeId) -> Result<NodeStatus, StatusError> {
-        self.status_after(node, NodeRequest::Activity).await
+        Ok(*self.ask_node(node, AskActivity {}).await?)
     }
 
     /// Asks this node for its hybrid time. No write that the node has coordinated or stored is later.
     #[doc(hidden)]
     pub async fn time_of(&self, node: NodeId) -> Result<HybridTime, StatusError> {
-        match self.ask_node(node, NodeRequest::Time).await? {
-            Answer::Time(time) => Ok(time),
-            other => unreachable!("the session answers with a time, not {other:?}"),
-        }
+        // Nodes of all versions tell their time with the record.
+        Ok(self.ask_node(node, AskRecord {}).await?.time)
     }
 
     /// Accepts that a node has lost data which the other replicas cannot restore: the node's replica of this virtual
@@ -298,7 +301,7 @@ impl Client {
         node: NodeId,
         vnode: Option<VnodeIndex>,
     ) -> Result<NodeStatus, StatusError> {
-        self.status_after(node, NodeRequest::AcceptLoss { vnode }).await
+        Ok(*self.ask_node(node, AcceptLoss { vnode }).await?)
     }
 
     /// Asks this node how far its replicas are in sync with the others, or starts a comparison.
@@ -312,7 +315,7 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn repair(&self, node: NodeId, what: AskRepair) -> Result<NodeStatus, StatusError> {
-        self.status_after(node, NodeRequest::Repair(what)).await
+        Ok(*self.ask_node(node, what).await?)
     }
 
     /// Creates, lists or deletes snapshots on this node.
@@ -331,31 +334,13 @@ impl Client {
         node: NodeId,
         action: SnapshotAction,
     ) -> Result<NodeSnapshots, StatusError> {
-        match self.ask_node(node, NodeRequest::Snapshots(action)).await? {
-            Answer::Snapshots(snapshots) => Ok(*snapshots),
-            other => unreachable!("the session answers with snapshots, not {other:?}"),
-        }
+        Ok(*self.ask_node(node, AskSnapshots { action }).await?)
     }
 
     /// Asks a node to which snapshots its parts belong. For `quoit snapshot list`.
     #[doc(hidden)]
     pub async fn snapshot_origins(&self, node: NodeId) -> Result<Origins, StatusError> {
-        match self.ask_node(node, NodeRequest::Origins).await? {
-            Answer::Origins(origins) => Ok(origins),
-            other => unreachable!("the session answers with origins, not {other:?}"),
-        }
-    }
-
-    /// Sends a request that the node answers with its status.
-    async fn status_after(
-        &self,
-        node: NodeId,
-        request: NodeRequest,
-    ) -> Result<NodeStatus, StatusError> {
-        match self.ask_node(node, request).await? {
-            Answer::Status(status) => Ok(*status),
-            other => unreachable!("the session answers with a status, not {other:?}"),
-        }
+        self.ask_node(node, AskOrigins {}).await
     }
 
     /// Carries out a request, and returns its answer. `None` if the client was closed first.
@@ -366,9 +351,27 @@ impl Client {
         }
     }
 
-    async fn ask_node(&self, node: NodeId, request: NodeRequest) -> Result<Answer, StatusError> {
-        let outcome = self.perform(Request::Node { node, request }).await;
+    async fn ask_node<R: Describe + Into<ClientRequest>>(
+        &self,
+        node: NodeId,
+        request: R,
+    ) -> Result<R::Answer, StatusError> {
+        let outcome = self.ask(Some(node), request).await;
         outcome.ok_or(StatusError::Closed)?.map_err(|error| StatusError::from_session(error, node))
+    }
+
+    /// Like [`Client::perform`], for a request whose answer the session passes on as it is. Asks this node, or else any.
+    pub(crate) async fn ask<R: Describe + Into<ClientRequest>>(
+        &self,
+        node: Option<NodeId>,
+        request: R,
+    ) -> Option<Result<R::Answer, OperationError>> {
+        Some(self.perform(Request::to(node, request)).await?.map(|answer| match answer {
+            Answer::Other(response) => {
+                Body::of_message(response).expect("the session has checked the kind")
+            }
+            other => unreachable!("an operator's request is answered with {other:?}"),
+        }))
     }
 
     /// Returns a handle for a table. If the client does not know the table, it asks nodes for the newest record. A table that

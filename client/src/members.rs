@@ -4,10 +4,10 @@
 //! promised about them to other programs.
 
 use quoit_protocol::FailureCode;
-use quoit_protocol::access::{AccessAction, AccessAnswer};
-use quoit_protocol::members::{Members, MembersChange};
+use quoit_protocol::access::{AccessAction, AccessAnswer, AskAccess};
+use quoit_protocol::members::{AskMembers, ChangeMembers, Members, MembersChange};
 use quoit_ring::NodeId;
-use quoit_session::{Answer, NodeRequest, OperationError, Request, Trail};
+use quoit_session::{OperationError, Trail};
 
 use crate::Client;
 
@@ -52,11 +52,7 @@ impl Client {
     /// Asks for the members and their changes: this node, or any node with `None`.
     #[doc(hidden)]
     pub async fn members(&self, node: Option<NodeId>) -> Result<Members, MembersError> {
-        self.about_members(match node {
-            Some(node) => Request::Node { node, request: NodeRequest::Members },
-            None => Request::Members,
-        })
-        .await
+        Ok(*self.ask(node, AskMembers {}).await.ok_or(MembersError::Closed)??)
     }
 
     /// Changes the members through this node, or through any node with `None`. Returns once the change is decided.
@@ -66,11 +62,8 @@ impl Client {
         node: Option<NodeId>,
         change: MembersChange,
     ) -> Result<Members, MembersError> {
-        self.about_members(match node {
-            Some(node) => Request::Node { node, request: NodeRequest::ChangeMembers(change) },
-            None => Request::ChangeMembers(change),
-        })
-        .await
+        let request = ChangeMembers { change, deadline_ms: 0 };
+        Ok(*self.ask(node, request).await.ok_or(MembersError::Closed)??)
     }
 
     /// Asks a node about access rules, or changes them through this node.
@@ -80,18 +73,8 @@ impl Client {
         node: NodeId,
         action: AccessAction,
     ) -> Result<AccessAnswer, MembersError> {
-        let request = Request::Node { node, request: NodeRequest::Access(action) };
-        match self.perform(request).await.ok_or(MembersError::Closed)?? {
-            Answer::Access(answer) => Ok(*answer),
-            other => unreachable!("the session answers with access rules, not {other:?}"),
-        }
-    }
-
-    async fn about_members(&self, request: Request) -> Result<Members, MembersError> {
-        match self.perform(request).await.ok_or(MembersError::Closed)?? {
-            Answer::Members(members) => Ok(*members),
-            other => unreachable!("the session answers with the members, not {other:?}"),
-        }
+        let request = AskAccess { action, deadline_ms: 0 };
+        Ok(*self.ask(Some(node), request).await.ok_or(MembersError::Closed)??)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
+use quoit_protocol::facts::Label;
 use quoit_ring::NodeId;
 use quoit_session::{Answer, OperationError, Request, Service};
 
@@ -25,15 +26,13 @@ pub enum Kind {
 
 impl Kind {
     pub(crate) fn of(request: &Request) -> Self {
-        match request {
-            Request::Get { .. } => Self::Read,
-            Request::Write { .. } | Request::ChangeKey { .. } => Self::Write,
-            Request::Scan { .. } | Request::Export { .. } => Self::Page,
-            Request::ChangeTables(_)
-            | Request::Record
-            | Request::Members
-            | Request::ChangeMembers(_)
-            | Request::Node { .. } => Self::Other,
+        let facts = request.message().facts();
+        match facts.label {
+            // A change that keeps its key is a get for the node, but its outcome may be unknown.
+            Some(Label::Get) if !facts.is_write => Self::Read,
+            Some(Label::Get | Label::Put | Label::Delete) => Self::Write,
+            Some(Label::Scan | Label::Export) => Self::Page,
+            Some(Label::Table | Label::Status) | None => Self::Other,
         }
     }
 }

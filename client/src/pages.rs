@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quoit_protocol::{Key, Page};
+use quoit_protocol::{Head, Key, Page, Scan};
 use quoit_ring::{VnodeCount, VnodeIndex};
 use quoit_session::{Answer, Request};
 
@@ -183,14 +183,14 @@ async fn scan_page(
     done: &mut bool,
 ) -> Result<Vec<Item>, ReadError> {
     let left = range.limit.unwrap_or(u64::MAX);
-    let limit = u32::try_from(left).unwrap_or(u32::MAX).min(PAGE_ITEMS_MAX);
-    let request = Request::Scan {
-        table: table.definition().id,
+    let limit = u32::try_from(left).unwrap_or(u32::MAX).clamp(1, PAGE_ITEMS_MAX);
+    let request = Request::new(Scan {
+        head: Head::of(table.definition().id),
         partition: partition.clone(),
         from: range.from.clone(),
         to: range.to.clone(),
         limit,
-    };
+    });
     let page = page(table, table.read(request)?).await?;
     let left = left.saturating_sub(page.items.len() as u64);
     match page.after {
@@ -261,12 +261,11 @@ impl Export {
                 }
                 None => return Ok(()),
             };
-            let request = Request::Export {
-                table: table.definition().id,
-                vnode: part.vnode,
+            let request = Request::new(quoit_protocol::Export {
+                head: Head { vnode: part.vnode, ..Head::of(table.definition().id) },
                 after: part.after.clone(),
                 limit: PAGE_ITEMS_MAX,
-            };
+            });
             let place = match self.is_ordered {
                 true => self.in_flight.partition_point(|(other, _)| other.vnode < part.vnode),
                 false => self.in_flight.len(),

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quoit_protocol::{Expiry, Got, Key, Seen, Sibling};
+use quoit_protocol::{Expiry, Get, Got, Head, Key, Seen, Sibling};
 use quoit_ring::{HybridTime, Level};
 use quoit_session::{Answer, Request};
 
@@ -303,7 +303,7 @@ impl Table {
             }
             None => (Seen::default(), None),
         };
-        let submission = self.read(Request::Get { table, key, at_least })?;
+        let submission = self.read(Request::new(Get { head: Head::of(table), key, at_least }))?;
         Ok(BegunGet { submission, of_session })
     }
 

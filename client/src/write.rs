@@ -1,7 +1,7 @@
 //! Plain writes of [`Table`]: they are done whatever the key holds.
 
 use bytes::Bytes;
-use quoit_protocol::Key;
+use quoit_protocol::{Key, Write};
 use quoit_ring::ConflictPolicy;
 use quoit_session::{Answer, Request};
 
@@ -115,7 +115,7 @@ impl Table {
         // A deletion does not expire. It states no expiry, so that nodes which do not know the field can do it too.
         let expiry = self.profile.expiry.filter(|_| value.is_some()).unwrap_or_default();
         let context = context.bytes.clone();
-        Request::Write { table, key, value, context, expiry, idempotent }
+        Request::new(Write::new(table, key, value, context, expiry, idempotent))
     }
 
     pub(crate) async fn end_write(

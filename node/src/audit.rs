@@ -17,10 +17,6 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quoit_protocol::access::AccessAction;
-use quoit_protocol::members::MembersChange;
-use quoit_protocol::snapshot::SnapshotAction;
-use quoit_protocol::{AskRepair, ClientRequest, TableChange};
 use serde::Serialize;
 
 use crate::authority::date;
@@ -175,63 +171,6 @@ impl Throttle {
         }
         self.refusals = self.refusals.saturating_add(1);
         self.refusals <= REFUSALS_PER_MINUTE_MAX
-    }
-}
-
-/// The action and its target, if a client's request is administrative: a change of tables or members, repairs or
-/// snapshots. Such requests are logged when they are answered.
-pub(crate) fn administrative(message: &ClientRequest) -> Option<(&'static str, Option<String>)> {
-    match message {
-        ClientRequest::ChangeTables(change) => {
-            let action = match &change.change {
-                TableChange::Create { .. } | TableChange::CreatePlaced { .. } => "create_table",
-                TableChange::Drop { .. } => "drop_table",
-                TableChange::Alter { .. } => "alter_table",
-            };
-            Some((action, Some(change.change.table().to_owned())))
-        }
-        ClientRequest::AcceptLoss(accept) => {
-            let vnode = accept.vnode.map_or_else(|| "all".to_owned(), |vnode| vnode.0.to_string());
-            Some(("accept_loss", Some(format!("vnode {vnode}"))))
-        }
-        ClientRequest::AskRepair(AskRepair { run: true, .. }) => Some(("run_repair", None)),
-        ClientRequest::AskSnapshots(asked) => match &asked.action {
-            SnapshotAction::Create { name } | SnapshotAction::CreateWithId { name, .. } => {
-                Some(("create_snapshot", Some(name.clone())))
-            }
-            SnapshotAction::Delete { name } => Some(("delete_snapshot", Some(name.clone()))),
-            SnapshotAction::List => None,
-        },
-        ClientRequest::ChangeMembers(change) => Some(match &change.change {
-            MembersChange::Stage(staged) => {
-                let nodes: Vec<String> = staged.iter().map(|it| it.node().to_string()).collect();
-                ("stage_members", Some(nodes.join(" ")))
-            }
-            MembersChange::Cancel => ("cancel_plan", None),
-            MembersChange::Apply(plan) => {
-                ("apply_plan", Some(format!("{} moves", plan.moves.len())))
-            }
-            MembersChange::Recover(record) => {
-                ("recover_cluster", Some(format!("version {}", record.epoch)))
-            }
-        }),
-        ClientRequest::AskAccess(ask) => match &ask.action {
-            AccessAction::Change(change) => Some(("change_access", Some(change.to_string()))),
-            AccessAction::Show | AccessAction::FromFiles(_) => None,
-        },
-        ClientRequest::AskRepair(_)
-        | ClientRequest::AskMembers(_)
-        | ClientRequest::AskOrigins(_)
-        | ClientRequest::AskActivity(_)
-        | ClientRequest::Hello(_)
-        | ClientRequest::Get(_)
-        | ClientRequest::Write(_)
-        | ClientRequest::ChangeKey(_)
-        | ClientRequest::Scan(_)
-        | ClientRequest::Export(_)
-        | ClientRequest::AskStatus(_)
-        | ClientRequest::AskTime(_)
-        | ClientRequest::AskRecord(_) => None,
     }
 }
 

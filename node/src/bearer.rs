@@ -8,7 +8,7 @@
 
 use std::any::Any;
 
-use quoit_core::access::{Grant, Role};
+use quoit_protocol::rights::{Grant, Role};
 use quoit_ring::{ClusterId, NodeId};
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;

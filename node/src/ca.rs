@@ -12,7 +12,7 @@ use std::time::SystemTime;
 use clap::{Args, Subcommand};
 use quoit_cli::{CommandError, ConnectionOptions, note, say, write_out};
 use quoit_client::with_sources;
-use quoit_core::access::{Grant, ParseRoleError, Role};
+use quoit_protocol::rights::{Grant, ParseRoleError, Role};
 use quoit_ring::{ClusterId, NodeId};
 
 use crate::authority::{

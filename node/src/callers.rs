@@ -5,17 +5,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use quoit_core::access::{Need, Rights};
 use quoit_core::event::ConnectionId;
 use quoit_core::operation::not_done;
 use quoit_protocol::access::ACCESS_SINCE;
 use quoit_protocol::change::EXACT_CHANGES_SINCE;
-use quoit_protocol::change::KeyAction;
+use quoit_protocol::facts::Label;
+use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, Seen, TraceId};
 use quoit_ring::ClusterRecord;
 use quoit_ring::access::Access;
 
-use crate::audit::{AuditLog, AuditOutcome, Entry, Via, administrative};
+use crate::audit::{AuditLog, AuditOutcome, Entry, Via};
 use crate::bearer::Bearer;
 use crate::config::AccessRules;
 use crate::metrics::{Indexed as _, Metrics, Operation, RequestOutcome};
@@ -157,35 +157,19 @@ impl Callers {
         message: &ClientRequest,
         began: Instant,
     ) {
-        let operation = match message {
-            ClientRequest::Get(_) => Operation::Get,
-            ClientRequest::Write(write) if write.value.is_some() => Operation::Put,
-            ClientRequest::Write(_) => Operation::Delete,
-            ClientRequest::ChangeKey(change) => match change.action {
-                KeyAction::Put { .. }
-                | KeyAction::PutExpiring { .. }
-                | KeyAction::Add(_)
-                | KeyAction::AddExpiring { .. } => Operation::Put,
-                KeyAction::Delete => Operation::Delete,
-                KeyAction::Keep => Operation::Get,
-            },
-            ClientRequest::Scan(_) | ClientRequest::Export(_) => Operation::Scan,
-            ClientRequest::ChangeTables(_) => Operation::Table,
-            ClientRequest::AskStatus(_)
-            | ClientRequest::AcceptLoss(_)
-            | ClientRequest::AskRepair(_)
-            | ClientRequest::AskActivity(_)
-            | ClientRequest::AskSnapshots(_)
-            | ClientRequest::AskOrigins(_)
-            | ClientRequest::AskAccess(_)
-            | ClientRequest::AskMembers(_)
-            | ClientRequest::ChangeMembers(_) => Operation::Status,
-            ClientRequest::Hello(_) | ClientRequest::AskRecord(_) | ClientRequest::AskTime(_) => {
-                return;
-            }
+        let facts = message.facts();
+        let Some(label) = facts.label else { return };
+        let operation = match label {
+            Label::Get => Operation::Get,
+            Label::Put => Operation::Put,
+            Label::Delete => Operation::Delete,
+            Label::Scan | Label::Export => Operation::Scan,
+            Label::Table => Operation::Table,
+            Label::Status => Operation::Status,
         };
-        let action = administrative(message)
-            .map(|(action, target)| Box::new(self.entry(connection, action, target)));
+        let action = facts
+            .audit
+            .map(|action| Box::new(self.entry(connection, action, message.audit_target())));
         let in_flight = InFlight { operation, began, trace: message.trace(), action };
         self.in_flight.insert((connection, request), in_flight);
     }

@@ -42,15 +42,7 @@ impl Tally {
             Ok(Answer::Changed(changed)) if !changed.is_done => "not changed",
             Ok(Answer::Written(_) | Answer::Changed(_)) => "written",
             Ok(Answer::Page(_)) => "scanned",
-            Ok(
-                Answer::Record(_)
-                | Answer::Status(_)
-                | Answer::Snapshots(_)
-                | Answer::Origins(_)
-                | Answer::Access(_)
-                | Answer::Members(_)
-                | Answer::Time(_),
-            ) => "fetched",
+            Ok(Answer::Record(_) | Answer::Other(_)) => "fetched",
             Err(OperationError::Unknown { .. }) => "unknown",
             Err(OperationError::Timeout { .. }) => "timed out",
             Err(OperationError::Refused { .. }) => "refused",

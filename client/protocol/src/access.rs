@@ -6,6 +6,9 @@ use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::{Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
+use crate::rights::Need;
+
 /// The oldest client protocol with these requests, and with [`quoit_ring::Extension`] in records.
 pub const ACCESS_SINCE: u16 = 7;
 
@@ -16,6 +19,39 @@ pub struct AskAccess {
     pub action: AccessAction,
     /// Time until the client stops waiting for the answer, in milliseconds.
     pub deadline_ms: u32,
+}
+
+impl Describe for AskAccess {
+    type Answer = Box<AccessAnswer>;
+
+    fn facts(&self) -> Facts<'_> {
+        let is_write = matches!(self.action, AccessAction::Change(_));
+        Facts {
+            version_min: ACCESS_SINCE,
+            target: Target::Node,
+            needs: Needs::Other(Need::Operate),
+            // A repetition could undo what another operator has done meanwhile.
+            repeat: Repeat::Never,
+            is_write,
+            label: Some(Label::Status),
+            audit: is_write.then_some("change_access"),
+        }
+    }
+
+    fn blank(&mut self) -> Blank<'_> {
+        Blank::Deadline(&mut self.deadline_ms)
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        let encoded =
+            rmp_serde::to_vec(&self.action).expect("plain data always encodes into memory");
+        report(Part::Other, encoded.len());
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        let AccessAction::Change(change) = &self.action else { return None };
+        Some(change.to_string())
+    }
 }
 
 /// What a node can do about access rules.
@@ -37,13 +73,6 @@ pub enum FileQuestion {
     /// A new access token for the client with this name, derived from the cluster secret. The token becomes valid when the
     /// rules of the answer are added to the record.
     NewToken(String),
-}
-
-impl AccessAction {
-    /// Size of the action in a message.
-    pub fn encoded_bytes(&self) -> usize {
-        rmp_serde::to_vec(self).expect("plain data always encodes into memory").len()
-    }
 }
 
 /// The answer to [`AskAccess`].

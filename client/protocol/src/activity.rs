@@ -8,11 +8,30 @@ use quoit_ring::{NodeId, TableId, VnodeIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::exchange::ExchangeStatus;
+use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
 use crate::message::Key;
+use crate::rights::Need;
+use crate::version::PROTOCOL_VERSION_MIN;
 
 /// Asks a node for its status and its current load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskActivity {}
+
+impl Describe for AskActivity {
+    type Answer = Box<crate::status::NodeStatus>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: PROTOCOL_VERSION_MIN,
+            target: Target::Node,
+            needs: Needs::Other(Need::Observe),
+            repeat: Repeat::Never,
+            is_write: false,
+            label: Some(Label::Status),
+            audit: None,
+        }
+    }
+}
 
 /// Maximum number of bytes that are shown of a partition key, and of a sort key.
 pub const SHOWN_KEY_BYTES_MAX: usize = 128;

@@ -9,11 +9,13 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use quoit_ring::HybridTime;
+use quoit_ring::{HybridTime, TableId};
 use serde::{Deserialize, Serialize};
 
 use crate::expiry::{self, Expiry};
-use crate::message::{Head, Key, Sibling, WriteId, Written};
+use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
+use crate::rights::Need;
+use crate::{Head, Key, Sibling, WriteId, Written};
 
 /// The oldest client protocol with changes.
 pub const CHANGES_SINCE: u16 = 6;
@@ -24,6 +26,22 @@ pub const EXACT_CHANGES_SINCE: u16 = 7;
 /// by a [`RecordAnswer`](crate::RecordAnswer) without the record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskTime {}
+
+impl Describe for AskTime {
+    type Answer = Box<crate::RecordAnswer>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: EXACT_CHANGES_SINCE,
+            target: Target::Node,
+            needs: Needs::Other(Need::Connect),
+            repeat: Repeat::Never,
+            is_write: false,
+            label: None,
+            audit: None,
+        }
+    }
+}
 
 /// Changes one key of a `register` table. Answered by [`Changed`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +62,65 @@ pub struct ChangeKey {
     /// - `false`: [`FailureCode::Conflict`](crate::FailureCode). Nothing was done, and the client may begin the change
     ///   again with a new id.
     pub is_repeated: bool,
+}
+
+impl ChangeKey {
+    /// A change for a client's session, which fills in the head, the checksum of a value, and the id of a new change.
+    /// `repeats` is the id of a change that has ended as unknown, and is to be made once at most.
+    pub fn new(
+        table: TableId,
+        key: Key,
+        condition: KeyCondition,
+        action: KeyAction,
+        repeats: Option<ChangeId>,
+    ) -> Box<Self> {
+        let id = repeats.unwrap_or(ChangeId { write: WriteId::BLANK, begun: HybridTime::ZERO });
+        Box::new(Self {
+            head: Head::of(table),
+            key,
+            condition,
+            action,
+            id,
+            is_repeated: repeats.is_some(),
+        })
+    }
+}
+
+impl Describe for ChangeKey {
+    type Answer = Box<Changed>;
+
+    fn facts(&self) -> Facts<'_> {
+        let label = match self.action {
+            KeyAction::Put { .. }
+            | KeyAction::PutExpiring { .. }
+            | KeyAction::Add(_)
+            | KeyAction::AddExpiring { .. } => Label::Put,
+            KeyAction::Delete => Label::Delete,
+            KeyAction::Keep => Label::Get,
+        };
+        Facts {
+            version_min: self.action.version_min(),
+            target: Target::Partition(&self.head, &self.key.partition),
+            needs: Needs::Write(self.head.table),
+            // Nodes recognise the change by its id.
+            repeat: Repeat::InSequence,
+            is_write: true,
+            label: Some(label),
+            audit: None,
+        }
+    }
+
+    fn blank(&mut self) -> Blank<'_> {
+        Blank::Head(&mut self.head)
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        report(Part::Key("the key"), self.key.size_bytes());
+        report(Part::Value("the value"), self.action.value().map_or(0, Bytes::len));
+        if let KeyCondition::Value(expected) | KeyCondition::Context(expected) = &self.condition {
+            report(Part::Value("the expected value"), expected.len());
+        }
+    }
 }
 
 /// Identifies a change, so that it takes effect once, however often it is sent. As text, it has 48 hexadecimal digits.

@@ -1,20 +1,24 @@
 //! All messages between clients and nodes, with their kinds.
 
+use quoit_ring::NodeId;
+
 use crate::access::{AccessAnswer, AskAccess};
 use crate::activity::AskActivity;
 use crate::change::{AskTime, ChangeKey, Changed};
+use crate::facts::{Blank, Describe, Facts, Part, Target, requests};
 use crate::hello::{Hello, Welcome};
 use crate::members::{AskMembers, ChangeMembers, Members};
-use crate::message::{
-    AcceptLoss, AskRepair, AskStatus, Export, Failure, Get, Got, Head, Page, Scan, Write, Written,
-};
 use crate::record::{AskRecord, RecordAnswer};
 use crate::snapshot::{AskOrigins, AskSnapshots, NodeSnapshots, Origins};
 use crate::status::NodeStatus;
 use crate::table_change::ChangeTables;
 use crate::trace::{TraceId, Traced};
+use crate::{
+    AcceptLoss, AskRepair, AskStatus, Body, Export, Failure, Get, Got, Head, Page, Scan, Write,
+    Written,
+};
 
-crate::messages! {
+requests! {
     /// A message from a client to a node.
     ClientRequest {
         Hello(Hello) = 1,
@@ -41,25 +45,9 @@ crate::messages! {
 impl ClientRequest {
     /// The common fields of requests for keys; `None` for other requests.
     pub fn head(&self) -> Option<&Head> {
-        match self {
-            Self::Get(get) => Some(&get.head),
-            Self::Write(write) => Some(&write.head),
-            Self::Scan(scan) => Some(&scan.head),
-            Self::Export(export) => Some(&export.head),
-            Self::ChangeKey(change) => Some(&change.head),
-            Self::Hello(_)
-            | Self::ChangeTables(_)
-            | Self::AskStatus(_)
-            | Self::AskRecord(_)
-            | Self::AskTime(_)
-            | Self::AcceptLoss(_)
-            | Self::AskRepair(_)
-            | Self::AskSnapshots(_)
-            | Self::AskOrigins(_)
-            | Self::AskAccess(_)
-            | Self::AskActivity(_)
-            | Self::AskMembers(_)
-            | Self::ChangeMembers(_) => None,
+        match self.facts().target {
+            Target::Partition(head, _) | Target::Vnode(head) => Some(head),
+            Target::Node => None,
         }
     }
 
@@ -85,5 +73,26 @@ crate::messages! {
         Changed(Box<Changed>) = 81,
         Origins(Origins) = 82,
         Access(Box<AccessAnswer>) = 83,
+    }
+}
+
+impl ClientResponse {
+    /// The node about which an answer reports; `None` if the answer names no node.
+    pub fn node(&self) -> Option<NodeId> {
+        match self {
+            Self::Welcome(welcome) => Some(welcome.node),
+            Self::Status(status) => Some(status.node),
+            Self::Snapshots(snapshots) => Some(snapshots.node),
+            Self::Members(members) => Some(members.node),
+            Self::Access(answer) => Some(answer.node),
+            Self::Got(_)
+            | Self::Written(_)
+            | Self::Page(_)
+            | Self::Record(_)
+            | Self::Failure(_)
+            | Self::Traced(_)
+            | Self::Changed(_)
+            | Self::Origins(_) => None,
+        }
     }
 }

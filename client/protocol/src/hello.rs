@@ -4,7 +4,10 @@
 use quoit_ring::{ClusterId, HybridTime, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::facts::{Describe, Facts, Needs, Repeat, Target};
 use crate::record::SharedRecord;
+use crate::rights::Need;
+use crate::version::PROTOCOL_VERSION_MIN;
 
 /// The first message of a client on a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +20,22 @@ pub struct Hello {
     pub cluster: Option<ClusterId>,
     /// Name of the client, for the node's logs. At most 64 bytes are kept.
     pub client: String,
+}
+
+impl Describe for Hello {
+    type Answer = Box<Welcome>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: PROTOCOL_VERSION_MIN,
+            target: Target::Node,
+            needs: Needs::Other(Need::Connect),
+            repeat: Repeat::Never,
+            is_write: false,
+            label: None,
+            audit: None,
+        }
+    }
 }
 
 /// The node's answer to [`Hello`].

@@ -5,6 +5,9 @@ use quoit_ring::layout::{Plan, Staged, planned_owners};
 use quoit_ring::{ClusterRecord, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
+use crate::rights::Need;
+
 /// The oldest client protocol with these requests.
 pub const MEMBERS_SINCE: u16 = 6;
 /// The request number of a [`RecordAnswer`](crate::RecordAnswer) that a node sends without a request. When members have
@@ -16,6 +19,22 @@ pub const ANNOUNCED_RECORD: u64 = u64::MAX;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskMembers {}
 
+impl Describe for AskMembers {
+    type Answer = Box<Members>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: MEMBERS_SINCE,
+            target: Target::Node,
+            needs: Needs::Other(Need::Observe),
+            repeat: Repeat::Hedged,
+            is_write: false,
+            label: Some(Label::Status),
+            audit: None,
+        }
+    }
+}
+
 /// Asks a node to change the members. Answered by [`Members`] once the change is decided.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeMembers {
@@ -23,6 +42,47 @@ pub struct ChangeMembers {
     pub change: MembersChange,
     /// Time until the client stops waiting for the answer, in milliseconds.
     pub deadline_ms: u32,
+}
+
+impl Describe for ChangeMembers {
+    type Answer = Box<Members>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: MEMBERS_SINCE,
+            target: Target::Node,
+            needs: Needs::Other(Need::Operate),
+            // A repetition could undo what another operator has done meanwhile.
+            repeat: Repeat::Never,
+            is_write: true,
+            label: Some(Label::Status),
+            audit: Some(match self.change {
+                MembersChange::Stage(_) => "stage_members",
+                MembersChange::Cancel => "cancel_plan",
+                MembersChange::Apply(_) => "apply_plan",
+                MembersChange::Recover(_) => "recover_cluster",
+            }),
+        }
+    }
+
+    fn blank(&mut self) -> Blank<'_> {
+        Blank::Deadline(&mut self.deadline_ms)
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        report(Part::Other, self.change.encoded_bytes());
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        match &self.change {
+            MembersChange::Stage(staged) => {
+                Some(staged.iter().map(|it| it.node().to_string()).collect::<Vec<_>>().join(" "))
+            }
+            MembersChange::Cancel => None,
+            MembersChange::Apply(plan) => Some(format!("{} moves", plan.moves.len())),
+            MembersChange::Recover(record) => Some(format!("version {}", record.epoch)),
+        }
+    }
 }
 
 /// A change of the members that an operator asks for. See [`quoit_ring::layout::Change`].

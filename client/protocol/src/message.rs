@@ -1,4 +1,4 @@
-//! The messages that have no file of their own, and the encoding of all messages. `client_message` lists all of them.
+//! What many messages have in common, and the encoding of all messages. `client_message` lists all of them.
 //!
 //! Messages are MessagePack arrays, without the names of their fields. So fields are only ever added at the end,
 //! with a default. The kind of a message is in the frame's header, not in its body.
@@ -8,9 +8,7 @@ use quoit_ring::{ConfigurationNumber, HybridTime, Level, TableId, VnodeIndex};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::expiry::Expiry;
 use crate::frame::put_frame;
-use crate::seen::Seen;
 use crate::trace::TraceId;
 
 /// The common fields of all requests for keys.
@@ -34,6 +32,21 @@ pub struct Head {
     pub trace: Option<TraceId>,
 }
 
+impl Head {
+    /// A head for a client's session, which fills in all but the table.
+    pub fn of(table: TableId) -> Self {
+        Self {
+            table,
+            vnode: VnodeIndex(0),
+            configuration: ConfigurationNumber(0),
+            time: HybridTime::ZERO,
+            deadline_ms: 0,
+            level: None,
+            trace: None,
+        }
+    }
+}
+
 /// A key. The partition key determines the replicas, and items with the same partition key are ordered by sort key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key {
@@ -43,169 +56,11 @@ pub struct Key {
     pub sort: Bytes,
 }
 
-/// Reads one key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Get {
-    /// Common fields.
-    pub head: Head,
-    /// The key.
-    pub key: Key,
-    /// Versions of the key that the client's session has seen. The answer must include them.
-    #[serde(default, skip_serializing_if = "Seen::is_empty")]
-    pub at_least: Seen,
-}
-
-/// Writes or deletes one key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Write {
-    /// Common fields.
-    pub head: Head,
-    /// The key.
-    pub key: Key,
-    /// The value, or `None` to delete.
-    pub value: Option<Bytes>,
-    /// [`crate::value_checksum`] of the value; 0 for a delete.
-    pub checksum: u64,
-    /// Context of the reading that this write replaces; empty if the writer has read nothing.
-    pub context: Bytes,
-    /// Time to live of the value, in milliseconds; `None` for the table's default.
-    pub ttl_ms: Option<u64>,
-    /// Id of an idempotent write. The coordinator recognises repetitions by it.
-    pub write_id: Option<WriteId>,
-    /// When the value expires, if `ttl_ms` cannot state it (see [`fields`](crate::expiry::fields)). Since client
-    /// protocol 6, and in forwarded writes since peer protocol 6.
-    #[serde(default, skip_serializing_if = "crate::expiry::is_table_default")]
-    pub expiry: Expiry,
-}
-
-impl Write {
-    /// When the value expires, as the fields `ttl_ms` and `expiry` state it together.
-    pub fn stated_expiry(&self) -> Expiry {
-        match (self.expiry, self.ttl_ms) {
-            (Expiry::TableDefault, Some(ttl_ms)) => Expiry::AfterMs(ttl_ms),
-            (expiry, _) => expiry,
-        }
+impl Key {
+    /// Length of the partition key and the sort key together.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.partition.len() + self.sort.len()
     }
-}
-
-/// Id of an idempotent write: 128 random bits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct WriteId(pub u64, pub u64);
-
-/// Reads a page of one partition key's items, ascending by sort key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Scan {
-    /// Common fields.
-    pub head: Head,
-    /// The partition key.
-    pub partition: Bytes,
-    /// First sort key, inclusive.
-    pub from: Bytes,
-    /// End of the sort keys, exclusive; `None` for no end.
-    pub to: Option<Bytes>,
-    /// Maximum number of items on the page, at least 1. The node may return fewer.
-    pub limit: u32,
-}
-
-/// Reads a page of one virtual node's part of a table, for exports.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Export {
-    /// Common fields. The virtual node determines the part of the table.
-    pub head: Head,
-    /// Last key of the previous page, in the order of the store; `None` for the first page.
-    pub after: Option<Key>,
-    /// Maximum number of items on the page.
-    pub limit: u32,
-}
-
-/// Asks a node for its [`NodeStatus`](crate::status::NodeStatus).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AskStatus {}
-
-/// Accepts that lost data of a node cannot be restored. The node's replicas count again at once. Acknowledged
-/// writes that the other replicas have lost as well are then gone for good. Answered by the node's status.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AcceptLoss {
-    /// The virtual node; `None` for all virtual nodes of the node.
-    pub vnode: Option<VnodeIndex>,
-}
-
-/// Asks how far a node's replicas have been compared with the others. Answered by the node's status, which then
-/// contains a [`RepairStatus`](crate::status::RepairStatus).
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
-pub struct AskRepair {
-    /// Limits the answer to the replicas that hold this table; `None` for all tables.
-    pub table: Option<TableId>,
-    /// Limits the answer to one virtual node; `None` for all.
-    pub vnode: Option<VnodeIndex>,
-    /// Whether the node starts a comparison of these replicas. If `false`, it only reports on earlier ones.
-    pub run: bool,
-}
-
-/// One value of a key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sibling {
-    /// The bytes.
-    pub value: Bytes,
-    /// [`crate::value_checksum`] of the value, as the first coordinator stored it.
-    pub checksum: u64,
-    /// When the value expires; `None` if it does not.
-    pub expires: Option<HybridTime>,
-    /// When the value was written.
-    pub written: HybridTime,
-}
-
-/// A key's live values and the context that covers them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Got {
-    /// The node's hybrid time.
-    pub time: HybridTime,
-    /// The live values; empty if the key is absent.
-    pub siblings: Vec<Sibling>,
-    /// Context of all that was read, including deletions; empty if the key was never written. In a
-    /// `register` table it is never empty: the context of an absent key has the floor under which the key was read.
-    pub context: Bytes,
-    /// Number of replicas that answered.
-    pub answered: u8,
-    /// Whether read repair was needed because replicas differed.
-    pub repaired: bool,
-}
-
-/// A successful write. It is durable on as many replicas as its level requires.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Written {
-    /// The node's hybrid time.
-    pub time: HybridTime,
-    /// Context that covers what this write has replaced. Without other siblings, it covers the write itself too.
-    pub context: Bytes,
-    /// The write's dot: its actor and its time.
-    pub dot: (u64, HybridTime),
-    /// Number of replicas that acknowledged.
-    pub acknowledged: u8,
-}
-
-/// One item of a page.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Item {
-    /// The key.
-    pub key: Key,
-    /// The live values, at least one.
-    pub siblings: Vec<Sibling>,
-    /// Context that covers these values.
-    pub context: Bytes,
-}
-
-/// A page of a scan or an export.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Page {
-    /// The node's hybrid time.
-    pub time: HybridTime,
-    /// The items, in ascending order.
-    pub items: Vec<Item>,
-    /// Last key of this page, to continue after; `None` on the last page.
-    pub after: Option<Key>,
 }
 
 /// Why a node refused a request, or could not complete it.
@@ -260,6 +115,15 @@ pub struct Failure {
     pub time: HybridTime,
 }
 
+/// The body of one kind of the messages `M`.
+pub trait Body<M>: Sized {
+    /// The kind in the frame's header.
+    const KIND: u8;
+
+    /// The body of a message; `None` if the message has another kind.
+    fn of_message(message: M) -> Option<Self>;
+}
+
 /// Defines an enum of messages, with one variant for each kind, and its encoding in frames. Each variant has a
 /// number, which is the kind in the frame's header. Used for the messages of clients and for those between nodes.
 #[macro_export]
@@ -271,6 +135,9 @@ macro_rules! messages {
         pub enum $name { $($variant($body)),+ }
 
         impl $name {
+            /// The kinds of all these messages.
+            pub const KINDS: &[u8] = &[$($kind),+];
+
             /// The kind of the frame.
             pub fn kind(&self) -> u8 {
                 match self { $(Self::$variant(_) => $kind),+ }
@@ -294,6 +161,14 @@ macro_rules! messages {
 
         $(impl From<$body> for $name {
             fn from(body: $body) -> Self { Self::$variant(body) }
+        })+
+
+        $(impl $crate::Body<$name> for $body {
+            const KIND: u8 = $kind;
+
+            fn of_message(message: $name) -> Option<Self> {
+                if let $name::$variant(body) = message { Some(body) } else { None }
+            }
         })+
     };
 }
@@ -331,6 +206,7 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, MessageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Sibling;
 
     #[test]
     fn a_message_ends_with_its_body() {

@@ -8,11 +8,30 @@ use quoit_ring::{ClusterRecord, HybridTime};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::facts::{Describe, Facts, Needs, Repeat, Target};
 use crate::message::decode;
+use crate::rights::Need;
+use crate::version::PROTOCOL_VERSION_MIN;
 
 /// Asks for the cluster record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskRecord {}
+
+impl Describe for AskRecord {
+    type Answer = Box<RecordAnswer>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: PROTOCOL_VERSION_MIN,
+            target: Target::Node,
+            needs: Needs::Other(Need::Connect),
+            repeat: Repeat::Hedged,
+            is_write: false,
+            label: None,
+            audit: None,
+        }
+    }
+}
 
 /// The answer to [`AskRecord`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,9 @@
 use quoit_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
+use crate::rights::Need;
+
 /// The oldest client protocol with [`SnapshotAction::CreateWithId`] and [`AskOrigins`].
 pub const SNAPSHOT_IDS_SINCE: u16 = 7;
 
@@ -11,6 +14,39 @@ pub const SNAPSHOT_IDS_SINCE: u16 = 7;
 pub struct AskSnapshots {
     /// What to do.
     pub action: SnapshotAction,
+}
+
+impl Describe for AskSnapshots {
+    type Answer = Box<NodeSnapshots>;
+
+    fn facts(&self) -> Facts<'_> {
+        let (need, audit) = match self.action {
+            SnapshotAction::List => (Need::Observe, None),
+            SnapshotAction::Create { .. } | SnapshotAction::CreateWithId { .. } => {
+                (Need::Operate, Some("create_snapshot"))
+            }
+            SnapshotAction::Delete { .. } => (Need::Operate, Some("delete_snapshot")),
+        };
+        Facts {
+            version_min: self.action.version_min(),
+            target: Target::Node,
+            needs: Needs::Other(need),
+            repeat: Repeat::Never,
+            // The list of snapshots shows whether an order was carried out.
+            is_write: false,
+            label: Some(Label::Status),
+            audit,
+        }
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        match &self.action {
+            SnapshotAction::List => None,
+            SnapshotAction::Create { name }
+            | SnapshotAction::CreateWithId { name, .. }
+            | SnapshotAction::Delete { name } => Some(name.clone()),
+        }
+    }
 }
 
 /// What a node does with its snapshots, before it answers with their list.
@@ -50,6 +86,22 @@ impl SnapshotAction {
 /// Asks a node to which snapshots its parts belong. Answered by [`Origins`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskOrigins {}
+
+impl Describe for AskOrigins {
+    type Answer = Origins;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: SNAPSHOT_IDS_SINCE,
+            target: Target::Node,
+            needs: Needs::Other(Need::Observe),
+            repeat: Repeat::Never,
+            is_write: false,
+            label: Some(Label::Status),
+            audit: None,
+        }
+    }
+}
 
 /// The origins of the complete snapshots on a node's disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

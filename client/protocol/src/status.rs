@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::activity::Activity;
 pub use crate::exchange::{ExchangeStatus, RunningExchange};
+use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
+use crate::rights::Need;
+use crate::version::PROTOCOL_VERSION_MIN;
 
 /// Number of equal parts of the ring for which a node counts requests separately. A power of two.
 pub const RING_PARTS: usize = 64;
@@ -30,6 +33,26 @@ pub fn table_counter(table: TableId, is_write: bool) -> String {
 /// Included in the same answers as [`table_counter`].
 pub fn ring_part_counter(part: usize) -> String {
     format!("ring_part_{part}")
+}
+
+/// Asks a node for its [`NodeStatus`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AskStatus {}
+
+impl Describe for AskStatus {
+    type Answer = Box<NodeStatus>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: PROTOCOL_VERSION_MIN,
+            target: Target::Node,
+            needs: Needs::Other(Need::Observe),
+            repeat: Repeat::Never,
+            is_write: false,
+            label: Some(Label::Status),
+            audit: None,
+        }
+    }
 }
 
 /// The status of a node, and its view of the other nodes.

@@ -4,6 +4,8 @@ use quoit_ring::{ConflictPolicy, TableAlteration, TableOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::change::CHANGES_SINCE;
+use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
+use crate::rights::Need;
 use crate::version::PROTOCOL_VERSION_MIN;
 
 /// A change of the cluster's tables.
@@ -72,4 +74,47 @@ pub struct ChangeTables {
     pub change: TableChange,
     /// Time until the client stops waiting for the answer, in milliseconds.
     pub deadline_ms: u32,
+}
+
+impl Describe for ChangeTables {
+    type Answer = Box<crate::RecordAnswer>;
+
+    fn facts(&self) -> Facts<'_> {
+        let (action, repeat) = match self.change {
+            TableChange::Create { .. } | TableChange::CreatePlaced { .. } => {
+                ("create_table", Repeat::InSequence)
+            }
+            // A repetition could hit a newer table of the same name, or undo another client's change.
+            TableChange::Drop { .. } => ("drop_table", Repeat::Never),
+            TableChange::Alter { .. } => ("alter_table", Repeat::Never),
+        };
+        Facts {
+            version_min: self.change.version_min(),
+            target: Target::Node,
+            needs: Needs::Other(Need::Change(self.change.table())),
+            repeat,
+            is_write: true,
+            label: Some(Label::Table),
+            audit: Some(action),
+        }
+    }
+
+    fn blank(&mut self) -> Blank<'_> {
+        Blank::Deadline(&mut self.deadline_ms)
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        report(Part::TableName, self.change.table().len());
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(self.change.table().to_owned())
+    }
+}
+
+impl ChangeTables {
+    /// A request for a client's session, which fills in the deadline.
+    pub fn new(change: TableChange) -> Self {
+        Self { change, deadline_ms: 0 }
+    }
 }

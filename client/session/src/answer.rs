@@ -119,58 +119,47 @@ impl Session {
         let Attempt { operation: id, node, link, .. } = self.attempts[&request];
         let pending = self.operations.get_mut(&id).expect("attempts end with their operation");
         let is_for_keys = pending.routing.is_some();
-        let asked = &pending.operation.request;
-        let answer = match (asked, response) {
-            (_, ClientResponse::Traced(traced)) if pending.operation.trace.is_some() => {
+        let Request { message: asked, only_node } = &pending.operation.request;
+        let routing = || pending.routing.expect("the operation was sent");
+        let is_of_other_node =
+            only_node.zip(response.node()).is_some_and(|(asked, named)| asked != named);
+        let answer = match response {
+            ClientResponse::Traced(traced) if pending.operation.trace.is_some() => {
                 // The answer itself follows in the next message.
                 pending.stages = traced.stages;
                 return;
             }
-            (_, ClientResponse::Failure(failure)) => {
+            ClientResponse::Failure(failure) => {
                 self.close_attempt(request);
                 self.on_failure(now, id, node, failure, effects);
                 return;
             }
-            (Request::Record | Request::ChangeTables(_), ClientResponse::Record(answer)) => {
+            _ if !asked.is_answered_by(&response) || is_of_other_node => {
+                Err(AnswerFault::Wrong(OTHER_ANSWER))
+            }
+            ClientResponse::Record(answer) if only_node.is_none() => {
                 self.on_record(now, id, request, *answer, effects);
                 return;
             }
-            (Request::Get { .. }, ClientResponse::Got(got)) => {
-                let routing = pending.routing.expect("the operation was sent");
-                check::verify_got(&got, routing).map(|()| Answer::Got(got))
+            ClientResponse::Got(got) => {
+                check::verify_got(&got, routing()).map(|()| Answer::Got(got))
             }
-            (Request::Write { .. }, ClientResponse::Written(written)) => {
-                Ok(Answer::Written(written))
-            }
-            (Request::ChangeKey { .. }, ClientResponse::Changed(changed)) => {
-                let routing = pending.routing.expect("the operation was sent");
-                check::verify_changed(&changed, asked, routing).map(|()| {
-                    match pending.plain_write {
-                        Some(_) => Answer::Written((*changed).into()),
-                        None => Answer::Changed(changed),
-                    }
-                })
-            }
-            (Request::Scan { .. } | Request::Export { .. }, ClientResponse::Page(page)) => {
-                let routing = pending.routing.expect("the operation was sent");
+            ClientResponse::Written(written) => Ok(Answer::Written(written)),
+            ClientResponse::Changed(changed) => check::verify_changed(&changed, asked, routing())
+                .map(|()| match pending.plain_write {
+                    Some(_) => Answer::Written((*changed).into()),
+                    None => Answer::Changed(changed),
+                }),
+            ClientResponse::Page(page) => {
                 let record = self.record.as_ref().expect("the operation was sent");
-                check::verify_page(&page, asked, routing, record).map(|()| Answer::Page(page))
+                check::verify_page(&page, asked, routing(), record).map(|()| Answer::Page(page))
             }
-            (Request::Members | Request::ChangeMembers(_), ClientResponse::Members(members)) => {
-                Ok(Answer::Members(members))
+            ClientResponse::Members(members) => self.checked_members(node, members, effects),
+            ClientResponse::Status(status) => {
+                self.on_epoch(node, status.epoch, effects);
+                Ok(Answer::Other(status.into()))
             }
-            (Request::Node { node: only_node, request: question }, response) => {
-                let answer = question.answer(*only_node, response);
-                if let Some(Answer::Status(status)) = &answer {
-                    self.on_epoch(node, status.epoch, effects);
-                }
-                answer.ok_or(AnswerFault::Wrong(OTHER_ANSWER))
-            }
-            _ => Err(AnswerFault::Wrong(OTHER_ANSWER)),
-        };
-        let answer = match answer {
-            Ok(Answer::Members(members)) => self.checked_members(node, members, effects),
-            other => other,
+            other => Ok(Answer::Other(other)),
         };
         match answer {
             Ok(answer) => {
@@ -202,7 +191,7 @@ impl Session {
         if let Some(record) = &members.record {
             self.on_epoch(node, record.epoch, effects);
         }
-        Ok(Answer::Members(members))
+        Ok(Answer::Other(members.into()))
     }
 
     /// Handles a record that answers an operation: a request for the record, or a change of the tables.
@@ -217,7 +206,7 @@ impl Session {
         let Attempt { node, link, .. } = self.attempts[&request];
         // A node with an old record may wrongly answer "done": if it has missed a drop, the table still seems to exist.
         let pending = &self.operations[&id];
-        let is_outdated = matches!(pending.operation.request, Request::ChangeTables(_))
+        let is_outdated = pending.operation.request.is_write()
             && answer.record.as_ref().is_some_and(|record| record.epoch < pending.epoch);
         match self.take_record(now, link, answer, effects) {
             Ok(()) if is_outdated => {

@@ -12,7 +12,7 @@ use quoit_ring::{ClusterRecord, HybridTime, NodeId, Table};
 use crate::check;
 use crate::peer::PeerId;
 use crate::pending::Phase;
-use crate::{Effect, Instant, OperationId, Request, Session};
+use crate::{Effect, Instant, OperationId, Session};
 
 /// Maximum age of an answer whose time a change may begin at.
 const AGE_US_MAX: u64 = 20_000;
@@ -56,7 +56,7 @@ impl Session {
     ) -> bool {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
         // A repetition keeps the time of its first attempt, and a refused change takes the time of the refusal.
-        if !matches!(pending.operation.request, Request::ChangeKey { .. })
+        if !pending.operation.request.is_change()
             || pending.uncertain > 0
             || pending.accepted_time.is_some()
         {

@@ -1,12 +1,15 @@
 //! Checks of requests before they are sent, and of answers before they are used.
 
 use quoit_protocol::change::{Changed, KeyCondition};
+use quoit_protocol::facts::Part;
 use quoit_protocol::frame::BODY_BYTES_MAX;
-use quoit_protocol::{ClientResponse, Got, Key, Limits, Page, Sibling, value_checksum};
+use quoit_protocol::{
+    ClientRequest, ClientResponse, Got, Limits, Page, Scan, Sibling, value_checksum,
+};
 use quoit_ring::{ClusterRecord, HybridTime, Token};
 
+use crate::OperationError;
 use crate::pending::Routing;
-use crate::{NodeRequest, OperationError, Request};
 
 /// Upper limit for the bytes of a message other than keys, values and contexts.
 const REQUEST_SURROUNDINGS_BYTES: usize = 4 << 10;
@@ -34,50 +37,24 @@ pub(crate) fn limits_that_fit(limits: Limits) -> Limits {
 }
 
 /// Checks a request against the limits.
-pub(crate) fn verify_size(request: &Request, limits: &Limits) -> Result<(), OperationError> {
-    let key_bytes_max = limits.key_bytes_max as usize;
-    let bounded = |what, bytes, bytes_max| {
+pub(crate) fn verify_size(request: &ClientRequest, limits: &Limits) -> Result<(), OperationError> {
+    let (mut whole, mut first_error) = (0, None);
+    let mut bound = |what, bytes, bytes_max| {
         if bytes > bytes_max {
-            Err(OperationError::TooLarge { what, bytes, bytes_max })
-        } else {
-            Ok(bytes)
+            first_error.get_or_insert(OperationError::TooLarge { what, bytes, bytes_max });
         }
     };
-    let key_bytes = |key: &Key| key.partition.len() + key.sort.len();
-    let whole = match request {
-        Request::Get { key, .. } => bounded("the key", key_bytes(key), key_bytes_max)?,
-        Request::Write { key, value, context, .. } => {
-            let value = value.as_ref().map_or(0, |value| value.len());
-            bounded("the key", key_bytes(key), key_bytes_max)?
-                + bounded("the value", value, limits.value_bytes_max as usize)?
-                + context.len()
+    request.measure(&mut |part, bytes| {
+        whole += bytes;
+        match part {
+            Part::Key(what) => bound(what, bytes, limits.key_bytes_max as usize),
+            Part::Value(what) => bound(what, bytes, limits.value_bytes_max as usize),
+            Part::TableName => bound("the table's name", bytes, TABLE_NAME_BYTES_MAX),
+            Part::Other => {}
         }
-        Request::ChangeKey { key, condition, action, .. } => {
-            let expected = match condition {
-                KeyCondition::Value(bytes) | KeyCondition::Context(bytes) => bytes.len(),
-                KeyCondition::Any | KeyCondition::Absent | KeyCondition::Present => 0,
-            };
-            let value = action.value().map_or(0, |value| value.len());
-            bounded("the key", key_bytes(key), key_bytes_max)?
-                + bounded("the value", value, limits.value_bytes_max as usize)?
-                + bounded("the expected value", expected, limits.value_bytes_max as usize)?
-        }
-        Request::Scan { partition, from, to, .. } => {
-            let to = to.as_ref().map_or(0, |to| to.len());
-            bounded("the partition key", partition.len(), key_bytes_max)? + from.len() + to
-        }
-        Request::Export { after, .. } => after.as_ref().map_or(0, key_bytes),
-        Request::ChangeTables(change) => {
-            bounded("the table's name", change.table().len(), TABLE_NAME_BYTES_MAX)?
-        }
-        Request::ChangeMembers(change)
-        | Request::Node { request: NodeRequest::ChangeMembers(change), .. } => {
-            change.encoded_bytes()
-        }
-        Request::Node { request: NodeRequest::Access(action), .. } => action.encoded_bytes(),
-        Request::Record | Request::Members | Request::Node { .. } => 0,
-    };
-    bounded("the request", whole, BODY_BYTES_MAX - REQUEST_SURROUNDINGS_BYTES).map(|_| ())
+    });
+    bound("the request", whole, BODY_BYTES_MAX - REQUEST_SURROUNDINGS_BYTES);
+    first_error.map_or(Ok(()), Err)
 }
 
 /// Checks the values of a get.
@@ -89,12 +66,12 @@ pub(crate) fn verify_got(got: &Got, routing: Routing) -> Result<(), AnswerFault>
 /// Checks the value in the answer to a change, and that a change without a condition is done.
 pub(crate) fn verify_changed(
     changed: &Changed,
-    request: &Request,
+    request: &ClientRequest,
     routing: Routing,
 ) -> Result<(), AnswerFault> {
     let is_unconditional = matches!(
         request,
-        Request::ChangeKey { condition: KeyCondition::Any, action, .. } if action.replaces()
+        ClientRequest::ChangeKey(it) if it.condition == KeyCondition::Any && it.action.replaces()
     );
     if is_unconditional && !changed.is_done {
         return Err(AnswerFault::Wrong("it answered that a condition is false, but none was set"));
@@ -107,13 +84,13 @@ pub(crate) fn verify_changed(
 /// progress if it continues after the page.
 pub(crate) fn verify_page(
     page: &Page,
-    request: &Request,
+    request: &ClientRequest,
     routing: Routing,
     record: &ClusterRecord,
 ) -> Result<(), AnswerFault> {
     for item in &page.items {
         let token = match request {
-            Request::Scan { partition, from, to, .. } => {
+            ClientRequest::Scan(Scan { partition, from, to, .. }) => {
                 let sort = &item.key.sort;
                 let within = sort >= from && to.as_ref().is_none_or(|to| sort < to);
                 if item.key.partition != *partition || !within {
@@ -142,10 +119,10 @@ pub(crate) fn verify_page(
     }
     let advances = match (request, &page.after) {
         (_, None) => true,
-        (Request::Scan { partition, from, .. }, Some(after)) => {
+        (ClientRequest::Scan(Scan { partition, from, .. }), Some(after)) => {
             after.partition == *partition && after.sort >= *from
         }
-        (Request::Export { after: before, .. }, after) => before != after,
+        (ClientRequest::Export(export), after) => export.after != *after,
         _ => false,
     };
     if advances { Ok(()) } else { Err(AnswerFault::Wrong("a page does not advance")) }

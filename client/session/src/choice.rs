@@ -136,7 +136,7 @@ impl Session {
         table: Option<&Table>,
     ) -> Choice {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
-        if let Some(node) = pending.operation.request.only_node() {
+        if let Some(node) = pending.operation.request.only_node {
             let version = pending.operation.request.version_min();
             let peer = self.peers.nodes.get(&node).filter(|peer| peer.version >= version);
             let link = peer.and_then(Peer::up);

@@ -3,10 +3,11 @@
 //!
 //! Older nodes know no changes with an exact expiry. They get such a write as a plain one, and only once.
 
-use quoit_protocol::change::{KeyAction, KeyCondition};
+use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition};
+use quoit_protocol::{ClientRequest, Write};
 use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId};
 
-use crate::{OperationId, Request, Session};
+use crate::{OperationId, Session};
 
 impl Session {
     /// Gives an idempotent write in a `register` table the form of its next attempt. Other operations stay as they are.
@@ -19,16 +20,16 @@ impl Session {
         if table.options.policy != ConflictPolicy::Register {
             return;
         }
-        if let Request::Write { idempotent: idempotent @ true, .. } = &mut pending.operation.request
+        if let ClientRequest::Write(write) = &mut pending.operation.request.message
+            && write.write_id.take().is_some()
         {
-            *idempotent = false;
-            pending.plain_write = Some(Box::new(pending.operation.request.clone()));
+            pending.plain_write = Some(Box::new(write.clone()));
         }
         // Nodes would not recognise an earlier attempt that had the other form.
         let plain = pending.plain_write.as_deref().filter(|_| pending.uncertain == 0);
-        let Some(plain @ Request::Write { key, value, expiry, .. }) = plain else { return };
+        let Some(plain @ Write { key, value, .. }) = plain else { return };
         let action = match value {
-            Some(value) => KeyAction::put_expiring(value.clone(), *expiry),
+            Some(value) => KeyAction::put_expiring(value.clone(), plain.stated_expiry()),
             None => KeyAction::Delete,
         };
         let version = action.version_min();
@@ -44,9 +45,9 @@ impl Session {
                 && !record.primaries(vnode, table.placement()).any(knows_action));
         let (table, key, condition) = (table.id, key.clone(), KeyCondition::Any);
         pending.change_id = None;
-        pending.operation.request = match needs_plain {
-            true => plain.clone(),
-            false => Request::ChangeKey { table, key, condition, action, repeats: None },
+        pending.operation.request.message = match needs_plain {
+            true => plain.clone().into(),
+            false => ChangeKey::new(table, key, condition, action, None).into(),
         };
     }
 }

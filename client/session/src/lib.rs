@@ -6,7 +6,7 @@
 //! random source or task. The driver passes the time with each event and a seed at the start.
 //!
 //! A [`Session`] lasts as long as its client, and serves all its requests. The sessions of `quoit-client`, in which
-//! reads include earlier writes, are something else. They appear here only as `at_least` in [`Request::Get`].
+//! reads include earlier writes, are something else. They appear here only as `at_least` in [`quoit_protocol::Get`].
 //!
 //! Invariants (Dynamo, section 6.4, client-driven coordination):
 //! - Each operation completes exactly once, at its deadline at the latest.
@@ -37,9 +37,7 @@ mod unanswered;
 mod window;
 
 pub use datacenter::DatacenterError;
-pub use operation::{
-    Answer, NodeRequest, Operation, OperationError, OperationId, Request, Retry, Service,
-};
+pub use operation::{Answer, Operation, OperationError, OperationId, Request, Retry, Service};
 pub use random::Seed;
 pub use session::{Configuration, Effect, Event, LinkFailure, LinkId, Session};
 pub use trail::{Trail, TrailEntry};

@@ -1,10 +1,10 @@
 //! The state of an operation that has not completed yet.
 
 use quoit_protocol::change::ChangeId;
-use quoit_protocol::{Failure, Stage, WriteId};
+use quoit_protocol::{Failure, Stage, Write, WriteId};
 use quoit_ring::{Epoch, HybridTime, NodeId, Token, VnodeIndex};
 
-use crate::{Instant, LinkId, Operation, OperationId, Request, Trail};
+use crate::{Instant, LinkId, Operation, OperationId, Trail};
 
 /// Default for the maximum number of attempts.
 pub(crate) const ATTEMPTS_MAX: u32 = 6;
@@ -80,7 +80,7 @@ pub(crate) struct Pending {
     pub(crate) time_asked_at: Option<Instant>,
     /// The caller's request, if that is an idempotent write in a `register` table (see [`crate::idempotent`]). It is not
     /// marked as idempotent here.
-    pub(crate) plain_write: Option<Box<Request>>,
+    pub(crate) plain_write: Option<Box<Write>>,
     /// Whether a node has refused to forward that write as a change, because the key's nodes are too old.
     pub(crate) is_change_unknown_to_nodes: bool,
     /// Whether a node has answered that nobody can find out any more if the change was made.

@@ -67,7 +67,7 @@ impl Session {
         }
         pending.is_early |= failure.code == FailureCode::NotServing;
         // If a node cannot find out any more whether a change was made, it answers with a permanent failure.
-        let is_change = matches!(pending.operation.request, Request::ChangeKey { .. });
+        let is_change = pending.operation.request.is_change();
         pending.is_forgotten |= is_change && in_doubt && failure.code == FailureCode::Invalid;
         let needs_plain_write = is_change
             && failure.code == FailureCode::Protocol
@@ -231,7 +231,7 @@ impl Session {
             OperationError::Refused { failure: *failure, trail: pending.trail.clone() }
         } else if pending.damaged {
             OperationError::Damaged { trail: pending.trail.clone() }
-        } else if pending.operation.request.only_node().is_some() {
+        } else if pending.operation.request.only_node.is_some() {
             OperationError::Unreachable { trail: pending.trail.clone() }
         } else {
             OperationError::Timeout { trail: pending.trail.clone() }
@@ -318,8 +318,7 @@ impl Session {
             let pending = self.operations.get_mut(&id).expect("attempts end with their operation");
             // A write stays uncertain: the node may have received it before the connection ended.
             pending.trail.note(Some(attempt.node), format!("was lost: {what}"));
-            let elsewhere = pending.operation.request.is_repeatable()
-                && pending.operation.request.only_node().is_none();
+            let elsewhere = pending.operation.request.is_repeatable();
             if !elsewhere || !pending.may_retry_now() {
                 self.stop_retrying(id, effects);
             } else if pending.phase == Phase::InFlight && pending.open.is_empty() {
@@ -359,7 +358,7 @@ impl Session {
     pub(crate) fn fail_unservable(&mut self, effects: &mut Vec<Effect>) {
         let all_refused = self.peers.have_all_refused();
         for id in self.waiting_for_node() {
-            let only = self.operations[&id].operation.request.only_node();
+            let only = self.operations[&id].operation.request.only_node;
             let peer = only.and_then(|node| self.peers.nodes.get(&node));
             let is_disconnected = peer.is_some_and(|peer| peer.link().is_none());
             if all_refused || is_disconnected {
@@ -374,7 +373,7 @@ impl Session {
     pub(crate) fn needs_newer_node(&self, id: OperationId) -> bool {
         let request = &self.operations[&id].operation.request;
         let version = request.version_min();
-        let are_older = || match request.only_node() {
+        let are_older = || match request.only_node {
             Some(node) => {
                 self.peers.nodes.get(&node).is_some_and(|peer| peer.is_older_than(version))
             }
@@ -388,7 +387,7 @@ impl Session {
     pub(crate) fn fail_outdated(&mut self, id: OperationId, effects: &mut Vec<Effect>) {
         let pending = &self.operations[&id];
         let request = &pending.operation.request;
-        let (nodes, them) = match request.only_node() {
+        let (nodes, them) = match request.only_node {
             Some(node) => (format!("{node} runs"), "it"),
             None => ("the nodes that can be reached run".to_owned(), "them"),
         };
@@ -404,7 +403,7 @@ impl Session {
     /// Fails an operation because no node can be reached. The trail says why each connection failed.
     pub(crate) fn fail_unreachable(&mut self, id: OperationId, effects: &mut Vec<Effect>) {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
-        let only = pending.operation.request.only_node();
+        let only = pending.operation.request.only_node;
         let mut forbidden = None;
         for (node, peer) in self.peers.all() {
             if only.is_some() && node != only {
@@ -445,7 +444,7 @@ fn own_refusal(code: FailureCode, message: String) -> Failure {
 /// Whether another node, or the same node later, may accept a request that was refused with `code`. The request is
 /// certainly not done, or is a change, which takes effect once.
 fn is_transient(code: FailureCode, request: &Request) -> bool {
-    if request.only_node().is_some() {
+    if request.only_node.is_some() {
         return false;
     }
     match code {

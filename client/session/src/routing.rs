@@ -3,11 +3,9 @@
 
 use std::sync::Arc;
 
-use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction};
-use quoit_protocol::members::{AskMembers, ChangeMembers};
-use quoit_protocol::{
-    AskRecord, ChangeTables, ClientRequest, Export, Get, Head, Scan, Write, expiry, value_checksum,
-};
+use quoit_protocol::change::{ChangeId, KeyAction};
+use quoit_protocol::facts::{Blank, Target};
+use quoit_protocol::{ClientRequest, Head, Write, value_checksum};
 use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId, Table};
 
 use crate::check;
@@ -47,7 +45,7 @@ impl Session {
             Choice::Send(node, link) => self.send(now, id, node, link, &record, effects),
             Choice::Queue(nodes) => self.enqueue(now, id, nodes, effects),
             Choice::NoNode => {
-                if let Some(node) = self.operations[&id].operation.request.only_node() {
+                if let Some(node) = self.operations[&id].operation.request.only_node {
                     self.connect(now, PeerId::Node(node), effects);
                 }
                 self.wait_for_node(id, effects);
@@ -167,21 +165,21 @@ impl Session {
         {
             level.required(table.replicas_max()).map_err(OperationError::Level)?;
         }
-        if let Some(node) = request.only_node() {
+        if let Some(node) = request.only_node {
             let member = record.member(node).ok_or(OperationError::UnknownNode(node))?;
             let new = || Peer::new(member.address, Instant(0));
             self.peers.nodes.entry(node).or_insert_with(new);
         }
         if pending.routing.is_none() {
-            check::verify_size(request, &self.limits.unwrap_or_default())?;
+            check::verify_size(&request.message, &self.limits.unwrap_or_default())?;
             pending.routing = routing_of(request, record);
         }
-        if let Request::Write { idempotent: true, .. } = request
+        if let ClientRequest::Write(Write { write_id: Some(_), .. }) = request.message
             && pending.write_id.is_none()
         {
             pending.write_id = Some(self.random.write_id());
         }
-        if matches!(request, Request::ChangeKey { .. }) {
+        if request.is_change() {
             // While no earlier attempt can have made the change, each attempt gets a new id with the current time. A
             // node refuses a change if the key's list of changes does not go back to the time in the id.
             let repeated = pending.change_id.filter(|_| pending.uncertain > 0);
@@ -232,20 +230,13 @@ impl Session {
 
 /// Token and virtual node of a request; `None` for requests that are not for keys.
 fn routing_of(request: &Request, record: &ClusterRecord) -> Option<Routing> {
-    let partition = match request {
-        Request::Get { key, .. } | Request::Write { key, .. } | Request::ChangeKey { key, .. } => {
-            &key.partition
-        }
-        Request::Scan { partition, .. } => partition,
-        Request::Export { vnode, .. } => {
+    let partition = match request.message.facts().target {
+        Target::Partition(_, partition) => partition,
+        Target::Vnode(&Head { vnode, .. }) => {
             assert!(vnode.0 < record.vnodes.get(), "{vnode:?} is not on the ring");
-            return Some(Routing { token: None, vnode: *vnode });
+            return Some(Routing { token: None, vnode });
         }
-        Request::ChangeTables(_)
-        | Request::Record
-        | Request::Members
-        | Request::ChangeMembers(_)
-        | Request::Node { .. } => return None,
+        Target::Node => return None,
     };
     let token = record.token(partition);
     Some(Routing { token: Some(token), vnode: record.vnodes.vnode_of(token) })
@@ -260,50 +251,37 @@ fn message(
 ) -> ClientRequest {
     let left_ms = pending.operation.deadline.since_us(now) / 1_000;
     let deadline_ms = u32::try_from(left_ms).unwrap_or(u32::MAX).max(1);
-    let head = |table| {
-        let routing = pending.routing.expect("prepare has computed the routing");
-        Head {
-            table,
-            vnode: routing.vnode,
-            configuration: record.configuration(routing.vnode),
-            time,
-            deadline_ms,
-            level: pending.operation.level,
-            trace: pending.operation.trace,
+    let routing = || pending.routing.expect("prepare has computed the routing");
+    let mut message = pending.operation.request.message.clone();
+    match message.blank() {
+        Blank::None => {}
+        Blank::Deadline(blank) => *blank = deadline_ms,
+        Blank::Head(head) => {
+            let vnode = routing().vnode;
+            *head = Head {
+                table: head.table,
+                vnode,
+                configuration: record.configuration(vnode),
+                time,
+                deadline_ms,
+                level: pending.operation.level,
+                trace: pending.operation.trace,
+            };
         }
-    };
-    match pending.operation.request.clone() {
-        Request::Get { table, key, at_least } => Get { head: head(table), key, at_least }.into(),
-        Request::Write { table, key, value, context, expiry, .. } => {
-            let routing = pending.routing.expect("prepare has computed the routing");
-            let token = routing.token.expect("a write has a key");
-            let checksum = value.as_deref().map_or(0, |value| value_checksum(token, value));
-            let (ttl_ms, expiry) = expiry::fields(expiry);
-            let (head, write_id) = (head(table), pending.write_id);
-            Write { head, key, value, checksum, context, ttl_ms, write_id, expiry }.into()
-        }
-        Request::ChangeKey { table, key, condition, mut action, .. } => {
-            let routing = pending.routing.expect("prepare has computed the routing");
-            let token = routing.token.expect("a change has a key");
-            if let KeyAction::Put { value, checksum, .. }
-            | KeyAction::PutExpiring { value, checksum, .. } = &mut action
-            {
-                *checksum = value_checksum(token, value);
-            }
-            let id = pending.change_id.expect("prepare has chosen an id");
-            let (head, is_repeated) = (head(table), pending.uncertain > 0);
-            Box::new(ChangeKey { head, key, condition, action, id, is_repeated }).into()
-        }
-        Request::Scan { table, partition, from, to, limit } => {
-            Scan { head: head(table), partition, from, to, limit: limit.max(1) }.into()
-        }
-        Request::Export { table, after, limit, .. } => {
-            Export { head: head(table), after, limit: limit.max(1) }.into()
-        }
-        Request::ChangeTables(change) => ChangeTables { change, deadline_ms }.into(),
-        Request::Record => AskRecord {}.into(),
-        Request::Members => AskMembers {}.into(),
-        Request::ChangeMembers(change) => ChangeMembers { change, deadline_ms }.into(),
-        Request::Node { request, .. } => request.into_message(deadline_ms),
     }
+    let checksum_of =
+        |value: &[u8]| value_checksum(routing().token.expect("a value has a key"), value);
+    if let ClientRequest::Write(write) = &mut message {
+        write.checksum = write.value.as_deref().map_or(0, checksum_of);
+        write.write_id = pending.write_id;
+    } else if let ClientRequest::ChangeKey(change) = &mut message {
+        if let KeyAction::Put { value, checksum, .. }
+        | KeyAction::PutExpiring { value, checksum, .. } = &mut change.action
+        {
+            *checksum = checksum_of(value);
+        }
+        change.id = pending.change_id.expect("prepare has chosen an id");
+        change.is_repeated = pending.uncertain > 0;
+    }
+    message
 }

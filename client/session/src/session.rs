@@ -51,6 +51,7 @@ pub enum LinkFailure {
 
 /// An input of the session.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost each operation an allocation")]
 pub enum Event {
     /// Time has passed. Due at the start, and whenever [`Session::next_deadline`] is reached.
     Tick,

@@ -454,15 +454,7 @@ impl State {
             }
             ClientRequest::AskMembers(_) => self.members(node),
             ClientRequest::ChangeMembers(asked) => self.change_members(node, asked.change),
-            ClientRequest::AskStatus(_)
-            | ClientRequest::AcceptLoss(_)
-            | ClientRequest::AskRepair(_)
-            | ClientRequest::AskActivity(_)
-            | ClientRequest::AskSnapshots(_)
-            | ClientRequest::AskOrigins(_)
-            | ClientRequest::AskAccess(_) => {
-                failure(FailureCode::NotServing, false, "no status here").into()
-            }
+            _ => failure(FailureCode::NotServing, false, "no status here").into(),
         }
     }
 

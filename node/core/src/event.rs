@@ -7,12 +7,12 @@ use quoit_protocol::snapshot::SnapshotAction;
 use quoit_protocol::{ClientRequest, ClientResponse};
 use quoit_ring::NodeId;
 
-use crate::access::Rights;
 use crate::peer::PeerMessage;
 pub use crate::storage::{HintChanges, ReadClass, StorageAnswer, StorageRequest, TreeLevel};
 pub use crate::tag::{ConnectionId, CoreTask, Fence, StatusDetail, Tag};
 use crate::time::Instant;
 use crate::trace::FinishedTrace;
+use quoit_protocol::rights::Rights;
 
 /// Something that has happened to the node.
 #[derive(Debug, Clone, PartialEq)]

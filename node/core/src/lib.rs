@@ -69,7 +69,7 @@
 //! # Where to find what
 //!
 //! In the order in which a write passes through:
-//! 1. [`access`] checks whether the client may do this.
+//! 1. [`quoit_protocol::rights`] checks whether the client may do this.
 //! 2. `node::clients` decides whether this node coordinates the write or forwards it to a primary.
 //! 3. `admission` checks the request: limits, table, configuration number, context.
 //! 4. [`coordinator`] draws a dot and asks the replicas; [`quorum`] counts their answers.
@@ -94,7 +94,6 @@
 //! [`CoreConfig::seed`], and the implementation of gossip. Gossip's opinion of a peer comes in as an event, and no
 //! safety property depends on it.
 
-pub mod access;
 mod actors;
 mod admission;
 mod config;

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use quoit_protocol::change::KeyAction;
+use quoit_protocol::facts::Label;
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, Stage, StageKind, TraceId};
 use quoit_ring::{ClusterRecord, Level, NodeId};
 
@@ -114,21 +114,13 @@ impl TracedRequest {
     pub(crate) fn of(message: &ClientRequest, record: Option<&ClusterRecord>) -> Option<Self> {
         let head = message.head()?;
         let trace = head.trace?;
-        let operation = match message {
-            ClientRequest::Get(_) => TracedOperation::Get,
-            ClientRequest::Write(write) if write.value.is_some() => TracedOperation::Put,
-            ClientRequest::Write(_) => TracedOperation::Delete,
-            ClientRequest::ChangeKey(change) => match change.action {
-                KeyAction::Put { .. }
-                | KeyAction::PutExpiring { .. }
-                | KeyAction::Add(_)
-                | KeyAction::AddExpiring { .. } => TracedOperation::Put,
-                KeyAction::Delete => TracedOperation::Delete,
-                KeyAction::Keep => TracedOperation::Get,
-            },
-            ClientRequest::Scan(_) => TracedOperation::Scan,
-            ClientRequest::Export(_) => TracedOperation::Export,
-            _ => return None,
+        let operation = match message.facts().label? {
+            Label::Get => TracedOperation::Get,
+            Label::Put => TracedOperation::Put,
+            Label::Delete => TracedOperation::Delete,
+            Label::Scan => TracedOperation::Scan,
+            Label::Export => TracedOperation::Export,
+            Label::Table | Label::Status => return None,
         };
         let table = record.and_then(|record| record.table_by_id(head.table));
         let usual = table.map(|table| match operation {

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::SystemTime;
 
-use quoit_core::access::Grant;
+use quoit_protocol::rights::Grant;
 use serde_json::{Value as Json, json};
 
 use super::file::read;

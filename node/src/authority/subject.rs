@@ -1,6 +1,6 @@
 //! The subject of a certificate: a node or a client, with its names and rights.
 
-use quoit_core::access::{Grant, Role};
+use quoit_protocol::rights::{Grant, Role};
 use quoit_ring::{ClusterId, NodeId};
 use rcgen::{ExtendedKeyUsagePurpose, SanType};
 

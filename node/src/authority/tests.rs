@@ -1,7 +1,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use quoit_core::access::{Grant, Role};
+use quoit_protocol::rights::{Grant, Role};
 use quoit_ring::NodeId;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use clap::Args;
 use quoit_cli::{CommandError, ConnectionOptions, command, note, say};
 use quoit_client::with_sources;
-use quoit_core::access::Role;
+use quoit_protocol::rights::Role;
 use quoit_ring::{ClusterRecord, Member, NodeId, Zone};
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use quoit_core::access::{Grant, Rights, Role};
+use quoit_protocol::rights::{Grant, Rights, Role};
 use quoit_ring::access::{Access, NAME_LENGTH_MAX};
 
 use super::document::Section;

@@ -2,8 +2,8 @@ mod caches;
 mod contacts;
 mod polling;
 
-use quoit_core::access::{Grant, Role};
 use quoit_protocol::Limits;
+use quoit_protocol::rights::{Grant, Role};
 use quoit_ring::Zone;
 use quoit_storage::store::Durability;
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{HeaderMap, Uri};
-use quoit_core::access::{Grant, Rights, Role};
+use quoit_protocol::rights::{Grant, Rights, Role};
 use quoit_ring::ClusterId;
 use quoit_ring::access::{Access as Recorded, AccessToken};
 use rustls::pki_types::CertificateDer;

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hyper::{HeaderMap, Uri};
-use quoit_core::access::Rights;
+use quoit_protocol::rights::Rights;
 use quoit_ring::ClusterId;
 use quoit_ring::access::AccessToken;
 use rustls::pki_types::UnixTime;

@@ -17,7 +17,7 @@ use hyper::Request;
 use hyper::body::{Body as _, Frame, Incoming};
 use quoit_cli::{ChangeDone, KeyChange};
 use quoit_client::{ConditionError, ConflictPolicy, Key, Table, Written};
-use quoit_core::access::Need;
+use quoit_protocol::rights::Need;
 use serde_json::{Value as Json, json};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hyper::Method;
-use quoit_core::access::{Need, Rights};
+use quoit_protocol::rights::{Need, Rights};
 
 use super::problem::{Kind, Problem, WriteOutcome};
 use super::route::DataRoute;

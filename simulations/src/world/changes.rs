@@ -1,7 +1,7 @@
 //! Changes of keys in `register` tables: conditional writes and additions. After an unknown outcome,
 //! some clients repeat the change under its id, and then it must have been made once at most.
 
-use quoit_protocol::change::{ChangeId, Changed, KeyAction, KeyCondition};
+use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
 use quoit_protocol::{Got, Written};
 use quoit_session::Request;
 
@@ -93,13 +93,13 @@ impl World {
 
     fn send_change(&mut self, operation: &Operation) {
         let change = &self.key_changes[&operation.id];
-        let request = Request::ChangeKey {
-            table: self.tables.get(operation.table).expect("the operation has begun"),
-            key: workloads::key(operation.key),
-            condition: change.condition.clone(),
-            action: change.action.clone(),
-            repeats: change.unknown,
-        };
+        let request = Request::new(ChangeKey::new(
+            self.tables.get(operation.table).expect("the operation has begun"),
+            workloads::key(operation.key),
+            change.condition.clone(),
+            change.action.clone(),
+            change.unknown,
+        ));
         let client = operation.client as usize % self.clients.len();
         let is_hasty = u64::from(operation.key) == HASTY_KEY;
         let for_us = if is_hasty { HASTY_MS * 1_000 } else { PATIENCE_US };

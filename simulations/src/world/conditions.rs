@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use quoit_protocol::condition::{self, State};
-use quoit_protocol::{Got, Seen, Written};
+use quoit_protocol::{Get, Got, Head, Seen, Written};
 use quoit_ring::{HybridTime, Level, TableOptions};
 use quoit_session::Request;
 use quoit_storage::planted::{PlantedBug, is_planted};
@@ -55,11 +55,11 @@ impl World {
 
     fn read_for_condition(&mut self, operation: &Operation, stage: u64) {
         let client = operation.client as usize % self.clients.len();
-        let request = Request::Get {
-            table: self.tables.get(operation.table).expect("the operation has begun"),
+        let request = Request::new(Get {
+            head: Head::of(self.tables.get(operation.table).expect("the operation has begun")),
             key: workloads::key(operation.key),
             at_least: Seen::default(),
-        };
+        });
         let (level, _) = self.levels(operation);
         self.ask(client, u64::from(operation.id) << 2 | stage, request, level, PATIENCE_US);
     }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use quoit_protocol::{Got, Seen};
+use quoit_protocol::{Get, Got, Head, Seen};
 use quoit_ring::{ConflictPolicy, Level, NodeId, VnodeIndex};
 use quoit_session::{Answer, OperationError, Request};
 use quoit_storage::codec;
@@ -331,11 +331,11 @@ impl World {
             let id = FINAL_FROM + self.next_connection;
             let read = FinalRead { table, key, began_us: self.time_us, got: None };
             self.final_reads.insert(id, read);
-            let request = Request::Get {
-                table: self.tables.get(table).expect("the table exists"),
+            let request = Request::new(Get {
+                head: Head::of(self.tables.get(table).expect("the table exists")),
                 key: workloads::key(key),
                 at_least: Seen::default(),
-            };
+            });
             // A `register` table knows no other level than a majority.
             let is_register = self.tables.plan(table).policy == ConflictPolicy::Register;
             let level = (!is_register).then_some(Level::All);

@@ -2,7 +2,7 @@
 //! the ledger.
 
 use quoit_protocol::change::ChangeId;
-use quoit_protocol::{Expiry, Got, Seen};
+use quoit_protocol::{AskRecord, Expiry, Get, Got, Head, Scan, Seen, Write};
 use quoit_ring::{ConflictPolicy, Level};
 use quoit_session::{Answer, OperationError, OperationId, Request};
 
@@ -105,7 +105,7 @@ impl World {
         for client in 0..self.clients.len() {
             self.next_connection += 1;
             let id = RECORDS_FROM + self.next_connection;
-            self.ask(client, id, Request::Record, None, FORMING_US);
+            self.ask(client, id, Request::new(AskRecord {}), None, FORMING_US);
         }
     }
 
@@ -148,18 +148,24 @@ impl World {
             | Action::ChangeValue
             | Action::DeleteIfValue => {
                 let at_least = Seen::default();
-                let get = Request::Get { table, key, at_least };
+                let get = Request::new(Get { head: Head::of(table), key, at_least });
                 return self.ask(client, id | READ, get, None, PATIENCE_US);
             }
             Action::SessionGet => {
                 let at_least = self.ledger.begin_session_read(&operation);
-                let get = Request::Get { table, key, at_least };
+                let get = Request::new(Get { head: Head::of(table), key, at_least });
                 return self.ask(client, id | READ, get, Some(Level::One), PATIENCE_US);
             }
             Action::PutIf | Action::PutIfAbsent => return self.begin_condition(&operation),
             Action::Scan => {
                 let (from, to) = (bytes::Bytes::new(), None);
-                Request::Scan { table, partition: key.partition, from, to, limit: 100 }
+                Request::new(Scan {
+                    head: Head::of(table),
+                    partition: key.partition,
+                    from,
+                    to,
+                    limit: 100,
+                })
             }
             _ => return self.submit_write(&operation, &[]),
         };
@@ -178,18 +184,18 @@ impl World {
             _ => Some(workloads::value(operation.id, rest)),
         };
         let context = self.ledger.on_write(operation, self.time_us);
-        let request = Request::Write {
-            table: self.tables.get(operation.table).expect("the operation has begun"),
-            key: workloads::key(operation.key),
+        let request = Request::new(Write::new(
+            self.tables.get(operation.table).expect("the operation has begun"),
+            workloads::key(operation.key),
             value,
             context,
-            expiry: match operation.action {
+            match operation.action {
                 Action::PutFor(ttl_ms) => Expiry::AfterMs(ttl_ms.into()),
                 Action::PutRestored => Expiry::Never,
                 _ => Expiry::TableDefault,
             },
-            idempotent: matches!(operation.action, Action::PutIdempotent | Action::PutRestored),
-        };
+            matches!(operation.action, Action::PutIdempotent | Action::PutRestored),
+        ));
         let (_, level) = self.levels(operation);
         self.ask(client, u64::from(operation.id) << 2 | WRITE, request, level, PATIENCE_US);
     }

@@ -66,11 +66,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use quoit_core::access::Rights;
 use quoit_core::handshake::Genesis;
 use quoit_core::random::Random;
 use quoit_core::{ConnectionId, Effect, Event as CoreEvent};
 use quoit_protocol::frame::{BODY_BYTES_MAX, Frame, take_frame};
+use quoit_protocol::rights::Rights;
 use quoit_ring::{ClusterId, ClusterRecord, Epoch, HybridTime, Member, NodeId, VnodeCount, Zone};
 use quoit_session::{Event as SessionEvent, LinkId, OperationError};
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quoit_core::record::RecordState;
-use quoit_protocol::TableChange;
+use quoit_protocol::{ChangeTables, TableChange};
 use quoit_ring::{
     ClusterRecord, ConflictPolicy, Epoch, Level, Placement, TableAlteration, TableId, TableOptions,
 };
@@ -122,13 +122,13 @@ impl World {
         let Some(numbers) =
             datacenters.and_then(|it| it.numbers.get(position)).filter(|it| !it.is_empty())
         else {
-            return Request::ChangeTables(TableChange::Create { name, options });
+            return Request::new(ChangeTables::new(TableChange::Create { name, options }));
         };
         // The request must name exactly the datacenters that the cluster has at this moment.
         let present = self.record.as_ref().map(|record| record.datacenters()).unwrap_or_default();
         let numbers = (0..).map(Datacenters::name).zip(numbers.iter().copied());
         let datacenters = numbers.filter(|(name, _)| present.contains(&name.as_str())).collect();
-        Request::ChangeTables(TableChange::CreatePlaced { name, options, datacenters })
+        Request::new(ChangeTables::new(TableChange::CreatePlaced { name, options, datacenters }))
     }
 
     /// Gives numbers to the new tables of the newest record, whether a client has heard of them or not.
@@ -182,7 +182,7 @@ impl World {
         let one = Some(Level::One);
         let alteration = TableAlteration { read_level: one, write_level: one, ttl: None };
         self.next_connection += 1;
-        let request = Request::ChangeTables(TableChange::Alter { name, alteration });
+        let request = Request::new(ChangeTables::new(TableChange::Alter { name, alteration }));
         self.ask(0, RECORDS_FROM + self.next_connection, request, None, PATIENCE_US);
     }
 
@@ -195,10 +195,13 @@ impl World {
         }
         let request = match change.action {
             TableAction::Create => self.creation(position),
-            TableAction::Drop => Request::ChangeTables(TableChange::Drop { name: name(position) }),
-            TableAction::Alter(alteration) => {
-                Request::ChangeTables(TableChange::Alter { name: name(position), alteration })
+            TableAction::Drop => {
+                Request::new(ChangeTables::new(TableChange::Drop { name: name(position) }))
             }
+            TableAction::Alter(alteration) => Request::new(ChangeTables::new(TableChange::Alter {
+                name: name(position),
+                alteration,
+            })),
         };
         let client = change.client as usize % self.clients.len();
         self.ask(client, CHANGES_FROM + at as u64, request, None, PATIENCE_US);

@@ -1,9 +1,9 @@
 use bytes::Bytes;
-use quoit_protocol::change::{ChangeId, Changed, KeyAction, KeyCondition};
+use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
 use quoit_protocol::{
-    AskRecord, Expiry, Failure, FailureCode, Get, Got, Head, Hello, Key, PROTOCOL_VERSION,
-    PROTOCOL_VERSION_MIN, RecordAnswer, Seen, Sibling, Stage, StageKind, TraceId, Traced, Welcome,
-    Write, Written, value_checksum,
+    AskRecord, ChangeTables, Expiry, Failure, FailureCode, Get, Got, Head, Hello, Key,
+    PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RecordAnswer, Seen, Sibling, Stage, StageKind, TraceId,
+    Traced, Welcome, Write, Written, value_checksum,
 };
 use quoit_ring::{
     ConfigurationNumber, ConflictPolicy, Epoch, Level, Member, RingKey, Table, TableId,
@@ -11,7 +11,7 @@ use quoit_ring::{
 };
 
 use super::*;
-use crate::{NodeRequest, Request, Retry, Trail, TrailEntry};
+use crate::{Request, Retry, Trail, TrailEntry};
 
 mod beginnings;
 mod chaos;
@@ -209,11 +209,11 @@ fn key() -> Key {
 }
 
 fn get() -> Request {
-    Request::Get { table: TABLE, key: key(), at_least: Seen::default() }
+    Request::new(Get { head: Head::of(TABLE), key: key(), at_least: Seen::default() })
 }
 
 fn status_of(node: u64) -> Request {
-    Request::Node { node: NodeId(node), request: NodeRequest::Status }
+    Request::to(Some(NodeId(node)), quoit_protocol::AskStatus {})
 }
 
 fn put(idempotent: bool) -> Request {
@@ -222,12 +222,12 @@ fn put(idempotent: bool) -> Request {
 
 fn put_expiring(expiry: Expiry, idempotent: bool) -> Request {
     let value = Some(Bytes::from_static(b"v"));
-    Request::Write { table: TABLE, key: key(), value, context: Bytes::new(), expiry, idempotent }
+    Request::new(Write::new(TABLE, key(), value, Bytes::new(), expiry, idempotent))
 }
 
 fn change(condition: KeyCondition, repeats: Option<ChangeId>) -> Request {
     let action = KeyAction::put("v");
-    Request::ChangeKey { table: REGISTERS, key: key(), condition, action, repeats }
+    Request::new(ChangeKey::new(REGISTERS, key(), condition, action, repeats))
 }
 
 fn changed(is_done: bool) -> Box<Changed> {

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quoit_core::access::Rights;
 use quoit_core::continuity::Life;
 use quoit_core::event::{CoreTask, StorageAnswer, StorageRequest, Tag};
 use quoit_core::handshake::{Genesis, PEER_VERSION};
@@ -17,6 +16,7 @@ use quoit_core::record::{RecordState, Vote};
 use quoit_core::{
     ConnectionId, CoreConfig, Effect, Effects, Event, Instant, NodeCore, Now, Recovered, context,
 };
+use quoit_protocol::rights::Rights;
 use quoit_protocol::{
     ClientRequest, Expiry, Got, Head, Key, Sibling, Write, Written, value_checksum,
 };

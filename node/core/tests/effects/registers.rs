@@ -8,7 +8,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quoit_core::access::Rights;
 use quoit_core::event::{StorageAnswer, StorageRequest};
 use quoit_core::handshake::{LAYOUT_SINCE, PEER_VERSION_MIN};
 use quoit_core::operation::not_done;
@@ -18,6 +17,7 @@ use quoit_core::peer::{
 };
 use quoit_core::{Effect, Effects, Event, Now};
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
+use quoit_protocol::rights::Rights;
 use quoit_protocol::{
     ChangeTables, ClientRequest, ClientResponse, Failure, FailureCode, Get, Head, Key, Seen,
     Sibling, TableChange, Write, WriteId, Written, value_checksum,

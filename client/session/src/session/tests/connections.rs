@@ -56,7 +56,7 @@ fn a_write_without_a_connection_waits_until_its_deadline_and_fails() {
 fn a_session_refuses_a_node_of_another_cluster_at_once() {
     let mut world = World::new();
     world.tick();
-    let (id, _) = world.submit(Request::Record);
+    let (id, _) = world.submit(Request::new(AskRecord {}));
     let (link, request) = (LinkId(1), world.hello(LinkId(1)));
     let other = ClusterRecord { cluster: ClusterId(8), ..record(1, 3) };
     let effects = world.handle(Event::Received { link, request, response: welcome(1, other) });
@@ -141,9 +141,12 @@ fn status(node: u64) -> NodeStatus {
 #[test]
 fn a_status_is_no_answer_to_a_request_for_snapshots() {
     let mut world = World::connected(1);
-    let listing = NodeRequest::Snapshots(SnapshotAction::List);
-    for (request, is_answered) in [(NodeRequest::Status, true), (listing, false)] {
-        let (_, effects) = world.submit(Request::Node { node: NodeId(1), request });
+    let listing = Request::to(
+        Some(NodeId(1)),
+        quoit_protocol::snapshot::AskSnapshots { action: SnapshotAction::List },
+    );
+    for (request, is_answered) in [(status_of(1), true), (listing, false)] {
+        let (_, effects) = world.submit(request);
         let effects = world.answer(&sent(effects), Box::new(status(1)));
         let is_closed = effects.iter().any(|effect| matches!(effect, Effect::Close { .. }));
         assert_eq!(is_closed, !is_answered, "{effects:?}");

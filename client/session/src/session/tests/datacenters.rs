@@ -82,7 +82,7 @@ fn a_local_level_needs_a_datacenter_that_the_cluster_has() {
     // Linearizable tables ignore levels, and other levels ask any replicas.
     let mut world = world(None, level);
     let (table, at_least) = (REGISTERS, Seen::default());
-    sent(world.submit(Request::Get { table, key: key(), at_least }).1);
+    sent(world.submit(Request::new(Get { head: Head::of(table), key: key(), at_least })).1);
     world.level = Some(Level::EachQuorum);
     sent(world.submit(get()).1);
 }

@@ -5,7 +5,7 @@ use super::*;
 
 fn write(expiry: Expiry) -> Request {
     let (value, context) = (Some(Bytes::from_static(b"v")), Bytes::new());
-    Request::Write { table: REGISTERS, key: key(), value, context, expiry, idempotent: true }
+    Request::new(Write::new(REGISTERS, key(), value, context, expiry, true))
 }
 
 fn is_plain(sent: &Sent) -> bool {

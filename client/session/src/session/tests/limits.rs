@@ -30,8 +30,11 @@ fn operations_that_their_caller_has_given_up_make_room_for_others() {
 #[test]
 fn a_table_that_the_record_does_not_have_is_unknown() {
     let mut world = World::connected(3);
-    let (id, effects) =
-        world.submit(Request::Get { table: TableId(9), key: key(), at_least: Seen::default() });
+    let (id, effects) = world.submit(Request::new(Get {
+        head: Head::of(TableId(9)),
+        key: key(),
+        at_least: Seen::default(),
+    }));
     assert_eq!(ended(effects, id), Err(OperationError::UnknownTable(TableId(9))));
 }
 
@@ -41,14 +44,8 @@ fn a_value_over_the_limit_is_refused_before_it_is_sent() {
     let bytes_max = Limits::default().value_bytes_max as usize;
     let value = Some(Bytes::from(vec![0; bytes_max + 1]));
     let (context, expiry, idempotent) = (Bytes::new(), Expiry::TableDefault, false);
-    let (id, effects) = world.submit(Request::Write {
-        table: TABLE,
-        key: key(),
-        value,
-        context,
-        expiry,
-        idempotent,
-    });
+    let (id, effects) =
+        world.submit(Request::new(Write::new(TABLE, key(), value, context, expiry, idempotent)));
     let error = OperationError::TooLarge { what: "the value", bytes: bytes_max + 1, bytes_max };
     assert_eq!(ended(effects, id), Err(error));
 }

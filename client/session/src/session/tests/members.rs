@@ -1,6 +1,8 @@
 //! Requests about the members, and records that nodes send by themselves when members have changed.
 
-use quoit_protocol::members::{ANNOUNCED_RECORD, CopyingStatus, Members, MembersChange};
+use quoit_protocol::members::{
+    ANNOUNCED_RECORD, AskMembers, ChangeMembers, CopyingStatus, Members, MembersChange,
+};
 
 use super::*;
 
@@ -28,9 +30,9 @@ fn an_idle_client_connects_to_members_that_a_node_announces() {
 
 #[test]
 fn a_change_of_members_is_sent_once_and_its_outcome_is_unknown_without_an_answer() {
-    let change = || MembersChange::Cancel;
-    let to_one = Request::Node { node: NodeId(1), request: NodeRequest::ChangeMembers(change()) };
-    for request in [Request::ChangeMembers(change()), to_one] {
+    let change = || ChangeMembers { change: MembersChange::Cancel, deadline_ms: 0 };
+    let to_one = Request::to(Some(NodeId(1)), change());
+    for request in [Request::new(change()), to_one] {
         let mut world = World::connected(3);
         let (id, effects) = world.submit(request);
         let sent = sent(effects);
@@ -43,19 +45,21 @@ fn a_change_of_members_is_sent_once_and_its_outcome_is_unknown_without_an_answer
 #[test]
 fn an_answer_about_members_makes_the_client_ask_for_a_newer_record() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(Request::Members);
+    let (id, effects) = world.submit(Request::new(AskMembers {}));
     let sent = sent(effects);
     let mut effects = world.answer(&sent, members(sent.link.0, record(2, 3)));
     let ask = effects.remove(0);
     assert!(matches!(ask, Effect::Send { message: ClientRequest::AskRecord(_), .. }), "{ask:?}");
-    let Ok(Answer::Members(answer)) = ended(effects, id) else { panic!("another answer") };
+    let Ok(Answer::Other(ClientResponse::Members(answer))) = ended(effects, id) else {
+        panic!("another answer")
+    };
     assert_eq!(answer.record, Some(record(2, 3)));
 }
 
 #[test]
 fn a_wrong_record_about_members_is_not_returned() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(Request::Members);
+    let (id, effects) = world.submit(Request::new(AskMembers {}));
     let sent = sent(effects);
     let wrong = ClusterRecord { owners: Vec::new(), ..record(2, 3) };
     let effects = world.answer(&sent, members(sent.link.0, wrong));

@@ -25,7 +25,7 @@ pub(super) fn change_in(sent: &Sent) -> &ChangeKey {
 fn plain_write() -> Request {
     let (value, context) = (Some(Bytes::from_static(b"v")), Bytes::new());
     let (expiry, idempotent) = (Expiry::TableDefault, false);
-    Request::Write { table: REGISTERS, key: key(), value, context, expiry, idempotent }
+    Request::new(Write::new(REGISTERS, key(), value, context, expiry, idempotent))
 }
 
 #[test]
@@ -97,8 +97,8 @@ fn changes_of_many_keys_all_leave_the_same_silent_node() {
     }
     for number in 0..CHANGES {
         let mut request = change(KeyCondition::Absent, None);
-        let Request::ChangeKey { key, .. } = &mut request else { panic!("{request:?}") };
-        key.partition = number.to_string().into();
+        let ClientRequest::ChangeKey(change) = &mut request.message else { panic!("{request:?}") };
+        change.key.partition = number.to_string().into();
         assert_eq!(sent(world.submit(request).1).link, LinkId(1));
     }
     let links: Vec<_> = world.next().into_iter().map(|effect| sent(vec![effect]).link).collect();
@@ -111,7 +111,7 @@ fn the_creation_of_a_table_leaves_a_silent_node_in_the_same_way() {
     let mut world = World::connected(3);
     let (name, options) = ("new".to_owned(), quoit_ring::TableOptions::default());
     let create = quoit_protocol::TableChange::Create { name, options };
-    let first = sent(world.submit(Request::ChangeTables(create)).1);
+    let first = sent(world.submit(Request::new(ChangeTables::new(create))).1);
     let second = sent(world.next());
     assert!(second.link != first.link && matches!(second.message, ClientRequest::ChangeTables(_)));
 }

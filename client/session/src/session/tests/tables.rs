@@ -12,13 +12,14 @@ fn answer_with(epoch: u64) -> Box<RecordAnswer> {
 #[test]
 fn a_node_that_has_not_heard_of_a_drop_cannot_call_the_creation_of_the_table_done() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(Request::ChangeTables(TableChange::Drop { name: "t".into() }));
+    let (id, effects) =
+        world.submit(Request::new(ChangeTables::new(TableChange::Drop { name: "t".into() })));
     let mut effects = world.answer(&sent(effects), answer_with(2));
     effects.retain(|effect| matches!(effect, Effect::Complete { .. }));
     ended(effects, id).expect("the table is dropped");
 
     let create = TableChange::Create { name: "t".into(), options: TableOptions::default() };
-    let (id, effects) = world.submit(Request::ChangeTables(create));
+    let (id, effects) = world.submit(Request::new(ChangeTables::new(create)));
     assert_eq!(world.answer(&sent(effects), answer_with(1)), []);
     let again = sent(world.next());
     let mut effects = world.answer(&again, answer_with(3));

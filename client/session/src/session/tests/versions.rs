@@ -7,7 +7,7 @@ use super::*;
 
 fn alter() -> Request {
     let alteration = TableAlteration { read_level: Some(Level::One), ..TableAlteration::default() };
-    Request::ChangeTables(TableChange::Alter { name: "t".into(), alteration })
+    Request::new(ChangeTables::new(TableChange::Alter { name: "t".into(), alteration }))
 }
 
 /// Lets node n of two answer the hello on link n, with this protocol version.
@@ -74,7 +74,7 @@ fn a_request_that_its_only_node_does_not_know_fails_and_names_the_node() {
     let mut world = World::new();
     world.tick();
     open_with(&mut world, 1, PROTOCOL_VERSION_MIN);
-    let request = Request::Node { node: NodeId(1), request: NodeRequest::Members };
+    let request = Request::to(Some(NodeId(1)), quoit_protocol::members::AskMembers {});
     let (id, effects) = world.submit(request);
     let Err(OperationError::Refused { failure, .. }) = ended(effects, id) else {
         panic!("it was not refused")
@@ -88,7 +88,7 @@ fn requests_that_old_nodes_know_are_sent_to_them() {
     let mut world = World::new();
     world.tick();
     open_with(&mut world, 1, PROTOCOL_VERSION_MIN);
-    let drop = Request::ChangeTables(TableChange::Drop { name: "t".into() });
+    let drop = Request::new(ChangeTables::new(TableChange::Drop { name: "t".into() }));
     for request in [get(), drop] {
         assert_eq!(sent(world.submit(request).1).link, LinkId(1));
     }

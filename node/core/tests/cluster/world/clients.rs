@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quoit_core::access::Rights;
 use quoit_core::{ConnectionId, Event};
+use quoit_protocol::rights::Rights;
 use quoit_protocol::{
     ChangeTables, ClientRequest, ClientResponse, Expiry, Export, Failure, Get, Got, Head, Key,
     Page, Scan, Seen, TableChange, Write, WriteId, Written, value_checksum,

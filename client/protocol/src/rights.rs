@@ -1,6 +1,6 @@
 //! Access control: each client has a role, for all tables or for some, and every request needs a certain role.
 //!
-//! The driver authenticates the client of a connection, and passes its [`Rights`] with each request. The core calls
+//! A node's driver authenticates the client of a connection, and passes its [`Rights`] with each request. The core calls
 //! [`Rights::forbid`] once, before it starts the request. Requests of peers are not checked: a peer's certificate
 //! proves that it is a node, and the node that the client is connected to has checked the client's rights.
 //!
@@ -9,10 +9,11 @@
 
 use std::collections::BTreeMap;
 
-use quoit_protocol::ClientRequest;
-use quoit_protocol::snapshot::SnapshotAction;
 pub use quoit_ring::access::{Grant, ParseRoleError, Role};
 use quoit_ring::{ClusterRecord, TableId};
+
+use crate::ClientRequest;
+use crate::facts::Needs;
 
 /// The name and the permissions of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -111,35 +112,10 @@ impl Rights {
         let name_of = |table: TableId| {
             record.and_then(|record| record.table_by_id(table)).map(|table| table.name.as_str())
         };
-        let need = match message {
-            ClientRequest::Hello(_) | ClientRequest::AskRecord(_) | ClientRequest::AskTime(_) => {
-                Need::Connect
-            }
-            ClientRequest::Get(get) => name_of(get.head.table).map_or(Need::Connect, Need::Read),
-            ClientRequest::Scan(scan) => name_of(scan.head.table).map_or(Need::Connect, Need::Read),
-            ClientRequest::Export(export) => {
-                name_of(export.head.table).map_or(Need::Connect, Need::Read)
-            }
-            ClientRequest::Write(write) => {
-                name_of(write.head.table).map_or(Need::Connect, Need::Write)
-            }
-            ClientRequest::ChangeKey(change) => {
-                name_of(change.head.table).map_or(Need::Connect, Need::Write)
-            }
-            ClientRequest::ChangeTables(change) => Need::Change(change.change.table()),
-            ClientRequest::AskStatus(_)
-            | ClientRequest::AskActivity(_)
-            | ClientRequest::AskOrigins(_)
-            | ClientRequest::AskMembers(_) => Need::Observe,
-            ClientRequest::AskRepair(what) if !what.run => Need::Observe,
-            ClientRequest::AskSnapshots(asked) if asked.action == SnapshotAction::List => {
-                Need::Observe
-            }
-            ClientRequest::AskRepair(_)
-            | ClientRequest::AcceptLoss(_)
-            | ClientRequest::AskSnapshots(_)
-            | ClientRequest::AskAccess(_)
-            | ClientRequest::ChangeMembers(_) => Need::Operate,
+        let need = match message.facts().needs {
+            Needs::Read(table) => name_of(table).map_or(Need::Connect, Need::Read),
+            Needs::Write(table) => name_of(table).map_or(Need::Connect, Need::Write),
+            Needs::Other(need) => need,
         };
         self.refuse(need)
     }

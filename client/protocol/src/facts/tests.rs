@@ -1,0 +1,109 @@
+use std::collections::BTreeSet;
+
+use quoit_ring::access::AccessChange;
+
+use super::*;
+use crate::access::{AccessAction, AskAccess};
+use crate::activity::AskActivity;
+use crate::change::{AskTime, ChangeKey, KeyAction, KeyCondition};
+use crate::members::{AskMembers, ChangeMembers, MembersChange};
+use crate::snapshot::{AskOrigins, AskSnapshots, SnapshotAction};
+use crate::*;
+
+const TABLE: TableId = TableId(1);
+
+/// The version, the permission, the repetition, the outcome without an answer, the label and the line of the audit log.
+fn summary(request: &ClientRequest) -> String {
+    let Facts { version_min, needs, repeat, is_write, label, audit, .. } = request.facts();
+    let needs = match needs {
+        Needs::Read(TABLE) => "read".to_owned(),
+        Needs::Write(TABLE) => "write".to_owned(),
+        Needs::Other(Need::Change("t")) => "change".to_owned(),
+        Needs::Other(need) => format!("{need:?}"),
+        other => panic!("{other:?} is for another table"),
+    };
+    let (outcome, audit) = (if is_write { "unknown" } else { "-" }, audit.unwrap_or("-"));
+    let label = label.map_or("-".to_owned(), |label| format!("{label:?}"));
+    let target = request.audit_target().map_or(String::new(), |target| format!(" {target}"));
+    format!("{version_min} {needs} {repeat:?} {outcome} {label} {audit}{target}")
+}
+
+#[test]
+fn all_requests_have_the_listed_facts() {
+    let (head, name) = (|| Head::of(TABLE), || "t".to_owned());
+    let key = || Key { partition: "k".into(), sort: Bytes::new() };
+    let write = |value, expiry, again| Write::new(TABLE, key(), value, Bytes::new(), expiry, again);
+    let change = |action| ChangeKey::new(TABLE, key(), KeyCondition::Any, action, None);
+    let (snapshots, access) =
+        (|action| AskSnapshots { action }, |action| AskAccess { action, deadline_ms: 0 });
+    let hello = Hello { version_min: 5, version_max: 7, cluster: None, client: name() };
+    let scan = Scan { head: head(), partition: "k".into(), from: Bytes::new(), to: None, limit: 1 };
+    let create = TableChange::Create { name: name(), options: Default::default() };
+    let alter = TableChange::Alter { name: name(), alteration: Default::default() };
+    let all: Vec<(ClientRequest, &str)> = vec![
+        (hello.into(), "5 Connect Never - - -"),
+        (
+            Get { head: head(), key: key(), at_least: Seen::default() }.into(),
+            "5 read Hedged - Get -",
+        ),
+        (write(None, Expiry::TableDefault, false).into(), "5 write Never unknown Delete -"),
+        (
+            write(Some(Bytes::new()), Expiry::AfterMs(1), true).into(),
+            "5 write Hedged unknown Put -",
+        ),
+        (write(Some(Bytes::new()), Expiry::Never, false).into(), "6 write Never unknown Put -"),
+        (scan.into(), "5 read Hedged - Scan -"),
+        (Export { head: head(), after: None, limit: 1 }.into(), "5 read Hedged - Export -"),
+        (ChangeTables::new(create).into(), "5 change InSequence unknown Table create_table t"),
+        (
+            ChangeTables::new(TableChange::Drop { name: name() }).into(),
+            "5 change Never unknown Table drop_table t",
+        ),
+        (ChangeTables::new(alter).into(), "6 change Never unknown Table alter_table t"),
+        (AskStatus {}.into(), "5 Observe Never - Status -"),
+        (AskRecord {}.into(), "5 Connect Hedged - - -"),
+        (AcceptLoss { vnode: None }.into(), "5 Operate Never - Status accept_loss vnode all"),
+        (AskRepair::default().into(), "5 Observe Never - Status -"),
+        (
+            AskRepair { run: true, ..AskRepair::default() }.into(),
+            "5 Operate Never - Status run_repair",
+        ),
+        (snapshots(SnapshotAction::List).into(), "5 Observe Never - Status -"),
+        (
+            snapshots(SnapshotAction::Delete { name: name() }).into(),
+            "5 Operate Never - Status delete_snapshot t",
+        ),
+        (
+            snapshots(SnapshotAction::CreateWithId { name: name(), id: 1 }).into(),
+            "7 Operate Never - Status create_snapshot t",
+        ),
+        (AskActivity {}.into(), "5 Observe Never - Status -"),
+        (AskMembers {}.into(), "6 Observe Hedged - Status -"),
+        (
+            ChangeMembers { change: MembersChange::Cancel, deadline_ms: 0 }.into(),
+            "6 Operate Never unknown Status cancel_plan",
+        ),
+        (change(KeyAction::Keep).into(), "6 write InSequence unknown Get -"),
+        (change(KeyAction::Delete).into(), "6 write InSequence unknown Delete -"),
+        (change(KeyAction::add(1, Some(1))).into(), "7 write InSequence unknown Put -"),
+        (AskTime {}.into(), "7 Connect Never - - -"),
+        (AskOrigins {}.into(), "7 Observe Never - Status -"),
+        (access(AccessAction::Show).into(), "7 Operate Never - Status -"),
+        (
+            access(AccessAction::Change(Box::new(AccessChange::Forget(name())))).into(),
+            "7 Operate Never unknown Status change_access forget the roles of t",
+        ),
+    ];
+    let kinds: BTreeSet<u8> = all.iter().map(|(request, _)| request.kind()).collect();
+    assert_eq!(Vec::from_iter(kinds), ClientRequest::KINDS, "each request has a line here");
+    for (mut request, expected) in all {
+        assert_eq!(summary(&request), expected, "{request:?}");
+        let has_deadline = format!("{request:?}").contains("deadline_ms");
+        let has_head = request.head().is_some();
+        match request.blank() {
+            Blank::Head(_) => assert!(has_head, "{request:?}"),
+            Blank::Deadline(_) => assert!(!has_head, "{request:?}"),
+            Blank::None => assert!(!has_deadline, "{request:?}"),
+        }
+    }
+}

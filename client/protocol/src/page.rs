@@ -1,0 +1,106 @@
+//! Scans and exports, which are answered in pages.
+
+use bytes::Bytes;
+use quoit_ring::HybridTime;
+use serde::{Deserialize, Serialize};
+
+use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
+use crate::version::PROTOCOL_VERSION_MIN;
+use crate::{Head, Key, Sibling};
+
+/// Reads a page of one partition key's items, ascending by sort key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scan {
+    /// Common fields.
+    pub head: Head,
+    /// The partition key.
+    pub partition: Bytes,
+    /// First sort key, inclusive.
+    pub from: Bytes,
+    /// End of the sort keys, exclusive; `None` for no end.
+    pub to: Option<Bytes>,
+    /// Maximum number of items on the page, at least 1. The node may return fewer.
+    pub limit: u32,
+}
+
+impl Describe for Scan {
+    type Answer = Page;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: PROTOCOL_VERSION_MIN,
+            target: Target::Partition(&self.head, &self.partition),
+            needs: Needs::Read(self.head.table),
+            repeat: Repeat::Hedged,
+            is_write: false,
+            label: Some(Label::Scan),
+            audit: None,
+        }
+    }
+
+    fn blank(&mut self) -> Blank<'_> {
+        Blank::Head(&mut self.head)
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        report(Part::Key("the partition key"), self.partition.len());
+        report(Part::Other, self.from.len() + self.to.as_ref().map_or(0, Bytes::len));
+    }
+}
+
+/// Reads a page of one virtual node's part of a table, for exports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Export {
+    /// Common fields. The virtual node determines the part of the table.
+    pub head: Head,
+    /// Last key of the previous page, in the order of the store; `None` for the first page.
+    pub after: Option<Key>,
+    /// Maximum number of items on the page.
+    pub limit: u32,
+}
+
+impl Describe for Export {
+    type Answer = Page;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: PROTOCOL_VERSION_MIN,
+            target: Target::Vnode(&self.head),
+            needs: Needs::Read(self.head.table),
+            repeat: Repeat::Hedged,
+            is_write: false,
+            label: Some(Label::Export),
+            audit: None,
+        }
+    }
+
+    fn blank(&mut self) -> Blank<'_> {
+        Blank::Head(&mut self.head)
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        report(Part::Other, self.after.as_ref().map_or(0, Key::size_bytes));
+    }
+}
+
+/// One item of a page.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Item {
+    /// The key.
+    pub key: Key,
+    /// The live values, at least one.
+    pub siblings: Vec<Sibling>,
+    /// Context that covers these values.
+    pub context: Bytes,
+}
+
+/// A page of a scan or an export.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    /// The node's hybrid time.
+    pub time: HybridTime,
+    /// The items, in ascending order.
+    pub items: Vec<Item>,
+    /// Last key of this page, to continue after; `None` on the last page.
+    pub after: Option<Key>,
+}

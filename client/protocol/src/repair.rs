@@ -1,0 +1,72 @@
+//! Questions and orders about the repair of one node.
+
+use quoit_ring::{TableId, VnodeIndex};
+use serde::{Deserialize, Serialize};
+
+use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
+use crate::rights::Need;
+use crate::status::NodeStatus;
+use crate::version::PROTOCOL_VERSION_MIN;
+
+/// Accepts that lost data of a node cannot be restored. The node's replicas count again at once. Acknowledged
+/// writes that the other replicas have lost as well are then gone for good. Answered by the node's status.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AcceptLoss {
+    /// The virtual node; `None` for all virtual nodes of the node.
+    pub vnode: Option<VnodeIndex>,
+}
+
+impl Describe for AcceptLoss {
+    type Answer = Box<NodeStatus>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: PROTOCOL_VERSION_MIN,
+            target: Target::Node,
+            needs: Needs::Other(Need::Operate),
+            // A repetition would accept a later loss too.
+            repeat: Repeat::Never,
+            // The node's status shows whether the order was carried out.
+            is_write: false,
+            label: Some(Label::Status),
+            audit: Some("accept_loss"),
+        }
+    }
+
+    fn audit_target(&self) -> Option<String> {
+        Some(
+            self.vnode.map_or_else(|| "vnode all".to_owned(), |vnode| format!("vnode {}", vnode.0)),
+        )
+    }
+}
+
+/// Asks how far a node's replicas have been compared with the others. Answered by the node's status, which then
+/// contains a [`RepairStatus`](crate::status::RepairStatus).
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
+pub struct AskRepair {
+    /// Limits the answer to the replicas that hold this table; `None` for all tables.
+    pub table: Option<TableId>,
+    /// Limits the answer to one virtual node; `None` for all.
+    pub vnode: Option<VnodeIndex>,
+    /// Whether the node starts a comparison of these replicas. If `false`, it only reports on earlier ones.
+    pub run: bool,
+}
+
+impl Describe for AskRepair {
+    type Answer = Box<NodeStatus>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: PROTOCOL_VERSION_MIN,
+            target: Target::Node,
+            needs: Needs::Other(if self.run { Need::Operate } else { Need::Observe }),
+            repeat: Repeat::Never,
+            // The node's status shows whether the order was carried out.
+            is_write: false,
+            label: Some(Label::Status),
+            audit: self.run.then_some("run_repair"),
+        }
+    }
+}
