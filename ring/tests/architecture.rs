@@ -329,8 +329,11 @@ fn pure_packages_use_no_clocks_files_threads_or_randomly_ordered_maps() {
 /// For a table with a number for each datacenter, `options.replication` is an id, and code that counts with it is wrong.
 #[test]
 fn only_the_code_that_creates_tables_reads_their_replication() {
-    const CREATING: [&str; 3] =
-        ["node/core/src/record/changes.rs", "client/cli/src/tables.rs", "client/cli/src/sample.rs"];
+    const CREATING: [&str; 3] = [
+        "node/core/src/cluster/record/changes.rs",
+        "client/cli/src/tables.rs",
+        "client/cli/src/sample.rs",
+    ];
     for folder in ["node", "storage", "client", "jepsen", "simulations"] {
         for path in rust_files(&top().join(folder)) {
             let text = read(&path);

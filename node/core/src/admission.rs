@@ -14,13 +14,13 @@ use quoit_protocol::{
 use quoit_ring::{ClusterRecord, HybridTime, Level, Quorum, TableOptions};
 use quoit_storage::layout::{StoredKey, after_prefix, partition_prefix, vnode_range};
 
-use crate::context;
+use crate::coordinator::expiry::ValueExpiry;
+use crate::coordinator::operation::{OperationId, Origin, Routing, not_done};
+use crate::coordinator::quorum::Tally;
 use crate::coordinator::read::ReadParts;
 use crate::coordinator::scan::ScanParts;
 use crate::coordinator::write::WriteParts;
-use crate::expiry::ValueExpiry;
-use crate::operation::{OperationId, Origin, Routing, not_done};
-use crate::quorum::Tally;
+use crate::messages::context;
 use crate::replica::PAGE_ROWS_MAX;
 use crate::time::Instant;
 use crate::turn::{Rebuild, Turn};

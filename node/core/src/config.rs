@@ -5,8 +5,8 @@ use quoit_protocol::condition::{TRACE_MS_BITS, TRACE_MS_MIN};
 use quoit_ring::NodeId;
 use quoit_storage::version::BUCKET_MS_BITS;
 
-use crate::handshake::Genesis;
-use crate::message_parts::SET_BYTES_MAX;
+use crate::messages::handshake::Genesis;
+use crate::messages::parts::SET_BYTES_MAX;
 
 /// Default of [`CoreConfig::settle_behind_ms`]. Traces of a deletion are kept at least this long, and a conditional put
 /// needs them for [`TRACE_MS_MIN`], so this must be the greater of the two.
@@ -23,7 +23,7 @@ pub struct CoreConfig {
     /// Number of starts of this node, this one included. The driver must have saved it before it creates the core.
     pub boot_count: u64,
     /// The incarnation that the node takes if it was never confirmed: the one of its data directory (see
-    /// [`crate::continuity`]).
+    /// [`crate::cluster::continuity`]).
     pub incarnation: u64,
     /// Version of the program, as shown by status requests.
     pub version: String,

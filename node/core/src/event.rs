@@ -7,11 +7,11 @@ use quoit_protocol::snapshot::SnapshotAction;
 use quoit_protocol::{ClientRequest, ClientResponse};
 use quoit_ring::NodeId;
 
-use crate::peer::PeerMessage;
+use crate::messages::peer::PeerMessage;
+use crate::observer::trace::FinishedTrace;
+pub use crate::storage::tag::{ConnectionId, CoreTask, Fence, StatusDetail, Tag};
 pub use crate::storage::{HintChanges, ReadClass, StorageAnswer, StorageRequest, TreeLevel};
-pub use crate::tag::{ConnectionId, CoreTask, Fence, StatusDetail, Tag};
 use crate::time::Instant;
-use crate::trace::FinishedTrace;
 use quoit_protocol::rights::Rights;
 
 /// Something that has happened to the node.

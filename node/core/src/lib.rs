@@ -94,58 +94,33 @@
 //! [`CoreConfig::seed`], and the implementation of gossip. Gossip's opinion of a peer comes in as an event, and no
 //! safety property depends on it.
 
-mod actors;
 mod admission;
+mod cluster;
 mod config;
-pub mod context;
-pub mod continuity;
 pub mod coordinator;
-mod counters;
-mod datacenters;
-pub mod decoding;
-mod disk_watch;
-mod document;
 pub mod event;
-mod expiry;
-mod foreground;
-pub mod handshake;
-mod hedge_delay;
-mod hot_keys;
-mod in_flight;
-mod large_sets;
-pub mod liveness;
-mod load;
 mod membership;
-mod message_parts;
+mod messages;
 mod node;
-pub mod operation;
-mod overload_backoff;
-pub mod peer;
-pub mod quorum;
+mod observer;
 pub mod random;
-pub mod record;
-mod relays;
 mod repair;
 pub mod replica;
-mod reserved_keys;
-mod share;
-mod slow_keys;
-mod states_in_transit;
-mod status;
+mod shard;
 mod storage;
-mod tag;
 pub mod time;
-mod trace;
 mod turn;
-mod two_step_keys;
 
+pub use cluster::{continuity, liveness, record};
 pub use config::CoreConfig;
-pub use counters::{Counters, HintCounters};
-pub use disk_watch::DiskSpace;
+pub use coordinator::{operation, quorum};
 pub use event::{
     ConnectionId, Effect, Effects, Event, HintChanges, StorageAnswer, StorageRequest, Tag,
 };
+pub use messages::{context, decoding, handshake, peer};
 pub use node::{NodeCore, Recovered};
+pub use observer::counters::{Counters, HintCounters};
+pub use observer::trace::{FinishedTrace, Spent, TracedOperation, TracedRequest};
 pub use repair::scrub::{SCRUB_FILE, ScrubState};
 pub use time::{Instant, Now};
-pub use trace::{FinishedTrace, Spent, TracedOperation, TracedRequest};
+pub use turn::disk_watch::DiskSpace;

@@ -14,8 +14,8 @@ use quoit_storage::store::{
 use quoit_storage::version::{Actor, Dot};
 
 use crate::event::{Fence, StorageAnswer, StorageRequest};
-use crate::message_parts::SET_BYTES_MAX;
-use crate::peer::{
+use crate::messages::parts::SET_BYTES_MAX;
+use crate::messages::peer::{
     MergeAnswer, PageAnswer, PeerAccept, PeerHead, PeerMerge, PeerMessage, PeerPage, PeerPromise,
     PeerRead, ReadAnswer, Refusal, RelayedRequest, WireRow, WireSet, out_of_line_values,
     wire_values,

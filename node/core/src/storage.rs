@@ -2,6 +2,7 @@
 //! worker answers ([`StorageAnswer`]). `execution` carries the requests out on a store.
 
 mod execution;
+pub(crate) mod tag;
 
 use std::collections::BTreeSet;
 use std::ops::Range as Span;

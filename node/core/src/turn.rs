@@ -1,6 +1,11 @@
 //! What the handling of one event has access to: the shared parts of the core, the clocks' readings, and the list of
 //! effects. Coordinators and repair get a [`Turn`] with each event.
 
+pub(crate) mod disk_watch;
+pub(crate) mod in_flight;
+pub(crate) mod overload_backoff;
+pub(crate) mod relays;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
@@ -11,36 +16,36 @@ use quoit_ring::{
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Dot, VersionVector};
 
-use crate::actors::Actors;
+use crate::cluster::continuity::Continuity;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::record::RecordConsensus;
 use crate::config::CoreConfig;
-use crate::context;
-use crate::continuity::Continuity;
-use crate::counters::Counters;
-use crate::disk_watch::{DISK_HANGS, DiskWatch};
+use crate::coordinator::operation::{Origin, Routing, not_done};
 use crate::event::{ConnectionId, CoreTask, Effect, Effects, StorageAnswer, StorageRequest, Tag};
-use crate::foreground::Foreground;
-use crate::hedge_delay::HedgeDelay;
-use crate::hot_keys::HotKeys;
-use crate::in_flight::InFlight;
-use crate::large_sets::LargeSets;
-use crate::liveness::Liveness;
-use crate::load::Load;
-use crate::operation::{Origin, Routing, not_done};
-use crate::overload_backoff::OverloadBackoff;
-use crate::peer::{ChangeForwarded, Forwarded, Refusal};
+use crate::messages::context;
+use crate::messages::peer::{ChangeForwarded, Forwarded, Refusal};
+use crate::observer::counters::Counters;
+use crate::observer::hot_keys::HotKeys;
+use crate::observer::large_sets::LargeSets;
+use crate::observer::load::Load;
+use crate::observer::slow_keys::SlowKeys;
+use crate::observer::trace::Traces;
 use crate::random::Random;
-use crate::record::RecordConsensus;
-use crate::relays::Relays;
 use crate::repair::anti_entropy::TokenBucket;
 use crate::repair::hints::Hints;
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
-use crate::reserved_keys::ReservedKeys;
-use crate::share::Share;
-use crate::slow_keys::SlowKeys;
-use crate::states_in_transit::StatesInTransit;
+use crate::shard::actors::Actors;
+use crate::shard::foreground::Foreground;
+use crate::shard::hedge_delay::HedgeDelay;
+use crate::shard::reserved_keys::ReservedKeys;
+use crate::shard::share::Share;
+use crate::shard::states_in_transit::StatesInTransit;
+use crate::shard::two_step_keys::TwoStepKeys;
 use crate::time::{Instant, Now};
-use crate::trace::Traces;
-use crate::two_step_keys::TwoStepKeys;
+use crate::turn::disk_watch::{DISK_HANGS, DiskWatch};
+use crate::turn::in_flight::InFlight;
+use crate::turn::overload_backoff::OverloadBackoff;
+use crate::turn::relays::Relays;
 
 /// Maximum number of rebuilds that wait or run. Further requests are ignored: a key that is still incomplete when
 /// it is next read, repaired or scrubbed requests its rebuild again.

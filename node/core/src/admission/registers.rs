@@ -8,11 +8,11 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::version::ChangeName;
 
 use super::{RoutedWrite, rebuild_head};
+use crate::coordinator::expiry::ValueExpiry;
+use crate::coordinator::operation::{Origin, Routing, not_done};
 use crate::coordinator::register::{Action, Condition, NewValue, RegisterRequest, RegisterTask};
-use crate::expiry::ValueExpiry;
-use crate::handshake::LAYOUT_SINCE;
-use crate::operation::{Origin, Routing, not_done};
-use crate::peer::{Forward, ForwardChange, PeerMessage};
+use crate::messages::handshake::LAYOUT_SINCE;
+use crate::messages::peer::{Forward, ForwardChange, PeerMessage};
 use crate::time::Instant;
 use crate::turn::{Rebuild, Turn};
 

@@ -4,8 +4,8 @@ use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::{ConflictPolicy, Level, NodeId, Preference, Quorum, QuorumError, TableOptions};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
-use crate::operation::{Routing, not_done};
-use crate::quorum::Tally;
+use crate::coordinator::operation::{Routing, not_done};
+use crate::coordinator::quorum::Tally;
 use crate::turn::Turn;
 
 impl Turn<'_> {

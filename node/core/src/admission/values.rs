@@ -5,9 +5,9 @@ use quoit_protocol::{Failure, FailureCode, value_checksum};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Content, VersionVector};
 
-use crate::context;
-use crate::operation::not_done;
-use crate::quorum::Tally;
+use crate::coordinator::operation::not_done;
+use crate::coordinator::quorum::Tally;
+use crate::messages::context;
 use crate::turn::Turn;
 
 impl Turn<'_> {

@@ -8,7 +8,7 @@ use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::version::{Dot, SiblingSet};
 
-use crate::quorum::Tally;
+use crate::coordinator::quorum::Tally;
 
 /// A replica's state of a key, with the floor under which it was read.
 type Answer = (NodeId, HybridTime, SiblingSet);

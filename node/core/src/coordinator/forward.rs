@@ -8,7 +8,7 @@ use quoit_protocol::change::Changed;
 use quoit_protocol::{ClientResponse, Failure, FailureCode, Got};
 use quoit_ring::NodeId;
 
-use crate::operation::{Origin, Progress, not_done};
+use crate::coordinator::operation::{Origin, Progress, not_done};
 use crate::time::Instant;
 use crate::turn::Turn;
 

@@ -33,7 +33,7 @@
 //! replica whose set contains its dot. Values that are too large for one message come in several, and the client
 //! then gets a partial answer (see [`super::portion`]).
 //!
-//! **Joint configurations** (see [`crate::quorum`]). A learner may answer without data. Such a learner holds the merged
+//! **Joint configurations** (see [`crate::coordinator::quorum`]). A learner may answer without data. Such a learner holds the merged
 //! set only after read repair.
 
 mod asking;
@@ -56,9 +56,9 @@ use self::registers::Dissent;
 use super::floors::Floors;
 use super::portion::SplitMerge;
 use super::{Repetition, describe_refusal};
-use crate::operation::{OperationId, Origin, Progress, Routing};
-use crate::peer::{PeerRead, Refusal, WireSet};
-use crate::quorum::Tally;
+use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
+use crate::coordinator::quorum::Tally;
+use crate::messages::peer::{PeerRead, Refusal, WireSet};
 use crate::replica::{ReplicaAnswer, ReplicaRequest};
 use crate::time::Instant;
 use crate::turn::Turn;

@@ -15,7 +15,7 @@
 //!
 //! **`register` tables** have no read repair. A key in which the replicas differ is read separately (see `registers`).
 //!
-//! **Joint configurations** (see [`crate::quorum`]). A learner may lack any row, so it is not asked for a page. If the
+//! **Joint configurations** (see [`crate::coordinator::quorum`]). A learner may lack any row, so it is not asked for a page. If the
 //! staying owners are too few for the new list, the scan waits for the end of the move (see `repetition`).
 
 mod merging;
@@ -33,9 +33,9 @@ use self::registers::KeyReads;
 use super::floors::Floors;
 use super::portion;
 use super::{Repetition, describe_refusal, live_siblings};
-use crate::operation::{OperationId, Origin, Progress, Routing};
-use crate::peer::{PeerPage, Refusal, WireRow};
-use crate::quorum::Tally;
+use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
+use crate::coordinator::quorum::Tally;
+use crate::messages::peer::{PeerPage, Refusal, WireRow};
 use crate::replica::{PAGE_ROWS_MAX, ReplicaAnswer, ReplicaRequest};
 use crate::time::Instant;
 use crate::turn::Turn;

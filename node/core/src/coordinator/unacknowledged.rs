@@ -8,8 +8,8 @@ use quoit_ring::NodeId;
 use quoit_storage::layout::StoredKey;
 use smallvec::SmallVec;
 
-use crate::operation::OperationId;
-use crate::peer::Refusal;
+use crate::coordinator::operation::OperationId;
+use crate::messages::peer::Refusal;
 use crate::replica::ReplicaAnswer;
 use crate::time::Instant;
 use crate::turn::Turn;

@@ -33,10 +33,10 @@ use smallvec::{SmallVec, smallvec};
 
 use super::unacknowledged::UnacknowledgedWrite;
 use super::{SET_BYTES_MAX, describe_refusal};
-use crate::expiry::ValueExpiry;
-use crate::operation::{OperationId, Origin, Progress, Routing, not_done};
-use crate::peer::Refusal;
-use crate::quorum::Tally;
+use crate::coordinator::expiry::ValueExpiry;
+use crate::coordinator::operation::{OperationId, Origin, Progress, Routing, not_done};
+use crate::coordinator::quorum::Tally;
+use crate::messages::peer::Refusal;
 use crate::replica::{self, ReplicaAnswer};
 use crate::time::Instant;
 use crate::turn::Turn;

@@ -8,13 +8,13 @@ use quoit_ring::{
 };
 use quoit_storage::store::{CountedHints, Distrust};
 
+use crate::cluster::continuity::Continuity;
+use crate::cluster::record::{RecordConsensus, RecordState, Vote};
 use crate::config::CoreConfig;
-use crate::continuity::Continuity;
 use crate::event::{Effect, Effects, StorageRequest};
-use crate::handshake::{Genesis, PEER_VERSION};
-use crate::peer::PeerMessage;
+use crate::messages::handshake::{Genesis, PEER_VERSION};
+use crate::messages::peer::PeerMessage;
 use crate::random::Random;
-use crate::record::{RecordConsensus, RecordState, Vote};
 use crate::repair::anti_entropy::transfer::{JobResult, Transfers};
 use crate::repair::hints::Hints;
 use crate::repair::recovery::Recovery;

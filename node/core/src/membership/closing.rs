@@ -26,7 +26,7 @@ use quoit_storage::planted::{PlantedBug, is_planted};
 use super::learner::{COMPLETE_AGAIN_MS, ENTER_AGAIN_MS, JOINT_AFTER_START_MS_MAX, JOINT_MS_MAX};
 use super::version::Version;
 use super::waits::Wait;
-use crate::quorum::Tally;
+use crate::coordinator::quorum::Tally;
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId, Transfers};
 use crate::repair::recovery::Recovery;
 use crate::time::Instant;

@@ -1,7 +1,7 @@
 //! Which owners have handed over the coordination of writes.
 //!
 //! When a move finishes, the source must not coordinate writes any more, and a write in progress would end with an
-//! unknown outcome. So the learner takes over before that ([`TakeOver`](crate::peer::TakeOver)): from then on, the
+//! unknown outcome. So the learner takes over before that ([`TakeOver`](crate::messages::peer::TakeOver)): from then on, the
 //! source forwards all writes of the virtual node. A learner coordinates no rounds of `register` tables. So if no other
 //! owner can, the source refuses such requests until the move has finished, and clients repeat them.
 //!
@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
 
 use crate::admission::RoutedWrite;
-use crate::operation::Routing;
-use crate::quorum::Tally;
+use crate::coordinator::operation::Routing;
+use crate::coordinator::quorum::Tally;
 use crate::time::Instant;
 use crate::turn::Turn;
 

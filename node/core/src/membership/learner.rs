@@ -41,9 +41,9 @@ pub(super) use self::progress::{
 use super::coordination::TAKE_OVER_MS;
 use super::version::Version;
 use super::waits::Wait;
+use crate::cluster::liveness::Liveness;
 use crate::event::{CoreTask, Effect, StorageRequest};
-use crate::liveness::Liveness;
-use crate::peer::{Refusal, TakeOver};
+use crate::messages::peer::{Refusal, TakeOver};
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, Transfers};
 use crate::repair::recovery::Recovery;
 use crate::time::Instant;

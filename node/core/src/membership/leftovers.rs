@@ -29,8 +29,8 @@ use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{Distrust, Range};
 
 use super::waits::Wait;
+use crate::cluster::liveness::Liveness;
 use crate::event::{StorageAnswer, StorageRequest, Tag};
-use crate::liveness::Liveness;
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId, Transfers};
 use crate::repair::recovery::Recovery;
 use crate::time::Instant;

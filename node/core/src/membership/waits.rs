@@ -218,7 +218,7 @@ mod tests {
 
     use super::*;
     use crate::membership::bench::{Bench, OWN, WHOLE, move_of, record};
-    use crate::peer::Refusal;
+    use crate::messages::peer::Refusal;
     use crate::repair::anti_entropy::transfer::{JobResult, TransferId};
 
     #[test]

@@ -7,10 +7,10 @@ use quoit_ring::access::Access;
 use quoit_ring::{ClusterRecord, NodeId};
 
 use super::NodeCore;
+use crate::cluster::record::{ChangeResult, OperatorChange};
+use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Effect, Effects};
-use crate::handshake::EXTENSION_SINCE;
-use crate::operation::{Origin, not_done};
-use crate::record::{ChangeResult, OperatorChange};
+use crate::messages::handshake::EXTENSION_SINCE;
 use crate::time::Now;
 use crate::turn::ClientRequestId;
 

@@ -8,17 +8,17 @@ use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::{KnownWrite, NodeCore, Operation, known_writes};
 use crate::admission::{KeyMessage, RoutedWrite};
+use crate::cluster::record::{ChangeResult, RecordEvent};
 use crate::coordinator::forward::ForwardOperation;
+use crate::coordinator::operation::{OperationId, Origin, Progress, not_done};
+use crate::coordinator::quorum::Tally;
 use crate::coordinator::read::{ReadOperation, ReadParts};
 use crate::coordinator::scan::{ScanOperation, ScanParts};
 use crate::coordinator::write::WriteOperation;
 use crate::event::{ConnectionId, CoreTask, Effect, Effects, StatusDetail, StorageRequest};
-use crate::operation::{OperationId, Origin, Progress, not_done};
-use crate::peer::{Forward, PeerMessage};
-use crate::quorum::Tally;
-use crate::record::{ChangeResult, RecordEvent};
+use crate::messages::peer::{Forward, PeerMessage};
+use crate::observer::trace::TracedRequest;
 use crate::time::Now;
-use crate::trace::TracedRequest;
 use crate::turn::ClientRequestId;
 
 impl NodeCore {

@@ -1,11 +1,11 @@
-//! Loss of data on this node: connects [`crate::continuity`], which detects a loss, with [`crate::repair::recovery`],
+//! Loss of data on this node: connects [`crate::cluster::continuity`], which detects a loss, with [`crate::repair::recovery`],
 //! which refills the virtual nodes, and reports both to the store, the cluster record and the operators.
 
 use quoit_ring::{Member, NodeId, VnodeIndex};
 use quoit_storage::store::Distrust;
 
 use super::NodeCore;
-use crate::continuity::{CONTINUITY_FILE, Continuity, Life, Step};
+use crate::cluster::continuity::{CONTINUITY_FILE, Continuity, Life, Step};
 use crate::event::{CoreTask, Effect, Effects, StorageRequest};
 use crate::repair::anti_entropy::Wanted;
 use crate::time::Now;
@@ -16,7 +16,7 @@ const REFILL_EVERY_MS: u64 = 60_000;
 const SILENT_SHOWN_MAX: usize = 3;
 
 impl NodeCore {
-    /// Executes all steps that [`crate::continuity::Continuity`] has to make now.
+    /// Executes all steps that [`crate::cluster::continuity::Continuity`] has to make now.
     pub(super) fn advance_continuity(&mut self, now: Now, effects: &mut Effects) {
         let members: Vec<NodeId> = self.shared.consensus.members().collect();
         let epoch = self.shared.consensus.epoch();

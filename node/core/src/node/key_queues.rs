@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use quoit_protocol::Key;
 use quoit_storage::layout::StoredKey;
 
+use crate::coordinator::operation::Routing;
 use crate::coordinator::register::{ROUND_REQUESTS_MAX, RegisterRequest, RegisterTask};
-use crate::operation::Routing;
 use crate::time::Instant;
 
 /// Maximum number of requests that wait for one key.
@@ -145,7 +145,7 @@ impl KeyQueues {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::operation::Origin;
+    use crate::coordinator::operation::Origin;
     use quoit_ring::{ConfigurationNumber, TableId, Token, VnodeIndex};
 
     fn request(name: &'static [u8], deadline: u64, task: RegisterTask) -> KeyRequest {

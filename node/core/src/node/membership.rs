@@ -10,12 +10,12 @@ use quoit_ring::layout::{Change, Staged};
 use quoit_ring::{ConfigurationNumber, NodeId, VnodeIndex};
 
 use super::NodeCore;
+use crate::cluster::record::{ChangeResult, RecordEvent};
+use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Effect, Effects};
-use crate::handshake::LAYOUT_SINCE;
 use crate::membership::Membership;
-use crate::operation::{Origin, not_done};
-use crate::peer::{NotMember, PeerMessage, Refusal, TakeOver, TookOver};
-use crate::record::{ChangeResult, RecordEvent};
+use crate::messages::handshake::LAYOUT_SINCE;
+use crate::messages::peer::{NotMember, PeerMessage, Refusal, TakeOver, TookOver};
 use crate::repair::settle::owners;
 use crate::time::Now;
 use crate::turn::ClientRequestId;

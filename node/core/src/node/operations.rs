@@ -6,12 +6,12 @@ use quoit_ring::{HybridTime, NodeId, VnodeIndex};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
 use crate::coordinator::forward::ForwardOperation;
+use crate::coordinator::operation::{OperationId, Progress, Routing};
 use crate::coordinator::read::ReadOperation;
 use crate::coordinator::register::RegisterOperation;
 use crate::coordinator::scan::ScanOperation;
 use crate::coordinator::write::WriteOperation;
 use crate::event::Fence;
-use crate::operation::{OperationId, Progress, Routing};
 use crate::replica::ReplicaAnswer;
 use crate::time::Instant;
 use crate::turn::Turn;

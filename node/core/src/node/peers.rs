@@ -6,9 +6,9 @@ use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::{NodeCore, Operation};
 use crate::admission::KeyMessage;
+use crate::coordinator::operation::{OperationId, Origin, Progress};
 use crate::event::{Effect, Effects, Tag};
-use crate::operation::{OperationId, Origin, Progress};
-use crate::peer::{PeerMessage, Ping, Refusal, Relay, Relayed};
+use crate::messages::peer::{PeerMessage, Ping, Refusal, Relay, Relayed};
 use crate::repair::anti_entropy::serve::{ExchangeRequest, NotServed};
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
 use crate::time::Now;

@@ -3,9 +3,11 @@
 use quoit_ring::{ClusterRecord, Epoch, NodeId, WallTime};
 
 use super::NodeCore;
-use crate::counters::Counters;
 use crate::event::ConnectionId;
-use crate::handshake::{EXTENSION_SINCE, LAYOUT_SINCE, PEER_VERSION, PEER_VERSION_MIN, PeerHello};
+use crate::messages::handshake::{
+    EXTENSION_SINCE, LAYOUT_SINCE, PEER_VERSION, PEER_VERSION_MIN, PeerHello,
+};
+use crate::observer::counters::Counters;
 use crate::repair::settle::owners;
 use crate::time::Now;
 

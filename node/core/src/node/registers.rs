@@ -17,13 +17,13 @@ use super::key_queues::KeyRequest;
 use super::{NodeCore, Operation, known_writes};
 use crate::admission::{KeyMessage, RoutedWrite};
 use crate::coordinator::forward::ForwardOperation;
+use crate::coordinator::operation::{OperationId, Origin, Progress, Routing, not_done};
 use crate::coordinator::register::{
     PerRequest, RegisterOperation, RegisterParts, RegisterRequest, RegisterTask,
 };
 use crate::event::Effects;
-use crate::handshake::LAYOUT_SINCE;
-use crate::operation::{OperationId, Origin, Progress, Routing, not_done};
-use crate::peer::ForwardChange;
+use crate::messages::handshake::LAYOUT_SINCE;
+use crate::messages::peer::ForwardChange;
 use crate::time::Now;
 use crate::turn::Rebuild;
 

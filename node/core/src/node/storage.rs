@@ -3,8 +3,8 @@
 use quoit_storage::store::MutationOutcome;
 
 use super::{NodeCore, Operation};
+use crate::coordinator::operation::{OperationId, Progress};
 use crate::event::{CoreTask, Effect, Effects, StatusDetail, StorageAnswer, Tag};
-use crate::operation::{OperationId, Progress};
 use crate::repair::anti_entropy::{Wanted, serve};
 use crate::replica;
 use crate::time::Now;

@@ -1,10 +1,10 @@
-//! What the driver reports about the time of requests. The share of background work follows from it (`crate::share`).
+//! What the driver reports about the time of requests. The share of background work follows from it (`crate::shard::share`).
 
 use super::NodeCore;
 use crate::event::{CoreTask, Tag};
-use crate::share::Work;
+use crate::observer::trace::Spent;
+use crate::shard::share::Work;
 use crate::time::Now;
-use crate::trace::Spent;
 
 impl NodeCore {
     /// Reports the time that a storage thread has spent on a request. Call this just before the answer is passed to

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, Placement, VnodeIndex};
 use serde::{Deserialize, Serialize};
 
-use crate::message_parts::{Refusal, WireSet};
+use crate::messages::parts::{Refusal, WireSet};
 
 /// Common fields of the requests of an exchange. Both replicas must follow the same version of the record, because
 /// the record decides which virtual nodes they share.

@@ -14,7 +14,7 @@ use quoit_storage::small_file::SmallFile;
 use quoit_storage::store::{MutationOutcome, ReadResult, Reader, Writer};
 
 use super::{StorageAnswer, StorageRequest, TreeLevel};
-use crate::tag::Tag;
+use crate::storage::tag::Tag;
 
 impl StorageRequest {
     /// The answer to a request whose `until` has passed. The request is dropped.
@@ -308,7 +308,7 @@ mod tests {
     use quoit_ring::HybridTime;
 
     use super::*;
-    use crate::tag::CoreTask;
+    use crate::storage::tag::CoreTask;
 
     #[test]
     fn a_batch_that_was_not_committed_takes_back_all_but_documents() {

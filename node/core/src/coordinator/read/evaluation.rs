@@ -10,8 +10,8 @@ use quoit_storage::version::{Dot, SiblingSet};
 
 use super::super::{encode_to_send, live_siblings, portion};
 use super::{LATE_ANSWERS_MS, Phase, ReadOperation};
-use crate::context;
-use crate::operation::{Origin, Progress};
+use crate::coordinator::operation::{Origin, Progress};
+use crate::messages::context;
 use crate::turn::Turn;
 
 impl ReadOperation {

@@ -1,5 +1,5 @@
 //! Hedged reads (Dean and Barroso, "The Tail at Scale", 2013): if replicas are slow, others are asked too, and the
-//! first answers count. [`crate::hedge_delay`] computes how long a read waits before it hedges.
+//! first answers count. [`crate::shard::hedge_delay`] computes how long a read waits before it hedges.
 
 use super::{Phase, ReadOperation};
 use crate::turn::Turn;

@@ -9,7 +9,7 @@ use super::super::portion::{Message, SplitMerge};
 use super::{
     BACKGROUND_REPAIR_MS, MERGE_MESSAGE_MS, Phase, ROUND_SLOTS, ReadOperation, WRITE_BACK_SLOT,
 };
-use crate::peer::{PeerMerge, wire_values};
+use crate::messages::peer::{PeerMerge, wire_values};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;
 

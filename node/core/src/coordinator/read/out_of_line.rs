@@ -9,8 +9,8 @@ use quoit_storage::version::{Actor, Dot, OutOfLineValue};
 
 use super::super::portion;
 use super::{FETCH_SLOT, FETCHES_MAX, Phase, ReadOperation};
-use crate::operation::Progress;
-use crate::peer::{Refusal, WireSet, out_of_line_values};
+use crate::coordinator::operation::Progress;
+use crate::messages::peer::{Refusal, WireSet, out_of_line_values};
 use crate::turn::Turn;
 
 impl ReadOperation {

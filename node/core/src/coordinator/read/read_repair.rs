@@ -8,8 +8,8 @@ use quoit_storage::codec;
 use super::super::describe_refusal;
 use super::super::floors::is_refused_by_floor;
 use super::{FETCH_SLOT, FETCHES_MAX, Phase, ReadOperation};
-use crate::operation::Progress;
-use crate::peer::Refusal;
+use crate::coordinator::operation::Progress;
+use crate::messages::peer::Refusal;
 use crate::turn::Turn;
 
 impl ReadOperation {

@@ -14,7 +14,7 @@ use quoit_storage::layout::StoredKey;
 use super::super::agreement::agreed;
 use super::super::register::{RegisterRequest, RegisterTask, has_expired};
 use super::{Phase, ReadOperation};
-use crate::operation::{Progress, Routing};
+use crate::coordinator::operation::{Progress, Routing};
 use crate::time::Instant;
 use crate::turn::Turn;
 

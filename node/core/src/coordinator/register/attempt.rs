@@ -10,8 +10,8 @@ use super::{
     ATTEMPTS_MAX, FAR_PAUSE_MS_MAX, PAUSE_MS_MAX, RegisterOperation, RegisterTask, Step,
     WaitingRequest,
 };
-use crate::operation::{Progress, not_done};
-use crate::peer::PeerHead;
+use crate::coordinator::operation::{Progress, not_done};
+use crate::messages::peer::PeerHead;
 use crate::turn::Turn;
 
 impl RegisterOperation {

@@ -18,7 +18,7 @@ use quoit_storage::version::{
 
 use super::super::{ValueMissing, sibling};
 use super::{Action, Condition, NewValue, PerRequest, RegisterTask, WaitingRequest};
-use crate::expiry::ValueExpiry;
+use crate::coordinator::expiry::ValueExpiry;
 
 /// Maximum length of a number that can be added to: that of the least number of 64 bits, with its sign.
 const NUMBER_BYTES_MAX: usize = 20;

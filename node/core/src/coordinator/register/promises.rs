@@ -1,7 +1,7 @@
 //! The first step of an attempt: the replicas promise to accept no lower ballot, and return their states.
 //!
 //! **Unchanged states keep their ballot** while nothing fails, because clients hold contexts that name it. So a round
-//! does not let its request overtake the last state (`crate::states_in_transit`). And before it writes an unchanged state
+//! does not let its request overtake the last state (`crate::shard::states_in_transit`). And before it writes an unchanged state
 //! again, it waits for the replicas that may show that a majority holds the state.
 //!
 //! **Rebuilds** need only so many promises that every majority contains one of them (Howard, Malkhi and Spiegelman,
@@ -14,8 +14,8 @@ use quoit_storage::version::{OutOfLineValue, SiblingSet};
 
 use super::super::agreement::agreed;
 use super::{RegisterOperation, RegisterTask, Step};
-use crate::operation::Progress;
-use crate::peer::{PeerPromise, Refusal, WireSet, out_of_line_values};
+use crate::coordinator::operation::Progress;
+use crate::messages::peer::{PeerPromise, Refusal, WireSet, out_of_line_values};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;
 

@@ -1,4 +1,4 @@
-//! Rounds for reserved keys, which need no promises: see [`crate::reserved_keys`].
+//! Rounds for reserved keys, which need no promises: see [`crate::shard::reserved_keys`].
 
 use bytes::Bytes;
 use quoit_ring::HybridTime;
@@ -6,7 +6,7 @@ use quoit_storage::codec;
 use quoit_storage::version::SiblingSet;
 
 use super::{RegisterOperation, RegisterTask, WaitingRequest};
-use crate::reserved_keys::{Reserved, ReservedKeys};
+use crate::shard::reserved_keys::{Reserved, ReservedKeys};
 use crate::turn::Turn;
 
 impl RegisterOperation {

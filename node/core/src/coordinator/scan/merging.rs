@@ -12,7 +12,7 @@ use quoit_storage::version::{Dot, OutOfLineValue, SiblingSet, Version};
 use super::super::floors::Floors;
 use super::super::portion;
 use super::super::{SET_BYTES_MAX, encode_to_send};
-use crate::peer::{WireRow, WireSet, out_of_line_values};
+use crate::messages::peer::{WireRow, WireSet, out_of_line_values};
 
 /// A key's merged set, and which replicas hold it.
 #[derive(Debug)]

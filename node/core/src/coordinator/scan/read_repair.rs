@@ -8,8 +8,8 @@ use quoit_storage::version::{OutOfLineValue, SiblingSet};
 use super::super::describe_refusal;
 use super::super::floors::is_refused_by_floor;
 use super::{ScanOperation, WRITE_BACK_SLOT};
-use crate::operation::Progress;
-use crate::peer::{PeerMerge, Refusal, wire_values};
+use crate::coordinator::operation::Progress;
+use crate::messages::peer::{PeerMerge, Refusal, wire_values};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;
 

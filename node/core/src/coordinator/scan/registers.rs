@@ -14,7 +14,7 @@ use quoit_storage::codec;
 use super::super::{Repetition, SET_BYTES_MAX};
 use super::ScanOperation;
 use super::merging::MergedRow;
-use crate::operation::Progress;
+use crate::coordinator::operation::Progress;
 use crate::replica::PAGE_BYTES_MAX;
 use crate::turn::Turn;
 

@@ -5,7 +5,7 @@ use quoit_protocol::Failure;
 
 use super::super::{OTHER_RECORD_MS, Repetition};
 use super::{ScanOperation, ScanParts};
-use crate::operation::{OperationId, Origin, Progress, Routing};
+use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
 use crate::turn::Turn;
 
 impl ScanOperation {

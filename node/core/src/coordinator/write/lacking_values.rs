@@ -10,8 +10,8 @@ use quoit_storage::version::{Actor, Dot};
 
 use super::super::describe_refusal;
 use super::WriteOperation;
-use crate::operation::Progress;
-use crate::peer::{PeerRead, Refusal, WireSet};
+use crate::coordinator::operation::Progress;
+use crate::messages::peer::{PeerRead, Refusal, WireSet};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;
 

@@ -8,8 +8,8 @@ use quoit_ring::NodeId;
 
 use super::super::OTHER_RECORD_MS;
 use super::WriteOperation;
-use crate::operation::{Progress, Routing};
-use crate::quorum::Tally;
+use crate::coordinator::operation::{Progress, Routing};
+use crate::coordinator::quorum::Tally;
 use crate::turn::Turn;
 
 impl WriteOperation {

@@ -5,7 +5,7 @@ use quoit_ring::NodeId;
 use smallvec::SmallVec;
 
 use super::WriteOperation;
-use crate::peer::{PeerMerge, WireValue, wire_values};
+use crate::messages::peer::{PeerMerge, WireValue, wire_values};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;
 

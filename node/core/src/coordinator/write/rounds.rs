@@ -8,9 +8,9 @@ use quoit_storage::store::{Change, FallbackWrite, Mutation};
 use quoit_storage::version::{SiblingSet, Version};
 
 use super::WriteOperation;
-use crate::context::writes_of;
+use crate::coordinator::operation::Progress;
 use crate::event::{StorageRequest, Tag};
-use crate::operation::Progress;
+use crate::messages::context::writes_of;
 use crate::turn::Turn;
 
 impl WriteOperation {

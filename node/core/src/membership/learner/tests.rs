@@ -8,7 +8,7 @@ use super::super::version::VERSION_MS;
 use super::progress::JOINT_MS_MAX;
 use super::*;
 use crate::membership::bench::{Bench, OWN, WHOLE, move_of, record};
-use crate::peer::PeerMessage;
+use crate::messages::peer::PeerMessage;
 use crate::repair::anti_entropy::transfer::{JobResult, TransferId};
 
 const VNODE: VnodeIndex = VnodeIndex(0);

@@ -3,7 +3,7 @@
 
 use super::job::bytes_of_row;
 use super::{ROW_BYTES_MAX, STEP_MS};
-use crate::peer::{LINK_BYTES_PER_SECOND_MIN, PeerMessage};
+use crate::messages::peer::{LINK_BYTES_PER_SECOND_MIN, PeerMessage};
 use crate::time::Instant;
 
 /// A request to the storage worker or to the peer. It waits for its answer, or for its turn to be sent. The default is

@@ -91,7 +91,7 @@ impl Turn<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::handshake::Genesis;
+    use crate::messages::handshake::Genesis;
     use quoit_ring::{ClusterId, NodeId, VnodeCount};
 
     fn at(milliseconds: u64) -> Instant {

@@ -23,13 +23,13 @@ use super::{
     ITEMS_MAX, NODES_MAX, ROOTS_MAX, ROW_BYTES_MAX, ROWS_MAX, request_rebuild, shared_vnodes,
 };
 use crate::event::{StorageAnswer, StorageRequest, TreeLevel};
-use crate::message_parts::SET_BYTES_MAX;
-use crate::peer::{
+use crate::messages::parts::SET_BYTES_MAX;
+use crate::messages::peer::{
     DifferingRoots, NodesCompared, PeerMessage, Pushed, RangeDifferences, Reconciled, Refusal,
     RepairHead, RootsCompared, out_of_line_values, wire_values,
 };
 use crate::repair::messages::RepairRow;
-use crate::share::Work;
+use crate::shard::share::Work;
 use crate::turn::Turn;
 
 /// Debt of time from which on the steps of peers are refused, in milliseconds.
@@ -43,11 +43,11 @@ const UNKNOWN_MAX: usize = 256;
 
 /// A peer's request.
 pub(crate) enum ExchangeRequest {
-    Roots(crate::peer::CompareRoots),
-    Nodes(crate::peer::CompareNodes),
-    Reconcile(crate::peer::Reconcile),
-    Push(crate::peer::Push),
-    HandOver(crate::peer::HandOver),
+    Roots(crate::messages::peer::CompareRoots),
+    Nodes(crate::messages::peer::CompareNodes),
+    Reconcile(crate::messages::peer::Reconcile),
+    Push(crate::messages::peer::Push),
+    HandOver(crate::messages::peer::HandOver),
 }
 
 /// The kind of a request; it decides the kind of the answer.
@@ -415,7 +415,7 @@ pub(super) mod tests {
 
     use super::*;
     use crate::membership::bench::member;
-    use crate::peer::HandOver;
+    use crate::messages::peer::HandOver;
 
     /// A record with three members and the table 2. The table 1 was dropped.
     pub(in super::super) fn record() -> ClusterRecord {

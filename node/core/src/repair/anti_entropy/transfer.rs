@@ -33,7 +33,7 @@ use super::serve::has_later_table;
 use super::{Merged, PEER_BUSY_MS, STEP_MS, TokenBucket, is_from_busy_peer, request_rebuild};
 use crate::config::CoreConfig;
 use crate::event::{StorageAnswer, StorageRequest};
-use crate::peer::{
+use crate::messages::peer::{
     CompareRoots, DifferingRoots, NodesCompared, PeerMessage, Pushed, Reconciled, Refusal,
     RepairHead, RootsCompared,
 };

@@ -1,6 +1,6 @@
 //! The reasons for which hints are dropped, and their counters.
 
-use crate::counters::HintCounters;
+use crate::observer::counters::HintCounters;
 
 /// Why a hint is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use quoit_storage::store::{Change, Collectible, Mutation, MutationOutcome};
 
 use super::{Request, Settling};
 use crate::event::StorageRequest;
-use crate::share::Work;
+use crate::shard::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
 

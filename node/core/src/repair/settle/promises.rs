@@ -6,7 +6,7 @@ use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::{Request, Settling};
 use crate::event::{Effect, StorageRequest};
-use crate::peer::Refusal;
+use crate::messages::peer::Refusal;
 use crate::repair::messages::{AskPromise, Promised};
 use crate::time::Instant;
 use crate::turn::Turn;

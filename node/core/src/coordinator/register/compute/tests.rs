@@ -1,6 +1,6 @@
 use super::super::RegisterRequest;
 use super::*;
-use crate::operation::Origin;
+use crate::coordinator::operation::Origin;
 use crate::time::Instant;
 
 const TOKEN: Token = Token(3);

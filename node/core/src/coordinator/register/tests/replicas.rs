@@ -16,7 +16,7 @@ use quoit_storage::version::{Actor, Content, Dot, OutOfLineValue, SiblingSet, Ve
 use super::super::*;
 use crate::event::{ConnectionId, Effect, StorageRequest, Tag};
 use crate::membership::bench::{self, Bench, OWN};
-use crate::peer::{PeerMessage, Refusal, out_of_line_values, wire_values};
+use crate::messages::peer::{PeerMessage, Refusal, out_of_line_values, wire_values};
 use crate::replica::ReplicaAnswer;
 
 /// The replicas of the key beside [`OWN`].

@@ -4,7 +4,7 @@ use quoit_ring::layout::Move;
 use quoit_ring::{Table, TableOptions};
 
 use super::*;
-use crate::handshake::PEER_VERSION;
+use crate::messages::handshake::PEER_VERSION;
 
 /// The record while these seats open in another datacenter than that of the owners. n1 and n2 have seats, and the
 /// members from `first` on are in the new datacenter.

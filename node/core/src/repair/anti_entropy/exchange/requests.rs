@@ -5,7 +5,7 @@ use quoit_ring::{Placement, VnodeIndex};
 
 use super::{Exchange, Requester};
 use crate::event::{Effect, StorageRequest};
-use crate::peer::{PeerMessage, Refusal, RepairHead};
+use crate::messages::peer::{PeerMessage, Refusal, RepairHead};
 use crate::repair::anti_entropy::job::Failure;
 use crate::repair::anti_entropy::pending_request::PendingRequest;
 use crate::repair::anti_entropy::{ExchangeContext, STEP_MS};

@@ -7,7 +7,7 @@ use quoit_storage::store::Root;
 
 use super::{Exchange, Requester};
 use crate::event::StorageRequest;
-use crate::peer::{CompareRoots, DifferingRoots};
+use crate::messages::peer::{CompareRoots, DifferingRoots};
 use crate::repair::anti_entropy::job::{Failure, JobResult};
 use crate::repair::anti_entropy::{ExchangeContext, ROOTS_MAX, Wanted, shared_vnodes};
 use crate::turn::Turn;

@@ -15,8 +15,8 @@ use quoit_storage::store::{MutationOutcome, Range, Row, Survey};
 
 use super::{Failure, Job, JobContext, JobResult, Role, State, Step, bytes_of_row};
 use crate::event::StorageRequest;
-use crate::message_parts::SET_BYTES_MAX;
-use crate::peer::{Push, RangeDifferences, Reconcile};
+use crate::messages::parts::SET_BYTES_MAX;
+use crate::messages::peer::{Push, RangeDifferences, Reconcile};
 use crate::repair::anti_entropy::serve::{is_merged, mutation_of, wire_row};
 use crate::repair::anti_entropy::{ITEMS_MAX, ROWS_MAX};
 
@@ -323,7 +323,7 @@ mod tests {
     use quoit_ring::{TableId, VnodeIndex};
 
     use super::*;
-    use crate::peer::RepairHead;
+    use crate::messages::peer::RepairHead;
     use crate::repair::anti_entropy::serve::tests::record;
 
     const WHOLE: JobResult = JobResult {
@@ -387,7 +387,8 @@ mod tests {
             job.on_merged(merging, &[outcome], &context(&record)).expect("it is merged");
             let rows = vec![Row { key: key.clone(), set: Bytes::new(), values: Vec::new() }];
             let step = job.on_gathered([key.clone()].into(), 1, rows, &context(&record));
-            let Step::Peer { message: crate::peer::PeerMessage::Push(push), .. } = step else {
+            let Step::Peer { message: crate::messages::peer::PeerMessage::Push(push), .. } = step
+            else {
                 panic!("the peer lacks the row");
             };
             assert_eq!(push.authority, authority);
@@ -404,7 +405,9 @@ mod tests {
             let rows = vec![Row { key: key.clone(), set: Bytes::new(), values: Vec::new() }];
             let answer = crate::event::StorageAnswer::Gathered(1, rows, is_complete);
             let step = job.on_storage(answer, &context(&record));
-            let Ok(Step::Peer { message: crate::peer::PeerMessage::Push(push), .. }) = step else {
+            let Ok(Step::Peer { message: crate::messages::peer::PeerMessage::Push(push), .. }) =
+                step
+            else {
                 panic!("the peer lacks the row");
             };
             assert_eq!(push.authority, Some(floor).filter(|_| is_complete));

@@ -19,7 +19,7 @@ use quoit_storage::store::{Distrust, Root};
 
 use super::{NotServed, has_later_table};
 use crate::event::StorageRequest;
-use crate::peer::{CompareRoots, Push, RepairHead};
+use crate::messages::peer::{CompareRoots, Push, RepairHead};
 use crate::repair::anti_entropy::ROOTS_MAX;
 use crate::repair::messages::RepairRow;
 
@@ -136,7 +136,7 @@ mod tests {
     use super::super::ExchangeRequest;
     use super::super::tests::record as without_layout;
     use super::*;
-    use crate::peer::{CompareNodes, HandOver};
+    use crate::messages::peer::{CompareNodes, HandOver};
 
     const VNODE: VnodeIndex = VnodeIndex(0);
     const OWN: NodeId = NodeId(1);

@@ -15,7 +15,7 @@ use quoit_storage::store::{MutationOutcome, Row};
 
 use super::{Purpose, Transfer, TransferId, Transfers};
 use crate::event::{StorageAnswer, StorageRequest};
-use crate::peer::{
+use crate::messages::peer::{
     MergeAnswer, PeerHead, PeerMerge, PeerMessage, PeerRead, ReadAnswer, Refusal, WireValue,
     wire_values,
 };

@@ -5,12 +5,12 @@ use quoit_ring::NodeId;
 
 use super::{Purpose, TransferId, Transfers};
 use crate::event::{Effect, StorageRequest, Tag};
-use crate::message_parts::SET_BYTES_MAX;
-use crate::peer::{PeerMessage, Refusal};
+use crate::messages::parts::SET_BYTES_MAX;
+use crate::messages::peer::{PeerMessage, Refusal};
 use crate::repair::anti_entropy::job::Failure;
 use crate::repair::anti_entropy::pending_request::{PendingRequest, bytes_of_rows};
 use crate::repair::anti_entropy::{BUSY_ROW_BYTES_MAX, ROW_BYTES_MAX, STEP_MS, TokenBucket};
-use crate::share::Work;
+use crate::shard::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
 

@@ -8,7 +8,7 @@ use super::requests::RESEND_MS;
 use super::*;
 use crate::event::{Effect, Tag};
 use crate::membership::bench::{Bench, WHOLE, move_of, record};
-use crate::peer::MergeAnswer;
+use crate::messages::peer::MergeAnswer;
 
 const OWNER: NodeId = NodeId(3);
 const ID: TransferId =

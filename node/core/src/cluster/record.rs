@@ -1,0 +1,497 @@
+//! The cluster record: how a node stores it, and how the members decide its next version.
+//!
+//! Version e + 1 is decided once, by a single-decree Paxos round (Lamport, "Paxos Made Simple", 2001) among the
+//! voters of version e. Version 1 is decided among the first voters in the list of initial members. Any member may
+//! propose. Votes and records are durable before any other node learns of them. Gossip and pings only announce that
+//! a newer version exists; a node that hears of one asks the announcing node for the record.
+//!
+//! **A voter that has lost its votes.** Such a node does not know what it has promised, so a new vote might
+//! contradict an old one. But it can only have voted on versions that follow a record which it had. So it may vote
+//! again on all versions after a record that it cannot have had before the loss. To get such a record, the node takes
+//! a new incarnation and proposes a record that names it. The other voters decide this record. Once the node follows
+//! it, the node votes again.
+//!
+//! **A member that has a new address.** If a node's configuration and the record have different addresses for it, the
+//! node proposes a record with the address of the configuration.
+//!
+//! **A proposer that is gone.** Its record may be decided without any other node knowing: a member that leaves the
+//! cluster, for example, stops as soon as it follows the record without it. So from the first change of members on, a voter that
+//! has accepted a record and hears of no decision proposes this record again.
+
+mod acceptor;
+mod change_result;
+mod changes;
+mod members;
+pub(crate) mod messages;
+mod proposer;
+mod recovered;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quoit_protocol::SharedRecord;
+use quoit_ring::layout::Change;
+use quoit_ring::{ClusterRecord, Epoch, NodeId, voter_count};
+use quoit_storage::planted::{PlantedBug, is_planted};
+use quoit_storage::store::{BootId, CommitError, Writer};
+
+pub use acceptor::Vote;
+pub use change_result::ChangeResult;
+pub(crate) use members::OperatorChange;
+
+use crate::event::{CoreTask, Effect, Effects, StorageRequest, Tag};
+pub use crate::messages::document::StateError;
+use crate::messages::document::{read_file, write_file};
+use crate::messages::handshake::{Genesis, record_hash};
+use crate::messages::peer::{AskRecord, Decided, NotMember, PeerMessage};
+use crate::random::Random;
+use crate::time::Instant;
+use changes::PendingChange;
+use proposer::Proposal;
+use recovered::AfterEra;
+
+/// Name of the document with the record.
+pub const RECORD_FILE: &str = "record";
+/// Name of the document with the vote.
+pub const VOTE_FILE: &str = "vote";
+/// Minimum interval between requests for a record that a peer has announced.
+const ASK_EVERY_MS: u64 = 200;
+/// Minimum interval between requests to one peer that may have a newer record. Operations wait for the answer.
+const ASK_AGAIN_MS: u64 = 20;
+
+/// One node's part in the consensus on the cluster record: follows the newest record, votes, and proposes changes.
+///
+/// `O` identifies the client that waits for a change of the tables or the members.
+#[derive(Debug)]
+pub struct RecordConsensus<O> {
+    node: NodeId,
+    genesis: Genesis,
+    /// [`Genesis::hash`], which each attempt to connect to a peer needs.
+    genesis_hash: u64,
+    current: Option<SharedRecord>,
+    current_hash: u64,
+    /// Whether `current` has a `register` table. Each answer to a forwarded request depends on this.
+    has_registers: bool,
+    /// Decided records that are being saved, oldest first. The first one comes into force when its save returns.
+    adopting: VecDeque<ClusterRecord>,
+    /// A decided record that this node must not follow before its store has begun a new era.
+    after_era: Option<AfterEra>,
+    vote: Vote,
+    /// Answers to proposers that wait until the vote is durable, oldest first: number of the save, receiver, request id
+    /// and message.
+    answers: VecDeque<(u64, NodeId, u64, PeerMessage)>,
+    saves_asked: u64,
+    saves_done: u64,
+    proposal: Option<Proposal>,
+    /// Greatest round in any ballot seen. The next proposal uses a greater one.
+    round_seen: u64,
+    /// Earliest time of the next proposal, after a back-off or before the first record.
+    propose_at: Option<Instant>,
+    /// When this node proposes the record again that it has accepted as a voter. `None` if it has accepted none, or knows
+    /// what was decided.
+    finish_at: Option<Instant>,
+    /// Number of failed proposals since the last new record.
+    failed_tries: u32,
+    changes: VecDeque<PendingChange<O>>,
+    /// The changes of members and owners that this node itself wants.
+    own_changes: Vec<Change>,
+    asked_at: Option<Instant>,
+    /// Peers that [`RecordConsensus::ask`] has asked in the last [`ASK_AGAIN_MS`].
+    asked: BTreeMap<NodeId, Instant>,
+    random: Random,
+    /// Messages from this node to itself, as a proposer and as a voter.
+    loopback: VecDeque<PeerMessage>,
+    /// Whether the vote has changed since the last save was asked for, or that save failed.
+    vote_unsaved: bool,
+    /// Incarnation under which this node votes: 0 if it has never lost data. `None` until the node knows whether it
+    /// has; then it must not vote.
+    votes_as: Option<u64>,
+}
+
+/// What the disk holds about the cluster record.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct RecordState {
+    /// The newest record that this node has followed.
+    pub record: Option<ClusterRecord>,
+    /// This node's last vote.
+    pub vote: Vote,
+}
+
+impl RecordState {
+    /// Begins the run of a node's store. Returns whether a power failure is the only reason why the store distrusts
+    /// virtual nodes that the node owns, or may own already.
+    ///
+    /// # Errors
+    /// The disk has failed or is full.
+    pub fn begin_run(
+        &self,
+        node: NodeId,
+        writer: &mut Writer,
+        boot: BootId,
+    ) -> Result<bool, CommitError> {
+        // Before the first change of members, a node counts as an owner of all.
+        let record = self.record.as_ref().filter(|record| record.layout.is_some());
+        let is_owner = |vnode| record.is_none_or(|record| record.has_seat(node, vnode));
+        let lost_power = writer.begin_run_owning(boot, is_owner)?;
+        // The end of a joint configuration may have been decided, although this node has not stored it.
+        let may_own = record.is_some_and(|record| record.moves_to(node).any(|it| it.is_joint));
+        Ok(lost_power || (may_own && writer.has_lost_power_last()))
+    }
+
+    /// Decodes the documents [`RECORD_FILE`] and [`VOTE_FILE`]; `None` stands for a document that does not exist.
+    pub fn read(record: Option<&[u8]>, vote: Option<&[u8]>) -> Result<Self, StateError> {
+        let record: Option<ClusterRecord> = read_file(RECORD_FILE, record)?;
+        if let Some(record) = &record {
+            record
+                .check()
+                .map_err(|error| StateError { file: RECORD_FILE, reason: error.to_string() })?;
+        }
+        let vote: Option<Vote> = read_file(VOTE_FILE, vote)?;
+        Ok(Self { record, vote: vote.unwrap_or_default() })
+    }
+}
+
+/// What [`RecordConsensus`] reports to its node, which must act on it.
+#[derive(Debug, Clone, PartialEq)]
+pub enum RecordEvent<O> {
+    /// A newer record is in force.
+    NewRecord,
+    /// A change of the tables has ended: the client that waits for it, and the result.
+    Change(O, ChangeResult),
+    /// A change of the members has ended: the client that waits for it, and the result.
+    MembersChange(O, ChangeResult),
+    /// A change of the access rules has ended: the client that waits for it, and the result.
+    AccessChange(O, ChangeResult),
+    /// The node has followed versions that are lost, and must distrust all its data before it follows the record of the
+    /// recovered cluster. Answered by [`RecordConsensus::on_new_era_expected`].
+    NewEra,
+}
+
+impl<O: Clone> RecordConsensus<O> {
+    /// Continues from what the disk holds.
+    pub fn new(
+        node: NodeId,
+        genesis: Genesis,
+        state: RecordState,
+        mut random: Random,
+        now: Instant,
+    ) -> Self {
+        // In a new cluster, every member proposes the first record. Members with lower ids start earlier, so that their
+        // proposals seldom compete.
+        let rank = genesis.members.iter().take_while(|member| member.id < node).count() as u64;
+        let first_try = now.plus_ms(100 + 400 * rank + random.below(100));
+        let current_hash = state.record.as_ref().map_or(0, record_hash);
+        let has_registers = state.record.as_ref().is_some_and(ClusterRecord::has_registers);
+        Self {
+            node,
+            propose_at: state.record.is_none().then_some(first_try),
+            finish_at: None,
+            failed_tries: 0,
+            genesis_hash: genesis.hash(),
+            genesis,
+            current: state.record.map(SharedRecord::from),
+            current_hash,
+            has_registers,
+            adopting: VecDeque::new(),
+            after_era: None,
+            vote: state.vote,
+            answers: VecDeque::new(),
+            saves_asked: 0,
+            saves_done: 0,
+            proposal: None,
+            round_seen: 0,
+            changes: VecDeque::new(),
+            own_changes: Vec::new(),
+            asked_at: None,
+            asked: BTreeMap::new(),
+            random,
+            loopback: VecDeque::new(),
+            vote_unsaved: false,
+            votes_as: None,
+        }
+    }
+
+    /// The record in force.
+    pub fn current(&self) -> Option<&ClusterRecord> {
+        self.current.as_deref()
+    }
+
+    /// The record in force, in the shared form that is sent to clients.
+    pub fn current_shared(&self) -> Option<&SharedRecord> {
+        self.current.as_ref()
+    }
+
+    /// Version of the record in force; 0 without a record.
+    pub fn epoch(&self) -> Epoch {
+        self.current.as_ref().map_or(Epoch(0), |record| record.epoch)
+    }
+
+    /// Hash of the record in force; 0 without a record.
+    pub fn hash(&self) -> u64 {
+        self.current_hash
+    }
+
+    /// Whether the record in force has a `register` table.
+    pub fn has_registers(&self) -> bool {
+        self.has_registers
+    }
+
+    /// Sets the incarnation under which this node votes: 0 if the node has never lost data, `None` while it does not
+    /// know whether it has.
+    pub fn set_votes_as(
+        &mut self,
+        votes_as: Option<u64>,
+        now: Instant,
+        effects: &mut Effects,
+        events: &mut Vec<RecordEvent<O>>,
+    ) {
+        self.votes_as = votes_as;
+        if votes_as.is_none() {
+            self.withdraw_own_changes();
+        }
+        self.end_wait_for_era(effects);
+        self.work_on_changes(now, effects, events);
+    }
+
+    /// Sets the changes of members and owners that this node itself wants, in place of the earlier ones. Those that are
+    /// valid for the record in force are proposed together, as one version.
+    ///
+    /// The changes name configuration numbers, so none is made twice: it is not valid any more once it is made.
+    pub fn set_own_changes(
+        &mut self,
+        changes: Vec<Change>,
+        now: Instant,
+        effects: &mut Effects,
+        events: &mut Vec<RecordEvent<O>>,
+    ) {
+        self.own_changes = changes;
+        self.work_on_changes(now, effects, events);
+    }
+
+    /// Whether the record in force names the incarnation under which this node votes. If so, the node cannot have voted
+    /// on any later version before its last loss.
+    pub fn is_named(&self) -> bool {
+        let named = self.current.as_ref().map_or(0, |record| record.incarnation(self.node));
+        self.votes_as == Some(named)
+    }
+
+    /// What the cluster was made from.
+    pub fn genesis(&self) -> &Genesis {
+        &self.genesis
+    }
+
+    /// [`Genesis::hash`] of [`Self::genesis`].
+    pub fn genesis_hash(&self) -> u64 {
+        self.genesis_hash
+    }
+
+    /// Members in the record in force, or the initial members if there is no record yet.
+    pub fn members(&self) -> impl Iterator<Item = NodeId> {
+        let members = self.current.as_ref().map_or(&self.genesis.members, |record| &record.members);
+        members.iter().map(|member| member.id)
+    }
+
+    /// The voters on the next version.
+    fn voters(&self) -> Vec<NodeId> {
+        match &self.current {
+            Some(record) => record.voters.clone(),
+            None => {
+                let count = voter_count(self.genesis.members.len());
+                self.genesis.members.iter().take(count).map(|member| member.id).collect()
+            }
+        }
+    }
+
+    /// When to call [`RecordConsensus::on_deadline`].
+    pub fn next_deadline(&self) -> Option<Instant> {
+        let proposal = self.proposal.as_ref().map(|proposal| proposal.deadline);
+        let changes = self.changes.iter().map(PendingChange::deadline).min();
+        // Otherwise the node cannot propose yet, and is woken by what it waits for.
+        let is_free =
+            self.proposal.is_none() && self.adopting.is_empty() && self.propose_at.is_none();
+        let finish = self.finish_at.filter(|_| is_free);
+        [proposal, changes, self.propose_at, finish].into_iter().flatten().min()
+    }
+
+    /// Handles the epoch that a peer has announced. If it is newer than this node's, asks the peer for the record.
+    pub fn on_epoch_seen(
+        &mut self,
+        from: NodeId,
+        epoch: Epoch,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
+        let recently = self.asked_at.is_some_and(|at| now.ms_since(at) < ASK_EVERY_MS);
+        if epoch > self.epoch() && !recently {
+            self.asked_at = Some(now);
+            let message = AskRecord { have: self.epoch() }.into();
+            effects.push(Effect::ToPeer { to: from, request: 0, message });
+        }
+    }
+
+    /// Asks a peer for its record, if that is newer. Call this when the peer has refused a request because of another
+    /// record. Operations wait for the newer one, so this does not wait for the next ping.
+    pub fn ask(&mut self, peer: NodeId, now: Instant, effects: &mut Effects) {
+        self.asked.retain(|_, at| now.ms_since(*at) < ASK_AGAIN_MS);
+        if self.asked.contains_key(&peer) {
+            return;
+        }
+        self.asked.insert(peer, now);
+        let message = AskRecord { have: self.epoch() }.into();
+        effects.push(Effect::ToPeer { to: peer, request: 0, message });
+    }
+
+    /// Handles a message about the cluster record. Ignores all other messages.
+    pub fn on_message(
+        &mut self,
+        from: NodeId,
+        request: u64,
+        message: PeerMessage,
+        now: Instant,
+        effects: &mut Effects,
+        events: &mut Vec<RecordEvent<O>>,
+    ) {
+        self.dispatch(from, request, message, now, effects);
+        self.drain_loopback(now, effects);
+        self.work_on_changes(now, effects, events);
+    }
+
+    fn dispatch(
+        &mut self,
+        from: NodeId,
+        request: u64,
+        message: PeerMessage,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
+        match message {
+            PeerMessage::Prepare(prepare) => self.on_prepare(from, request, prepare, effects),
+            PeerMessage::Accept(accept) => self.on_accept(from, request, *accept, effects),
+            PeerMessage::Promise(promise) => self.on_promise(from, *promise, now, effects),
+            PeerMessage::Accepted(accepted) => self.on_accepted(from, accepted, now, effects),
+            PeerMessage::Decided(decided) => self.adopt(decided.record, effects),
+            PeerMessage::AskRecord(ask) if self.epoch() > ask.have => {
+                self.send_record(from, effects);
+            }
+            PeerMessage::NotMember(answer) => {
+                let NotMember { epoch, record } = *answer;
+                match record {
+                    Some(record) => self.adopt(record, effects),
+                    // The peer has missed the version with which this node became a member.
+                    None if self.epoch() > epoch => self.send_record(from, effects),
+                    None => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn drain_loopback(&mut self, now: Instant, effects: &mut Effects) {
+        while let Some(message) = self.loopback.pop_front() {
+            self.dispatch(self.node, 0, message, now, effects);
+        }
+    }
+
+    fn send_record(&mut self, to: NodeId, effects: &mut Effects) {
+        if let Some(record) = self.current().cloned() {
+            self.send(to, 0, Box::new(Decided { record }).into(), effects);
+        }
+    }
+
+    fn send(&mut self, to: NodeId, request: u64, message: PeerMessage, effects: &mut Effects) {
+        if to == self.node {
+            self.loopback.push_back(message);
+        } else {
+            effects.push(Effect::ToPeer { to, request, message });
+        }
+    }
+
+    /// Saves a decided record, if it is newer than all that this node has. The record comes into force only when it is
+    /// durable: otherwise a restart could take this node back to an older one, under which it has stopped serving.
+    fn adopt(&mut self, record: ClusterRecord, effects: &mut Effects) {
+        let newest = self.newest().map_or(Epoch(0), |newest| newest.epoch);
+        if record.epoch <= newest || record.cluster != self.genesis.cluster {
+            if record.epoch == self.epoch() && record_hash(&record) != self.current_hash {
+                effects.push(Effect::Note(format!(
+                    "a peer has a different cluster record of version {}, which was ignored",
+                    record.epoch
+                )));
+            }
+            return;
+        }
+        if let Err(error) = record.check() {
+            effects.push(Effect::Note(error.to_string()));
+            return;
+        }
+        // A former member never serves again. It could not even begin an era, because the members do not answer it.
+        let is_member = record.member(self.node).is_some();
+        if is_member
+            && self.has_followed_lost_versions(&record)
+            && !is_planted(PlantedBug::RecoverKeepsTrust)
+        {
+            return self.follow_after_era(record);
+        }
+        if !is_member {
+            self.after_era = None;
+        }
+        self.save_record(record, effects);
+    }
+
+    fn save_record(&mut self, record: ClusterRecord, effects: &mut Effects) {
+        let request = StorageRequest::Save { name: RECORD_FILE, bytes: write_file(&record) };
+        effects.push(Effect::ToStorage { tag: Tag::Core(CoreTask::Record), request, until: None });
+        self.adopting.push_back(record);
+    }
+
+    /// Handles the result of saving the oldest record in `adopting`. If the save failed, the record is dropped; pings
+    /// announce it again.
+    pub fn on_record_saved(
+        &mut self,
+        result: Result<(), String>,
+        now: Instant,
+        effects: &mut Effects,
+        events: &mut Vec<RecordEvent<O>>,
+    ) {
+        let Some(record) = self.adopting.pop_front() else { return };
+        if let Err(reason) = result {
+            effects.push(Effect::Note(format!("the cluster record cannot be saved: {reason}")));
+            return;
+        }
+        self.current_hash = record_hash(&record);
+        self.has_registers = record.has_registers();
+        effects.push(Effect::Publish { key: "epoch", value: record.epoch.to_string() });
+        effects.push(Effect::FollowRecord(Box::new(record.clone())));
+        if self.proposal.as_ref().is_some_and(|proposal| proposal.epoch <= record.epoch) {
+            self.proposal = None;
+        }
+        self.propose_at = None;
+        self.failed_tries = 0;
+        self.current = Some(record.into());
+        events.push(RecordEvent::NewRecord);
+        self.expect_new_era_again();
+        self.end_decided_changes(events);
+        self.work_on_changes(now, effects, events);
+    }
+
+    /// Gives up a proposal whose time has run out, makes the proposal that is due, and ends changes that are too late.
+    pub fn on_deadline(
+        &mut self,
+        now: Instant,
+        effects: &mut Effects,
+        events: &mut Vec<RecordEvent<O>>,
+    ) {
+        if self.proposal.as_ref().is_some_and(|proposal| proposal.deadline <= now) {
+            self.back_off(now);
+        }
+        if self.propose_at.is_some_and(|at| at <= now) {
+            self.propose_at = None;
+            if self.current.is_none() {
+                self.propose_first(now, effects);
+            }
+        }
+        self.drain_loopback(now, effects);
+        self.work_on_changes(now, effects, events);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,122 @@
+//! What has become of a change of the members or the access rules for which an operator waits.
+//!
+//! A record does not say from which change it was made, and the same change may be possible again: `Cancel` discards
+//! whatever is staged by then. So a change is made once the record in force is the one that was proposed for it. If
+//! another record of that version was decided, the change was not made, and is proposed again. If this node has missed
+//! the version, it cannot know, and does not propose the change a second time.
+
+use std::cmp::Ordering;
+
+use quoit_ring::access::AccessChange;
+use quoit_ring::layout::{Change, Rejected, apply};
+use quoit_ring::{ClusterRecord, Epoch, WallTime};
+use quoit_storage::planted::{PlantedBug, is_planted};
+
+use super::RecordEvent;
+use super::change_result::ChangeResult;
+use crate::messages::handshake::record_hash;
+
+/// Version and hash of a record. They identify its content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct RecordId {
+    pub(super) epoch: Epoch,
+    pub(super) hash: u64,
+}
+
+impl RecordId {
+    pub(super) fn of(record: &ClusterRecord) -> Self {
+        Self { epoch: record.epoch, hash: record_hash(record) }
+    }
+}
+
+/// A change by an operator, with the record that was last proposed for it.
+#[derive(Debug)]
+pub(crate) struct OperatorChange {
+    subject: Subject,
+    /// `None` if there was no proposal, or if another record was decided in its place.
+    proposed: Option<RecordId>,
+}
+
+#[derive(Debug)]
+enum Subject {
+    Members(Change),
+    /// The time is that of the request, so that all proposals for one version have the same content.
+    Access(AccessChange, WallTime),
+}
+
+impl OperatorChange {
+    pub(super) fn of_members(change: Change) -> Self {
+        Self { subject: Subject::Members(change), proposed: None }
+    }
+
+    pub(crate) fn of_access(change: AccessChange, now: WallTime) -> Self {
+        Self { subject: Subject::Access(change, now), proposed: None }
+    }
+
+    /// The report for the operator who waits.
+    pub(super) fn end<O>(&self, origin: O, result: ChangeResult) -> RecordEvent<O> {
+        match self.subject {
+            Subject::Members(_) => RecordEvent::MembersChange(origin, result),
+            Subject::Access(..) => RecordEvent::AccessChange(origin, result),
+        }
+    }
+
+    pub(super) fn on_proposed(&mut self, record: &ClusterRecord) {
+        self.proposed = Some(RecordId::of(record));
+    }
+
+    /// Compares the change with a new record, whose id is `id`. Returns the result if the change ends with this record.
+    pub(super) fn follow(&mut self, record: &ClusterRecord, id: RecordId) -> Option<ChangeResult> {
+        let proposed = self.proposed?;
+        match id.epoch.cmp(&proposed.epoch) {
+            Ordering::Less => None,
+            Ordering::Equal if id == proposed => Some(ChangeResult::Done),
+            Ordering::Equal => {
+                self.proposed = None;
+                None
+            }
+            Ordering::Greater if self.is_contained_in(record) => Some(ChangeResult::Done),
+            Ordering::Greater => Some(ChangeResult::Unknown),
+        }
+    }
+
+    fn is_contained_in(&self, record: &ClusterRecord) -> bool {
+        match &self.subject {
+            Subject::Members(change) => {
+                matches!(change_members(record, change), Err(Rejected::NothingToDo))
+            }
+            // The record may have been outdated before the request came: then equal rules prove nothing.
+            Subject::Access(..) => false,
+        }
+    }
+
+    /// The record to propose for the change, or the result if none is needed. `is_proposed` tells whether the change
+    /// was proposed before.
+    pub(super) fn next_record(
+        &self,
+        record: &ClusterRecord,
+        is_proposed: bool,
+    ) -> Result<ClusterRecord, ChangeResult> {
+        match &self.subject {
+            Subject::Members(change) => {
+                change_members(record, change).map_err(|rejected| match rejected {
+                    // Another operator has made the same change meanwhile.
+                    Rejected::NothingToDo if is_proposed => ChangeResult::Done,
+                    rejected => ChangeResult::Invalid(rejected.to_string()),
+                })
+            }
+            Subject::Access(change, now) => record
+                .with_access(change, *now)
+                .map_err(|error| ChangeResult::Invalid(error.to_string())),
+        }
+    }
+}
+
+fn change_members(record: &ClusterRecord, change: &Change) -> Result<ClusterRecord, Rejected> {
+    if is_planted(PlantedBug::ReuseNodeId) {
+        let mut forgetful = record.clone();
+        forgetful.layout.iter_mut().for_each(|layout| layout.former.clear());
+        return apply(&forgetful, change);
+    }
+    apply(record, change)
+}

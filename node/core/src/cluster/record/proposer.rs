@@ -1,0 +1,267 @@
+//! The proposer's side of a Paxos round.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quoit_ring::layout::{apply_valid, separated};
+use quoit_ring::{ClusterRecord, Epoch, NodeId, RingKey, assignment};
+
+use super::RecordConsensus;
+use crate::event::{Effect, Effects};
+use crate::messages::peer::{Accept, Accepted, Ballot, Decided, Prepare, Promise};
+use crate::time::Instant;
+
+/// Time limit of the first attempt to decide a record.
+const TRY_MS: u64 = 1_000;
+/// Maximum pause after the first failed attempt.
+const BACK_OFF_MS: u64 = 200;
+/// How many times [`TRY_MS`] and [`BACK_OFF_MS`] are doubled at most, once for each failed attempt in a row. So a
+/// proposal succeeds in the end even if messages are slow or many nodes propose at once.
+const DOUBLED_MAX: u32 = 4;
+/// How long the first voter waits for the decision on a record that it has accepted, before it proposes the record
+/// itself.
+const FINISH_MS: u64 = 1_000;
+/// How much longer each further voter waits, so that their proposals seldom compete.
+const FINISH_TURN_MS: u64 = 300;
+
+/// An attempt to decide the next version.
+#[derive(Debug)]
+pub(super) struct Proposal {
+    pub(super) epoch: Epoch,
+    pub(super) deadline: Instant,
+    ballot: Ballot,
+    voters: Vec<NodeId>,
+    /// The record to decide. Replaced by an older proposal if a voter has accepted one.
+    record: ClusterRecord,
+    /// Deadline of the client for whose change the record is proposed; `None` if no client waits for the record.
+    wanted_until: Option<Instant>,
+    /// What each voter had accepted before, from its promise.
+    promises: BTreeMap<NodeId, Option<(Ballot, ClusterRecord)>>,
+    /// Whether phase 2 has begun.
+    accepting: bool,
+    accepted: BTreeSet<NodeId>,
+}
+
+impl Proposal {
+    fn is_majority(&self, count: usize) -> bool {
+        count > self.voters.len() / 2
+    }
+}
+
+impl<O: Clone> RecordConsensus<O> {
+    /// Proposes the first record of the cluster, with a random ring key. If the initial members are in several
+    /// datacenters, these count separately.
+    pub(super) fn propose_first(&mut self, now: Instant, effects: &mut Effects) {
+        let ring_key = RingKey(self.random.draw(), self.random.draw());
+        let genesis = &self.genesis;
+        let record = assignment::initial_record(
+            genesis.cluster,
+            ring_key,
+            genesis.vnodes,
+            genesis.replication,
+            genesis.members.clone(),
+        );
+        match record.and_then(|record| separated(record, genesis.replication)) {
+            Ok(record) => self.propose(record, None, now, effects),
+            Err(error) => effects.push(Effect::Note(format!(
+                "no first record can be made from the initial members: {error}"
+            ))),
+        }
+    }
+
+    /// Begins a round for `record`, which must be the version after the one in force. If `wanted_until` passes before
+    /// phase 2, the round ends without a decision.
+    pub(super) fn propose(
+        &mut self,
+        record: ClusterRecord,
+        wanted_until: Option<Instant>,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
+        self.round_seen += 1;
+        let proposal = Proposal {
+            epoch: record.epoch,
+            deadline: now.plus_ms(TRY_MS << self.failed_tries.min(DOUBLED_MAX)),
+            ballot: Ballot { round: self.round_seen, node: self.node.0, nonce: self.random.draw() },
+            voters: self.voters(),
+            record,
+            wanted_until,
+            promises: BTreeMap::new(),
+            accepting: false,
+            accepted: BTreeSet::new(),
+        };
+        let prepare = Prepare { epoch: proposal.epoch, ballot: proposal.ballot };
+        for voter in proposal.voters.clone() {
+            self.send(voter, 0, prepare.clone().into(), effects);
+        }
+        self.proposal = Some(proposal);
+    }
+
+    pub(super) fn on_promise(
+        &mut self,
+        from: NodeId,
+        promise: Promise,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
+        self.round_seen = self.round_seen.max(promise.ballot.round);
+        let Some(proposal) = &mut self.proposal else { return };
+        if proposal.accepting || promise.epoch != proposal.epoch || !proposal.voters.contains(&from)
+        {
+            return;
+        }
+        if promise.ballot > proposal.ballot {
+            self.back_off(now);
+            return;
+        }
+        if promise.ballot < proposal.ballot {
+            return;
+        }
+        proposal.promises.insert(from, promise.accepted);
+        if !proposal.is_majority(proposal.promises.len()) {
+            return;
+        }
+        // A record that a voter has accepted may already be decided. The one with the greatest ballot must be proposed
+        // again, in place of this node's own record: this is what keeps Paxos safe.
+        let before = proposal.promises.values().flatten().max_by_key(|(ballot, _)| *ballot);
+        match before {
+            Some((_, record)) => proposal.record = record.clone(),
+            // The client has given up, and was told that its change may still be made. That is unavoidable for a record
+            // that a voter has accepted. But no voter has accepted this one, so it is dropped.
+            None if proposal.wanted_until.is_some_and(|until| until <= now) => {
+                self.proposal = None;
+                return;
+            }
+            None => {}
+        }
+        proposal.accepting = true;
+        let accept = Accept { ballot: proposal.ballot, record: proposal.record.clone() };
+        for voter in proposal.voters.clone() {
+            self.send(voter, 0, Box::new(accept.clone()).into(), effects);
+        }
+    }
+
+    pub(super) fn on_accepted(
+        &mut self,
+        from: NodeId,
+        accepted: Accepted,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
+        self.round_seen = self.round_seen.max(accepted.ballot.round);
+        let Some(proposal) = &mut self.proposal else { return };
+        if !proposal.accepting
+            || accepted.epoch != proposal.epoch
+            || !proposal.voters.contains(&from)
+        {
+            return;
+        }
+        if accepted.ballot > proposal.ballot {
+            self.back_off(now);
+            return;
+        }
+        // The ballot alone does not tell an acceptance. A voter refuses an earlier attempt by naming the ballot that it
+        // has promised since, and that may be the ballot of this attempt.
+        if accepted.ballot < proposal.ballot || !accepted.accepted {
+            return;
+        }
+        proposal.accepted.insert(from);
+        if !proposal.is_majority(proposal.accepted.len()) {
+            return;
+        }
+        let record = proposal.record.clone();
+        self.proposal = None;
+        // Members that the record lacks must hear that they have left.
+        let gone = self.members().filter(|member| record.member(*member).is_none());
+        let members: Vec<NodeId> =
+            record.members.iter().map(|member| member.id).chain(gone).collect();
+        for member in members {
+            let decided = Box::new(Decided { record: record.clone() });
+            self.send(member, 0, decided.into(), effects);
+        }
+    }
+
+    /// Forgets the changes that this node itself wants, because it has lost data. A learner, for example, must not end
+    /// its moves any more. If no voter has been asked to accept them yet, they are not proposed.
+    pub(super) fn withdraw_own_changes(&mut self) {
+        if self.own_changes.is_empty() {
+            return;
+        }
+        self.own_changes.clear();
+        if self.proposal.as_ref().is_some_and(|proposal| !proposal.accepting) {
+            self.proposal = None;
+        }
+    }
+
+    /// Proposes the record again that this node has accepted as a voter, if the node has heard of no decision in time.
+    pub(super) fn finish_accepted(&mut self, now: Instant, effects: &mut Effects) {
+        let Some(rank) = self.finishing_rank() else {
+            self.finish_at = None;
+            return;
+        };
+        let due = *self.finish_at.get_or_insert(now.plus_ms(FINISH_MS + FINISH_TURN_MS * rank));
+        if due > now || !self.may_propose(now) {
+            return;
+        }
+        if let Some((_, record)) = self.vote.accepted.clone() {
+            // The voters would refuse a lower ballot.
+            self.round_seen = self.round_seen.max(self.vote.promised.round);
+            self.propose(record, None, now, effects);
+            self.drain_loopback(now, effects);
+        }
+    }
+
+    /// Number of voters that propose the accepted record before this node does. `None` if this node has nothing to
+    /// finish.
+    fn finishing_rank(&self) -> Option<u64> {
+        let current = self.current.as_deref()?;
+        // Before the first change of members, an undecided version can wait for the next proposal of any node. The first
+        // change itself cannot: nodes judge the next command by the record that they follow, and may refuse it.
+        // Nor can access rules: they must not come into force days after their request.
+        let is_urgent =
+            |record: &ClusterRecord| record.layout.is_some() || record.extension.is_some();
+        let (_, accepted) = self.accepted().filter(|(_, record)| is_urgent(record))?;
+        let is_next = accepted.epoch.0 == current.epoch.0 + 1;
+        let rank = current.voters.iter().take_while(|voter| **voter != self.node).count();
+        (is_next && self.is_named()).then_some(rank as u64)
+    }
+
+    /// Gives up this attempt. Another one may begin after a random pause.
+    pub(super) fn back_off(&mut self, now: Instant) {
+        self.proposal = None;
+        let wait = 20 + self.random.below(BACK_OFF_MS << self.failed_tries.min(DOUBLED_MAX));
+        self.failed_tries = self.failed_tries.saturating_add(1);
+        self.propose_at = Some(now.plus_ms(wait));
+    }
+}
+
+impl<O> RecordConsensus<O> {
+    pub(super) fn may_propose(&self, now: Instant) -> bool {
+        self.proposal.is_none()
+            && self.adopting.is_empty()
+            && self.propose_at.is_none_or(|at| at <= now)
+    }
+
+    /// The next record, with this node's incarnation and address and the changes that the node wants, if the record in
+    /// force lacks any of them. `None` before the node's start is confirmed: until then its disk may be an old copy,
+    /// with an outdated address.
+    pub(super) fn record_with_own_changes(&self) -> Option<ClusterRecord> {
+        let record = self.current.as_deref()?;
+        let incarnation = self.votes_as?;
+        let at = record.members.iter().position(|member| member.id == self.node)?;
+        let configured = self.genesis.members.iter().find(|member| member.id == self.node);
+        let address = configured.map_or(record.members[at].address, |member| member.address);
+        let is_renewed = incarnation > record.incarnation(self.node);
+        if !is_renewed && address == record.members[at].address {
+            return apply_valid(record, &self.own_changes);
+        }
+        let mut next = record.clone();
+        next.members[at].address = address;
+        if is_renewed {
+            next.set_incarnation(self.node, incarnation);
+        }
+        apply_valid(&next, &self.own_changes).or_else(|| {
+            next.epoch = Epoch(record.epoch.0 + 1);
+            Some(next)
+        })
+    }
+}

@@ -1,0 +1,128 @@
+//! Records of a recovered cluster.
+//!
+//! When a cluster has lost a majority of its voters for good, an operator gives the surviving members a record that no
+//! majority has decided (`quoit recover`, [`quoit_ring::layout::recover`]). It continues an earlier version. A member
+//! that was away may have followed later versions, which are lost with the voters. This member may have deleted data of
+//! virtual nodes that it owns again now. So it distrusts its data before it follows the recovered record:
+//!
+//! 1. The record waits, and [`RecordConsensus`] reports [`RecordEvent::NewEra`].
+//! 2. The node acts as after the loss of its disk: its store distrusts all data, and the node takes a new incarnation
+//!    (see [`crate::cluster::continuity`]).
+//! 3. When both are durable, [`RecordConsensus`] saves the record.
+
+use quoit_ring::ClusterRecord;
+
+use super::{RecordConsensus, RecordEvent};
+use crate::event::Effects;
+
+/// A recovered record that waits until the store has begun a new era.
+#[derive(Debug)]
+pub(super) struct AfterEra {
+    record: ClusterRecord,
+    /// The least incarnation that the node can have after the new era. `None` until the node knows that it must begin
+    /// one.
+    incarnation: Option<u64>,
+}
+
+impl<O: Clone> RecordConsensus<O> {
+    /// The newest decided record that this node knows. It may still be being saved.
+    pub(super) fn newest(&self) -> Option<&ClusterRecord> {
+        self.adopting.back().or(self.current.as_deref())
+    }
+
+    /// The record that this node will follow once its store has begun a new era.
+    pub fn followed_after_era(&self) -> Option<&ClusterRecord> {
+        self.after_era.as_ref().map(|waiting| &waiting.record)
+    }
+
+    /// Whether this node has followed versions that are lost, because a recovered record continues without them.
+    pub(super) fn has_followed_lost_versions(&self, record: &ClusterRecord) -> bool {
+        let (Some(layout), Some(newest)) = (&record.layout, self.newest()) else { return false };
+        let is_known =
+            |epoch| newest.layout.as_ref().is_some_and(|layout| layout.recovered.contains(epoch));
+        // All entries count, not only the last: the cluster may have recovered twice while this node was away.
+        layout.recovered.iter().any(|continued| newest.epoch > *continued && !is_known(continued))
+    }
+
+    /// Lets a record wait until the store has begun a new era.
+    pub(super) fn follow_after_era(&mut self, record: ClusterRecord) {
+        match &mut self.after_era {
+            Some(waiting) if waiting.record.epoch >= record.epoch => {}
+            Some(waiting) => waiting.record = record,
+            None => self.after_era = Some(AfterEra { record, incarnation: None }),
+        }
+    }
+
+    /// Reports that a new era is needed, unless the node knows that.
+    pub(super) fn report_new_era(&self, events: &mut Vec<RecordEvent<O>>) {
+        if self.after_era.as_ref().is_some_and(|waiting| waiting.incarnation.is_none()) {
+            events.push(RecordEvent::NewEra);
+        }
+    }
+
+    /// The node is about to begin a new era. Its incarnation will be at least this one.
+    pub fn on_new_era_expected(&mut self, incarnation: u64) {
+        if let Some(waiting) = &mut self.after_era {
+            waiting.incarnation = Some(incarnation);
+        }
+    }
+
+    /// Has the node begin the new era again, because another record has come into force. The node takes a loss from the
+    /// incarnation that a record names, and has forgotten this one.
+    pub(super) fn expect_new_era_again(&mut self) {
+        if let Some(waiting) = &mut self.after_era {
+            waiting.incarnation = None;
+        }
+    }
+
+    /// Saves the waiting record, if the node has its new incarnation.
+    pub(super) fn end_wait_for_era(&mut self, effects: &mut Effects) {
+        let votes_as = self.votes_as;
+        let is_renewed = |waiting: &mut AfterEra| {
+            waiting.incarnation.is_some_and(|least| votes_as >= Some(least))
+        };
+        if let Some(AfterEra { record, .. }) = self.after_era.take_if(is_renewed)
+            && self.newest().is_none_or(|newest| newest.epoch < record.epoch)
+        {
+            self.save_record(record, effects);
+        }
+    }
+
+    /// Checks a record that an operator gives to this node after the loss of a majority of the voters.
+    ///
+    /// # Errors
+    /// The reason why this node must not follow it, as text for the operator.
+    pub(super) fn check_recovered(&self, record: &ClusterRecord) -> Result<(), String> {
+        record.check().map_err(|error| error.to_string())?;
+        if record.cluster != self.genesis.cluster {
+            return Err(format!(
+                "the record is of cluster {}, and this node belongs to cluster {}: ask a node of that cluster",
+                record.cluster, self.genesis.cluster
+            ));
+        }
+        if record.member(self.node).is_none() {
+            return Err(format!(
+                "{} is no member in the record: recover the cluster with a record of its members",
+                self.node
+            ));
+        }
+        // An older program gets the record without its extension, and would undo all revocations.
+        if record.extension.is_none()
+            && self.newest().is_some_and(|newest| newest.extension.is_some())
+        {
+            let reason = "the record lacks the cluster's access rules: run quoit recover with the version of the nodes";
+            return Err(reason.to_owned());
+        }
+        let last = record.layout.as_ref().and_then(|layout| layout.recovered.last());
+        let known = self.newest().and_then(|newest| newest.layout.as_ref());
+        let is_new =
+            last.is_some_and(|last| known.is_none_or(|layout| !layout.recovered.contains(last)));
+        if !is_new || self.newest().is_some_and(|newest| newest.epoch >= record.epoch) {
+            return Err(
+                "this node follows the same or a later record: run quoit recover again if it is still needed"
+                    .to_owned(),
+            );
+        }
+        Ok(())
+    }
+}

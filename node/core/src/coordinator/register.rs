@@ -1,0 +1,477 @@
+//! The coordinator of writes and changes in `register` tables. It carries out the requests that wait for one key
+//! together, in a **round**. Each **attempt** of a round is one run of CASPaxos (Rystsov, 2018): it gets the promises
+//! of a majority, computes the new state from the latest one that they hold, and has a majority accept it. The new
+//! state is based on the latest one, so the changes of a key form one line.
+//!
+//! | file | job |
+//! |---|---|
+//! | this one | the requests, and the events of a round |
+//! | `attempt` | begins an attempt, and begins another one if too many replicas refuse |
+//! | `promises` | the first step: asks the replicas for promises and for their states |
+//! | `compute` | carries out the requests on the latest state |
+//! | `reserving` | skips the first step for reserved keys |
+//! | `acceptance` | the second step: sends the new state to the replicas, and answers the requests |
+//!
+//! **Ballots.** Each attempt has a ballot, which is a dot, and is greater than all that this node has seen. Each request
+//! has a dot of its own; the last dot of the attempt is the ballot.
+//!
+//! **Plain writes** do not depend on the latest state, so they skip the first step.
+//!
+//! **Reserved keys.** If this node changes a key repeatedly, the replicas reserve the key for it (`crate::shard::reserved_keys`).
+//! The next round continues from the state that this node wrote last, and skips the first step too.
+//!
+//! **Refusals.** If too many replicas refuse, another attempt begins, with a greater ballot. The states that earlier
+//! attempts have sent may have reached some replicas, and may still take effect. So the next attempt first searches the
+//! latest state for the changes that were tried, and makes none of them twice. It also answers no request before a
+//! majority has accepted a state under its ballot: then the earlier states can no longer take effect.
+//!
+//! **Repeated changes.** A client that gets no answer sends its change again, perhaps to another node, while the first
+//! node may still have it. So a node searches the latest state for every change, also when it sees the change for the
+//! first time. If the state does not list its changes since the client has begun this one, the change is not made. A
+//! client that has sent it only once then begins it again, under a new id. A state also lists repeated changes whose
+//! condition was false, so that no other node makes them later.
+//!
+//! **The cluster record.** Replicas serve the steps of an attempt only under the version of the record under which it
+//! began. So a new version ends the attempt.
+
+mod acceptance;
+mod attempt;
+mod compute;
+mod promises;
+mod reserving;
+
+use bytes::Bytes;
+use quoit_protocol::Key;
+use quoit_ring::{Epoch, HybridTime, NodeId};
+use quoit_storage::layout::StoredKey;
+use quoit_storage::version::{Actor, ChangeName, Content, Dot, OutOfLineValue, SiblingSet};
+use smallvec::SmallVec;
+
+use self::compute::Outcome;
+pub(crate) use self::compute::has_expired;
+use super::describe_refusal;
+use crate::coordinator::expiry::ValueExpiry;
+use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
+use crate::coordinator::quorum::Tally;
+use crate::event::Fence;
+use crate::messages::peer::Refusal;
+use crate::replica::ReplicaAnswer;
+use crate::shard::reserved_keys::Reserved;
+use crate::time::Instant;
+use crate::turn::Turn;
+
+/// Maximum number of requests that one round carries out.
+pub(crate) const ROUND_REQUESTS_MAX: usize = 16;
+/// Maximum number of attempts of a round. Slots have 7 bits for the attempt.
+const ATTEMPTS_MAX: u8 = 64;
+/// Longest pause before the second attempt. It doubles with each attempt, up to [`PAUSE_MS_MAX`].
+const PAUSE_MS_FIRST: u64 = 1;
+/// Longest pause before an attempt.
+const PAUSE_MS_MAX: u64 = 64;
+/// Takes the place of [`PAUSE_MS_MAX`] for attempts that need replicas of other datacenters.
+const FAR_PAUSE_MS_MAX: u64 = 4_000;
+
+/// A list with an item for each request of a round. Most rounds have one request, which needs no allocation.
+pub(crate) type PerRequest<T> = SmallVec<[T; 1]>;
+
+/// The arguments with which a round begins, already checked.
+#[derive(Debug)]
+pub(crate) struct RegisterParts {
+    pub(crate) id: OperationId,
+    pub(crate) routing: Routing,
+    pub(crate) key: Key,
+    pub(crate) stored_key: StoredKey,
+    /// At least one, and at most [`ROUND_REQUESTS_MAX`], in the order in which they are carried out.
+    pub(crate) requests: PerRequest<RegisterRequest>,
+}
+
+/// A request for a key, which a round carries out.
+#[derive(Debug, Clone)]
+pub(crate) struct RegisterRequest {
+    /// The client or node that gets the answer.
+    pub(crate) origin: Origin,
+    pub(crate) deadline: Instant,
+    /// The name under which the states of the key list this change; `None` if the client has not given it an id.
+    pub(crate) name: Option<ChangeName>,
+    /// A time before all ballots under which the change was tried, by any node. `None` if the client has not named one,
+    /// and no attempt has sent the change.
+    pub(crate) tried_since: Option<HybridTime>,
+    /// Whether an earlier attempt may have made the change, or may still make it.
+    pub(crate) may_be_done: bool,
+    pub(crate) task: RegisterTask,
+}
+
+impl RegisterRequest {
+    /// A request without an id, which no attempt has sent yet.
+    pub(crate) fn new(origin: Origin, deadline: Instant, task: RegisterTask) -> Self {
+        Self { origin, deadline, name: None, tried_since: None, may_be_done: false, task }
+    }
+}
+
+/// What a request wants.
+#[derive(Debug, Clone)]
+pub(crate) enum RegisterTask {
+    /// Write or delete the key, whatever it holds. Answered by `Written`.
+    Write(NewValue),
+    /// Change the key if the condition is true. Answered by `Changed`.
+    Change { condition: Condition, action: Action },
+    /// Return what the key holds. For reads that have found no state on a majority, or an expired value.
+    /// Answered by `Got`.
+    Read,
+    /// Bring the key into one state on a majority: a replica has lost it, or could not accept it. No one waits.
+    Rebuild,
+}
+
+/// What a key must hold. See [`quoit_protocol::change::KeyCondition`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Any,
+    Absent,
+    Present,
+    Value(Bytes),
+    /// The version with this dot; `None` if the key must have neither a value nor traces of one.
+    Version(Option<Dot>),
+    /// The key was absent under this floor, and has not been written since.
+    Unwritten {
+        floor: HybridTime,
+    },
+}
+
+/// What is done if the condition is true. See [`quoit_protocol::change::KeyAction`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Action {
+    Write(NewValue),
+    /// Adds a number. A new counter gets this time to live.
+    Add {
+        amount: i64,
+        ttl_ms: Option<u64>,
+    },
+    /// Changes nothing.
+    Keep,
+}
+
+/// A value to write, or a deletion.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct NewValue {
+    pub(crate) content: Content,
+    /// The bytes of an out-of-line value.
+    pub(crate) out_of_line: Option<Bytes>,
+    /// [`ValueExpiry::Never`] for a deletion.
+    pub(crate) expiry: ValueExpiry,
+}
+
+impl RegisterTask {
+    /// Whether the request can change what clients read.
+    fn may_change(&self) -> bool {
+        match self {
+            Self::Write(_) => true,
+            Self::Change { action, .. } => *action != Action::Keep,
+            Self::Read | Self::Rebuild => false,
+        }
+    }
+
+    /// Whether the request may depend on the present value, or keep it. A write without a condition replaces the value.
+    fn needs_value(&self) -> bool {
+        !matches!(
+            self,
+            Self::Write(_) | Self::Change { condition: Condition::Any, action: Action::Write(_) }
+        )
+    }
+}
+
+/// A round: carries out requests for one key together. All of them are answered when a function returns
+/// [`Progress::Done`].
+#[derive(Debug)]
+pub(crate) struct RegisterOperation {
+    id: OperationId,
+    routing: Routing,
+    key: Key,
+    stored_key: StoredKey,
+    began: Instant,
+    /// The requests without an answer, in the order in which they are carried out.
+    requests: Vec<WaitingRequest>,
+    /// Number of the attempt; 0 before the first one. The slots of its requests contain it.
+    attempt: u8,
+    attempt_began: Instant,
+    /// Version of the cluster record under which the attempt began.
+    epoch: Epoch,
+    /// The ballot of the attempt.
+    ballot: Dot,
+    /// The answers to the present step.
+    tally: Tally,
+    /// Whether `tally` has all replicas of the key. A rebuild may leave out members that were declared dead.
+    has_all_replicas: bool,
+    step: Step,
+    /// When the round goes on even if no answer comes: a pause has ended, or replicas have not answered although
+    /// another attempt may succeed without them.
+    wake_at: Option<Instant>,
+    /// When the round stops waiting for slow replicas, if it does so to spare the key a new ballot (see `promises`).
+    patience_ends: Option<Instant>,
+    /// Whether that wait has not ended in this attempt.
+    is_patient: bool,
+    /// Whether later messages to a replica may arrive before the state that was sent.
+    may_be_overtaken: bool,
+    /// Longest pause before the next attempt.
+    pause_ms_max: u64,
+    /// The replicas that have promised, each with its floor and its state. The floor of a learner without all data is
+    /// zero.
+    promises: Vec<(NodeId, HybridTime, SiblingSet)>,
+    /// Out-of-line values that came with the promises.
+    values: Vec<OutOfLineValue>,
+    /// Whether all replicas are asked for out-of-line values, and not this node's own one alone.
+    wants_values: bool,
+    /// Replicas that have lost the key or a part of it.
+    incomplete: Vec<NodeId>,
+    /// Whether too many replicas have lost the key for plain writes to continue its list of changes.
+    is_list_lost: bool,
+    /// What is reserved for this node once this attempt has succeeded.
+    reserving: Option<Reserved>,
+    /// Time of the ballot of the first state that was sent; `None` if no attempt has sent one. A replica may still
+    /// accept it, whatever the others have answered.
+    first_sent: Option<HybridTime>,
+    /// Greatest time that a replica requires the next ballot to exceed.
+    older: HybridTime,
+    /// Whether a replica follows another cluster record than this attempt.
+    is_other_record: bool,
+    /// Whether the connection to a replica was lost during this attempt.
+    has_lost_peer: bool,
+    /// The latest problem, for the error message.
+    trouble: Option<String>,
+}
+
+/// What a round waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// A longer lease of the clock. Without it, no ballot can be drawn.
+    Lease,
+    /// The end of the pause before the next attempt.
+    Pause,
+    /// The promises of a majority.
+    Promises,
+    /// The acceptances of a majority.
+    Acceptance,
+}
+
+/// A request without an answer.
+#[derive(Debug)]
+struct WaitingRequest {
+    request: RegisterRequest,
+    /// The request's own dot in this attempt.
+    dot: Dot,
+    /// The result, once this attempt has computed it. It holds if a majority accepts the new state.
+    outcome: Option<Outcome>,
+    /// The outcomes of attempts that have sent the change, each with its ballot.
+    made: SmallVec<[(Dot, Outcome); 1]>,
+}
+
+impl WaitingRequest {
+    fn new(request: RegisterRequest) -> Self {
+        let dot = Dot { time: HybridTime::ZERO, actor: Actor(0) };
+        Self { request, dot, outcome: None, made: SmallVec::new() }
+    }
+
+    /// The name under which states list the change.
+    fn name(&self) -> ChangeName {
+        self.request.name.unwrap_or_else(|| ChangeName::of_dot(self.dot))
+    }
+
+    /// Whether the outcome is unknown if the round ends without a result, because an earlier attempt may have made the
+    /// change, or may still make it.
+    fn may_be_done(&self) -> bool {
+        self.request.may_be_done && self.request.task.may_change()
+    }
+}
+
+impl RegisterOperation {
+    /// Begins a round with its first attempt.
+    pub(crate) fn begin(parts: RegisterParts, turn: &mut Turn<'_>) -> (Box<Self>, Progress) {
+        let RegisterParts { id, routing, key, stored_key, requests } = parts;
+        let mut operation = Box::new(Self {
+            id,
+            routing,
+            key,
+            stored_key,
+            began: turn.instant(),
+            requests: requests.into_iter().map(WaitingRequest::new).collect(),
+            attempt: 0,
+            attempt_began: turn.instant(),
+            epoch: Epoch(0),
+            ballot: Dot { time: HybridTime::ZERO, actor: Actor(0) },
+            tally: Tally::strict(std::iter::empty(), 0_u8),
+            has_all_replicas: true,
+            step: Step::Pause,
+            wake_at: None,
+            patience_ends: None,
+            is_patient: true,
+            may_be_overtaken: false,
+            pause_ms_max: PAUSE_MS_FIRST,
+            promises: Vec::new(),
+            values: Vec::new(),
+            wants_values: false,
+            incomplete: Vec::new(),
+            is_list_lost: false,
+            reserving: None,
+            first_sent: None,
+            older: HybridTime::ZERO,
+            is_other_record: false,
+            has_lost_peer: false,
+            trouble: None,
+        });
+        let progress = operation.begin_attempt(turn);
+        (operation, progress)
+    }
+
+    /// When [`RegisterOperation::on_deadline`] is to be called.
+    pub(crate) fn next_deadline(&self) -> Instant {
+        let deadlines = self.requests.iter().map(|waiting| waiting.request.deadline);
+        deadlines.chain(self.wake_at).chain(self.patience_ends).min().unwrap_or_default()
+    }
+
+    /// The routing that all messages of this attempt have.
+    pub(crate) fn routing(&self) -> Routing {
+        self.routing
+    }
+
+    /// What this node's own replica compares with the record again before its answer counts.
+    pub(crate) fn fence(&self) -> Fence {
+        Fence { epoch: Some(self.epoch), ..self.routing.fence() }
+    }
+
+    pub(crate) fn stored_key(&self) -> &StoredKey {
+        &self.stored_key
+    }
+
+    /// Time of the oldest ballot under which replicas may still accept a state of this round. Settled time must
+    /// stay below it.
+    pub(crate) fn oldest_ballot(&self) -> Option<HybridTime> {
+        self.first_sent.or(self.is_asking().then_some(self.ballot.time))
+    }
+
+    /// Whether the round waits for the answers of replicas.
+    fn is_asking(&self) -> bool {
+        matches!(self.step, Step::Promises | Step::Acceptance)
+    }
+
+    /// The slot of a request to a node: the attempt in the highest 7 bits, then the step, and the node's position in the
+    /// preference list in the low 8 bits.
+    fn slot(&self, node: NodeId) -> u16 {
+        let place = self.tally.slot(node).expect("only nodes of the list are asked");
+        let step = u16::from(self.step == Step::Acceptance);
+        u16::from(self.attempt) << 9 | step << 8 | u16::try_from(place).expect("N has 8 bits")
+    }
+
+    /// A replica has answered. Answers to earlier steps are ignored.
+    pub(crate) fn on_answer(
+        &mut self,
+        from: NodeId,
+        slot: u16,
+        answer: ReplicaAnswer,
+        turn: &mut Turn<'_>,
+    ) -> Progress {
+        if !self.is_asking() || !self.tally.is_waiting(from) || slot != self.slot(from) {
+            return Progress::Continue;
+        }
+        if let Some(refusal) = answer.refusal().cloned() {
+            return self.on_refused(from, &refusal, turn);
+        }
+        match (self.step, answer) {
+            (Step::Promises, ReplicaAnswer::Read(Ok(found), floor)) => {
+                self.on_promised(from, found, floor, turn)
+            }
+            (Step::Acceptance, ReplicaAnswer::Merge(Ok(()))) => {
+                self.tally.count(from);
+                self.conclude(turn)
+            }
+            // The answer to another question: only a faulty peer sends it.
+            (_, ReplicaAnswer::Read(..) | ReplicaAnswer::Merge(_) | ReplicaAnswer::Page(..)) => {
+                Progress::Continue
+            }
+        }
+    }
+
+    fn on_refused(&mut self, node: NodeId, refusal: &Refusal, turn: &mut Turn<'_>) -> Progress {
+        let is_promise = self.step == Step::Promises;
+        match refusal {
+            Refusal::Older(time) => {
+                self.older = self.older.max(*time);
+                self.limit_wait(turn);
+            }
+            // A replica with an older record may not know a new table.
+            Refusal::WrongConfiguration | Refusal::UnknownTable => {
+                self.is_other_record = true;
+                self.limit_wait(turn);
+            }
+            // An acceptance makes the key complete again. If it is refused for this reason, the replica lacks the data
+            // of the whole virtual node, and gets the key with all others.
+            Refusal::Unreadable if is_promise && !self.tally.is_learner(node) => {
+                self.incomplete.push(node);
+            }
+            _ => {}
+        }
+        self.trouble = Some(describe_refusal(node, refusal));
+        self.tally.refuse(node);
+        self.conclude(turn)
+    }
+
+    /// The connection to a peer is lost. Its answer no longer counts, as for other writes: the peer may have lost its
+    /// disk.
+    pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) -> Progress {
+        let is_asked = self.tally.is_waiting(node) || self.tally.has_counted(node);
+        if !self.is_asking() || !is_asked {
+            return Progress::Continue;
+        }
+        self.promises.retain(|(other, ..)| *other != node);
+        self.tally.lose(node);
+        self.trouble = Some(format!("the connection to {node} was lost"));
+        self.has_lost_peer = true;
+        self.limit_wait(turn);
+        self.conclude(turn)
+    }
+
+    /// The time of [`RegisterOperation::next_deadline`] has come.
+    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) -> Progress {
+        self.refuse_late_requests(turn);
+        if self.requests.is_empty() {
+            return Progress::Done;
+        }
+        if self.patience_ends.take_if(|at| *at <= turn.instant()).is_some() {
+            self.is_patient = false;
+            return self.conclude(turn);
+        }
+        if self.wake_at.is_none_or(|at| turn.instant() < at) {
+            return Progress::Continue;
+        }
+        self.wake_at = None;
+        match self.step {
+            Step::Lease => Progress::Continue,
+            Step::Pause => self.begin_attempt(turn),
+            Step::Promises | Step::Acceptance => self.repeat(turn),
+        }
+    }
+
+    /// Another version of the cluster record is in force. Replicas refuse the steps of the present attempt from now on.
+    pub(crate) fn on_new_record(&mut self, turn: &mut Turn<'_>) -> Progress {
+        if !self.is_asking() || self.epoch == turn.shared.consensus.epoch() {
+            return Progress::Continue;
+        }
+        self.trouble = Some("the cluster record has changed".to_owned());
+        self.is_other_record = true;
+        self.repeat(turn)
+    }
+
+    /// Whether [`RegisterOperation::on_lease`] is to be called once the clock's lease is longer.
+    pub(crate) fn waits_for_lease(&self) -> bool {
+        self.step == Step::Lease
+    }
+
+    /// Begins the attempt that had to wait, since the clock's lease is longer.
+    pub(crate) fn on_lease(&mut self, turn: &mut Turn<'_>) -> Progress {
+        match self.step {
+            Step::Lease => self.begin_attempt(turn),
+            Step::Pause | Step::Promises | Step::Acceptance => Progress::Continue,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,272 @@
+//! The moves of virtual nodes between members, as far as this node takes part in them (see [`quoit_ring::layout`]).
+//!
+//! | module | the node acts as |
+//! |---|---|
+//! | [`learner`] | a member that is to get seats: copies the data, and enters and finishes its moves |
+//! | [`closing`] | an owner that stays while a datacenter is removed: gives the others what they lack |
+//! | [`leftovers`] | a former owner: gives the present owners what they lack, and has its data deleted |
+//! | [`coordination`] | a former coordinator of writes: forwards them to other owners |
+//! | [`upkeep`] | any member: abandons moves whose learner is lost, chooses voters, and lets members depart |
+//!
+//! Each part reads the record in force, and returns the [changes](Change) of the record that this node should propose.
+//! [`RecordConsensus`](crate::cluster::record::RecordConsensus) proposes them. When a new record is in force, all parts compute
+//! their changes again. So nothing has to be undone if another node has changed the record first, and a restart loses nothing.
+//!
+//! Learners and former owners copy data with [transfers](crate::repair::anti_entropy::transfer). [`version`] chooses which
+//! joint configurations begin and end together. [`waits`] tells operators why a plan cannot go on.
+//!
+//! Without a [layout](quoit_ring::layout::Layout) in the record, nothing here has any effect.
+
+#[cfg(test)]
+pub(crate) mod bench;
+mod closing;
+mod coordination;
+mod learner;
+mod leftovers;
+mod pings;
+mod upkeep;
+mod version;
+mod waits;
+
+use std::collections::BTreeSet;
+
+use quoit_protocol::members::CopyingStatus;
+use quoit_ring::layout::Change;
+use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
+
+use self::closing::Closings;
+use self::coordination::Coordination;
+use self::learner::{Learner, forget_actor};
+use self::leftovers::Leftovers;
+use self::pings::Pings;
+use self::upkeep::Upkeep;
+use self::waits::{Setbacks, Wait};
+use crate::config::CoreConfig;
+use crate::event::{CoreTask, StorageAnswer, StorageRequest};
+use crate::messages::peer::PeerMessage;
+use crate::repair::anti_entropy::Merged;
+use crate::repair::anti_entropy::transfer::{Purpose, Transfers};
+use crate::repair::recovery::Recovery;
+use crate::time::Instant;
+use crate::turn::{Shared, Turn};
+
+/// Maximum pause between two looks at the moves, in milliseconds.
+const LOOK_MS: u64 = 1_000;
+
+/// This node's part in changes of members.
+#[derive(Default)]
+pub(crate) struct Membership {
+    learner: Learner,
+    closings: Closings,
+    leftovers: Leftovers,
+    upkeep: Upkeep,
+    pub(crate) pings: Pings,
+    pub(crate) coordination: Coordination,
+    transfers: Transfers,
+    setbacks: Setbacks,
+    /// The virtual nodes that the store was asked to distrust, until it has answered.
+    distrusting: Vec<VnodeIndex>,
+    /// The last call of [`Membership::advance`].
+    looked_at: Instant,
+    /// When [`Membership::advance`] is to be called; `None` while the record has no layout.
+    wake: Option<Instant>,
+}
+
+impl Membership {
+    /// When [`Membership::advance`] is to be called.
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.wake
+    }
+
+    /// Something has happened that may let a move continue. Call this only while the record has a layout.
+    pub(crate) fn wake_at(&mut self, at: Instant) {
+        self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
+    }
+
+    /// Continues all moves. Returns the changes of the cluster record that this node wants now, which replace the
+    /// earlier ones. `recovery` knows the virtual nodes that the store distrusts. `is_forwarding` tells whether this
+    /// node waits for the answer to a forwarded request.
+    pub(crate) fn advance(
+        &mut self,
+        recovery: &mut Recovery,
+        is_forwarding: impl Fn() -> bool,
+        turn: &mut Turn<'_>,
+    ) -> Vec<Change> {
+        let now = turn.instant();
+        self.looked_at = now;
+        self.transfers.follow_record(turn);
+        for ended in self.transfers.take_ended() {
+            self.setbacks.on_ended(&ended, now);
+            match ended.purpose {
+                Purpose::Fill | Purpose::Complete => self.learner.on_ended(&ended, now),
+                Purpose::GiveUp => self.leftovers.on_ended(&ended, now),
+                Purpose::Close => self.closings.on_ended(&ended, now),
+            }
+        }
+        let mut to_distrust = self.leftovers.advance(recovery, &mut self.transfers, turn);
+        let mut changes = self.learner.advance(recovery, &mut self.transfers, turn);
+        changes.extend(self.closings.advance(recovery, &mut self.transfers, turn));
+        // If this node owned the virtual node before, the present owners first get what they lack.
+        if let Some(record) = turn.shared.consensus.current() {
+            let learned = self.learner.to_distrust(recovery);
+            to_distrust.extend(learned.filter(|vnode| self.leftovers.may_learn(*vnode, record)));
+            self.setbacks.follow(record, turn.own(), &turn.shared.unsent);
+        }
+        self.distrust(to_distrust, turn);
+        // After `leftovers`, because a member must not depart while it has any.
+        let upkeep = self.upkeep.advance(is_forwarding, turn).into_iter();
+        changes.extend(upkeep.filter_map(|change| self.pings.spare_heard(change, turn)));
+        let due = [
+            self.learner.next_deadline(now),
+            self.closings.next_deadline(now),
+            self.upkeep.next_due(),
+        ];
+        self.wake = due.into_iter().flatten().chain([now.plus_ms(LOOK_MS)]).min();
+        changes
+    }
+
+    /// Whether this node is about to depart. It then begins no more requests of clients.
+    pub(crate) fn is_departing(&self) -> bool {
+        self.upkeep.is_departing
+    }
+
+    /// Has the store distrust virtual nodes, one request at a time.
+    fn distrust(&mut self, mut vnodes: Vec<VnodeIndex>, turn: &mut Turn<'_>) {
+        vnodes.sort_unstable();
+        vnodes.dedup();
+        if !vnodes.is_empty() && self.distrusting.is_empty() {
+            self.distrusting.clone_from(&vnodes);
+            turn.ask_storage_for_core(CoreTask::Distrust, StorageRequest::Distrust { vnodes });
+        }
+    }
+
+    /// The store has answered the request to distrust virtual nodes. If it could not save that, the next look repeats
+    /// the request.
+    pub(crate) fn on_distrusted(
+        &mut self,
+        is_durable: bool,
+        recovery: &mut Recovery,
+        turn: &mut Turn<'_>,
+    ) {
+        let vnodes = std::mem::take(&mut self.distrusting);
+        if is_durable {
+            recovery.add(&vnodes);
+            vnodes.into_iter().for_each(|vnode| forget_actor(vnode, turn));
+            self.wake_at(turn.instant());
+        }
+    }
+
+    /// The store has answered a request to trust a virtual node.
+    pub(crate) fn on_trusted(&mut self, vnode: VnodeIndex, is_durable: bool, turn: &mut Turn<'_>) {
+        if self.learner.on_trusted(vnode, is_durable, turn) {
+            self.wake_at(turn.instant());
+        } else if is_durable {
+            self.leftovers.on_trusted(vnode);
+        }
+    }
+
+    /// When [`Membership::on_deadline`] is to be called.
+    pub(crate) fn next_transfer(&self) -> Option<Instant> {
+        self.transfers.next_deadline()
+    }
+
+    /// Continues the transfers that had to wait.
+    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) {
+        self.transfers.on_deadline(turn);
+        self.wake_after_transfers(turn.instant());
+    }
+
+    /// The storage worker has answered a request with `Tag::Transfer`.
+    pub(crate) fn on_storage(&mut self, number: u64, answer: StorageAnswer, turn: &mut Turn<'_>) {
+        if !self.leftovers.is_looking(number) {
+            self.transfers.on_storage(number, answer, turn);
+            self.wake_after_transfers(turn.instant());
+        } else if self.leftovers.on_looked(number, answer, &mut self.transfers, turn) {
+            self.wake_at(turn.instant());
+        }
+    }
+
+    /// Whether this message of a peer answers a request that was sent for a move.
+    pub(crate) fn awaits(&self, from: NodeId, request: u64, message: &PeerMessage) -> bool {
+        match message {
+            PeerMessage::TookOver(_) => true,
+            message => message.is_answer() && self.transfers.awaits(from, request),
+        }
+    }
+
+    /// A peer has answered a request that was sent for a move.
+    pub(crate) fn on_peer(
+        &mut self,
+        from: NodeId,
+        request: u64,
+        message: PeerMessage,
+        turn: &mut Turn<'_>,
+    ) {
+        let now = turn.instant();
+        if let PeerMessage::TookOver(answer) = &message {
+            turn.shared.adopt_peer_time(answer.time, turn.now);
+            if self.learner.on_took_over(from, request, &answer.result, now) {
+                self.wake_at(now);
+            }
+            return;
+        }
+        self.transfers.on_peer(from, request, message, turn);
+        self.wake_after_transfers(now);
+    }
+
+    /// The connection to a peer was lost.
+    pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) {
+        self.transfers.on_peer_lost(node, turn);
+        self.wake_after_transfers(turn.instant());
+    }
+
+    fn wake_after_transfers(&mut self, now: Instant) {
+        if self.transfers.has_ended() {
+            self.wake_at(now);
+        }
+    }
+
+    /// Returns what transfers have merged since the last call.
+    pub(crate) fn take_merged(&mut self) -> Vec<Merged> {
+        self.transfers.take_merged()
+    }
+
+    /// What this node has copied for moves, at the time of the last look.
+    pub(crate) fn copying(&self, config: &CoreConfig) -> CopyingStatus {
+        self.transfers.copying(config, self.looked_at)
+    }
+
+    /// This node has lost data. All moves begin again, as far as they depend on data.
+    pub(crate) fn on_loss(&mut self, now: Instant) {
+        self.transfers.on_loss();
+        self.learner.on_loss(now);
+        self.closings.on_loss();
+        self.leftovers.on_loss();
+    }
+
+    /// Sets the free part of the disk, in thousandths; `None` if it is unknown.
+    pub(crate) fn set_free_disk(&mut self, permille: Option<u16>) {
+        self.learner.set_free_disk(permille);
+    }
+
+    /// Why this node's part of the plan cannot go on, as texts for operators.
+    pub(crate) fn waits(
+        &self,
+        record: &ClusterRecord,
+        recovery: &Recovery,
+        shared: &Shared,
+    ) -> Vec<String> {
+        let own = shared.config.node;
+        // The plan waits for the data of a former owner only if this node is to leave, or to get a seat again.
+        let is_leaving = record.layout.as_ref().is_some_and(|layout| layout.is_leaving(own));
+        let is_awaited = |vnode: VnodeIndex| {
+            is_leaving || record.is_moving_to(own, vnode) || record.has_seat(own, vnode)
+        };
+        let mut waits: BTreeSet<Wait> = self.learner.waits(record, &shared.liveness);
+        waits.extend(self.closings.waits(record, recovery, shared));
+        waits.extend(self.leftovers.waits(record, is_awaited, &shared.liveness));
+        waits.extend(self.setbacks.waits(is_awaited, shared));
+        waits.extend(waits::of_member(record, shared));
+        waits.iter().map(|wait| wait.text(own)).collect()
+    }
+}

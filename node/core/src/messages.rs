@@ -1,0 +1,11 @@
+//! The formats of the bytes that leave the core and come back: messages between nodes, the contexts that clients carry,
+//! and the documents in the data directory. Other versions of Quoit read these bytes too.
+//!
+//! The messages of repair and of the cluster record are defined beside their protocols. [`peer`] lists all messages.
+
+pub mod context;
+pub mod decoding;
+pub(crate) mod document;
+pub mod handshake;
+pub(crate) mod parts;
+pub mod peer;

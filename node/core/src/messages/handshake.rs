@@ -1,0 +1,279 @@
+//! The handshake of two nodes: decides whether they may exchange messages, and in which version of the protocol.
+//!
+//! The certificates have already proved that the peer belongs to the cluster's authority, and which node id it has. The
+//! handshake compares the rest:
+//! - the id of the cluster;
+//! - the list of initial members, because nodes with different lists would propose different first records (not needed
+//!   once members have changed);
+//! - the hash of the cluster record, because one version must have one content on all nodes.
+
+use std::net::SocketAddr;
+
+use quoit_ring::{ClusterId, ClusterRecord, Epoch, Member, NodeId, VnodeCount};
+use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
+use std::hash::Hasher;
+
+/// The newest peer protocol that this program speaks.
+///
+/// Messages are encoded as arrays, and a node refuses an array with more fields than it knows. So a new field is sent
+/// only to peers that speak the version in which the field was added:
+/// - 6: the floors in [`ReadAnswer`](crate::messages::peer::ReadAnswer), [`PageAnswer`](crate::messages::peer::PageAnswer)
+///   and [`PeerMerge`](crate::messages::peer::PeerMerge); the expiry in [`Forward`](crate::messages::peer::Forward); and everything about
+///   changes of members, about `register` tables and about datacenters that count separately.
+/// - 7: each message and field whose documentation names this version.
+pub const PEER_VERSION: u16 = 7;
+/// The oldest peer protocol that has changes of members and `register` tables. From the first such change on, and as
+/// long as there is such a table, a node talks only to peers that speak it.
+pub const LAYOUT_SINCE: u16 = 6;
+/// The oldest peer protocol that has [`quoit_ring::Extension`]. Once the record has an extension, a node talks only to
+/// peers that speak this protocol.
+pub const EXTENSION_SINCE: u16 = 7;
+/// The oldest peer protocol that this program speaks.
+pub const PEER_VERSION_MIN: u16 = 5;
+
+/// The settings from which a cluster makes its first record. They must be the same in the configuration of every
+/// initial member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Genesis {
+    /// Id of the cluster.
+    pub cluster: ClusterId,
+    /// Number of virtual nodes (Q).
+    pub vnodes: VnodeCount,
+    /// Number of owners of each virtual node.
+    pub replication: u8,
+    /// The initial members, ascending by id.
+    pub members: Vec<Member>,
+}
+
+impl Genesis {
+    /// A 64-bit hash of all these settings.
+    pub fn hash(&self) -> u64 {
+        hash_of(self)
+    }
+}
+
+/// A 64-bit hash of a record's content.
+///
+/// The notes that tables were altered are left out: nodes of older versions drop them, and must get the same hash.
+pub fn record_hash(record: &ClusterRecord) -> u64 {
+    if !record.tables.iter().any(|table| table.is_altered) {
+        return hash_of(record);
+    }
+    let mut known_to_all = record.clone();
+    known_to_all.tables.iter_mut().for_each(|table| table.is_altered = false);
+    hash_of(&known_to_all)
+}
+
+fn hash_of(value: &impl Serialize) -> u64 {
+    let bytes = rmp_serde::to_vec(value).expect("plain data always encodes");
+    let mut hasher = SipHasher13::new_with_keys(0x7175_6f69, 0x7421_7269);
+    hasher.write(&bytes);
+    hasher.finish()
+}
+
+/// The first message on a connection between nodes: who the sender is, and which cluster record it follows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerHello {
+    /// The oldest peer protocol that the sender speaks.
+    pub version_min: u16,
+    /// The newest peer protocol that the sender speaks.
+    pub version_max: u16,
+    /// Id of the sender's cluster.
+    pub cluster: ClusterId,
+    /// Id of the sender.
+    pub node: NodeId,
+    /// Address at which the sender listens.
+    pub address: SocketAddr,
+    /// Number of starts of the sender.
+    pub boot_count: u64,
+    /// [`Genesis::hash`] of the sender's configuration.
+    pub genesis_hash: u64,
+    /// Version of the cluster record that the sender follows; 0 without a record.
+    pub epoch: Epoch,
+    /// [`record_hash`] of this record; 0 without a record.
+    pub record_hash: u64,
+}
+
+impl PeerHello {
+    /// The peer protocol that the two nodes use: the newest one that both speak.
+    pub fn common_version(&self, theirs: &Self) -> u16 {
+        self.version_max.min(theirs.version_max)
+    }
+}
+
+/// The answer to [`PeerHello`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerWelcome {
+    /// The hello of the node that answers.
+    pub hello: PeerHello,
+    /// The reason if the node refuses the connection. It then closes the connection.
+    pub refused: Option<String>,
+}
+
+/// A node that is refused, because a running node has the same id. Its text is for the operators of both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Twin {
+    /// The id that both nodes have.
+    pub node: NodeId,
+    /// Address of the node that was there first.
+    pub running: SocketAddr,
+    /// Address of the node that is refused.
+    pub refused: SocketAddr,
+}
+
+impl std::fmt::Display for Twin {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { node, running, refused } = self;
+        write!(
+            formatter,
+            "a second node with the id {node} runs at {refused}, and is refused while {node} runs at {running}: stop \
+             the wrong one; a new node needs an id of its own (`quoit ca invite`)"
+        )
+    }
+}
+
+/// Decides whether this node accepts a peer. `own` is this node's hello, `theirs` the peer's, and `certified` the
+/// node id in the peer's certificate.
+///
+/// # Errors
+/// The reason for a refusal, as text for the operators of both nodes.
+pub fn judge(own: &PeerHello, theirs: &PeerHello, certified: NodeId) -> Result<(), String> {
+    if theirs.cluster != own.cluster {
+        return Err(format!(
+            "{} belongs to cluster {}, {} to cluster {}",
+            theirs.node, theirs.cluster, own.node, own.cluster
+        ));
+    }
+    if theirs.node != certified {
+        return Err(format!(
+            "a node that calls itself {} has the certificate of {certified}: give each node its own",
+            theirs.node
+        ));
+    }
+    if theirs.node == own.node {
+        return Err(format!("two nodes call themselves {}: give each its own id", own.node));
+    }
+    if theirs.version_min > own.version_max || theirs.version_max < own.version_min {
+        return Err(format!(
+            "{} speaks peer protocol {} to {}, {} speaks {} to {}: upgrade the older program",
+            theirs.node,
+            theirs.version_min,
+            theirs.version_max,
+            own.node,
+            own.version_min,
+            own.version_max
+        ));
+    }
+    // Once both nodes follow a record, the record defines the members, and the configured lists may differ. If members
+    // have changed, this holds even while one node has no record: members that joined later have no such list. Otherwise
+    // an initial member that has lost its disk could not come back to them. The hello of a node with a `register` table
+    // looks the same, so its list is not compared either.
+    let has_changed_members =
+        |hello: &PeerHello| hello.epoch > Epoch(0) && hello.version_min >= LAYOUT_SINCE;
+    if theirs.epoch == Epoch(0) || own.epoch == Epoch(0) {
+        if theirs.genesis_hash != own.genesis_hash
+            && !has_changed_members(theirs)
+            && !has_changed_members(own)
+        {
+            return Err(format!(
+                "the lists of initial members of {} and {} differ: make [cluster] the same in \
+                 the configuration of all initial members",
+                theirs.node, own.node
+            ));
+        }
+    } else if theirs.epoch == own.epoch && theirs.record_hash != own.record_hash {
+        return Err(format!(
+            "{} and {} have different cluster records of version {}: they were not made by one \
+             cluster",
+            theirs.node, own.node, own.epoch
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hello(node: u64) -> PeerHello {
+        PeerHello {
+            version_min: 1,
+            version_max: 1,
+            cluster: ClusterId(7),
+            node: NodeId(node),
+            address: SocketAddr::from(([127, 0, 0, 1], 7100)),
+            boot_count: 1,
+            genesis_hash: 5,
+            epoch: Epoch(0),
+            record_hash: 0,
+        }
+    }
+
+    #[track_caller]
+    fn refused(change: impl FnOnce(&mut PeerHello), because: &str) {
+        let mut theirs = hello(2);
+        change(&mut theirs);
+        let error = judge(&hello(1), &theirs, NodeId(2)).expect_err("must be refused");
+        assert!(error.contains(because), "{error}");
+    }
+
+    #[test]
+    fn nodes_of_one_cluster_accept_each_other() {
+        assert_eq!(judge(&hello(1), &hello(2), NodeId(2)), Ok(()));
+    }
+
+    #[test]
+    fn nodes_speak_the_newest_protocol_that_both_know() {
+        let speaks = |min, max| PeerHello { version_min: min, version_max: max, ..hello(2) };
+        let own = PeerHello { node: NodeId(1), ..speaks(PEER_VERSION_MIN, PEER_VERSION) };
+        for (theirs, version) in [(speaks(5, 5), 5), (speaks(5, 6), 6), (speaks(6, 8), 7)] {
+            assert_eq!(judge(&own, &theirs, NodeId(2)), Ok(()));
+            assert_eq!(judge(&theirs, &own, NodeId(1)), Ok(()));
+            assert_eq!(
+                (own.common_version(&theirs), theirs.common_version(&own)),
+                (version, version)
+            );
+        }
+        assert!(judge(&own, &speaks(4, 4), NodeId(2)).is_err());
+        assert!(judge(&own, &speaks(8, 8), NodeId(2)).is_err());
+    }
+
+    #[test]
+    fn a_peer_that_does_not_fit_is_refused_with_the_reason() {
+        refused(|theirs| theirs.cluster = ClusterId(8), "belongs to cluster");
+        refused(|theirs| theirs.node = NodeId(3), "certificate of n2");
+        refused(|theirs| theirs.version_min = 2, "peer protocol");
+        refused(|theirs| theirs.genesis_hash = 6, "initial members");
+    }
+
+    #[test]
+    fn initial_members_need_not_agree_with_a_node_whose_members_have_changed() {
+        let changed = |node| PeerHello {
+            version_min: LAYOUT_SINCE,
+            version_max: LAYOUT_SINCE,
+            epoch: Epoch(9),
+            genesis_hash: 6,
+            ..hello(node)
+        };
+        let empty = |node| PeerHello { version_min: 5, version_max: LAYOUT_SINCE, ..hello(node) };
+        assert_eq!(judge(&changed(1), &empty(2), NodeId(2)), Ok(()));
+        assert_eq!(judge(&empty(1), &changed(2), NodeId(2)), Ok(()));
+        let unchanged = |node| PeerHello { version_min: 5, ..changed(node) };
+        assert!(judge(&unchanged(1), &empty(2), NodeId(2)).is_err());
+        assert!(judge(&empty(1), &unchanged(2), NodeId(2)).is_err());
+    }
+
+    #[test]
+    fn a_peer_with_a_different_record_of_the_same_version_is_refused() {
+        let decided = |node, hash| {
+            let mut hello = hello(node);
+            hello.epoch = Epoch(3);
+            hello.record_hash = hash;
+            hello.genesis_hash = node;
+            hello
+        };
+        assert_eq!(judge(&decided(1, 9), &decided(2, 9), NodeId(2)), Ok(()));
+        assert!(judge(&decided(1, 9), &decided(2, 8), NodeId(2)).is_err());
+    }
+}

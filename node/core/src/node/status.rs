@@ -1,0 +1,226 @@
+//! The node's answers to status requests, which metrics and the commands `quoit status`, `quoit repair` and so on show.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use quoit_protocol::AskRepair;
+use quoit_protocol::activity::{Activity, Measured};
+use quoit_protocol::status::{
+    DISK_FREE_BYTES, DISK_SIZE_BYTES, HintStatus, MemberStatus, NodeStatus, RepairStatus,
+    StorageStatus, TableStatus, VnodeRepair,
+};
+use quoit_ring::{NodeId, Placement, Table, VnodeIndex};
+use quoit_storage::layout::HintKind;
+use quoit_storage::store::StoreFigures;
+
+use crate::messages::handshake::Twin;
+use crate::node::NodeCore;
+use crate::repair::hints::HintQueue;
+use crate::time::Now;
+
+/// Maximum number of tables that a status message names.
+const TABLES_NAMED_MAX: usize = 5;
+
+impl NodeCore {
+    /// Sets the addresses of several running nodes that use one id; none once they have stopped to do so. The node's
+    /// status shows the conflict, because messages for one of these nodes reach another.
+    pub fn set_shared_id(&mut self, node: NodeId, addresses: Vec<SocketAddr>) {
+        match addresses.is_empty() {
+            true => self.shared_ids.remove(&node),
+            false => self.shared_ids.insert(node, addresses),
+        };
+    }
+
+    /// Sets the nodes that the transport has lately refused, because a running node has their id. The node's status shows
+    /// them.
+    pub fn set_twins(&mut self, twins: Vec<Twin>) {
+        self.shared_mut().continuity.twins = twins;
+    }
+
+    fn shared_id_problems(&self) -> impl Iterator<Item = String> {
+        self.shared_ids.iter().map(|(node, addresses)| {
+            let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
+            format!(
+                "several running nodes have the id {node} ({}): stop all but the right one, and give each \
+                 other node an id of its own (`quoit join`)",
+                addresses.join(", ")
+            )
+        })
+    }
+
+    /// The node's status, for status requests and metrics. `figures` comes from the store.
+    pub fn status(&mut self, figures: StoreFigures, now: Now) -> NodeStatus {
+        let mut problems = self.problems();
+        let (held, recovering) = self.recovering();
+        if recovering > 0 {
+            let own = self.shared().config.node;
+            let names = self.tables_lost().join(", ");
+            let lost = if names.is_empty() { "those with N=1" } else { &names };
+            problems.push(format!(
+                "recovering {recovering}/{held} vnodes: data was damaged or lost, and this replica does not \
+                 count there until it is refilled from the others (tables whose data no other replica has, \
+                 such as {lost}, wait for `quoit repair accept-loss --node {own} --all`, which accepts the \
+                 loss; other tables do not wait for them)"
+            ));
+        }
+        if let Some(damage) = &figures.damage {
+            problems.push(format!(
+                "{damage}; the other replicas answer for the damaged keys, and each key is rebuilt when \
+                 it is read ({} reads met such keys)",
+                figures.unreadable
+            ));
+        }
+        if let Some(failure) = &figures.flush_failure {
+            problems.push(format!(
+                "the data in memory cannot be written to the tables ({failure}): nothing is lost, and \
+                 the node tries again, but it refuses writes once memory or the log is full"
+            ));
+        }
+        let scrub = self.scrub().status();
+        if scrub.waiting > 0 || scrub.hidden > 0 {
+            problems.push(format!(
+                "the scrub has found damage: {} keys are being rebuilt from the other replicas, and \
+                 blocks in {} places of the tables cannot be read (`quoit scrub status`)",
+                scrub.waiting, scrub.hidden
+            ));
+        }
+        let waiting = self.not_ready(now);
+        let has_started = waiting.is_empty() || self.shared().continuity.is_declared_dead();
+        let state = match (has_started, problems.is_empty()) {
+            (false, _) => "starting",
+            (true, false) => "degraded",
+            (true, true) => "serving",
+        };
+        problems.extend(self.shared().space_problem.clone());
+        problems.extend(self.reload_problem());
+        problems.extend(self.shared_id_problems());
+        problems.extend(self.shared().continuity.twins.iter().map(Twin::to_string));
+        problems.extend(self.settling_problem(now));
+        problems.extend(self.plan_waits());
+        let shared = self.shared();
+        let own = shared.config.node;
+        let members = shared.consensus.members().map(|node| MemberStatus {
+            node,
+            up: node == own || shared.liveness.is_up(node),
+            clock_offset_ms: shared.liveness.offset_ms(node, now),
+        });
+        let mut counters = self.counters().named();
+        if let Some(space) = shared.disk_space {
+            counters.push((DISK_FREE_BYTES.to_owned(), space.free_bytes));
+            counters.push((DISK_SIZE_BYTES.to_owned(), space.size_bytes));
+        }
+        NodeStatus {
+            node: own,
+            state: state.to_owned(),
+            problems,
+            epoch: self.epoch(),
+            boot_count: shared.config.boot_count,
+            incarnation: shared.continuity.incarnation(),
+            replica_vnodes: held,
+            recovering_vnodes: recovering,
+            uptime_ms: self.uptime_ms(now),
+            version: shared.config.version.clone(),
+            members: members.collect(),
+            tables: figures
+                .tables
+                .iter()
+                .map(|(table, held)| TableStatus {
+                    table: *table,
+                    live_keys: held.live,
+                    tombstones: held.tombstones,
+                    bytes: held.bytes,
+                })
+                .collect(),
+            storage: StorageStatus {
+                disk_bytes: figures.size.disk_bytes + figures.log_bytes,
+                memory_bytes: figures.memory_bytes,
+                log_sequence: figures.sequence,
+                unreadable: figures.unreadable,
+            },
+            counters,
+            hints: self.hint_statuses(now),
+            scrub,
+            repair: None,
+            activity: None,
+        }
+    }
+
+    /// Names of tables that have lost data here and have no other replica.
+    fn tables_lost(&self) -> Vec<&str> {
+        let Some(record) = self.record() else { return Vec::new() };
+        let (own, distrusted) = (self.shared().config.node, self.distrusted());
+        let is_lost = |placement: Placement| {
+            distrusted.iter().any(|(vnode, distrust)| {
+                distrust.concerns(placement) && record.primaries(*vnode, placement).eq([own])
+            })
+        };
+        let lost: Vec<Placement> =
+            record.placements().into_iter().filter(|it| is_lost(*it)).collect();
+        let alone = record.tables.iter().filter(|table| lost.contains(&table.placement()));
+        alone.map(|table| table.name.as_str()).take(TABLES_NAMED_MAX).collect()
+    }
+
+    /// The node's present activity; `None` without a cluster record. The driver fills in [`Activity::measured`],
+    /// which the core does not know.
+    pub fn activity(&mut self, now: Now) -> Option<Activity> {
+        let vnodes = self.record()?.vnodes;
+        let exchanges = self.exchange_statuses();
+        let shared = self.shared_mut();
+        if let Some(record) = shared.consensus.current() {
+            shared.load.forget_dropped(record);
+        }
+        Some(Activity {
+            hot_keys: shared.hot_keys.hottest(vnodes, now.instant),
+            large_sets: shared.large_sets.largest(vnodes, now.instant),
+            exchanges,
+            slow_keys: shared.slow_keys.slowest(vnodes, now.instant),
+            measured: Measured::default(),
+        })
+    }
+
+    fn hint_statuses(&self, now: Now) -> Vec<HintStatus> {
+        let hints = &self.shared().hints;
+        let time = self.shared().clock.read(now.wall);
+        let status = |queue: HintQueue| {
+            let (figures, (kind, target)) = (hints.figures(queue), queue);
+            HintStatus {
+                target,
+                is_data: kind == HintKind::StandIn,
+                number: figures.number,
+                bytes: figures.bytes,
+                oldest_ms: time.wall().0.saturating_sub(figures.oldest.wall().0),
+                per_second: self.handoff().rate(queue),
+            }
+        };
+        hints.all_queues().into_iter().map(status).collect()
+    }
+
+    /// For the tables and virtual nodes of a request: when each other replica's data was last known to be here.
+    pub(crate) fn repair_status(&self, what: AskRepair, now: Now) -> Option<RepairStatus> {
+        let record = self.record()?;
+        let (own, recovering) = (self.shared().config.node, self.distrusted());
+        let of_table = |table: &&Table| what.table.is_none_or(|wanted| wanted == table.id);
+        let tables = record.tables.iter().filter(of_table);
+        let placements: BTreeSet<Placement> = tables.map(Table::placement).collect();
+        let mut vnodes = Vec::new();
+        for placement in placements {
+            let wanted = |vnode: &VnodeIndex| {
+                what.vnode.is_none_or(|wanted| wanted == *vnode)
+                    && record.is_primary(own, *vnode, placement)
+            };
+            vnodes.extend(record.vnodes.all().filter(wanted).map(|vnode| {
+                let others = record.primaries(vnode, placement).filter(|node| *node != own);
+                let known: BTreeMap<_, _> = self.compared(vnode, placement).into_iter().collect();
+                let since = |node| (node, known.get(&node).copied().unwrap_or_default());
+                VnodeRepair {
+                    vnode,
+                    replication: placement.to_byte(),
+                    in_sync: others.map(since).collect(),
+                    is_trusted: !recovering.get(&vnode).is_some_and(|it| it.concerns(placement)),
+                }
+            }));
+        }
+        let time = self.shared().clock.read(now.wall);
+        Some(RepairStatus { time, peers: self.exchange_statuses(), vnodes })
+    }
+}

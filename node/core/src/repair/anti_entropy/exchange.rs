@@ -1,0 +1,403 @@
+//! One exchange with one peer: finds the virtual nodes that differ, and runs a few jobs at a time that make them equal.
+//!
+//! - `roots`: which virtual nodes differ;
+//! - `requests`: messages to the peer and to the storage worker, their deadlines, and how they are sent again;
+//! - `fence`: under which records and configuration numbers the comparison continues.
+
+mod fence;
+mod requests;
+mod roots;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use quoit_protocol::status::RunningExchange;
+use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_storage::layout::StoredKey;
+
+use self::requests::refusal_of;
+use self::roots::wanted_vnodes;
+use super::job::{Failure, Job, JobContext, JobResult, Step, Transferred, bytes_of_row};
+use super::pending_request::PendingRequest;
+use super::serve::has_later_table;
+use super::{ExchangeContext, JOBS_MAX, Merged, Wanted};
+use crate::event::StorageAnswer;
+use crate::messages::peer::{PeerMessage, Refusal};
+use crate::time::Instant;
+use crate::turn::Turn;
+
+/// The part of an exchange that a request belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Requester {
+    /// The comparison of roots.
+    Roots,
+    /// The job of this virtual node.
+    Job(VnodeIndex),
+}
+
+/// An exchange with one peer.
+pub(super) struct Exchange {
+    peer: NodeId,
+    /// The version of the record that the exchange follows.
+    epoch: Epoch,
+    /// Whether this record has a [layout](quoit_ring::layout). Then each virtual node is fenced by its configuration
+    /// number, and not by the epoch.
+    has_layout: bool,
+    /// When the exchange began, in hybrid time.
+    since: HybridTime,
+    /// When the exchange began, by this node's monotonic clock.
+    began: Instant,
+    /// What to compare, if somebody asked for the exchange; `None` compares everything.
+    wanted: Option<Wanted>,
+    /// Number of virtual nodes to compare, summed over all placements.
+    vnodes: usize,
+    /// Number of virtual nodes that are finished: they are equal, or left to the next exchange.
+    done: usize,
+    /// Position of the peer among the members. It decides with which virtual nodes the exchange begins.
+    rank: usize,
+    /// The placements that are left; the first one is being compared.
+    placements: VecDeque<Placement>,
+    /// The virtual nodes that both replicas hold for the first of `placements`, ascending.
+    shared: Vec<VnodeIndex>,
+    /// With a layout: for each of `shared` the configuration number under which it is compared.
+    configurations: Vec<ConfigurationNumber>,
+    /// Parts of `shared` whose roots are still to be compared: first position and length.
+    chunks: VecDeque<(usize, usize)>,
+    /// The chunk whose roots are being compared.
+    comparing: Option<(usize, usize)>,
+    /// The virtual nodes of that chunk that this replica distrusts.
+    distrusted: BTreeSet<VnodeIndex>,
+    /// This replica's floors for the virtual nodes of that chunk.
+    floors: BTreeMap<VnodeIndex, HybridTime>,
+    /// The request that compares roots.
+    roots: PendingRequest,
+    /// Virtual nodes that differ and wait for a job, each with the floor under which it is compared, and with what the
+    /// comparison of the roots has shown.
+    waiting: VecDeque<(VnodeIndex, HybridTime, JobResult)>,
+    jobs: BTreeMap<VnodeIndex, (Job, PendingRequest)>,
+    /// Keys that need a rebuild at one of the two replicas, and whether that is the peer.
+    unknown: Vec<(bool, StoredKey)>,
+    /// Whether promises have kept this replica from merging keys of `register` tables.
+    is_blocked: bool,
+    /// What the jobs that have ended have transferred.
+    transferred: Transferred,
+}
+
+impl Exchange {
+    /// Begins an exchange; `None` if the two replicas share no virtual node that is to be compared.
+    pub(super) fn begin(
+        peer: NodeId,
+        rank: usize,
+        wanted: Option<Wanted>,
+        turn: &mut Turn<'_>,
+    ) -> Option<Self> {
+        let since = turn.time();
+        let own = turn.own();
+        let record = turn.shared.consensus.current()?;
+        let count = |n: Placement| (n, wanted_vnodes(record, n, own, peer, wanted).len());
+        let shared: Vec<(Placement, usize)> =
+            record.placements().into_iter().map(count).filter(|(_, count)| *count > 0).collect();
+        let vnodes = shared.iter().map(|(_, count)| count).sum();
+        let placements: VecDeque<Placement> = shared.into_iter().map(|(n, _)| n).collect();
+        if placements.is_empty() {
+            return None;
+        }
+        let mut exchange = Self {
+            peer,
+            epoch: record.epoch,
+            has_layout: record.layout.is_some(),
+            since,
+            began: turn.now.instant,
+            wanted,
+            vnodes,
+            done: 0,
+            rank,
+            placements,
+            shared: Vec::new(),
+            configurations: Vec::new(),
+            chunks: VecDeque::new(),
+            comparing: None,
+            distrusted: BTreeSet::new(),
+            floors: BTreeMap::new(),
+            roots: PendingRequest::default(),
+            waiting: VecDeque::new(),
+            jobs: BTreeMap::new(),
+            unknown: Vec::new(),
+            is_blocked: false,
+            transferred: Transferred::default(),
+        };
+        exchange.begin_placement(turn);
+        Some(exchange)
+    }
+
+    /// Whether everything is compared.
+    pub(super) fn is_over(&self) -> bool {
+        self.placements.is_empty()
+    }
+
+    /// What the exchange was asked to compare, if somebody asked for it.
+    pub(super) fn wanted(&self) -> Option<Wanted> {
+        self.wanted
+    }
+
+    /// Progress, for `quoit repair status`.
+    pub(super) fn status(&self) -> RunningExchange {
+        let count = |vnodes: usize| u32::try_from(vnodes).unwrap_or(u32::MAX);
+        let transferred = self.transferred();
+        RunningExchange {
+            began: self.since,
+            vnodes: count(self.vnodes),
+            left: count(self.vnodes.saturating_sub(self.done)),
+            keys: transferred.keys_in + transferred.keys_out,
+            bytes: transferred.bytes_in + transferred.bytes_out,
+        }
+    }
+
+    /// What all jobs have transferred, the running ones included.
+    pub(super) fn transferred(&self) -> Transferred {
+        self.jobs.values().fold(self.transferred, |sum, (job, _)| sum.plus(job.transferred))
+    }
+
+    /// Whether promises have kept this replica from merging keys. The next exchange finds those that no round has
+    /// settled until then.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.is_blocked
+    }
+
+    /// Takes the keys that need a rebuild at one of the two replicas, each with whether that is the peer.
+    pub(super) fn take_unknown(&mut self) -> Vec<(bool, StoredKey)> {
+        std::mem::take(&mut self.unknown)
+    }
+
+    /// Sends the messages that had to wait, and begins new work.
+    pub(super) fn resume(
+        &mut self,
+        context: &mut ExchangeContext<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Failure> {
+        self.follow_record(context, turn)?;
+        self.send_held(context, turn);
+        self.begin_work(context, turn)
+    }
+
+    /// Begins jobs up to [`JOBS_MAX`], and compares more roots while few virtual nodes wait for a job. Once a
+    /// placement is done, the next one begins.
+    fn begin_work(
+        &mut self,
+        context: &mut ExchangeContext<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Failure> {
+        while !self.is_over() {
+            if self.jobs.len() < JOBS_MAX
+                && let Some((vnode, floor, result)) = self.waiting.pop_front()
+            {
+                self.begin_job(vnode, floor, result, context, turn)?;
+                continue;
+            }
+            let has_room = self.waiting.len() < JOBS_MAX && self.comparing.is_none();
+            if has_room && let Some(chunk) = self.chunks.pop_front() {
+                self.read_roots(chunk, context, turn);
+                continue;
+            }
+            if self.comparing.is_some() || !self.jobs.is_empty() {
+                break;
+            }
+            self.placements.pop_front();
+            self.begin_placement(turn);
+        }
+        Ok(())
+    }
+
+    fn begin_job(
+        &mut self,
+        vnode: VnodeIndex,
+        floor: HybridTime,
+        result: JobResult,
+        context: &mut ExchangeContext<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Failure> {
+        let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
+        let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
+        if !self.is_current(vnode, record) {
+            self.done += 1;
+            return Ok(());
+        }
+        let mut job = Job::new(vnode, placement, floor, result);
+        let step = job.begin(record);
+        self.jobs.insert(vnode, (job, PendingRequest::default()));
+        self.execute(vnode, step, context, turn);
+        Ok(())
+    }
+
+    /// Handles an answer of the storage worker.
+    pub(super) fn on_storage(
+        &mut self,
+        requester: Requester,
+        answer: StorageAnswer,
+        context: &mut ExchangeContext<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Failure> {
+        match (requester, answer) {
+            (Requester::Roots, StorageAnswer::Roots(roots)) => {
+                self.on_own_roots(roots, context, turn);
+                Ok(())
+            }
+            (Requester::Roots, _) => {
+                Err(Failure::Refused("the storage worker is overloaded".to_owned()))
+            }
+            (Requester::Job(vnode), answer) => {
+                self.continue_job(vnode, context, turn, |job, job_context| {
+                    job.on_storage(answer, job_context)
+                })
+            }
+        }
+    }
+
+    /// Handles an answer of the peer.
+    pub(super) fn on_peer(
+        &mut self,
+        requester: Requester,
+        message: PeerMessage,
+        context: &mut ExchangeContext<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Failure> {
+        let refusal = refusal_of(&message);
+        let is_other_record = refusal == Some(&Refusal::WrongConfiguration);
+        if is_other_record || refusal == Some(&Refusal::Overloaded) {
+            return self.on_temporary_refusal(requester, is_other_record, context, turn);
+        }
+        self.follow_record(context, turn)?;
+        match (requester, message) {
+            (Requester::Roots, PeerMessage::RootsCompared(compared)) => {
+                self.on_roots_compared(compared.result?, context, turn)?;
+                self.roots = PendingRequest::default();
+                self.begin_work(context, turn)
+            }
+            (Requester::Job(vnode), PeerMessage::NodesCompared(compared)) => {
+                let differ = compared.result?;
+                self.continue_job(vnode, context, turn, |job, job_context| {
+                    job.on_nodes_compared(differ, job_context)
+                })
+            }
+            (Requester::Job(vnode), PeerMessage::Reconciled(reconciled)) => {
+                let differences = reconciled.result?;
+                let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
+                if self.has_layout && has_later_table(record, &differences.rows) {
+                    // This replica would skip the rows of such a table, and report that it has everything.
+                    return self.on_temporary_refusal(requester, true, context, turn);
+                }
+                let bytes: usize = differences.rows.iter().map(bytes_of_row).sum();
+                context.bucket.charge(bytes);
+                turn.charge_distance(self.peer, bytes);
+                self.continue_job(vnode, context, turn, |job, job_context| {
+                    job.on_differences(differences, job_context)
+                })
+            }
+            (Requester::Job(vnode), PeerMessage::Pushed(pushed)) => {
+                let merged = match pushed.result {
+                    // A peer whose disk is full or has failed can still send what it holds.
+                    Err(Refusal::Storage(_)) => vec![false],
+                    result => result?,
+                };
+                self.continue_job(vnode, context, turn, |job, job_context| {
+                    job.on_pushed(&merged, job_context)
+                })
+            }
+            _ => Err(Failure::Malformed("an answer that was not asked for")),
+        }
+    }
+
+    /// Reports that everything that the peer could read of a virtual node is durable here, if that is the case.
+    fn report_merged(
+        &self,
+        vnode: VnodeIndex,
+        result: JobResult,
+        context: &mut ExchangeContext<'_>,
+    ) {
+        let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
+        let JobResult { is_gathered, lacks_only_damaged, is_trusted, is_scattered, catches_up_to } =
+            result;
+        if !is_gathered && !lacks_only_damaged {
+            return;
+        }
+        let (peer, since, began) = (self.peer, self.since, self.began);
+        context.merged.push(Merged {
+            vnode,
+            placement,
+            peer,
+            is_trusted,
+            since,
+            began,
+            is_scattered,
+            catches_up_to,
+            lacks_damaged: lacks_only_damaged,
+        });
+    }
+
+    /// Gives an answer to the job that waits for it, and carries out what the job asks for next.
+    fn continue_job(
+        &mut self,
+        vnode: VnodeIndex,
+        context: &mut ExchangeContext<'_>,
+        turn: &mut Turn<'_>,
+        on_answer: impl FnOnce(&mut Job, &JobContext<'_>) -> Result<Step, Failure>,
+    ) -> Result<(), Failure> {
+        self.follow_record(context, turn)?;
+        let (head, bytes_max) = (self.head(Requester::Job(vnode), turn), context.bytes_max(turn));
+        let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
+        // The new record may have ended the job.
+        let Some((job, pending)) = self.jobs.get_mut(&vnode) else {
+            return self.begin_work(context, turn);
+        };
+        *pending = PendingRequest::default();
+        let step = on_answer(job, &JobContext { record, head, bytes_max })?;
+        self.unknown.append(&mut job.unknown);
+        self.is_blocked |= job.is_blocked;
+        self.execute(vnode, step, context, turn);
+        self.begin_work(context, turn)
+    }
+
+    fn execute(
+        &mut self,
+        vnode: VnodeIndex,
+        step: Step,
+        context: &mut ExchangeContext<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        match step {
+            Step::Storage(request) => {
+                self.ask_storage(Requester::Job(vnode), request, context, turn);
+            }
+            Step::Peer { message, is_paced } => {
+                let now = turn.instant();
+                let ready = match is_paced {
+                    true => context.ready_at(turn),
+                    false => now,
+                };
+                if let PeerMessage::Push(push) = &message {
+                    let bytes = push.rows.iter().map(bytes_of_row).sum();
+                    context.bucket.charge(bytes);
+                    turn.charge_distance(self.peer, bytes);
+                }
+                if ready > now {
+                    return self.hold(vnode, message, ready);
+                }
+                self.ask_peer(Requester::Job(vnode), message, context, turn);
+            }
+            Step::Done(result) => {
+                self.end_job(vnode, context);
+                self.report_merged(vnode, result, context);
+            }
+        }
+    }
+
+    /// Ends the job of a virtual node. Without a report of its result, the next exchange compares the virtual node
+    /// again.
+    fn end_job(&mut self, vnode: VnodeIndex, context: &mut ExchangeContext<'_>) {
+        let Some((job, _)) = self.jobs.remove(&vnode) else { return };
+        self.done += 1;
+        self.transferred = self.transferred.plus(job.transferred);
+        // A late answer must not reach another job of this virtual node, for the next placement.
+        let of_job = (context.peer, Requester::Job(vnode));
+        context.requests.retain(|_, waiting| *waiting != of_job);
+    }
+}

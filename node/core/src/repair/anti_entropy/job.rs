@@ -1,0 +1,328 @@
+//! A job makes one virtual node equal at both replicas of an exchange. While owners change, it copies the virtual node to
+//! a new owner, or gives the present owners what a former one still has (see [`Role`]).
+//!
+//! 1. It walks down the digest trees of the two replicas, to find the leaves that differ (this module).
+//! 2. It compares the keys of these leaves, range by range, and merges the differences in both directions (`ranges`).
+//!
+//! A job is a state machine without I/O. It returns one [`Step`] at a time, and the exchange calls it again with the
+//! answer. The exchange runs several jobs at once, and keeps their request numbers and deadlines. A transfer
+//! ([`super::transfer`]) runs one.
+
+mod ranges;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use quoit_ring::{ClusterRecord, HybridTime, Placement, VnodeIndex};
+use quoit_storage::digest::leaves_of;
+use quoit_storage::layout::{StoredKey, leaf_range};
+use quoit_storage::trees::depth_of_leaves;
+
+use self::ranges::{Merging, Surveyed};
+use super::NODES_MAX;
+use crate::event::{StorageAnswer, StorageRequest, TreeLevel};
+use crate::messages::peer::{CompareNodes, PeerMessage, Refusal, RepairHead};
+use crate::repair::messages::RepairRow;
+
+/// Number of tree levels between two comparisons on the way down to the leaves.
+const STRIDE: u8 = 6;
+/// If one in this many leaves of a virtual node differs, all from the first to the last of them are compared.
+const DENSE_SHARE: usize = 8;
+
+/// What this replica is in the virtual node of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// An owner: the two replicas become equal.
+    Owner,
+    /// The learner of a move: copies what the peer has, and sends nothing. Like a replica that has lost its data, it
+    /// trusts nothing of its own, and accepts the peer's deletions.
+    Learner,
+    /// A former owner: sends the peer what the peer lacks, and takes nothing. It may hold what was deleted and
+    /// garbage-collected since, so the peer must not believe that anything is missing because this replica lacks it.
+    FormerOwner,
+}
+
+/// The comparison of one virtual node, for the tables of one placement.
+pub(super) struct Job {
+    role: Role,
+    pub(super) vnode: VnodeIndex,
+    placement: Placement,
+    /// The higher of the two replicas' floors. Both leave out what may be garbage-collected under it.
+    floor: HybridTime,
+    /// Nodes of the tree that are still to be compared, with their depth.
+    to_walk: VecDeque<(u8, Vec<u32>)>,
+    /// Leaves that differ.
+    leaves: BTreeSet<u32>,
+    /// Ranges of keys that are still to be compared, ascending: the first key (included) and the end (excluded).
+    ranges: VecDeque<(Bytes, Option<Bytes>)>,
+    state: State,
+    result: JobResult,
+    /// This replica's floor, if it trusts its virtual node: what it pushes to the peer then also tells what was
+    /// deleted.
+    authority: Option<HybridTime>,
+    /// Whether the part of a range that is being compared has keys that are incomplete here.
+    has_incomplete: bool,
+    /// Whether the peer could not send keys because they are damaged.
+    has_met_damage: bool,
+    /// Whether an operator has accepted that nobody can rebuild damaged keys. What is left of them is merged all the same.
+    pub(super) is_damage_accepted: bool,
+    /// Keys that need a rebuild at one of the two replicas, and whether that is the peer. They are incomplete there, or
+    /// a promise keeps the replica from merging them.
+    pub(super) unknown: Vec<(bool, StoredKey)>,
+    /// Whether promises have kept this replica from merging keys of `register` tables.
+    pub(super) is_blocked: bool,
+    pub(super) transferred: Transferred,
+}
+
+/// Amounts of data that were sent and received.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Transferred {
+    /// Keys received from the peer.
+    pub(crate) keys_in: u64,
+    /// Keys sent to the peer.
+    pub(crate) keys_out: u64,
+    /// Bytes of keys and values received from the peer.
+    pub(crate) bytes_in: u64,
+    /// Bytes of keys and values sent to the peer.
+    pub(crate) bytes_out: u64,
+}
+
+impl Transferred {
+    pub(super) fn plus(self, other: Self) -> Self {
+        Self {
+            keys_in: self.keys_in + other.keys_in,
+            keys_out: self.keys_out + other.keys_out,
+            bytes_in: self.bytes_in + other.bytes_in,
+            bytes_out: self.bytes_out + other.bytes_out,
+        }
+    }
+}
+
+/// The answer that a job waits for.
+enum State {
+    /// The storage worker reads this replica's hashes of these tree nodes, at this depth.
+    Hashing(u8, Vec<u32>),
+    /// The peer compares hashes at this depth with its own.
+    ComparingNodes(u8),
+    /// The storage worker reads the digests of the keys in the first of the ranges.
+    Surveying,
+    /// The peer compares these digests with its own.
+    Reconciling(Surveyed),
+    /// The storage worker merges what the peer has sent.
+    Merging(Merging),
+    /// The storage worker reads the first of these keys, which the peer lacks or holds differently.
+    Gathering(VecDeque<StoredKey>),
+    /// The peer merges the first `sent` of these keys.
+    Pushing { left: VecDeque<StoredKey>, sent: usize },
+}
+
+/// What is known about a virtual node after a job. Equal roots have the same result without a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct JobResult {
+    /// This replica holds everything that the peer holds.
+    pub(crate) is_gathered: bool,
+    /// This replica holds everything but keys that are damaged at the peer. `is_gathered` is false then.
+    pub(crate) lacks_only_damaged: bool,
+    /// The peer trusts its virtual node: it has lost nothing there.
+    pub(crate) is_trusted: bool,
+    /// This replica trusts its virtual node, and the peer holds everything that this replica holds. A former owner
+    /// does not trust it: there it means only that the peer has accepted, or refused as known, everything that can be read.
+    pub(crate) is_scattered: bool,
+    /// The greatest floor that the peer has reported, if it was higher than this replica's.
+    pub(crate) catches_up_to: Option<HybridTime>,
+}
+
+/// What a job needs to make a step.
+pub(super) struct JobContext<'a> {
+    pub(super) record: &'a ClusterRecord,
+    /// The common fields of a request to the peer.
+    pub(super) head: RepairHead,
+    /// About how many bytes of rows a message may have.
+    pub(super) bytes_max: usize,
+}
+
+/// What a job asks for next.
+pub(super) enum Step {
+    Storage(StorageRequest),
+    Peer {
+        message: PeerMessage,
+        /// Whether the message causes transfers, and so has to wait for the rate limit.
+        is_paced: bool,
+    },
+    Done(JobResult),
+}
+
+/// Why an exchange or a transfer ends early.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Failure {
+    /// The peer or the storage worker refused a request.
+    #[error("{0}")]
+    Refused(String),
+    /// The peer does not count as a replica yet, so it neither gives data to a learner nor takes any from a former owner.
+    #[error("it is being refilled, or checks whether it has lost data")]
+    Refilling,
+    /// The two replicas follow different versions of the cluster record.
+    #[error("the two follow different versions of the cluster record")]
+    OtherRecord,
+    /// The peer sent what a correct node never sends.
+    #[error("it sent {0}")]
+    Malformed(&'static str),
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::WrongConfiguration => Self::OtherRecord,
+            Refusal::Recovering => Self::Refilling,
+            Refusal::Storage(reason) => Self::Refused(reason),
+            other => Self::Refused(format!("{other:?}")),
+        }
+    }
+}
+
+impl Failure {
+    /// Whether the peer does not count as a replica yet.
+    pub(crate) fn is_of_refill(&self) -> bool {
+        *self == Self::Refilling
+    }
+}
+
+impl Job {
+    /// A job for a virtual node with different roots. `result` is what the comparison of the roots has shown.
+    pub(super) fn new(
+        vnode: VnodeIndex,
+        placement: Placement,
+        floor: HybridTime,
+        result: JobResult,
+    ) -> Self {
+        Self {
+            role: Role::Owner,
+            vnode,
+            placement,
+            floor,
+            to_walk: VecDeque::new(),
+            leaves: BTreeSet::new(),
+            ranges: VecDeque::new(),
+            state: State::Surveying,
+            result,
+            authority: None,
+            has_incomplete: false,
+            has_met_damage: false,
+            is_damage_accepted: false,
+            unknown: Vec::new(),
+            is_blocked: false,
+            transferred: Transferred::default(),
+        }
+    }
+
+    /// The same job for a replica in another role.
+    pub(super) fn with_role(self, role: Role) -> Self {
+        Self { role, ..self }
+    }
+
+    /// The first step: compares all tree nodes at the depth [`STRIDE`].
+    pub(super) fn begin(&mut self, record: &ClusterRecord) -> Step {
+        let depth = depth_of_leaves(record.vnodes).min(STRIDE);
+        self.to_walk.push_back((depth, (0..1 << depth).collect()));
+        self.walk(record)
+    }
+
+    /// Compares the next tree nodes. After the last ones, begins with the keys of the leaves that differ.
+    fn walk(&mut self, record: &ClusterRecord) -> Step {
+        if let Some((depth, indices)) = self.to_walk.pop_front() {
+            self.state = State::Hashing(depth, indices.clone());
+            return Step::Storage(StorageRequest::Nodes { level: self.level(depth), indices });
+        }
+        let all = leaves_of(record.vnodes, self.vnode);
+        let first = all.start;
+        // Each range costs a round trip. If many leaves differ, as in a refill, to read those between them costs less.
+        if let (Some(&low), Some(&high)) = (self.leaves.first(), self.leaves.last())
+            && self.leaves.len() >= all.len() / DENSE_SHARE
+        {
+            self.leaves.extend(low..high);
+        }
+        for leaf in std::mem::take(&mut self.leaves) {
+            let (from, to) = leaf_range(first + leaf as usize);
+            // Adjacent leaves become one range.
+            match self.ranges.back_mut() {
+                Some((_, end)) if end.as_ref() == Some(&from) => *end = to,
+                _ => self.ranges.push_back((from, to)),
+            }
+        }
+        self.survey()
+    }
+
+    fn level(&self, depth: u8) -> TreeLevel {
+        TreeLevel { placement: self.placement, vnode: self.vnode, floor: self.floor, depth }
+    }
+
+    /// Handles an answer of the storage worker.
+    pub(super) fn on_storage(
+        &mut self,
+        answer: StorageAnswer,
+        context: &JobContext<'_>,
+    ) -> Result<Step, Failure> {
+        let state = std::mem::replace(&mut self.state, State::Surveying);
+        match (state, answer) {
+            (State::Hashing(depth, indices), StorageAnswer::Nodes(Some(hashes))) => {
+                self.state = State::ComparingNodes(depth);
+                let message = CompareNodes {
+                    head: context.head,
+                    vnode: self.vnode,
+                    floor: self.floor,
+                    depth,
+                    nodes: indices.into_iter().zip(hashes).collect(),
+                };
+                Ok(Step::Peer { message: message.into(), is_paced: false })
+            }
+            (State::Surveying, StorageAnswer::Surveyed(survey)) => {
+                Ok(self.on_surveyed(survey, context))
+            }
+            (State::Merging(merging), StorageAnswer::AppliedMany(outcomes)) => {
+                self.on_merged(merging, &outcomes, context)
+            }
+            (State::Gathering(left), StorageAnswer::Gathered(read, rows, is_complete)) => {
+                // This replica may have lost data since its survey.
+                self.has_incomplete |= !is_complete;
+                Ok(self.on_gathered(left, read, rows, context))
+            }
+            (_, StorageAnswer::NotCommitted(reason)) => Err(Failure::Refused(reason)),
+            (_, StorageAnswer::TooLate) => {
+                Err(Failure::Refused("the storage worker is overloaded".to_owned()))
+            }
+            (_, answer) => unreachable!("a step of an exchange ended with {answer:?}"),
+        }
+    }
+
+    /// Handles the list of the tree nodes that differ.
+    pub(super) fn on_nodes_compared(
+        &mut self,
+        differ: Vec<u32>,
+        context: &JobContext<'_>,
+    ) -> Result<Step, Failure> {
+        let State::ComparingNodes(depth) = self.state else {
+            return Err(Failure::Malformed("an answer that was not asked for"));
+        };
+        if differ.iter().any(|index| *index >= 1 << depth) || differ.len() > NODES_MAX {
+            return Err(Failure::Malformed("nodes that its tree does not have"));
+        }
+        let deepest = depth_of_leaves(context.record.vnodes);
+        if depth == deepest {
+            self.leaves.extend(differ);
+        } else {
+            let next = (depth + STRIDE).min(deepest);
+            let below = |index: u32| {
+                let first = index << (next - depth);
+                first..first + (1 << (next - depth))
+            };
+            let nodes: Vec<u32> = differ.into_iter().flat_map(below).collect();
+            self.to_walk.extend(nodes.chunks(NODES_MAX).map(|chunk| (next, chunk.to_vec())));
+        }
+        Ok(self.walk(context.record))
+    }
+}
+
+/// About how many bytes a row has in a message.
+pub(super) fn bytes_of_row((key, (set, values)): &RepairRow) -> usize {
+    key.len() + set.len() + values.iter().map(|(.., bytes)| bytes.len()).sum::<usize>()
+}
