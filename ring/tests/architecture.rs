@@ -349,6 +349,54 @@ fn only_the_code_that_creates_tables_reads_their_replication() {
     }
 }
 
+/// The ways in which a file of `node/core` reaches more state than it is lent (`design.md`, section 2).
+fn overreaches(name: &Path, text: &str) -> Vec<&'static str> {
+    let module = name.with_extension("");
+    let borrowers = ["src/coordinator", "src/repair", "src/membership"];
+    let mut banned = vec!["Shared"];
+    if borrowers.iter().any(|folder| module.starts_with(folder)) {
+        banned.extend(["Shard", "mut Cluster", "NodeCore"]);
+    }
+    if module != Path::new("src/turn") {
+        banned.extend(["impl Turn", "impl<'a> Turn", "for Turn"]);
+    }
+    source::phrases_in(text, banned)
+}
+
+#[test]
+fn the_parts_of_the_core_reach_only_the_state_that_they_are_lent() {
+    let core = top().join("node/core");
+    for path in rust_files(&core) {
+        let name = path.strip_prefix(&core).expect("a file of the core");
+        let found = overreaches(name, &read(&path));
+        assert!(
+            found.is_empty(),
+            "{} has {found:?}: pass the needed state as parameters",
+            name.display()
+        );
+    }
+}
+
+#[test]
+fn a_planted_reach_for_more_state_is_found() {
+    for (name, text, found) in [
+        ("src/node.rs", "struct Shared;", "Shared"),
+        ("src/repair.rs", "fn step(shard: &Shard) {}", "Shard"),
+        ("src/coordinator/read.rs", "struct Read<'a>(&'a mut Cluster);", "mut Cluster"),
+        ("src/turn/relays.rs", "impl Turn<'_> {}", "impl Turn"),
+        ("src/replica.rs", "impl<'a> Turn<'a> {}", "impl<'a> Turn"),
+    ] {
+        assert_eq!(overreaches(Path::new(name), text), [found]);
+    }
+}
+
+#[test]
+fn the_modules_of_the_core_are_files_beside_their_folders() {
+    for path in rust_files(&top().join("node/core")) {
+        assert!(!path.ends_with("mod.rs"), "{}: use name.rs beside name/", path.display());
+    }
+}
+
 fn rust_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display())) {

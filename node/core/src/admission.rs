@@ -14,6 +14,7 @@ use quoit_protocol::{
 use quoit_ring::{ClusterRecord, HybridTime, Level, Quorum, TableOptions};
 use quoit_storage::layout::{StoredKey, after_prefix, partition_prefix, vnode_range};
 
+use crate::cluster::Cluster;
 use crate::coordinator::expiry::ValueExpiry;
 use crate::coordinator::operation::{OperationId, Origin, Routing, not_done};
 use crate::coordinator::quorum::Tally;
@@ -23,9 +24,15 @@ use crate::coordinator::write::WriteParts;
 use crate::messages::context;
 use crate::replica::PAGE_ROWS_MAX;
 use crate::time::Instant;
-use crate::turn::{Rebuild, Turn};
-pub(crate) use registers::KeyMessage;
-use replicas::level_of;
+use crate::turn::Turn;
+use crate::turn::rebuilds::Rebuild;
+pub(crate) use registers::{
+    KeyMessage, admit_register, coordinated_routing, forwarded_head, no_conditions_in,
+    route_rebuild,
+};
+use replicas::{level_of, primaries_tally, strict_tally, tally_of};
+pub(crate) use replicas::{rebuild_required, reroute, reroute_scan, reroute_write};
+use values::{adopt_context_time, content_of, open_context, verify_reachable};
 
 /// Minimum time in milliseconds that a request is given; shorter deadlines are extended to it.
 const DEADLINE_MS_MIN: u32 = 1;
@@ -48,312 +55,314 @@ struct Admitted {
     deadline: Instant,
 }
 
-impl Turn<'_> {
-    /// Checks the common fields of a request.
-    fn admit(&mut self, head: &Head) -> Result<Admitted, Failure> {
-        self.adopt_client_time(head.time)?;
-        let config = &self.shared.config;
-        let deadline_ms = head.deadline_ms.clamp(DEADLINE_MS_MIN, config.deadline_ms_max);
-        let deadline = self.instant().plus_ms(u64::from(deadline_ms));
-        let record = self.record()?;
-        if head.vnode.0 >= record.vnodes.get() || !self.serves_configuration(record, head) {
-            return Err(not_done(
-                FailureCode::WrongConfiguration,
-                "the owners of the key have changed: ask for the cluster record",
-            ));
-        }
-        let Some(table) = record.table_by_id(head.table) else {
-            // This node may not have received the record with the new table yet.
-            let code = if head.table >= record.table_id_next {
-                FailureCode::NotServing
-            } else {
-                FailureCode::UnknownTable
-            };
-            return Err(not_done(
-                code,
-                format!(
-                    "version {} of the cluster record has no table with the id {}",
-                    record.epoch, head.table.0
-                ),
-            ));
+/// Checks the common fields of a request.
+fn admit(head: &Head, turn: &mut Turn<'_>) -> Result<Admitted, Failure> {
+    adopt_client_time(head.time, turn)?;
+    let config = &turn.cluster.config;
+    let deadline_ms = head.deadline_ms.clamp(DEADLINE_MS_MIN, config.deadline_ms_max);
+    let deadline = turn.instant().plus_ms(u64::from(deadline_ms));
+    let record = turn.cluster.record()?;
+    if head.vnode.0 >= record.vnodes.get() || !serves_configuration(record, head, turn.cluster) {
+        return Err(not_done(
+            FailureCode::WrongConfiguration,
+            "the owners of the key have changed: ask for the cluster record",
+        ));
+    }
+    let Some(table) = record.table_by_id(head.table) else {
+        // This node may not have received the record with the new table yet.
+        let code = if head.table >= record.table_id_next {
+            FailureCode::NotServing
+        } else {
+            FailureCode::UnknownTable
         };
-        Ok(Admitted {
-            options: table.options.clone(),
-            routing: Routing { trace: head.trace, ..Routing::new(record, table, head.vnode) },
-            deadline,
-        })
-    }
+        return Err(not_done(
+            code,
+            format!(
+                "version {} of the cluster record has no table with the id {}",
+                record.epoch, head.table.0
+            ),
+        ));
+    };
+    Ok(Admitted {
+        options: table.options.clone(),
+        routing: Routing { trace: head.trace, ..Routing::new(record, table, head.vnode) },
+        deadline,
+    })
+}
 
-    /// Whether this node serves requests of a client that knows this configuration number.
-    ///
-    /// While members change, the numbers change often, and the client's number only says which nodes it believes to be
-    /// the owners. A node that owns nothing there sends clients with an older number to the present owners.
-    fn serves_configuration(&self, record: &ClusterRecord, head: &Head) -> bool {
-        let present = record.configuration(head.vnode);
-        if record.layout.is_none() {
-            return head.configuration == present;
+/// Whether this node serves requests of a client that knows this configuration number.
+///
+/// While members change, the numbers change often, and the client's number only says which nodes it believes to be
+/// the owners. A node that owns nothing there sends clients with an older number to the present owners.
+fn serves_configuration(record: &ClusterRecord, head: &Head, cluster: &Cluster) -> bool {
+    let present = record.configuration(head.vnode);
+    if record.layout.is_none() {
+        return head.configuration == present;
+    }
+    let own = cluster.own();
+    let learns = || record.joint_move(head.vnode).is_some_and(|it| it.learner == own);
+    head.configuration >= present || record.has_seat(own, head.vnode) || learns()
+}
+
+/// Adopts a client's hybrid time, unless it is so late that it would push the cluster into the future. A time
+/// that this node has already reached is accepted in any case.
+fn adopt_client_time(time: HybridTime, turn: &mut Turn<'_>) -> Result<(), Failure> {
+    if time > turn.time().max(turn.cluster.time_bound(turn.now)) {
+        if let Some(problem) = turn.cluster.clocks.problem.clone() {
+            return Err(not_done(FailureCode::NotServing, problem));
         }
-        let own = self.own();
-        let learns = || record.joint_move(head.vnode).is_some_and(|it| it.learner == own);
-        head.configuration >= present || record.has_seat(own, head.vnode) || learns()
+        return Err(not_done(
+            FailureCode::TimeAhead,
+            "the client has sent a time far ahead of this node's clock: check the clocks of the \
+             cluster's nodes",
+        ));
     }
+    // The time may still be beyond the bound, if this node's own clock is wrong and a session returns a time
+    // that came from this node. Then it is not adopted, but the request goes on.
+    turn.adopt_peer_time(time);
+    Ok(())
+}
 
-    /// Adopts a client's hybrid time, unless it is so late that it would push the cluster into the future. A time
-    /// that this node has already reached is accepted in any case.
-    fn adopt_client_time(&mut self, time: HybridTime) -> Result<(), Failure> {
-        if time > self.time().max(self.shared.time_bound(self.now)) {
-            if let Some(problem) = self.shared.clock_problem.clone() {
-                return Err(not_done(FailureCode::NotServing, problem));
-            }
-            return Err(not_done(
-                FailureCode::TimeAhead,
-                "the client has sent a time far ahead of this node's clock: check the clocks of the \
-                 cluster's nodes",
-            ));
+/// Checks a key, and that it belongs to the virtual node that the client has named.
+fn stored_key_of(routing: Routing, key: &Key, cluster: &Cluster) -> Result<StoredKey, Failure> {
+    let length = key.partition.len() + key.sort.len();
+    let limit = cluster.limits().key_bytes_max as usize;
+    if key.partition.is_empty() {
+        return Err(not_done(FailureCode::Invalid, "the partition key is empty"));
+    }
+    if length > limit {
+        return Err(not_done(
+            FailureCode::Invalid,
+            format!(
+                "the key has {length} bytes; partition key and sort key together may have {limit}"
+            ),
+        ));
+    }
+    let record = cluster.record()?;
+    let token = record.token(&key.partition);
+    if record.vnodes.vnode_of(token) != routing.vnode {
+        return Err(not_done(
+            FailureCode::WrongConfiguration,
+            "the key is not in the virtual node that the request names: ask for the cluster record",
+        ));
+    }
+    StoredKey::new(token, routing.table, &key.partition, &key.sort)
+        .map_err(|error| not_done(FailureCode::Invalid, error.to_string()))
+}
+
+/// Checks a read.
+pub(crate) fn admit_get(
+    id: OperationId,
+    origin: Origin,
+    get: Get,
+    turn: &mut Turn<'_>,
+) -> Result<ReadParts, Failure> {
+    let Admitted { options, routing, deadline } = admit(&get.head, turn)?;
+    let level = level_of(get.head.level.unwrap_or(options.read_level), &options);
+    let tally = tally_of(routing, &options, level, turn.cluster)?;
+    Ok(ReadParts {
+        id,
+        origin,
+        deadline,
+        routing,
+        policy: options.policy,
+        stored_key: stored_key_of(routing, &get.key, turn.cluster)?,
+        key: get.key,
+        at_least: context::of_session(get.at_least)?,
+        rebuild_required: rebuild_required(routing, turn.cluster)?,
+        to_rebuild: Vec::new(),
+        level,
+        tally,
+    })
+}
+
+/// Prepares the read for a rebuild: a read of all replicas but the one that has lost the key.
+pub(crate) fn admit_rebuild(
+    id: OperationId,
+    rebuild: &Rebuild,
+    turn: &mut Turn<'_>,
+) -> Result<ReadParts, Failure> {
+    let Rebuild { routing, key, node } = rebuild.clone();
+    // Only the number of other replicas matters, and no level.
+    let head = Head { level: Some(Level::One), ..rebuild_head(routing) };
+    let get = Get { head, key, at_least: Seen::default() };
+    let mut parts = admit_get(id, Origin::Nobody, get, turn)?;
+    if parts.rebuild_required == 0 {
+        return Err(not_done(FailureCode::Invalid, "the key has no other replica"));
+    }
+    // The primaries together have every acknowledged write. The learner of a joint configuration may lack some.
+    parts.tally = primaries_tally(routing, Quorum::of_count(parts.rebuild_required), turn.cluster)?;
+    if parts.tally.slot(node).is_none() {
+        return Err(not_done(
+            FailureCode::WrongConfiguration,
+            "the replica that lacks the key is no owner: it gets the key with all others",
+        ));
+    }
+    parts.tally.refuse(node);
+    parts.to_rebuild.push(node);
+    Ok(parts)
+}
+
+/// Determines the routing of a write or a change.
+pub(crate) fn route_write(
+    head: &Head,
+    key: &Key,
+    turn: &mut Turn<'_>,
+) -> Result<RoutedWrite, Failure> {
+    let Admitted { options, routing, deadline } = admit(head, turn)?;
+    let level = level_of(head.level.unwrap_or(options.write_level), &options);
+    let stored_key = stored_key_of(routing, key, turn.cluster)?;
+    Ok(RoutedWrite { deadline, level, options, routing, stored_key })
+}
+
+/// The replicas of a write. A round of a `register` table determines them itself, for each attempt.
+pub(crate) fn write_tally(routed: &RoutedWrite, cluster: &Cluster) -> Result<Tally, Failure> {
+    Ok(tally_of(routed.routing, &routed.options, routed.level, cluster)?.for_write())
+}
+
+/// Checks a write that this node will coordinate.
+pub(crate) fn admit_write(
+    id: OperationId,
+    origin: Origin,
+    write: Write,
+    routed: RoutedWrite,
+    tally: Tally,
+    turn: &mut Turn<'_>,
+) -> Result<WriteParts, Failure> {
+    let RoutedWrite { deadline, level, options, routing, stored_key } = routed;
+    let context = open_context(&stored_key, &write.context, turn.cluster)?;
+    let expiry = ValueExpiry::of(&write, &options)?;
+    let (content, out_of_line) =
+        content_of(&stored_key, write.value, write.checksum, turn.cluster)?;
+    // A write that is refused here is certainly not done. Once a replica is asked, a failure may leave it unknown.
+    verify_reachable(&tally, turn.cluster)?;
+    adopt_context_time(&context, turn)?;
+    Ok(WriteParts {
+        id,
+        origin,
+        write_id: write.write_id,
+        deadline,
+        routing,
+        policy: options.policy,
+        key: write.key,
+        stored_key,
+        content,
+        out_of_line,
+        expiry,
+        context,
+        level,
+        tally,
+    })
+}
+
+/// Checks a scan of one partition key.
+pub(crate) fn admit_scan(
+    id: OperationId,
+    origin: Origin,
+    scan: Scan,
+    turn: &mut Turn<'_>,
+) -> Result<ScanParts, Failure> {
+    let Admitted { options, routing, deadline } = admit(&scan.head, turn)?;
+    let level = level_of(scan.head.level.unwrap_or(options.read_level), &options);
+    let tally = strict_tally(routing, &options, level, turn.cluster)?;
+    let longest = scan.from.len().max(scan.to.as_ref().map_or(0, |to| to.len()));
+    // One byte more than a sort key may have: "after this key" is the key and a zero byte.
+    if longest > turn.cluster.limits().key_bytes_max as usize + 1 {
+        return Err(not_done(
+            FailureCode::Invalid,
+            "the range begins or ends with a longer key than is allowed",
+        ));
+    }
+    let key = Key { partition: scan.partition, sort: Bytes::new() };
+    let token = stored_key_of(routing, &key, turn.cluster)?.token();
+    let prefix = partition_prefix(token, routing.table, &key.partition);
+    let bound = |sort: &[u8]| Bytes::from([&prefix[..], sort].concat());
+    if scan.to.as_ref().is_some_and(|to| *to < scan.from) {
+        return Err(not_done(FailureCode::Invalid, "the range ends before it begins"));
+    }
+    Ok(ScanParts {
+        id,
+        origin,
+        deadline,
+        routing,
+        policy: options.policy,
+        from: bound(&scan.from),
+        to: scan.to.map(|to| bound(&to)).or_else(|| after_prefix(&prefix)),
+        limit: rows(scan.limit),
+        level,
+        tally,
+    })
+}
+
+/// Checks a page of a virtual node's keys.
+pub(crate) fn admit_export(
+    id: OperationId,
+    origin: Origin,
+    export: Export,
+    turn: &mut Turn<'_>,
+) -> Result<ScanParts, Failure> {
+    let Admitted { options, routing, deadline } = admit(&export.head, turn)?;
+    let level = level_of(export.head.level.unwrap_or(options.read_level), &options);
+    let tally = strict_tally(routing, &options, level, turn.cluster)?;
+    let (first, to) = vnode_range(turn.cluster.record()?.vnodes, routing.vnode);
+    let from = match &export.after {
+        Some(key) => {
+            let key = stored_key_of(routing, key, turn.cluster)?;
+            Bytes::from([&key.bytes()[..], &[0]].concat())
         }
-        // The time may still be beyond the bound, if this node's own clock is wrong and a session returns a time
-        // that came from this node. Then it is not adopted, but the request goes on.
-        self.shared.adopt_peer_time(time, self.now);
-        Ok(())
-    }
+        None => first,
+    };
+    Ok(ScanParts {
+        id,
+        origin,
+        deadline,
+        routing,
+        policy: options.policy,
+        from,
+        to,
+        limit: rows(export.limit),
+        level,
+        tally,
+    })
+}
 
-    /// Checks a key, and that it belongs to the virtual node that the client has named.
-    fn stored_key(&self, routing: Routing, key: &Key) -> Result<StoredKey, Failure> {
-        let length = key.partition.len() + key.sort.len();
-        let limit = self.limits().key_bytes_max as usize;
-        if key.partition.is_empty() {
-            return Err(not_done(FailureCode::Invalid, "the partition key is empty"));
-        }
-        if length > limit {
-            return Err(not_done(
-                FailureCode::Invalid,
-                format!(
-                    "the key has {length} bytes; partition key and sort key together may have {limit}"
-                ),
-            ));
-        }
-        let record = self.record()?;
-        let token = record.token(&key.partition);
-        if record.vnodes.vnode_of(token) != routing.vnode {
-            return Err(not_done(
-                FailureCode::WrongConfiguration,
-                "the key is not in the virtual node that the request names: ask for the cluster record",
-            ));
-        }
-        StoredKey::new(token, routing.table, &key.partition, &key.sort)
-            .map_err(|error| not_done(FailureCode::Invalid, error.to_string()))
+/// The answer to a client's `Hello`.
+pub(crate) fn welcome(hello: &Hello, turn: &Turn<'_>) -> ClientResponse {
+    if hello.version_min > PROTOCOL_VERSION || hello.version_max < PROTOCOL_VERSION_MIN {
+        return not_done(
+            FailureCode::Protocol,
+            format!(
+                "this node speaks client protocol {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, \
+                 the client {} to {}: use the client of this node's version",
+                hello.version_min, hello.version_max
+            ),
+        )
+        .into();
     }
+    let own = turn.cluster.config.genesis.cluster;
+    if let Some(cluster) = hello.cluster
+        && cluster != own
+    {
+        return not_done(
+            FailureCode::Invalid,
+            format!("this node belongs to cluster {own}, not {cluster}: check the contact points"),
+        )
+        .into();
+    }
+    Box::new(Welcome {
+        version: hello.version_max.min(PROTOCOL_VERSION),
+        node: turn.own(),
+        record: turn.cluster.consensus.current_shared().cloned(),
+        time: turn.time(),
+        limits: turn.cluster.limits(),
+    })
+    .into()
+}
 
-    /// Checks a read.
-    pub(crate) fn admit_get(
-        &mut self,
-        id: OperationId,
-        origin: Origin,
-        get: Get,
-    ) -> Result<ReadParts, Failure> {
-        let Admitted { options, routing, deadline } = self.admit(&get.head)?;
-        let level = level_of(get.head.level.unwrap_or(options.read_level), &options);
-        let tally = self.tally(routing, &options, level)?;
-        Ok(ReadParts {
-            id,
-            origin,
-            deadline,
-            routing,
-            policy: options.policy,
-            stored_key: self.stored_key(routing, &get.key)?,
-            key: get.key,
-            at_least: context::of_session(get.at_least)?,
-            rebuild_required: self.rebuild_required(routing)?,
-            to_rebuild: Vec::new(),
-            level,
-            tally,
-        })
-    }
-
-    /// Prepares the read for a rebuild: a read of all replicas but the one that has lost the key.
-    pub(crate) fn admit_rebuild(
-        &mut self,
-        id: OperationId,
-        rebuild: &Rebuild,
-    ) -> Result<ReadParts, Failure> {
-        let Rebuild { routing, key, node } = rebuild.clone();
-        // Only the number of other replicas matters, and no level.
-        let head = Head { level: Some(Level::One), ..rebuild_head(routing) };
-        let get = Get { head, key, at_least: Seen::default() };
-        let mut parts = self.admit_get(id, Origin::Nobody, get)?;
-        if parts.rebuild_required == 0 {
-            return Err(not_done(FailureCode::Invalid, "the key has no other replica"));
-        }
-        // The primaries together have every acknowledged write. The learner of a joint configuration may lack some.
-        parts.tally = self.primaries_tally(routing, Quorum::of_count(parts.rebuild_required))?;
-        if parts.tally.slot(node).is_none() {
-            return Err(not_done(
-                FailureCode::WrongConfiguration,
-                "the replica that lacks the key is no owner: it gets the key with all others",
-            ));
-        }
-        parts.tally.refuse(node);
-        parts.to_rebuild.push(node);
-        Ok(parts)
-    }
-
-    /// Determines the routing of a write or a change.
-    pub(crate) fn route_write(&mut self, head: &Head, key: &Key) -> Result<RoutedWrite, Failure> {
-        let Admitted { options, routing, deadline } = self.admit(head)?;
-        let level = level_of(head.level.unwrap_or(options.write_level), &options);
-        let stored_key = self.stored_key(routing, key)?;
-        Ok(RoutedWrite { deadline, level, options, routing, stored_key })
-    }
-
-    /// The replicas of a write. A round of a `register` table determines them itself, for each attempt.
-    pub(crate) fn write_tally(&self, routed: &RoutedWrite) -> Result<Tally, Failure> {
-        Ok(self.tally(routed.routing, &routed.options, routed.level)?.for_write())
-    }
-
-    /// Checks a write that this node will coordinate.
-    pub(crate) fn admit_write(
-        &mut self,
-        id: OperationId,
-        origin: Origin,
-        write: Write,
-        routed: RoutedWrite,
-        tally: Tally,
-    ) -> Result<WriteParts, Failure> {
-        let RoutedWrite { deadline, level, options, routing, stored_key } = routed;
-        let context = self.open_context(&stored_key, &write.context)?;
-        let expiry = ValueExpiry::of(&write, &options)?;
-        let (content, out_of_line) = self.content_of(&stored_key, write.value, write.checksum)?;
-        self.verify_reachable(&tally)?;
-        self.adopt_context_time(&context)?;
-        Ok(WriteParts {
-            id,
-            origin,
-            write_id: write.write_id,
-            deadline,
-            routing,
-            policy: options.policy,
-            key: write.key,
-            stored_key,
-            content,
-            out_of_line,
-            expiry,
-            context,
-            level,
-            tally,
-        })
-    }
-
-    /// Checks a scan of one partition key.
-    pub(crate) fn admit_scan(
-        &mut self,
-        id: OperationId,
-        origin: Origin,
-        scan: Scan,
-    ) -> Result<ScanParts, Failure> {
-        let Admitted { options, routing, deadline } = self.admit(&scan.head)?;
-        let level = level_of(scan.head.level.unwrap_or(options.read_level), &options);
-        let tally = self.strict_tally(routing, &options, level)?;
-        let longest = scan.from.len().max(scan.to.as_ref().map_or(0, |to| to.len()));
-        // One byte more than a sort key may have: "after this key" is the key and a zero byte.
-        if longest > self.limits().key_bytes_max as usize + 1 {
-            return Err(not_done(
-                FailureCode::Invalid,
-                "the range begins or ends with a longer key than is allowed",
-            ));
-        }
-        let key = Key { partition: scan.partition, sort: Bytes::new() };
-        let token = self.stored_key(routing, &key)?.token();
-        let prefix = partition_prefix(token, routing.table, &key.partition);
-        let bound = |sort: &[u8]| Bytes::from([&prefix[..], sort].concat());
-        if scan.to.as_ref().is_some_and(|to| *to < scan.from) {
-            return Err(not_done(FailureCode::Invalid, "the range ends before it begins"));
-        }
-        Ok(ScanParts {
-            id,
-            origin,
-            deadline,
-            routing,
-            policy: options.policy,
-            from: bound(&scan.from),
-            to: scan.to.map(|to| bound(&to)).or_else(|| after_prefix(&prefix)),
-            limit: rows(scan.limit),
-            level,
-            tally,
-        })
-    }
-
-    /// Checks a page of a virtual node's keys.
-    pub(crate) fn admit_export(
-        &mut self,
-        id: OperationId,
-        origin: Origin,
-        export: Export,
-    ) -> Result<ScanParts, Failure> {
-        let Admitted { options, routing, deadline } = self.admit(&export.head)?;
-        let level = level_of(export.head.level.unwrap_or(options.read_level), &options);
-        let tally = self.strict_tally(routing, &options, level)?;
-        let (first, to) = vnode_range(self.record()?.vnodes, routing.vnode);
-        let from = match &export.after {
-            Some(key) => {
-                let key = self.stored_key(routing, key)?;
-                Bytes::from([&key.bytes()[..], &[0]].concat())
-            }
-            None => first,
-        };
-        Ok(ScanParts {
-            id,
-            origin,
-            deadline,
-            routing,
-            policy: options.policy,
-            from,
-            to,
-            limit: rows(export.limit),
-            level,
-            tally,
-        })
-    }
-
-    /// The answer to a client's `Hello`.
-    pub(crate) fn welcome(&self, hello: &Hello) -> ClientResponse {
-        if hello.version_min > PROTOCOL_VERSION || hello.version_max < PROTOCOL_VERSION_MIN {
-            return not_done(
-                FailureCode::Protocol,
-                format!(
-                    "this node speaks client protocol {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, \
-                     the client {} to {}: use the client of this node's version",
-                    hello.version_min, hello.version_max
-                ),
-            )
-            .into();
-        }
-        let own = self.shared.config.genesis.cluster;
-        if let Some(cluster) = hello.cluster
-            && cluster != own
-        {
-            return not_done(
-                FailureCode::Invalid,
-                format!(
-                    "this node belongs to cluster {own}, not {cluster}: check the contact points"
-                ),
-            )
-            .into();
-        }
-        Box::new(Welcome {
-            version: hello.version_max.min(PROTOCOL_VERSION),
-            node: self.own(),
-            record: self.shared.consensus.current_shared().cloned(),
-            time: self.time(),
-            limits: self.limits(),
-        })
-        .into()
-    }
-
-    /// The answer to a request for the cluster record.
-    pub(crate) fn tell_record(&self) -> ClientResponse {
-        let record = self.shared.consensus.current_shared().cloned();
-        Box::new(RecordAnswer { record, time: self.time() }).into()
-    }
+/// The answer to a request for the cluster record.
+pub(crate) fn tell_record(turn: &Turn<'_>) -> ClientResponse {
+    let record = turn.cluster.consensus.current_shared().cloned();
+    Box::new(RecordAnswer { record, time: turn.time() }).into()
 }
 
 fn rows(limit: u32) -> u32 {

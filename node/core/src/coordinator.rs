@@ -12,6 +12,9 @@
 //! | `agreement` | for `register` tables: which state a majority of the replicas holds |
 //! | [`forward`] | a write that a primary must coordinate instead of this node |
 //!
+//! [`operation`] has the types that all coordinators use, [`quorum`] counts answers, and `expiry` decides when a value
+//! expires.
+//!
 //! `floors` and `portion` serve reads and scans: deletions that some replicas have forgotten, and siblings that are
 //! too large for one message.
 //!
@@ -41,8 +44,9 @@ use quoit_ring::{HybridTime, NodeId};
 use quoit_storage::codec;
 use quoit_storage::version::{Content, OutOfLineValue, SiblingSet, Version};
 
-use crate::coordinator::operation::{Progress, not_done};
-use crate::coordinator::quorum::Tally;
+use self::operation::{Progress, not_done};
+use self::quorum::Tally;
+use crate::cluster::Cluster;
 pub use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::Refusal;
 use crate::time::Instant;
@@ -74,21 +78,19 @@ impl Repetition {
     }
 }
 
-impl Turn<'_> {
-    /// Whether an operation that lacks answers may still succeed under another cluster record: its deadline has not
-    /// passed, and members have changed at least once. Until their first change, the owners of keys stay the same.
-    fn may_try_again(&self, deadline: Instant) -> bool {
-        self.shared.may_owners_change() && self.instant() < deadline
-    }
+/// Whether an operation that lacks answers may still succeed under another cluster record: its deadline has not
+/// passed, and members have changed at least once. Until their first change, the owners of keys stay the same.
+fn may_try_again(deadline: Instant, turn: &Turn<'_>) -> bool {
+    turn.cluster.may_owners_change() && turn.instant() < deadline
+}
 
-    /// The primaries in the order in which they are read: the most responsive first. In a joint configuration the
-    /// staying owners come before the source, and the learner is last. For `rotation`, see
-    /// [`Turn::by_responsiveness`].
-    fn reading_order(&self, tally: &Tally, rotation: u64) -> Vec<NodeId> {
-        let mut order = self.by_responsiveness(tally.primaries(), rotation);
-        order.sort_by_key(|node| tally.rank(*node));
-        order
-    }
+/// The primaries in the order in which they are read: the most responsive first. In a joint configuration the
+/// staying owners come before the source, and the learner is last. For `rotation`, see
+/// [`Turn::by_responsiveness`].
+fn reading_order(tally: &Tally, rotation: u64, turn: &Turn<'_>) -> Vec<NodeId> {
+    let mut order = turn.by_responsiveness(tally.primaries(), rotation);
+    order.sort_by_key(|node| tally.rank(*node));
+    order
 }
 
 /// The values that are live at the time `at`, as a client gets them. `values` contains the out-of-line values.
@@ -170,35 +172,31 @@ impl fmt::Display for Shortage {
     }
 }
 
-impl Turn<'_> {
-    fn shortage(&self, tally: &Tally) -> Shortage {
-        match tally.lacking_part() {
-            Some((part, answered)) => {
-                let (required, place) = (part.count, self.in_datacenter_of(&part.nodes));
-                Shortage { answered, required, place }
-            }
-            None => Shortage {
-                answered: tally.counted(),
-                required: tally.required(),
-                place: String::new(),
-            },
+fn shortage_of(tally: &Tally, cluster: &Cluster) -> Shortage {
+    match tally.lacking_part() {
+        Some((part, answered)) => {
+            let (required, place) = (part.count, cluster.in_datacenter_of(&part.nodes));
+            Shortage { answered, required, place }
+        }
+        None => {
+            Shortage { answered: tally.counted(), required: tally.required(), place: String::new() }
         }
     }
+}
 
-    /// The failure of a read, a scan or a round that too few replicas have answered. `what` says what the counted
-    /// replicas have done, and `trouble` is the latest problem with another one.
-    fn too_few_answers(
-        &self,
-        tally: &Tally,
-        what: &str,
-        trouble: Option<String>,
-        is_late: bool,
-    ) -> Failure {
-        let default = if is_late { "time ran out" } else { "the others cannot be reached" };
-        let trouble = trouble.unwrap_or_else(|| default.to_owned());
-        let shortage = self.shortage(tally);
-        shortage.failure(format!("{shortage} {what} ({trouble})"))
-    }
+/// The failure of a read, a scan or a round that too few replicas have answered. `what` says what the counted
+/// replicas have done, and `trouble` is the latest problem with another one.
+fn too_few_answers(
+    tally: &Tally,
+    what: &str,
+    trouble: Option<String>,
+    is_late: bool,
+    cluster: &Cluster,
+) -> Failure {
+    let default = if is_late { "time ran out" } else { "the others cannot be reached" };
+    let trouble = trouble.unwrap_or_else(|| default.to_owned());
+    let shortage = shortage_of(tally, cluster);
+    shortage.failure(format!("{shortage} {what} ({trouble})"))
 }
 
 /// Why a replica refused a request, as text for the client.

@@ -78,17 +78,17 @@
 //! 6. `storage` defines the requests to the storage worker and their answers, and executes them on a store.
 //! 7. `node::storage` passes the answers back to the coordinator.
 //!
-//! Beside this path:
-//! - `turn` has what all functions need that handle an event: shared state, the time, and the list of effects.
-//! - [`continuity`] finds out at the start whether the disk has lost anything.
+//! The state has three owners, and only the handlers in `node` see all of it:
+//! - `cluster` has what the node knows. [`record`] keeps the cluster record and decides its next version with Paxos,
+//!   [`continuity`] finds out at the start whether the disk has lost anything, and [`liveness`] rates the peers.
+//! - `observer` has what operators see: counters, conspicuous keys, traces. No decision reads these.
+//! - `shard` has the work on keys, in small types that are lent only to the functions that need them.
+//!
+//! The other folders:
+//! - `turn` has what every step gets: the time, the cluster (read-only), the observer, and an outbox.
 //! - `repair` makes replicas equal again: hinted handoff, anti-entropy, settled time, refilling, scrub.
-//! - [`record`] keeps the cluster record and decides its next version with Paxos.
 //! - `membership` moves virtual nodes from one member to another.
-//! - [`handshake`] decides whether two nodes may talk to each other.
-//! - [`liveness`] rates the peers: connected, slow, suspected dead. `datacenters` tells near nodes from far ones.
-//! - `disk_watch` notices that this node's own disk hangs.
-//! - `relays` sends a write only once to each other datacenter.
-//! - [`context`] seals and opens the contexts that clients carry.
+//! - `messages` has the formats: [`peer`] messages, the [`handshake`], and the [`context`] that clients carry.
 //!
 //! **Absent by design:** clocks, threads, files, sockets, `async`, random numbers except those drawn from
 //! [`CoreConfig::seed`], and the implementation of gossip. Gossip's opinion of a peer comes in as an event, and no

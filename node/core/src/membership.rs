@@ -17,8 +17,6 @@
 //!
 //! Without a [layout](quoit_ring::layout::Layout) in the record, nothing here has any effect.
 
-#[cfg(test)]
-pub(crate) mod bench;
 mod closing;
 mod coordination;
 mod learner;
@@ -35,20 +33,27 @@ use quoit_ring::layout::Change;
 use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
 
 use self::closing::Closings;
+pub(crate) use self::closing::rebuild_tally;
 use self::coordination::Coordination;
 use self::learner::{Learner, forget_actor};
 use self::leftovers::Leftovers;
 use self::pings::Pings;
 use self::upkeep::Upkeep;
 use self::waits::{Setbacks, Wait};
+use crate::cluster::Cluster;
 use crate::config::CoreConfig;
 use crate::event::{CoreTask, StorageAnswer, StorageRequest};
 use crate::messages::peer::PeerMessage;
 use crate::repair::anti_entropy::Merged;
 use crate::repair::anti_entropy::transfer::{Purpose, Transfers};
+use crate::repair::hints::Hints;
 use crate::repair::recovery::Recovery;
+use crate::shard::dots::Dots;
+use crate::shard::leftover_vnodes::LeftoverVnodes;
+use crate::shard::pacing::Pacing;
+use crate::shard::raised_floors::RaisedFloors;
 use crate::time::Instant;
-use crate::turn::{Shared, Turn};
+use crate::turn::Turn;
 
 /// Maximum pause between two looks at the moves, in milliseconds.
 const LOOK_MS: u64 = 1_000;
@@ -91,6 +96,9 @@ impl Membership {
         recovery: &mut Recovery,
         is_forwarding: impl Fn() -> bool,
         turn: &mut Turn<'_>,
+        hints: &Hints,
+        floors: &RaisedFloors,
+        leftover_vnodes: &mut LeftoverVnodes,
     ) -> Vec<Change> {
         let now = turn.instant();
         self.looked_at = now;
@@ -103,18 +111,19 @@ impl Membership {
                 Purpose::Close => self.closings.on_ended(&ended, now),
             }
         }
-        let mut to_distrust = self.leftovers.advance(recovery, &mut self.transfers, turn);
-        let mut changes = self.learner.advance(recovery, &mut self.transfers, turn);
+        let mut to_distrust =
+            self.leftovers.advance(recovery, &mut self.transfers, turn, leftover_vnodes);
+        let mut changes = self.learner.advance(recovery, &mut self.transfers, turn, floors);
         changes.extend(self.closings.advance(recovery, &mut self.transfers, turn));
         // If this node owned the virtual node before, the present owners first get what they lack.
-        if let Some(record) = turn.shared.consensus.current() {
+        if let Some(record) = turn.cluster.consensus.current() {
             let learned = self.learner.to_distrust(recovery);
             to_distrust.extend(learned.filter(|vnode| self.leftovers.may_learn(*vnode, record)));
-            self.setbacks.follow(record, turn.own(), &turn.shared.unsent);
+            self.setbacks.follow(record, turn.own(), &leftover_vnodes.unsent);
         }
         self.distrust(to_distrust, turn);
         // After `leftovers`, because a member must not depart while it has any.
-        let upkeep = self.upkeep.advance(is_forwarding, turn).into_iter();
+        let upkeep = self.upkeep.advance(is_forwarding, turn, hints, leftover_vnodes).into_iter();
         changes.extend(upkeep.filter_map(|change| self.pings.spare_heard(change, turn)));
         let due = [
             self.learner.next_deadline(now),
@@ -136,7 +145,8 @@ impl Membership {
         vnodes.dedup();
         if !vnodes.is_empty() && self.distrusting.is_empty() {
             self.distrusting.clone_from(&vnodes);
-            turn.ask_storage_for_core(CoreTask::Distrust, StorageRequest::Distrust { vnodes });
+            turn.outbox
+                .ask_storage_for_core(CoreTask::Distrust, StorageRequest::Distrust { vnodes });
         }
     }
 
@@ -146,19 +156,26 @@ impl Membership {
         &mut self,
         is_durable: bool,
         recovery: &mut Recovery,
-        turn: &mut Turn<'_>,
+        turn: &Turn<'_>,
+        dots: &mut Dots,
     ) {
         let vnodes = std::mem::take(&mut self.distrusting);
         if is_durable {
             recovery.add(&vnodes);
-            vnodes.into_iter().for_each(|vnode| forget_actor(vnode, turn));
+            vnodes.into_iter().for_each(|vnode| forget_actor(vnode, dots));
             self.wake_at(turn.instant());
         }
     }
 
     /// The store has answered a request to trust a virtual node.
-    pub(crate) fn on_trusted(&mut self, vnode: VnodeIndex, is_durable: bool, turn: &mut Turn<'_>) {
-        if self.learner.on_trusted(vnode, is_durable, turn) {
+    pub(crate) fn on_trusted(
+        &mut self,
+        vnode: VnodeIndex,
+        is_durable: bool,
+        turn: &mut Turn<'_>,
+        dots: &mut Dots,
+    ) {
+        if self.learner.on_trusted(vnode, is_durable, turn, dots) {
             self.wake_at(turn.instant());
         } else if is_durable {
             self.leftovers.on_trusted(vnode);
@@ -171,15 +188,21 @@ impl Membership {
     }
 
     /// Continues the transfers that had to wait.
-    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) {
-        self.transfers.on_deadline(turn);
+    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>, pacing: &mut Pacing) {
+        self.transfers.on_deadline(turn, pacing);
         self.wake_after_transfers(turn.instant());
     }
 
     /// The storage worker has answered a request with `Tag::Transfer`.
-    pub(crate) fn on_storage(&mut self, number: u64, answer: StorageAnswer, turn: &mut Turn<'_>) {
+    pub(crate) fn on_storage(
+        &mut self,
+        number: u64,
+        answer: StorageAnswer,
+        turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
+    ) {
         if !self.leftovers.is_looking(number) {
-            self.transfers.on_storage(number, answer, turn);
+            self.transfers.on_storage(number, answer, turn, pacing);
             self.wake_after_transfers(turn.instant());
         } else if self.leftovers.on_looked(number, answer, &mut self.transfers, turn) {
             self.wake_at(turn.instant());
@@ -201,16 +224,17 @@ impl Membership {
         request: u64,
         message: PeerMessage,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) {
         let now = turn.instant();
         if let PeerMessage::TookOver(answer) = &message {
-            turn.shared.adopt_peer_time(answer.time, turn.now);
+            turn.adopt_peer_time(answer.time);
             if self.learner.on_took_over(from, request, &answer.result, now) {
                 self.wake_at(now);
             }
             return;
         }
-        self.transfers.on_peer(from, request, message, turn);
+        self.transfers.on_peer(from, request, message, turn, pacing);
         self.wake_after_transfers(now);
     }
 
@@ -254,19 +278,20 @@ impl Membership {
         &self,
         record: &ClusterRecord,
         recovery: &Recovery,
-        shared: &Shared,
+        cluster: &Cluster,
+        hints: &Hints,
     ) -> Vec<String> {
-        let own = shared.config.node;
+        let own = cluster.config.node;
         // The plan waits for the data of a former owner only if this node is to leave, or to get a seat again.
         let is_leaving = record.layout.as_ref().is_some_and(|layout| layout.is_leaving(own));
         let is_awaited = |vnode: VnodeIndex| {
             is_leaving || record.is_moving_to(own, vnode) || record.has_seat(own, vnode)
         };
-        let mut waits: BTreeSet<Wait> = self.learner.waits(record, &shared.liveness);
-        waits.extend(self.closings.waits(record, recovery, shared));
-        waits.extend(self.leftovers.waits(record, is_awaited, &shared.liveness));
-        waits.extend(self.setbacks.waits(is_awaited, shared));
-        waits.extend(waits::of_member(record, shared));
+        let mut waits: BTreeSet<Wait> = self.learner.waits(record, &cluster.liveness);
+        waits.extend(self.closings.waits(record, recovery, cluster));
+        waits.extend(self.leftovers.waits(record, is_awaited, &cluster.liveness));
+        waits.extend(self.setbacks.waits(is_awaited, cluster));
+        waits.extend(waits::of_member(record, cluster, hints));
         waits.iter().map(|wait| wait.text(own)).collect()
     }
 }

@@ -1,11 +1,10 @@
-//! The core itself: one event in, effects out.
+//! The core itself: one event in, effects out. Only the handlers here see the whole state of a node.
 //!
-//! This file has the state, the constructor and [`NodeCore::handle`]. The handlers are in files of their own, by the
-//! source of the event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data,
-//! `membership` those of changes of members, `configurations` what these mean for operations, `operations` the
-//! operations in progress, `known_writes` the results of repeatable writes, `registers` the requests for `register`
-//! tables, `key_queues` those of them that wait, `damage` the removal of damaged blocks, `access` the access rules in
-//! the record, and `queries` what the core tells about itself.
+//! This file has the constructor and [`NodeCore::handle`]. The handlers are in files of their own, by the source of the
+//! event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data, `membership` those
+//! of changes of members, `configurations` what these mean for operations, `registers` the requests for `register`
+//! tables, `damage` the removal of damaged blocks, `access` the access rules in the record, and `queries` and `status`
+//! what the core tells about itself.
 
 mod access;
 mod clients;
@@ -13,10 +12,7 @@ mod configurations;
 mod continuity;
 mod damage;
 mod deadlines;
-mod key_queues;
-mod known_writes;
 mod membership;
-mod operations;
 mod peers;
 mod queries;
 mod registers;
@@ -25,47 +21,34 @@ mod storage;
 mod timings;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use quoit_protocol::status::ExchangeStatus;
 use quoit_protocol::{AskRepair, FailureCode, Limits};
-use quoit_ring::{CorrectedClock, HybridTime, NodeId, Placement, Table, VnodeIndex};
-
-use crate::cluster::continuity::{Continuity, ContinuityState};
-use crate::config::CoreConfig;
+use quoit_ring::{HybridTime, NodeId, Placement, Table, VnodeIndex};
 use quoit_storage::store::{CountedHints, Distrust};
 
+use crate::cluster::Cluster;
+use crate::cluster::continuity::{Continuity, ContinuityState};
 use crate::cluster::record::{RecordConsensus, RecordState};
+use crate::cluster::wall_clocks::WallClocks;
+use crate::config::CoreConfig;
 use crate::coordinator::operation::{OperationId, Origin, Progress, not_done};
-use crate::coordinator::unacknowledged::UnacknowledgedWrites;
 use crate::event::{Effects, Event, Tag};
-use crate::membership::Membership;
+use crate::observer::Observer;
 use crate::observer::trace::Spent;
 use crate::random::Random;
-use crate::repair::anti_entropy::{AntiEntropy, Wanted};
-use crate::repair::handoff::Handoff;
-use crate::repair::hints::Hints;
-use crate::repair::recovery::Recovery;
-use crate::repair::scrub::{Scrub, ScrubState};
-use crate::repair::settle::Settling;
+use crate::repair::anti_entropy::Wanted;
+use crate::repair::scrub::ScrubState;
+use crate::shard::Shard;
+use crate::shard::known_writes::KnownWrite;
+use crate::shard::operations::{Lent, Operation};
 use crate::time::{Instant, Now};
+use crate::turn::Turn;
 use crate::turn::disk_watch::{DISK_HANGS, DiskSpace};
-use crate::turn::{Shared, Turn};
-use damage::Removal;
-use key_queues::KeyQueues;
-use known_writes::{KnownWrite, KnownWrites};
-use operations::{Operation, Operations};
 
 /// Minimum jump of the wall clock, relative to the monotonic clock, that makes the node compare its clock with the
 /// peers' at once, and not only with the next ping.
 const CLOCK_JUMP_MS: u64 = 1_000;
-/// Delay of the first refill after a start, so that the node has connected to its peers. Only used if regular
-/// exchanges are switched off.
-const FIRST_REFILL_MS: u64 = 5_000;
-/// Mixed into the configured seed to give repair a random sequence of its own. So a change in repair does not change
-/// the numbers that requests draw.
-const REPAIR_SEED: u64 = 0x7265_7061_6972;
-
 /// What the driver has read from the disk before it creates a core.
 #[derive(Debug, Clone, Default)]
 pub struct Recovered {
@@ -136,56 +119,37 @@ pub struct Recovered {
 /// [`StorageRequest::Save`]: crate::StorageRequest::Save
 /// [`StorageRequest::too_late`]: crate::StorageRequest::too_late
 pub struct NodeCore {
-    shared: Shared,
-    operations: Operations,
-    known_writes: KnownWrites,
-    /// Requests for keys of `register` tables that wait for a round.
-    key_queues: KeyQueues,
-    /// Peers that have refused to coordinate requests for now, and until when this node forwards none to them.
-    avoided: BTreeMap<NodeId, Instant>,
-    anti_entropy: AntiEntropy,
-    settling: Settling,
-    recovery: Recovery,
-    handoff: Handoff,
-    membership: Membership,
-    scrub: Scrub,
-    /// Damaged blocks of the tables that wait until the other replicas can replace them.
-    removal: Option<Removal>,
-    unacknowledged_writes: UnacknowledgedWrites,
-    /// Whether a [`StorageRequest::Durable`](crate::StorageRequest::Durable) is unanswered.
-    durable_asked: bool,
-    started: Instant,
-    /// Earliest time of the next exchanges that refill this node, if regular exchanges are switched off.
-    refill_at: Instant,
-    next_ping: Instant,
-    /// Wall clock minus monotonic clock when the wall clock was last compared with the peers'.
-    checked_ahead_ms: i64,
-    /// Whether the wall clock was far beyond the last lease at the start. Either the node was down for long, or the
-    /// clock is wrong.
-    has_started_late: bool,
-    /// Whether a longer lease of hybrid time is being saved.
-    lease_asked: bool,
-    /// Earliest time of the next request for a lease, after one could not be saved.
-    lease_not_before: Instant,
-    /// Whether the node was ready once. It then stays ready, whatever happens to its peers.
-    was_ready: bool,
-    /// Whether the node is about to stop: it finishes operations and begins none.
-    draining: bool,
-    /// See [`NodeCore::set_reload_refusal`].
-    reload_refusal: Option<String>,
-    /// See [`NodeCore::set_shared_id`].
-    pub(crate) shared_ids: BTreeMap<NodeId, Vec<SocketAddr>>,
+    cluster: Cluster,
+    observer: Observer,
+    shard: Shard,
 }
+
+/// The [`Turn`] of a core. A method would borrow the whole core. This macro borrows single fields, so
+/// the handler can lend other parts of the shard beside the turn.
+macro_rules! turn {
+    ($core:ident, $now:expr, $effects:expr) => {
+        $crate::turn::Turn {
+            now: $now,
+            cluster: &$core.cluster,
+            observer: &mut $core.observer,
+            outbox: $crate::turn::outbox::Outbox::new(
+                &mut $core.shard.clock,
+                &mut $core.shard.pending,
+                $effects,
+            ),
+        }
+    };
+}
+use turn;
 
 impl NodeCore {
     /// Creates a core that continues from what the disk holds. Its first event must be [`Event::Tick`].
-    pub fn new(config: CoreConfig, recovered: Recovered, now: Now) -> Self {
+    pub fn new(config: CoreConfig, mut recovered: Recovered, now: Now) -> Self {
         let mut random = Random::new(config.seed);
-        let mut repair = Random::new(config.seed ^ REPAIR_SEED);
         let consensus = RecordConsensus::new(
             config.node,
             config.genesis.clone(),
-            recovered.record,
+            std::mem::take(&mut recovered.record),
             Random::new(random.draw()),
             now.instant,
         );
@@ -193,53 +157,19 @@ impl NodeCore {
             config.node,
             config.incarnation,
             config.boot_count,
-            recovered.continuity,
+            recovered.continuity.take(),
             recovered.sequence,
             now.instant,
         );
         let named = consensus.current().map_or(0, |record| record.incarnation(config.node));
         continuity.on_named(named);
-        let mut recovery = Recovery::default();
-        recovery.begin(recovered.distrusted.into_iter());
-        if recovered.lost_power {
-            recovery.on_power_failure(now.instant);
-        }
         let has_started_late = recovered.lease > HybridTime::ZERO
             && HybridTime::at(now.wall) > recovered.lease.plus_ms(config.clock_offset_ms_max);
+        let clocks = WallClocks::new(now.wall_ahead_ms(), has_started_late);
         let mut core = Self {
-            operations: Operations::new(random.draw()),
-            anti_entropy: AntiEntropy::new(&config, Random::new(repair.draw()), now.instant),
-            settling: Settling::new(Random::new(repair.draw()), now.instant),
-            scrub: Scrub::new(recovered.scrub, now.instant),
-            handoff: Handoff::new(&config, repair.draw(), now.instant),
-            unacknowledged_writes: UnacknowledgedWrites::new(config.unacknowledged_writes_max),
-            known_writes: KnownWrites::new(config.write_ids_max),
-            key_queues: KeyQueues::default(),
-            avoided: BTreeMap::new(),
-            shared: Shared::new(
-                config,
-                consensus,
-                continuity,
-                random,
-                recovered.lease,
-                CorrectedClock::new(now.wall_ahead_ms()),
-                Hints::new(recovered.hints, repair.draw()),
-            ),
-            recovery,
-            membership: Membership::default(),
-            removal: None,
-            durable_asked: false,
-            started: now.instant,
-            refill_at: now.instant.plus_ms(FIRST_REFILL_MS),
-            next_ping: now.instant,
-            checked_ahead_ms: now.wall_ahead_ms(),
-            has_started_late,
-            lease_asked: false,
-            lease_not_before: now.instant,
-            was_ready: false,
-            draining: false,
-            reload_refusal: None,
-            shared_ids: BTreeMap::new(),
+            observer: Observer::new(config.node),
+            shard: Shard::new(&config, recovered, random, now.instant),
+            cluster: Cluster::new(config, consensus, continuity, clocks, now.instant),
         };
         // The process may have ended between the decision to drop a table and the deletion of the table's data.
         core.update_scrubbed_tables(now.instant);
@@ -252,7 +182,7 @@ impl NodeCore {
     /// what the order of effects means.
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
         // Before the event: after a jump, neither dots nor expiry may follow the wrong clock even once.
-        if now.wall_ahead_ms().abs_diff(self.checked_ahead_ms) >= CLOCK_JUMP_MS {
+        if now.wall_ahead_ms().abs_diff(self.cluster.clocks.checked_ahead_ms) >= CLOCK_JUMP_MS {
             self.check_clock(now);
         }
         match event {
@@ -262,7 +192,7 @@ impl NodeCore {
                     None => self.on_client(connection, request, message, now, effects),
                     Some(reason) => {
                         let failure = not_done(FailureCode::Forbidden, reason);
-                        Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+                        turn!(self, now, effects).refuse(origin, failure);
                     }
                 }
             }
@@ -270,19 +200,22 @@ impl NodeCore {
                 self.on_peer(from, request, message, now, effects);
             }
             Event::PeerConnected { node, version } => {
-                self.shared.liveness.on_connected(node, version);
-                self.handoff.on_alive(node, now.instant);
+                self.cluster.liveness.on_connected(node, version);
+                self.shard.pending.silences.end(node);
+                self.shard.handoff.on_alive(node, now.instant);
                 self.send_ping(node, now, effects);
             }
             Event::PeerDisconnected { node } => self.on_peer_lost(node, now, effects),
             Event::SeemsAlive { node } => {
-                self.shared.liveness.on_belief(node, true);
-                self.handoff.on_alive(node, now.instant);
+                self.cluster.liveness.on_belief(node, true);
+                self.shard.handoff.on_alive(node, now.instant);
             }
-            Event::SeemsDead { node } => self.shared.liveness.on_belief(node, false),
+            Event::SeemsDead { node } => self.cluster.liveness.on_belief(node, false),
             Event::Storage { tag, answer } => self.on_storage(tag, answer, now, effects),
             Event::Tick => self.on_deadline(now, effects),
         }
+        // Each step uses the results of those before: a finished merge may complete a refill, and any step may leave
+        // messages to this node itself, which `finish_event` delivers.
         self.on_vnodes_merged(now);
         self.trust_refilled_vnodes(now, effects);
         self.advance_membership(now, effects);
@@ -292,14 +225,15 @@ impl NodeCore {
     /// Reports finished exchanges and transfers (all data that a peer held of a virtual node is durable here) to
     /// refilling and to settled time.
     fn on_vnodes_merged(&mut self, now: Now) {
-        let (exchanged, copied) = (self.anti_entropy.take_merged(), self.membership.take_merged());
+        let (exchanged, copied) =
+            (self.shard.anti_entropy.take_merged(), self.shard.membership.take_merged());
         for merged in exchanged.into_iter().chain(copied) {
-            let (record, own) = (self.shared.consensus.current(), self.shared.config.node);
-            let distrust = self.recovery.distrust(merged.vnode);
-            self.recovery.on_merged(&merged);
+            let (record, own) = (self.cluster.consensus.current(), self.cluster.config.node);
+            let distrust = self.shard.recovery.distrust(merged.vnode);
+            self.shard.recovery.on_merged(&merged);
             if merged.is_trusted && !merged.lacks_damaged {
-                self.settling.on_merged(merged, distrust, record, own, now.instant);
-                self.anti_entropy.note_compared(merged);
+                self.shard.settling.on_merged(merged, distrust, record, own, now.instant);
+                self.shard.anti_entropy.note_compared(merged);
             }
         }
     }
@@ -307,31 +241,33 @@ impl NodeCore {
     /// For each other replica of a virtual node, for tables with this N: the start of the last exchange that has made
     /// all of that replica's data durable here.
     pub fn compared(&self, vnode: VnodeIndex, placement: Placement) -> Vec<(NodeId, HybridTime)> {
-        self.anti_entropy.compared(vnode, placement).collect()
+        self.shard.anti_entropy.compared(vnode, placement).collect()
     }
 
     /// Latest instant for the next event: if nothing else happens before, pass [`Event::Tick`] then.
     pub fn next_deadline(&self) -> Option<Instant> {
-        let consensus = self.shared.consensus.next_deadline();
-        let continuity = self.shared.continuity.next_deadline();
+        let consensus = self.cluster.consensus.next_deadline();
+        let continuity = self.cluster.continuity.next_deadline();
         let operations = [
-            self.operations.next_deadline(),
-            self.key_queues.next_deadline(),
-            self.unacknowledged_writes.next_deadline(),
-            self.shared.relays.next_deadline(),
+            self.shard.operations.next_deadline(),
+            self.shard.key_queues.next_deadline(),
+            self.shard.unacknowledged_writes.next_deadline(),
+            self.shard.pending.relays.next_deadline(),
         ];
-        let wakes = [consensus, continuity, Some(self.next_ping)].into_iter().chain(operations);
+        let wakes = [consensus, continuity, Some(self.cluster.process.next_ping)]
+            .into_iter()
+            .chain(operations);
         // A node that may have lost data does not repair. It might spread an old state, or promise what its lost
         // state contradicts.
         let repair = [
-            self.anti_entropy.next_deadline(),
-            self.settling.next_deadline(),
-            self.handoff.next_deadline(),
-            self.scrub.next_deadline(),
-            self.membership.next_deadline(),
-            self.membership.next_transfer(),
+            self.shard.anti_entropy.next_deadline(),
+            self.shard.settling.next_deadline(),
+            self.shard.handoff.next_deadline(),
+            self.shard.scrub.next_deadline(),
+            self.shard.membership.next_deadline(),
+            self.shard.membership.next_transfer(),
         ];
-        let repair = repair.into_iter().filter(|_| self.shared.continuity.is_confirmed());
+        let repair = repair.into_iter().filter(|_| self.cluster.continuity.is_confirmed());
         wakes.chain(repair).flatten().min()
     }
 
@@ -343,36 +279,36 @@ impl NodeCore {
         operations_max: usize,
         operations_per_client_max: usize,
     ) {
-        self.shared.config.limits = limits;
-        self.shared.config.operations_max = operations_max;
-        self.shared.config.operations_per_client_max = operations_per_client_max;
+        self.cluster.config.limits = limits;
+        self.cluster.config.operations_max = operations_max;
+        self.cluster.config.operations_per_client_max = operations_per_client_max;
     }
 
     /// Sets the free part of the disk, in thousandths; `None` if it is unknown. Call this about once a second. While
     /// little is free, the node copies no more virtual nodes.
     pub fn set_free_disk(&mut self, permille: Option<u16>) {
-        self.membership.set_free_disk(permille);
+        self.shard.membership.set_free_disk(permille);
     }
 
     /// Sets what the node's status says about the disk: its space, and a warning if that is short.
     pub fn set_disk_space(&mut self, space: Option<DiskSpace>, problem: Option<String>) {
         self.set_free_disk(space.map(DiskSpace::free_permille));
-        (self.shared.disk_space, self.shared.space_problem) = (space, problem);
+        (self.observer.notices.disk_space, self.observer.notices.space_problem) = (space, problem);
     }
 
     /// Sets the reason why the last reload of configuration and certificates was refused; `None` once a reload
     /// succeeds. The node's status shows the reason, because the former certificates stay in use until they expire.
     pub fn set_reload_refusal(&mut self, reason: Option<String>) {
-        self.reload_refusal = reason;
+        self.observer.notices.reload_refusal = reason;
     }
 
     /// Why the node is not ready although it may have been before: its disk hangs. `None` as soon as the disk answers.
     pub fn hanging_disk(&self) -> Option<&'static str> {
-        self.shared.disk_watch.hangs().then_some(DISK_HANGS)
+        self.shard.pending.storage.disk_watch.hangs().then_some(DISK_HANGS)
     }
 
     pub(crate) fn reload_problem(&self) -> Option<String> {
-        self.reload_refusal.as_ref().map(|reason| {
+        self.observer.notices.reload_refusal.as_ref().map(|reason| {
             format!(
                 "the last reload was refused, and the former configuration and certificates stay in use \
                  ({reason}); correct this and reload again"
@@ -384,38 +320,41 @@ impl NodeCore {
     /// begins no operation: it refuses, and clients turn to another node. Hints are delivered at full speed, although
     /// that may slow down clients.
     pub fn drain(&mut self) {
-        self.draining = true;
-        self.handoff.on_stopping();
+        self.cluster.process.draining = true;
+        self.shard.handoff.on_stopping();
     }
 
     /// Number of hints whose target can be reached.
     pub fn deliverable_hints(&self) -> u64 {
-        let hints = &self.shared.hints;
+        let hints = &self.shard.hints;
         let queues = hints.all_queues().into_iter();
-        let queues = queues.filter(|(_, target)| self.shared.liveness.is_up(*target));
+        let queues = queues.filter(|(_, target)| self.cluster.liveness.is_up(*target));
         queues.map(|queue| hints.figures(queue).number).sum()
     }
 
     /// Whether any request in progress is traced. Only then the driver needs to call [`NodeCore::note_arrival`] and
     /// [`NodeCore::note_spent`].
     pub fn is_tracing(&self) -> bool {
-        self.shared.traces.is_any()
+        self.observer.traces.is_any()
     }
 
     /// Reports when the next message arrived. Call this just before that message is passed to [`NodeCore::handle`], if
     /// the message belongs to a traced request.
     pub fn note_arrival(&mut self, at: Instant) {
-        self.shared.traces.on_came(at);
+        self.observer.traces.on_came(at);
     }
 
     /// Reports the time that a storage thread has spent on a request. Call this just before the answer is passed to
     /// [`NodeCore::handle`].
     pub fn note_spent(&mut self, tag: Tag, spent: Spent, now: Now) {
-        self.shared.traces.on_spent(tag, spent, now.instant);
+        self.observer.traces.on_spent(tag, spent, now.instant);
     }
 
-    fn turn<'a>(shared: &'a mut Shared, now: Now, effects: &'a mut Effects) -> Turn<'a> {
-        Turn { now, shared, effects }
+    /// Adopts the hybrid time of a peer's message, unless it is too late (see [`Cluster::is_plausible`]).
+    fn adopt_peer_time(&mut self, time: HybridTime, now: Now) {
+        if self.cluster.is_plausible(time, now) {
+            self.shard.clock.observe(time);
+        }
     }
 
     /// Runs one step of an operation, and removes the operation if that was its last. Does nothing for an unknown id,
@@ -425,16 +364,29 @@ impl NodeCore {
         id: OperationId,
         now: Now,
         effects: &mut Effects,
-        step: impl FnOnce(&mut Operation, &mut Turn<'_>) -> Progress,
+        step: impl FnOnce(&mut Operation, &mut Turn<'_>, Lent<'_>) -> Progress,
     ) {
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        if let Some(ended) = self.operations.step(id, &mut turn, step) {
+        let mut turn = turn!(self, now, effects);
+        let lent = Lent {
+            dots: &mut self.shard.dots,
+            hints: &mut self.shard.hints,
+            register_keys: &mut self.shard.register_keys,
+            hedge_delays: &mut self.shard.hedge_delays,
+            floors: &self.shard.floors,
+        };
+        if let Some(ended) =
+            self.shard.operations.step(id, |operation| step(operation, &mut turn, lent))
+        {
             // The client has its answer, but some replicas have not acknowledged yet. If one of them never does, it
             // gets a hint.
             if let Operation::Write(write) = &ended
                 && let Some(unacknowledged) = write.unacknowledged(turn.own())
             {
-                self.unacknowledged_writes.keep(unacknowledged, &mut turn);
+                self.shard.unacknowledged_writes.keep(
+                    unacknowledged,
+                    &mut turn,
+                    &mut self.shard.hints,
+                );
             }
             self.on_ended(&ended);
             self.begin_again(ended, now, effects);
@@ -448,51 +400,45 @@ impl NodeCore {
                     match &write.written {
                         Some(written) => {
                             let known = KnownWrite::Done(written.clone());
-                            self.known_writes.remember(write_id, known);
+                            self.shard.known_writes.remember(write_id, known);
                         }
-                        None => self.known_writes.forget(write_id),
+                        None => self.shard.known_writes.forget(write_id),
                     }
                 }
             }
-            Operation::Read(read) => self.shared.rebuilds_running -= usize::from(read.is_rebuild()),
+            Operation::Read(read) => {
+                self.shard.pending.rebuilds.running -= usize::from(read.is_rebuild())
+            }
             Operation::Scan(_) | Operation::Register(_) | Operation::Forward(_) => {}
         }
     }
 
     /// Time since the start.
     pub(crate) fn uptime_ms(&self, now: Now) -> u64 {
-        now.instant.ms_since(self.started)
+        now.instant.ms_since(self.cluster.process.started)
     }
 
     /// Gives the scrub the present tables, so that it deletes the data of dropped ones.
     pub(crate) fn update_scrubbed_tables(&mut self, now: Instant) {
-        if let Some(record) = self.shared.consensus.current() {
-            self.scrub.on_record(record.tables.iter().map(|table| table.id).collect(), now);
+        if let Some(record) = self.cluster.consensus.current() {
+            self.shard.scrub.on_record(record.tables.iter().map(|table| table.id).collect(), now);
         }
-    }
-
-    pub(crate) fn scrub(&self) -> &Scrub {
-        &self.scrub
-    }
-
-    pub(crate) fn handoff(&self) -> &Handoff {
-        &self.handoff
     }
 
     /// Number of stored hints.
     pub fn hints_waiting(&self) -> u64 {
-        let hints = &self.shared.hints;
+        let hints = &self.shard.hints;
         hints.all_queues().into_iter().map(|queue| hints.figures(queue).number).sum()
     }
 
     /// State of the exchanges with each peer, for status requests.
     pub(crate) fn exchange_statuses(&self) -> Vec<ExchangeStatus> {
-        self.anti_entropy.statuses()
+        self.shard.anti_entropy.statuses()
     }
 
     /// Virtual nodes in which this replica does not count, each with the tables concerned.
     pub(crate) fn distrusted(&self) -> BTreeMap<VnodeIndex, Distrust> {
-        self.recovery.distrusted().collect()
+        self.shard.recovery.distrusted().collect()
     }
 
     /// Starts exchanges with the other replicas at once, if the request asks for that.
@@ -500,15 +446,7 @@ impl NodeCore {
         if what.run {
             let table = what.table.and_then(|table| self.record()?.table_by_id(table));
             let placement = table.map(Table::placement);
-            self.anti_entropy.run(Wanted { placement, vnode: what.vnode }, now.instant);
+            self.shard.anti_entropy.run(Wanted { placement, vnode: what.vnode }, now.instant);
         }
-    }
-
-    pub(crate) fn shared(&self) -> &Shared {
-        &self.shared
-    }
-
-    pub(crate) fn shared_mut(&mut self) -> &mut Shared {
-        &mut self.shared
     }
 }

@@ -13,6 +13,7 @@ use quoit_storage::store::{
 };
 use quoit_storage::version::{Actor, Dot};
 
+use crate::cluster::Cluster;
 use crate::event::{Fence, StorageAnswer, StorageRequest};
 use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::{
@@ -268,72 +269,73 @@ fn may_depart(record: &ClusterRecord, node: NodeId) -> bool {
         && record.owned_vnodes(node) == 0
 }
 
-impl Turn<'_> {
-    /// Refuses the step of a round if its ballot is far ahead of this node's clock. The store would extend the lease of
-    /// this clock beyond the ballot, and a lease cannot be taken back.
-    ///
-    /// The limit is later than [`crate::turn::Shared::time_bound`]. All hybrid times may be ahead of the wall clocks,
-    /// because these were set back. And a replica that was restarted serves only ballots above its old lease.
-    pub(crate) fn verify_ballot(&self, request: StorageRequest) -> Result<StorageRequest, Refusal> {
-        let time = match &request {
-            StorageRequest::Promise { ballot, .. } => Some(ballot.time),
-            StorageRequest::Accept { mutation, reserved_until, .. } => match &mutation.change {
-                Change::Merge { set, .. } => {
-                    set.ballot().map(|ballot| ballot.time).max(*reserved_until)
-                }
-                _ => None,
-            },
-            _ => None,
-        };
-        let Some(time) = time else { return Ok(request) };
-        let config = &self.shared.config;
-        let ahead_ms = config.clock_offset_ms_max.saturating_add(2 * config.lease_ms);
-        let latest = self.time().plus_ms(ahead_ms).max(self.shared.time_bound(self.now));
-        if time > latest {
-            let reason = "the coordinator's clock is far ahead of this node's";
-            return Err(Refusal::Storage(reason.to_owned()));
-        }
-        Ok(request)
-    }
-
-    /// Checks an answer of this replica after the storage worker has carried out the request.
-    ///
-    /// Another record may be in force since the request arrived. Then the answer would count under a configuration that
-    /// this replica has left: for example a write whose log was being synced while the learner copied the data.
-    ///
-    /// A learner without all data does not refuse reads as if its data were damaged. The answer [`Refusal::Learning`]
-    /// counts, because it shows which configuration the learner follows. After a loss of data, the learner must first
-    /// follow a record that names its new incarnation. Its disk may have held a later record than the one in force
-    /// here, under which the learner had left this configuration.
-    pub(crate) fn fenced(&self, fence: Fence, answer: ReplicaAnswer) -> ReplicaAnswer {
-        let consensus = &self.shared.consensus;
-        if fence.epoch.is_some_and(|epoch| epoch != consensus.epoch())
-            && !is_planted(PlantedBug::ServeOtherEpoch)
-        {
-            return answer.refused_as(Refusal::WrongConfiguration);
-        }
-        let Some(record) = consensus.current().filter(|record| record.layout.is_some()) else {
-            return answer;
-        };
-        if record.configuration(fence.vnode) != fence.configuration
-            && !is_planted(PlantedBug::AnswerOutdated)
-        {
-            return answer.refused_as(Refusal::WrongConfiguration);
-        }
-        let is_of_learner = |table| is_learner(record, self.own(), fence.vnode, table);
-        let learns = record.table_by_id(fence.table).is_some_and(is_of_learner);
-        if !learns {
-            return answer;
-        }
-        if !consensus.is_named() && !is_planted(PlantedBug::LearnAfterLoss) {
-            return answer.refused_as(Refusal::Recovering);
-        }
-        match answer {
-            ReplicaAnswer::Read(Err(Refusal::Unreadable), floor) => {
-                ReplicaAnswer::Read(Err(Refusal::Learning), floor)
+/// Refuses the step of a round if its ballot is far ahead of this node's clock. The store would extend the lease of
+/// this clock beyond the ballot, and a lease cannot be taken back.
+///
+/// The limit is later than [`crate::cluster::Cluster::time_bound`]. All hybrid times may be ahead of the wall clocks,
+/// because these were set back. And a replica that was restarted serves only ballots above its old lease.
+pub(crate) fn verify_ballot(
+    request: StorageRequest,
+    turn: &Turn<'_>,
+) -> Result<StorageRequest, Refusal> {
+    let time = match &request {
+        StorageRequest::Promise { ballot, .. } => Some(ballot.time),
+        StorageRequest::Accept { mutation, reserved_until, .. } => match &mutation.change {
+            Change::Merge { set, .. } => {
+                set.ballot().map(|ballot| ballot.time).max(*reserved_until)
             }
-            other => other,
+            _ => None,
+        },
+        _ => None,
+    };
+    let Some(time) = time else { return Ok(request) };
+    let config = &turn.cluster.config;
+    let ahead_ms = config.clock_offset_ms_max.saturating_add(2 * config.lease_ms);
+    let latest = turn.time().plus_ms(ahead_ms).max(turn.cluster.time_bound(turn.now));
+    if time > latest {
+        let reason = "the coordinator's clock is far ahead of this node's";
+        return Err(Refusal::Storage(reason.to_owned()));
+    }
+    Ok(request)
+}
+
+/// Checks an answer of this replica after the storage worker has carried out the request.
+///
+/// Another record may be in force since the request arrived. Then the answer would count under a configuration that
+/// this replica has left: for example a write whose log was being synced while the learner copied the data.
+///
+/// A learner without all data does not refuse reads as if its data were damaged. The answer [`Refusal::Learning`]
+/// counts, because it shows which configuration the learner follows. After a loss of data, the learner must first
+/// follow a record that names its new incarnation. Its disk may have held a later record than the one in force
+/// here, under which the learner had left this configuration.
+pub(crate) fn fenced(fence: Fence, answer: ReplicaAnswer, cluster: &Cluster) -> ReplicaAnswer {
+    let consensus = &cluster.consensus;
+    if fence.epoch.is_some_and(|epoch| epoch != consensus.epoch())
+        && !is_planted(PlantedBug::ServeOtherEpoch)
+    {
+        return answer.refused_as(Refusal::WrongConfiguration);
+    }
+    let Some(record) = consensus.current().filter(|record| record.layout.is_some()) else {
+        return answer;
+    };
+    if record.configuration(fence.vnode) != fence.configuration
+        && !is_planted(PlantedBug::AnswerOutdated)
+    {
+        return answer.refused_as(Refusal::WrongConfiguration);
+    }
+    let is_of_learner = |table| is_learner(record, cluster.own(), fence.vnode, table);
+    let learns = record.table_by_id(fence.table).is_some_and(is_of_learner);
+    if !learns {
+        return answer;
+    }
+    if !consensus.is_named() && !is_planted(PlantedBug::LearnAfterLoss) {
+        return answer.refused_as(Refusal::Recovering);
+    }
+    match answer {
+        ReplicaAnswer::Read(Err(Refusal::Unreadable), floor) => {
+            ReplicaAnswer::Read(Err(Refusal::Learning), floor)
         }
+        other => other,
     }
 }
 

@@ -45,6 +45,13 @@ pub(super) fn impurities(source: &str) -> Vec<String> {
     found
 }
 
+/// Those of the phrases that the code of a source contains as whole words.
+pub(super) fn phrases_in<'a>(source: &str, mut phrases: Vec<&'a str>) -> Vec<&'a str> {
+    let code = words(&without_comments_and_literals(source));
+    phrases.retain(|phrase| has_words(&code, &words(phrase)));
+    phrases
+}
+
 /// Divides a text into names and single characters, without white space.
 fn words(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();

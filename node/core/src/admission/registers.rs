@@ -7,14 +7,18 @@ use quoit_ring::{ConflictPolicy, HybridTime, Level};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::ChangeName;
 
-use super::{RoutedWrite, rebuild_head};
+use super::replicas::present_routing;
+use super::values::{adopt_context_time, content_of, open_context};
+use super::{RoutedWrite, adopt_client_time, rebuild_head, route_write};
+use crate::cluster::Cluster;
 use crate::coordinator::expiry::ValueExpiry;
 use crate::coordinator::operation::{Origin, Routing, not_done};
 use crate::coordinator::register::{Action, Condition, NewValue, RegisterRequest, RegisterTask};
 use crate::messages::handshake::LAYOUT_SINCE;
 use crate::messages::peer::{Forward, ForwardChange, PeerMessage};
 use crate::time::Instant;
-use crate::turn::{Rebuild, Turn};
+use crate::turn::Turn;
+use crate::turn::rebuilds::Rebuild;
 
 /// The first version of the peer protocol in which a forwarded change may have [`KeyAction::PutExpiring`] or
 /// [`KeyAction::AddExpiring`].
@@ -82,147 +86,152 @@ impl RoutedWrite {
     }
 }
 
-impl Turn<'_> {
-    /// The common fields of a request that this node forwards.
-    pub(crate) fn forwarded_head(
-        &self,
-        routing: Routing,
-        deadline: Instant,
-        level: Option<Level>,
-    ) -> Head {
-        let Routing { table, vnode, configuration, trace, .. } = routing;
-        let deadline_ms = u32::try_from(deadline.ms_since(self.instant())).unwrap_or(u32::MAX);
-        Head { table, vnode, configuration, time: self.time(), deadline_ms, level, trace }
-    }
+/// The common fields of a request that this node forwards.
+pub(crate) fn forwarded_head(
+    routing: Routing,
+    deadline: Instant,
+    level: Option<Level>,
+    turn: &Turn<'_>,
+) -> Head {
+    let Routing { table, vnode, configuration, trace, .. } = routing;
+    let deadline_ms = u32::try_from(deadline.ms_since(turn.instant())).unwrap_or(u32::MAX);
+    Head { table, vnode, configuration, time: turn.time(), deadline_ms, level, trace }
+}
 
-    /// The failure of a change in a table with another policy.
-    pub(crate) fn no_conditions_in(&self, routed: &RoutedWrite) -> Failure {
-        let table = self.record().ok().and_then(|record| record.table_by_id(routed.routing.table));
-        not_done(
-            FailureCode::Invalid,
-            format!(
-                "the table {} has the policy {}, and only register tables have exact conditions",
-                table.map_or("", |table| table.name.as_str()),
-                routed.options.policy
-            ),
-        )
-    }
+/// The failure of a change in a table with another policy.
+pub(crate) fn no_conditions_in(routed: &RoutedWrite, cluster: &Cluster) -> Failure {
+    let table = cluster.record().ok().and_then(|record| record.table_by_id(routed.routing.table));
+    not_done(
+        FailureCode::Invalid,
+        format!(
+            "the table {} has the policy {}, and only register tables have exact conditions",
+            table.map_or("", |table| table.name.as_str()),
+            routed.options.policy
+        ),
+    )
+}
 
-    /// Determines the routing of a key that is to be rebuilt.
-    pub(crate) fn route_rebuild(&mut self, rebuild: &Rebuild) -> Result<RoutedWrite, Failure> {
-        self.route_write(&rebuild_head(rebuild.routing), &rebuild.key)
-    }
+/// Determines the routing of a key that is to be rebuilt.
+pub(crate) fn route_rebuild(
+    rebuild: &Rebuild,
+    turn: &mut Turn<'_>,
+) -> Result<RoutedWrite, Failure> {
+    route_write(&rebuild_head(rebuild.routing), &rebuild.key, turn)
+}
 
-    /// The present routing of requests that have waited, if this node may still coordinate them.
-    pub(crate) fn coordinated_routing(&self, routing: Routing) -> Result<Routing, Failure> {
-        let (routing, _) = self.present_routing(routing)?;
-        if self.record()?.is_primary(self.own(), routing.vnode, routing.placement) {
-            return Ok(routing);
+/// The present routing of requests that have waited, if this node may still coordinate them.
+pub(crate) fn coordinated_routing(routing: Routing, cluster: &Cluster) -> Result<Routing, Failure> {
+    let (routing, _) = present_routing(routing, cluster)?;
+    if cluster.record()?.is_primary(cluster.own(), routing.vnode, routing.placement) {
+        return Ok(routing);
+    }
+    Err(not_done(
+        FailureCode::WrongConfiguration,
+        "the owners of the key have changed while the request waited: ask for the cluster record",
+    ))
+}
+
+/// Checks a write or a change that this node will coordinate. `name` is the name under which the states of the key
+/// list it.
+pub(crate) fn admit_register(
+    origin: Origin,
+    message: KeyMessage,
+    name: Option<ChangeName>,
+    routed: &RoutedWrite,
+    turn: &mut Turn<'_>,
+) -> Result<RegisterRequest, Failure> {
+    let (tried_since, may_be_done, task) = match message {
+        KeyMessage::Write(write) => {
+            let context = open_context(&routed.stored_key, &write.context, turn.cluster)?;
+            let expiry = ValueExpiry::of(&write, &routed.options)?;
+            let begun = begin_of(&write);
+            let value = new_value(routed, write.value, write.checksum, expiry, turn.cluster)?;
+            adopt_context_time(&context, turn)?;
+            (begun, false, RegisterTask::Write(value))
         }
-        Err(not_done(
-            FailureCode::WrongConfiguration,
-            "the owners of the key have changed while the request waited: ask for the cluster record",
-        ))
-    }
+        KeyMessage::Change(change) => {
+            adopt_begin(change.id.begun, change.is_repeated, turn)?;
+            let condition = condition_of(&routed.stored_key, change.condition, turn)?;
+            let action = action_of(routed, change.action, turn.cluster)?;
+            let task = RegisterTask::Change { condition, action };
+            (Some(change.id.begun), change.is_repeated, task)
+        }
+    };
+    let request = RegisterRequest::new(origin, routed.deadline, task);
+    Ok(RegisterRequest { name, tried_since, may_be_done, ..request })
+}
 
-    /// Checks a write or a change that this node will coordinate. `name` is the name under which the states of the key
-    /// list it.
-    pub(crate) fn admit_register(
-        &mut self,
-        origin: Origin,
-        message: KeyMessage,
-        name: Option<ChangeName>,
-        routed: &RoutedWrite,
-    ) -> Result<RegisterRequest, Failure> {
-        let (tried_since, may_be_done, task) = match message {
-            KeyMessage::Write(write) => {
-                let context = self.open_context(&routed.stored_key, &write.context)?;
-                let expiry = ValueExpiry::of(&write, &routed.options)?;
-                let begun = begin_of(&write);
-                let value = self.new_value(routed, write.value, write.checksum, expiry)?;
-                self.adopt_context_time(&context)?;
-                (begun, false, RegisterTask::Write(value))
-            }
-            KeyMessage::Change(change) => {
-                self.adopt_begin(change.id.begun, change.is_repeated)?;
-                let condition = self.condition_of(&routed.stored_key, change.condition)?;
-                let action = self.action_of(routed, change.action)?;
-                let task = RegisterTask::Change { condition, action };
-                (Some(change.id.begun), change.is_repeated, task)
-            }
-        };
-        let request = RegisterRequest::new(origin, routed.deadline, task);
-        Ok(RegisterRequest { name, tried_since, may_be_done, ..request })
-    }
+/// Adopts the time at which a client says that it has begun a change. The ballots of the change must be later:
+/// otherwise a repetition could miss that the change is done, and do it again.
+fn adopt_begin(begun: HybridTime, is_repeated: bool, turn: &mut Turn<'_>) -> Result<(), Failure> {
+    adopt_client_time(begun, turn).map_err(|failure| match failure.code {
+        // A client chooses a new id for a change that it has sent only once. The id of a repeated change stays the
+        // same, so to try again would not help.
+        FailureCode::TimeAhead if is_repeated => not_done(
+            FailureCode::Invalid,
+            "the id of the change contains a time far ahead of this node's clock, so it is \
+             unknown whether an earlier attempt has made the change",
+        ),
+        _ => failure,
+    })
+}
 
-    /// Adopts the time at which a client says that it has begun a change. The ballots of the change must be later:
-    /// otherwise a repetition could miss that the change is done, and do it again.
-    fn adopt_begin(&mut self, begun: HybridTime, is_repeated: bool) -> Result<(), Failure> {
-        self.adopt_client_time(begun).map_err(|failure| match failure.code {
-            // A client chooses a new id for a change that it has sent only once. The id of a repeated change stays the
-            // same, so to try again would not help.
-            FailureCode::TimeAhead if is_repeated => not_done(
-                FailureCode::Invalid,
-                "the id of the change contains a time far ahead of this node's clock, so it is \
-                 unknown whether an earlier attempt has made the change",
-            ),
-            _ => failure,
-        })
-    }
+fn condition_of(
+    key: &StoredKey,
+    condition: KeyCondition,
+    turn: &mut Turn<'_>,
+) -> Result<Condition, Failure> {
+    Ok(match condition {
+        KeyCondition::Any => Condition::Any,
+        KeyCondition::Absent => Condition::Absent,
+        KeyCondition::Present => Condition::Present,
+        KeyCondition::Value(value) => Condition::Value(value),
+        KeyCondition::Context(context) => {
+            let context = open_context(key, &context, turn.cluster)?;
+            adopt_context_time(&context, turn)?;
+            match context.greatest_dot() {
+                None if !context.is_empty() => Condition::Unwritten { floor: context.base() },
+                dot => Condition::Version(dot),
+            }
+        }
+    })
+}
 
-    fn condition_of(
-        &mut self,
-        key: &StoredKey,
-        condition: KeyCondition,
-    ) -> Result<Condition, Failure> {
-        Ok(match condition {
-            KeyCondition::Any => Condition::Any,
-            KeyCondition::Absent => Condition::Absent,
-            KeyCondition::Present => Condition::Present,
-            KeyCondition::Value(value) => Condition::Value(value),
-            KeyCondition::Context(context) => {
-                let context = self.open_context(key, &context)?;
-                self.adopt_context_time(&context)?;
-                match context.greatest_dot() {
-                    None if !context.is_empty() => Condition::Unwritten { floor: context.base() },
-                    dot => Condition::Version(dot),
-                }
-            }
-        })
-    }
+fn action_of(
+    routed: &RoutedWrite,
+    action: KeyAction,
+    cluster: &Cluster,
+) -> Result<Action, Failure> {
+    Ok(match action {
+        KeyAction::Put { value, checksum, ttl_ms } => {
+            let stated = ttl_ms.map_or(Expiry::TableDefault, Expiry::AfterMs);
+            let expiry = ValueExpiry::of_stated(stated, &routed.options)?;
+            Action::Write(new_value(routed, Some(value), checksum, expiry, cluster)?)
+        }
+        KeyAction::PutExpiring { value, checksum, expiry } => {
+            let expiry = ValueExpiry::of_stated(expiry, &routed.options)?;
+            Action::Write(new_value(routed, Some(value), checksum, expiry, cluster)?)
+        }
+        KeyAction::Delete => {
+            Action::Write(new_value(routed, None, 0, ValueExpiry::Never, cluster)?)
+        }
+        KeyAction::Add(amount) => Action::Add { amount, ttl_ms: routed.options.ttl_ms },
+        KeyAction::AddExpiring { amount, ttl_ms } => {
+            ValueExpiry::of_stated(Expiry::AfterMs(ttl_ms), &routed.options)?;
+            Action::Add { amount, ttl_ms: Some(ttl_ms) }
+        }
+        KeyAction::Keep => Action::Keep,
+    })
+}
 
-    fn action_of(&self, routed: &RoutedWrite, action: KeyAction) -> Result<Action, Failure> {
-        Ok(match action {
-            KeyAction::Put { value, checksum, ttl_ms } => {
-                let stated = ttl_ms.map_or(Expiry::TableDefault, Expiry::AfterMs);
-                let expiry = ValueExpiry::of_stated(stated, &routed.options)?;
-                Action::Write(self.new_value(routed, Some(value), checksum, expiry)?)
-            }
-            KeyAction::PutExpiring { value, checksum, expiry } => {
-                let expiry = ValueExpiry::of_stated(expiry, &routed.options)?;
-                Action::Write(self.new_value(routed, Some(value), checksum, expiry)?)
-            }
-            KeyAction::Delete => {
-                Action::Write(self.new_value(routed, None, 0, ValueExpiry::Never)?)
-            }
-            KeyAction::Add(amount) => Action::Add { amount, ttl_ms: routed.options.ttl_ms },
-            KeyAction::AddExpiring { amount, ttl_ms } => {
-                ValueExpiry::of_stated(Expiry::AfterMs(ttl_ms), &routed.options)?;
-                Action::Add { amount, ttl_ms: Some(ttl_ms) }
-            }
-            KeyAction::Keep => Action::Keep,
-        })
-    }
-
-    /// Checks a value to be written; `None` deletes the key.
-    fn new_value(
-        &self,
-        routed: &RoutedWrite,
-        value: Option<Bytes>,
-        checksum: u64,
-        expiry: ValueExpiry,
-    ) -> Result<NewValue, Failure> {
-        let (content, out_of_line) = self.content_of(&routed.stored_key, value, checksum)?;
-        Ok(NewValue { content, out_of_line, expiry })
-    }
+/// Checks a value to be written; `None` deletes the key.
+fn new_value(
+    routed: &RoutedWrite,
+    value: Option<Bytes>,
+    checksum: u64,
+    expiry: ValueExpiry,
+    cluster: &Cluster,
+) -> Result<NewValue, Failure> {
+    let (content, out_of_line) = content_of(&routed.stored_key, value, checksum, cluster)?;
+    Ok(NewValue { content, out_of_line, expiry })
 }

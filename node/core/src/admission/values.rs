@@ -5,83 +5,84 @@ use quoit_protocol::{Failure, FailureCode, value_checksum};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Content, VersionVector};
 
+use super::adopt_client_time;
+use crate::cluster::Cluster;
 use crate::coordinator::operation::not_done;
 use crate::coordinator::quorum::Tally;
 use crate::messages::context;
 use crate::turn::Turn;
 
-impl Turn<'_> {
-    /// The versions that the context of a client's request covers.
-    pub(super) fn open_context(
-        &self,
-        key: &StoredKey,
-        context: &Bytes,
-    ) -> Result<VersionVector, Failure> {
-        let record = self.record()?;
-        context::open(record.cluster, record.ring_key, key, context)
-            .map_err(|error| not_done(FailureCode::Invalid, error.to_string()))
-    }
+/// The versions that the context of a client's request covers.
+pub(super) fn open_context(
+    key: &StoredKey,
+    context: &Bytes,
+    cluster: &Cluster,
+) -> Result<VersionVector, Failure> {
+    let record = cluster.record()?;
+    context::open(record.cluster, record.ring_key, key, context)
+        .map_err(|error| not_done(FailureCode::Invalid, error.to_string()))
+}
 
-    /// Checks a value to be written; `None` deletes the key. Returns the bytes as well if the value is out-of-line.
-    pub(super) fn content_of(
-        &self,
-        key: &StoredKey,
-        value: Option<Bytes>,
-        checksum: u64,
-    ) -> Result<(Content, Option<Bytes>), Failure> {
-        let limit = self.limits().value_bytes_max as usize;
-        match value {
-            Some(bytes) if bytes.len() > limit => Err(not_done(
-                FailureCode::Invalid,
-                format!("the value has {} bytes; a value may have {limit}", bytes.len()),
-            )),
-            Some(bytes) if value_checksum(key.token(), &bytes) != checksum => Err(not_done(
-                FailureCode::Invalid,
-                "the value does not have the checksum that came with it: send it again",
-            )),
-            Some(bytes) => Ok(Content::of_value(bytes, checksum)),
-            None => Ok((Content::Tombstone, None)),
+/// Checks a value to be written; `None` deletes the key. Returns the bytes as well if the value is out-of-line.
+pub(super) fn content_of(
+    key: &StoredKey,
+    value: Option<Bytes>,
+    checksum: u64,
+    cluster: &Cluster,
+) -> Result<(Content, Option<Bytes>), Failure> {
+    let limit = cluster.limits().value_bytes_max as usize;
+    match value {
+        Some(bytes) if bytes.len() > limit => Err(not_done(
+            FailureCode::Invalid,
+            format!("the value has {} bytes; a value may have {limit}", bytes.len()),
+        )),
+        Some(bytes) if value_checksum(key.token(), &bytes) != checksum => Err(not_done(
+            FailureCode::Invalid,
+            "the value does not have the checksum that came with it: send it again",
+        )),
+        Some(bytes) => Ok(Content::of_value(bytes, checksum)),
+        None => Ok((Content::Tombstone, None)),
+    }
+}
+
+/// Refuses a write if too few replicas can be reached to acknowledge it.
+pub(super) fn verify_reachable(tally: &Tally, cluster: &Cluster) -> Result<(), Failure> {
+    let nodes = tally.nodes().filter(|node| cluster.is_reachable(*node));
+    if tally.can_reach(nodes.clone()) {
+        return Ok(());
+    }
+    let (reachable, replicas, required, place) = match tally.unreachable_part(nodes.clone()) {
+        Some((part, reachable)) => {
+            let place = cluster.in_datacenter_of(&part.nodes);
+            (reachable, part.nodes.len(), part.count, place)
         }
-    }
-
-    /// Refuses a write if too few replicas can be reached to acknowledge it.
-    pub(super) fn verify_reachable(&self, tally: &Tally) -> Result<(), Failure> {
-        let nodes = tally.nodes().filter(|node| self.is_reachable(*node));
-        if tally.can_reach(nodes.clone()) {
-            return Ok(());
-        }
-        let (reachable, replicas, required, place) = match tally.unreachable_part(nodes.clone()) {
-            Some((part, reachable)) => {
-                let place = self.in_datacenter_of(&part.nodes);
-                (reachable, part.nodes.len(), part.count, place)
-            }
-            None => {
-                (tally.count_nodes(nodes), tally.replica_count(), tally.required(), String::new())
-            }
-        };
-        Err(Failure {
-            required: u8::try_from(required).unwrap_or(u8::MAX),
-            ..not_done(
-                FailureCode::Unavailable,
-                format!(
-                    "only {reachable} of the key's {replicas} replicas{place} can be reached, and \
-                     {required} must acknowledge; nothing was written"
-                ),
-            )
-        })
-    }
-
-    /// Adopts the time of a context, so that the new dot is greater than all that the client has read.
-    pub(super) fn adopt_context_time(&mut self, context: &VersionVector) -> Result<(), Failure> {
-        self.adopt_client_time(context.greatest()).map_err(|failure| match failure.code {
-            // A client reacts to `TimeAhead` by setting its session back to this node's time and repeating the
-            // request. That would not help here, because the context would be the same.
-            FailureCode::TimeAhead => not_done(
-                FailureCode::Invalid,
-                "the context contains a time far ahead of this node's clock: check the clocks of the \
-                 cluster's nodes",
+        None => (tally.count_nodes(nodes), tally.replica_count(), tally.required(), String::new()),
+    };
+    Err(Failure {
+        required: u8::try_from(required).unwrap_or(u8::MAX),
+        ..not_done(
+            FailureCode::Unavailable,
+            format!(
+                "only {reachable} of the key's {replicas} replicas{place} can be reached, and \
+                 {required} must acknowledge; nothing was written"
             ),
-            _ => failure,
-        })
-    }
+        )
+    })
+}
+
+/// Adopts the time of a context, so that the new dot is greater than all that the client has read.
+pub(super) fn adopt_context_time(
+    context: &VersionVector,
+    turn: &mut Turn<'_>,
+) -> Result<(), Failure> {
+    adopt_client_time(context.greatest(), turn).map_err(|failure| match failure.code {
+        // A client reacts to `TimeAhead` by setting its session back to this node's time and repeating the
+        // request. That would not help here, because the context would be the same.
+        FailureCode::TimeAhead => not_done(
+            FailureCode::Invalid,
+            "the context contains a time far ahead of this node's clock: check the clocks of the \
+             cluster's nodes",
+        ),
+        _ => failure,
+    })
 }

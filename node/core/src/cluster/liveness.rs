@@ -1,8 +1,5 @@
-//! Which peers are connected, responsive and alive, and what their clocks say. This information may be wrong or
-//! late, so no safety property depends on it.
-//!
-//! Replicas that are slow to answer, or seem dead, are asked last. Otherwise one replica that hangs would raise the
-//! median response time of every client.
+//! Which peers are connected and alive, and what their clocks say. This information may be wrong or late, so no safety
+//! property depends on it.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +7,6 @@ use quoit_ring::{Epoch, NodeId, WallTime};
 
 use crate::time::{Instant, Now};
 
-/// Response time in milliseconds after which a peer counts as slow.
-const SLOW_AFTER_MS: u64 = 40;
 /// How long a reading of a peer's wall clock counts for [`Liveness::median_offset_ms`].
 const OFFSET_VALID_MS: u64 = 10_000;
 /// How long a reading counts for the corrected clock, even if the peer cannot be reached. If only two nodes are
@@ -37,8 +32,6 @@ struct Peer {
     epoch: Epoch,
     /// Whether gossip suspects that the peer is dead.
     seems_dead: bool,
-    /// When the first request was sent after the last message from the peer; `None` if there was none.
-    unanswered_since: Option<Instant>,
     /// The peer's wall clock minus this node's monotonic clock, in milliseconds, and when it was read. Unlike a
     /// difference of two wall clocks, this stays correct if this node's wall clock jumps.
     ahead: Option<(i64, Instant)>,
@@ -76,7 +69,6 @@ impl Liveness {
         let peer = self.peers.entry(node).or_default();
         peer.connected = true;
         peer.version = version;
-        peer.unanswered_since = None;
     }
 
     /// Notes that the connection to a peer is lost.
@@ -86,7 +78,6 @@ impl Liveness {
         // The peer may restart with another version, and send requests before this node has connected to it.
         peer.version = 0;
         peer.epoch = Epoch(0);
-        peer.unanswered_since = None;
     }
 
     /// Notes the version of the cluster record that a peer follows.
@@ -102,20 +93,6 @@ impl Liveness {
     /// Notes whether gossip considers a peer alive.
     pub fn on_belief(&mut self, node: NodeId, alive: bool) {
         self.peers.entry(node).or_default().seems_dead = !alive;
-    }
-
-    /// Notes that a message has arrived from a peer.
-    pub fn on_heard(&mut self, node: NodeId) {
-        if let Some(peer) = self.peers.get_mut(&node) {
-            peer.unanswered_since = None;
-        }
-    }
-
-    /// Notes that a request was sent to a peer.
-    pub fn on_asked(&mut self, node: NodeId, now: Instant) {
-        if let Some(peer) = self.peers.get_mut(&node) {
-            peer.unanswered_since.get_or_insert(now);
-        }
     }
 
     /// Notes a reading of the peer's wall clock.
@@ -139,23 +116,6 @@ impl Liveness {
     /// Whether a peer is connected and gossip considers it alive.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.connected && !peer.seems_dead)
-    }
-
-    /// Penalty of a peer when replicas are ordered: 0 healthy, +1 slow, +1 suspected dead, 3 not connected.
-    pub fn penalty(&self, node: NodeId, now: Instant) -> u8 {
-        self.penalty_after(SLOW_AFTER_MS, node, now)
-    }
-
-    /// [`Liveness::penalty`] for a distant peer, which counts as slow only after this response time in milliseconds.
-    pub fn penalty_after(&self, slow_after_ms: u64, node: NodeId, now: Instant) -> u8 {
-        match self.peers.get(&node) {
-            Some(peer) if peer.connected => {
-                let slow =
-                    peer.unanswered_since.is_some_and(|since| now.ms_since(since) >= slow_after_ms);
-                u8::from(slow) + u8::from(peer.seems_dead)
-            }
-            Some(_) | None => 3,
-        }
     }
 
     /// The peer's wall clock minus this node's, by the latest reading, in milliseconds; 0 without a reading.
@@ -261,15 +221,5 @@ mod tests {
             liveness.on_clock(NodeId(1), WallTime(now.wall.0 - 5_000), now.instant);
         }
         assert_eq!(liveness.walls_ahead_ms(later(60_000, 0)), [1_000_000, 995_000]);
-    }
-
-    #[test]
-    fn a_silent_peer_is_asked_last_until_it_is_heard() {
-        let mut liveness = liveness(&[0, 0]);
-        liveness.on_asked(NodeId(1), Instant(0));
-        let later = Instant(0).plus_ms(100);
-        assert!(liveness.penalty(NodeId(1), later) > liveness.penalty(NodeId(2), later));
-        liveness.on_heard(NodeId(1));
-        assert_eq!(liveness.penalty(NodeId(1), later), 0);
     }
 }

@@ -8,18 +8,14 @@ use quoit_protocol::{ClientResponse, Expiry, Failure, FailureCode, Sibling, Writ
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableOptions, WallTime};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
-use crate::coordinator::operation::not_done;
-use crate::time::Now;
-use crate::turn::{Shared, Turn};
+use super::operation::not_done;
+use crate::cluster::Cluster;
+use crate::turn::Turn;
 
 /// Maximum time in milliseconds by which the expiry clock follows hybrid time ahead of the corrected clock.
 /// Sessions carry hybrid time from node to node. So a value that has expired on one node is not live again on the
 /// next one, whose clock may be a little behind.
 const AHEAD_MS_MAX: u64 = 250;
-/// A peer's clock counts as ahead of this node's only beyond this difference, in milliseconds. Readings are rounded.
-const ROUNDING_MS: u64 = 2;
-/// How much further than its reading a peer's clock may be ahead, in milliseconds: pings take time to arrive.
-const PING_DELAY_MS: u64 = 25;
 /// The first version of the peer protocol in which a forwarded write has the field `expiry`.
 const EXPIRY_SINCE: u16 = 6;
 
@@ -67,79 +63,68 @@ impl ValueExpiry {
     }
 }
 
-impl Shared {
-    /// The reading of the corrected clock. No floor may be later, because values up to the floor may be
-    /// garbage-collected.
-    pub(crate) fn corrected_time(&self, now: Now) -> HybridTime {
-        if is_planted(PlantedBug::ExpireByHybrid) {
-            return self.clock.read(now.wall);
-        }
-        HybridTime::at(self.corrected.read(now.instant.0 / 1_000))
+/// The reading of the corrected clock. No floor may be later, because values up to the floor may be
+/// garbage-collected.
+pub(crate) fn corrected_time(turn: &Turn<'_>) -> HybridTime {
+    if is_planted(PlantedBug::ExpireByHybrid) {
+        return turn.time();
     }
+    HybridTime::at(turn.cluster.clocks.corrected.read(turn.instant().0 / 1_000))
+}
 
-    /// The latest time that the wall clock of any node may show.
-    fn fastest_wall(&self, now: Now) -> HybridTime {
-        let ahead_ms = self.fastest_ahead_ms.saturating_sub(now.wall_ahead_ms());
-        let ahead_ms = u64::try_from(ahead_ms).ok().filter(|it| *it > ROUNDING_MS);
-        HybridTime::at(now.wall).plus_ms(ahead_ms.map_or(0, |it| it + PING_DELAY_MS))
+/// The time at which what a read returns is judged to be live or expired.
+pub(crate) fn judging_time(policy: ConflictPolicy, turn: &Turn<'_>) -> HybridTime {
+    if is_planted(PlantedBug::ExpireByWall) {
+        return HybridTime::at(turn.now.wall);
+    }
+    match policy {
+        // A round deletes an expired value, so no node with a slower clock can return it.
+        ConflictPolicy::Register => corrected_time(turn),
+        ConflictPolicy::Latest | ConflictPolicy::Siblings => expiry_time(turn),
     }
 }
 
-impl Turn<'_> {
-    /// The time at which what a read returns is judged to be live or expired.
-    pub(crate) fn judging_time(&self, policy: ConflictPolicy) -> HybridTime {
-        if is_planted(PlantedBug::ExpireByWall) {
-            return HybridTime::at(self.now.wall);
-        }
-        match policy {
-            // A round deletes an expired value, so no node with a slower clock can return it.
-            ConflictPolicy::Register => self.shared.corrected_time(self.now),
-            ConflictPolicy::Latest | ConflictPolicy::Siblings => self.expiry_time(),
-        }
-    }
+/// The time that decides whether a value has expired, and from which a new time to live counts: hybrid time,
+/// as far as a wall clock explains it, and limited to [`AHEAD_MS_MAX`] after the corrected clock.
+pub(crate) fn expiry_time(turn: &Turn<'_>) -> HybridTime {
+    let corrected = corrected_time(turn);
+    // Restarts and reserved keys put hybrid time ahead by about a lease. A far greater lead comes from a wrong clock,
+    // which may have jumped between two pings, and by which its node has judged.
+    let is_of_wrong_clock = turn.time() > corrected.plus_ms(2 * turn.cluster.config.lease_ms);
+    let time = match is_of_wrong_clock {
+        true => turn.time(),
+        false => turn.time().min(turn.cluster.clocks.fastest(turn.now)),
+    };
+    time.clamp(corrected, corrected.plus_ms(AHEAD_MS_MAX))
+}
 
-    /// The time that decides whether a value has expired, and from which a new time to live counts: hybrid time,
-    /// as far as a wall clock explains it, and limited to [`AHEAD_MS_MAX`] after the corrected clock.
-    pub(crate) fn expiry_time(&self) -> HybridTime {
-        let corrected = self.shared.corrected_time(self.now);
-        // Restarts and reserved keys put hybrid time ahead by about a lease. A far greater lead comes from a wrong clock,
-        // which may have jumped between two pings, and by which its node has judged.
-        let is_of_wrong_clock = self.time() > corrected.plus_ms(2 * self.shared.config.lease_ms);
-        let time = match is_of_wrong_clock {
-            true => self.time(),
-            false => self.time().min(self.shared.fastest_wall(self.now)),
-        };
-        time.clamp(corrected, corrected.plus_ms(AHEAD_MS_MAX))
+/// The time to store with a value that is written now; `None` if the value never expires.
+pub(crate) fn expires(expiry: ValueExpiry, turn: &Turn<'_>) -> Option<HybridTime> {
+    match expiry {
+        ValueExpiry::Never => None,
+        // Hybrid time may be ahead of the clock by which readers judge expiry.
+        ValueExpiry::AfterMs(ttl_ms) => Some(expiry_time(turn).plus_ms(ttl_ms)),
+        ValueExpiry::At(time) => Some(time),
     }
+}
 
-    /// The time to store with a value that is written now; `None` if the value never expires.
-    pub(crate) fn expires(&self, expiry: ValueExpiry) -> Option<HybridTime> {
-        match expiry {
-            ValueExpiry::Never => None,
-            // Hybrid time may be ahead of the clock by which readers judge expiry.
-            ValueExpiry::AfterMs(ttl_ms) => Some(self.expiry_time().plus_ms(ttl_ms)),
-            ValueExpiry::At(time) => Some(time),
-        }
-    }
+/// Whether a node can decode this write if it is forwarded.
+pub(crate) fn understands_expiry(node: NodeId, write: &Write, cluster: &Cluster) -> bool {
+    write.expiry == Expiry::TableDefault
+        || node == cluster.own()
+        || cluster.liveness.speaks(node, EXPIRY_SINCE)
+}
 
-    /// Whether a node can decode this write if it is forwarded.
-    pub(crate) fn understands_expiry(&self, node: NodeId, write: &Write) -> bool {
-        write.expiry == Expiry::TableDefault
-            || node == self.own()
-            || self.shared.liveness.speaks(node, EXPIRY_SINCE)
-    }
-
-    /// The failure that replaces an answer with values that can expire, while this node's clock is wrong. Leaving
-    /// these values out instead would make the answer look complete.
-    pub(crate) fn expiry_problem(&self, response: &ClientResponse) -> Option<Failure> {
-        let problem = self.shared.clock_problem.as_ref()?;
-        let expires = |siblings: &[Sibling]| siblings.iter().any(|it| it.expires.is_some());
-        let is_judged = match response {
-            ClientResponse::Got(got) => expires(&got.siblings),
-            ClientResponse::Page(page) => page.items.iter().any(|item| expires(&item.siblings)),
-            _ => false,
-        };
-        (is_judged && !is_planted(PlantedBug::ExpireByHybrid))
-            .then(|| not_done(FailureCode::NotServing, problem.clone()))
-    }
+/// The failure that replaces an answer with values that can expire, while this node's clock is wrong. Leaving
+/// these values out instead would make the answer look complete.
+pub(crate) fn expiry_problem(response: &ClientResponse, cluster: &Cluster) -> Option<Failure> {
+    let problem = cluster.clocks.problem.as_ref()?;
+    let expires = |siblings: &[Sibling]| siblings.iter().any(|it| it.expires.is_some());
+    let is_judged = match response {
+        ClientResponse::Got(got) => expires(&got.siblings),
+        ClientResponse::Page(page) => page.items.iter().any(|item| expires(&item.siblings)),
+        _ => false,
+    };
+    (is_judged && !is_planted(PlantedBug::ExpireByHybrid))
+        .then(|| not_done(FailureCode::NotServing, problem.clone()))
 }

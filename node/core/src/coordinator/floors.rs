@@ -23,6 +23,7 @@ use quoit_storage::codec;
 use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::version::may_be_floor;
 
+use crate::cluster::Cluster;
 use crate::turn::Turn;
 
 /// First version of the peer protocol in which answers and merge requests carry floors.
@@ -53,7 +54,7 @@ impl Floors {
 
     /// Notes the time that came with a refusal, if the peer sends its floor in no other way.
     pub(super) fn note_refusal(&mut self, node: NodeId, time: HybridTime, turn: &Turn<'_>) {
-        if !turn.understands_floors(node) {
+        if !understands_floors(node, turn.cluster) {
             // One less, because the time may be that of a greater dot instead of a floor. Then other dots of the
             // same time need not have been deleted.
             self.refusals.insert(node, time.previous());
@@ -79,26 +80,24 @@ pub(super) fn is_refused_by_floor(policy: ConflictPolicy, time: HybridTime) -> b
         && !is_planted(PlantedBug::RebuildByOwnFloor)
 }
 
-impl Turn<'_> {
-    /// Whether a node understands messages with floors.
-    pub(crate) fn understands_floors(&self, node: NodeId) -> bool {
-        node == self.own() || self.shared.liveness.speaks(node, FLOORS_SINCE)
-    }
+/// Whether a node understands messages with floors.
+pub(crate) fn understands_floors(node: NodeId, cluster: &Cluster) -> bool {
+    node == cluster.own() || cluster.liveness.speaks(node, FLOORS_SINCE)
+}
 
-    /// The form in which a merged set and its floor are sent to a replica: the floor as a field of the request or,
-    /// for peers with protocol 5, as the base of the set's version vector.
-    pub(super) fn under_floor(
-        &self,
-        node: NodeId,
-        set: Bytes,
-        floor: HybridTime,
-    ) -> (Bytes, Option<HybridTime>) {
-        if floor == HybridTime::ZERO {
-            return (set, None);
-        }
-        if self.understands_floors(node) {
-            return (set, Some(floor));
-        }
-        (codec::with_base(&set, floor).expect("this node has encoded it"), None)
+/// The form in which a merged set and its floor are sent to a replica: the floor as a field of the request or,
+/// for peers with protocol 5, as the base of the set's version vector.
+pub(super) fn under_floor(
+    node: NodeId,
+    set: Bytes,
+    floor: HybridTime,
+    cluster: &Cluster,
+) -> (Bytes, Option<HybridTime>) {
+    if floor == HybridTime::ZERO {
+        return (set, None);
     }
+    if understands_floors(node, cluster) {
+        return (set, Some(floor));
+    }
+    (codec::with_base(&set, floor).expect("this node has encoded it"), None)
 }

@@ -20,7 +20,7 @@ use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
 use quoit_storage::version::{Actor, Dot, OutOfLineValue, SiblingSet, Version, VersionVector};
 
-use crate::turn::Turn;
+use crate::cluster::Cluster;
 
 /// The first version of the peer protocol with requests for a part of a key's values.
 const PARTS_SINCE: u16 = 6;
@@ -28,11 +28,9 @@ const PARTS_SINCE: u16 = 6;
 /// Upper bound of the bytes that an answer has for each sibling in addition to its value.
 const SIBLING_BYTES: usize = 64;
 
-impl Turn<'_> {
-    /// Whether a node can be asked for a part of a key's values.
-    pub(super) fn gives_parts(&self, node: NodeId) -> bool {
-        node == self.own() || self.shared.liveness.speaks(node, PARTS_SINCE)
-    }
+/// Whether a node can be asked for a part of a key's values.
+pub(super) fn gives_parts(node: NodeId, cluster: &Cluster) -> bool {
+    node == cluster.own() || cluster.liveness.speaks(node, PARTS_SINCE)
 }
 
 /// The last sibling that fits into an answer of `bytes_max` bytes, counted from the oldest; `None` if all fit.

@@ -53,13 +53,15 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Dot, OutOfLineValue, VersionVector};
 
 use self::registers::Dissent;
-use super::floors::Floors;
-use super::portion::SplitMerge;
-use super::{Repetition, describe_refusal};
-use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
-use crate::coordinator::quorum::Tally;
+use super::floors::{Floors, understands_floors};
+use super::operation::{OperationId, Origin, Progress, Routing};
+use super::portion::{SplitMerge, gives_parts};
+use super::quorum::Tally;
+use super::{Repetition, describe_refusal, reading_order, too_few_answers};
 use crate::messages::peer::{PeerRead, Refusal, WireSet};
 use crate::replica::{ReplicaAnswer, ReplicaRequest};
+use crate::shard::hedge_delay::HedgeDelays;
+use crate::shard::raised_floors::RaisedFloors;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -184,11 +186,16 @@ pub(crate) struct ReadParts {
 
 impl ReadOperation {
     /// Begins a read by asking R replicas.
-    pub(crate) fn begin(parts: ReadParts, turn: &mut Turn<'_>) -> (Self, Progress) {
-        let mut order = turn.reading_order(&parts.tally, parts.id.number());
+    pub(crate) fn begin(
+        parts: ReadParts,
+        turn: &mut Turn<'_>,
+        hedge_delays: &HedgeDelays,
+        floors: &RaisedFloors,
+    ) -> (Self, Progress) {
+        let mut order = reading_order(&parts.tally, parts.id.number(), turn);
         order.extend(parts.tally.nodes().filter(|node| parts.tally.is_fallback(*node)));
         let began = turn.instant();
-        let wake_at = turn.hedge_at(&parts.tally);
+        let wake_at = hedge_delays.hedge_at(&parts.tally, turn);
         let mut read = Self {
             id: parts.id,
             origin: parts.origin,
@@ -231,7 +238,7 @@ impl ReadOperation {
             read.ask_next(turn);
         }
         read.ask_for_all_parts(turn);
-        let progress = read.conclude(turn);
+        let progress = read.conclude(turn, floors);
         (read, progress)
     }
 
@@ -256,12 +263,13 @@ impl ReadOperation {
         turn: &mut Turn<'_>,
     ) {
         let head = self.routing.head(turn.time(), turn.instant(), self.deadline);
-        let after = after.filter(|_| turn.gives_parts(node)).map(|dot| (dot.time, dot.actor.0));
+        let after =
+            after.filter(|_| gives_parts(node, turn.cluster)).map(|dot| (dot.time, dot.actor.0));
         let read = PeerRead {
             head,
             key: self.key.clone(),
             with_values,
-            takes_floor: turn.understands_floors(node),
+            takes_floor: understands_floors(node, turn.cluster),
             after,
         };
         let request = self.id.request(self.slot(first_slot, node));
@@ -282,6 +290,8 @@ impl ReadOperation {
         slot: u16,
         answer: ReplicaAnswer,
         turn: &mut Turn<'_>,
+        hedge_delays: &mut HedgeDelays,
+        floors: &RaisedFloors,
     ) -> Progress {
         if self.tally.node(usize::from(slot % WRITE_BACK_SLOT)) != Some(from)
             || self.repetition != Repetition::No
@@ -293,18 +303,18 @@ impl ReadOperation {
                 if !self.tally.has_counted(from) {
                     self.floors.note(from, floor);
                 }
-                self.on_read(from, set, turn)
+                self.on_read(from, set, turn, hedge_delays, floors)
             }
             ReplicaAnswer::Read(Err(refusal), _) if slot < WRITE_BACK_SLOT => {
-                self.on_refused(from, &refusal, turn)
+                self.on_refused(from, &refusal, turn, floors)
             }
             ReplicaAnswer::Read(read, floor) if slot >= FETCH_SLOT => {
-                self.on_fetched(from, read, floor, turn)
+                self.on_fetched(from, read, floor, turn, floors)
             }
             ReplicaAnswer::Merge(merged)
                 if slot / WRITE_BACK_SLOT == self.write_back_slot() / WRITE_BACK_SLOT =>
             {
-                self.on_written_back(from, merged, turn)
+                self.on_written_back(from, merged, turn, floors)
             }
             ReplicaAnswer::Read(..) | ReplicaAnswer::Merge(_) | ReplicaAnswer::Page(..) => {
                 Progress::Continue
@@ -313,14 +323,21 @@ impl ReadOperation {
     }
 
     /// A replica has sent its set.
-    fn on_read(&mut self, node: NodeId, set: WireSet, turn: &mut Turn<'_>) -> Progress {
+    fn on_read(
+        &mut self,
+        node: NodeId,
+        set: WireSet,
+        turn: &mut Turn<'_>,
+        hedge_delays: &mut HedgeDelays,
+        floors: &RaisedFloors,
+    ) -> Progress {
         // Late answers count too. Otherwise the hedge delay would be computed from fast answers only, and shrink.
         if self.asked_first.contains(&node) {
-            turn.note_response(node, self.began);
+            hedge_delays.on_answer(node, self.began, turn);
         }
         if set.0.is_empty() && self.tally.is_fallback(node) && self.tally.is_waiting(node) {
             self.empty_fallbacks.push(node);
-            return self.conclude(turn);
+            return self.conclude(turn, floors);
         }
         if self.tally.count(node) {
             let set = self.take_values(set);
@@ -328,20 +345,26 @@ impl ReadOperation {
                 Phase::Collecting | Phase::WritingBack { .. } => self.answers.push((node, set)),
                 Phase::Fetching { .. } => {
                     self.answers.push((node, set));
-                    return self.evaluate(turn);
+                    return self.evaluate(turn, floors);
                 }
                 Phase::Answered { .. } => self.repair_after_late_answer(node, set, turn),
             }
         }
-        self.conclude(turn)
+        self.conclude(turn, floors)
     }
 
     /// A replica has refused a read, so another one is asked. A learner without data has not refused.
-    fn on_refused(&mut self, node: NodeId, refusal: &Refusal, turn: &mut Turn<'_>) -> Progress {
+    fn on_refused(
+        &mut self,
+        node: NodeId,
+        refusal: &Refusal,
+        turn: &mut Turn<'_>,
+        floors: &RaisedFloors,
+    ) -> Progress {
         if *refusal == Refusal::Learning && self.tally.learn(node) {
             return match self.phase {
-                Phase::Fetching { from } if from == Some(node) => self.evaluate(turn),
-                _ => self.conclude(turn),
+                Phase::Fetching { from } if from == Some(node) => self.evaluate(turn, floors),
+                _ => self.conclude(turn, floors),
             };
         }
         self.is_other_record |= *refusal == Refusal::WrongConfiguration;
@@ -352,14 +375,14 @@ impl ReadOperation {
         self.tally.refuse(node);
         match self.phase {
             Phase::Collecting => self.ask_instead(turn),
-            Phase::Fetching { from } if from == Some(node) => return self.evaluate(turn),
+            Phase::Fetching { from } if from == Some(node) => return self.evaluate(turn, floors),
             Phase::Fetching { .. } | Phase::WritingBack { .. } | Phase::Answered { .. } => {}
         }
-        self.conclude(turn)
+        self.conclude(turn, floors)
     }
 
     /// Decides how the read goes on, after every event.
-    fn conclude(&mut self, turn: &mut Turn<'_>) -> Progress {
+    fn conclude(&mut self, turn: &mut Turn<'_>, floors: &RaisedFloors) -> Progress {
         // All primaries that were asked have answered, refused or been lost. So the fallbacks that hold nothing count
         // now (see `empty_fallbacks`).
         if matches!(self.phase, Phase::Collecting) && !self.tally.has_waiting_primary() {
@@ -370,7 +393,7 @@ impl ReadOperation {
             }
         }
         match &self.phase {
-            Phase::Collecting if self.tally.is_reached() => self.evaluate(turn),
+            Phase::Collecting if self.tally.is_reached() => self.evaluate(turn, floors),
             Phase::Collecting if self.tally.can_be_reached() && self.tally.has_waiting() => {
                 Progress::Continue
             }
@@ -390,7 +413,12 @@ impl ReadOperation {
 
     /// The connection to a peer is lost. Its answer no longer counts: the peer may have lost its disk, and then too
     /// few replicas may hold the versions in its answer. Writes treat acknowledgements in the same way.
-    pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) -> Progress {
+    pub(crate) fn on_peer_lost(
+        &mut self,
+        node: NodeId,
+        turn: &mut Turn<'_>,
+        floors: &RaisedFloors,
+    ) -> Progress {
         if self.repetition != Repetition::No {
             return Progress::Continue;
         }
@@ -412,13 +440,13 @@ impl ReadOperation {
             self.answers.retain(|(other, _)| *other != node);
             self.phase = Phase::Collecting;
             self.ask_instead(turn);
-            return self.conclude(turn);
+            return self.conclude(turn, floors);
         }
         if let Phase::Fetching { from } = self.phase
             && from == Some(node)
         {
             self.failed_fetches.push(node);
-            return self.evaluate(turn);
+            return self.evaluate(turn, floors);
         }
         if let Phase::WritingBack { asked, holders, .. } = &mut self.phase
             && (asked.contains(&node) || holders.contains(&node))
@@ -428,11 +456,11 @@ impl ReadOperation {
             self.order.retain(|other| *other != node);
             self.write_back_to_others(0, turn);
         }
-        self.conclude(turn)
+        self.conclude(turn, floors)
     }
 
     /// The time of [`ReadOperation::next_deadline`] has come: the deadline, or the time to hedge.
-    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>, floors: &RaisedFloors) -> Progress {
         if turn.instant() >= self.deadline {
             return match self.phase {
                 Phase::Answered { .. } => self.continue_repairs(turn),
@@ -447,7 +475,7 @@ impl ReadOperation {
         if turn.instant() >= self.wake_at {
             self.hedge(turn);
         }
-        self.conclude(turn)
+        self.conclude(turn, floors)
     }
 
     /// Ends the read with an error for the client, unless it may succeed in a round or under another cluster record.
@@ -466,7 +494,8 @@ impl ReadOperation {
             }
         };
         let is_late = turn.instant() >= self.deadline;
-        let failure = turn.too_few_answers(&self.tally, what, self.trouble.take(), is_late);
+        let failure =
+            too_few_answers(&self.tally, what, self.trouble.take(), is_late, turn.cluster);
         turn.refuse(self.origin, failure);
         self.request_rebuilds(turn);
         Progress::Done

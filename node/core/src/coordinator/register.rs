@@ -50,12 +50,13 @@ use smallvec::SmallVec;
 use self::compute::Outcome;
 pub(crate) use self::compute::has_expired;
 use super::describe_refusal;
-use crate::coordinator::expiry::ValueExpiry;
-use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
-use crate::coordinator::quorum::Tally;
+use super::expiry::ValueExpiry;
+use super::operation::{OperationId, Origin, Progress, Routing};
+use super::quorum::Tally;
 use crate::event::Fence;
 use crate::messages::peer::Refusal;
 use crate::replica::ReplicaAnswer;
+use crate::shard::register_keys::LentToRound;
 use crate::shard::reserved_keys::Reserved;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -284,7 +285,11 @@ impl WaitingRequest {
 
 impl RegisterOperation {
     /// Begins a round with its first attempt.
-    pub(crate) fn begin(parts: RegisterParts, turn: &mut Turn<'_>) -> (Box<Self>, Progress) {
+    pub(crate) fn begin(
+        parts: RegisterParts,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> (Box<Self>, Progress) {
         let RegisterParts { id, routing, key, stored_key, requests } = parts;
         let mut operation = Box::new(Self {
             id,
@@ -317,7 +322,7 @@ impl RegisterOperation {
             has_lost_peer: false,
             trouble: None,
         });
-        let progress = operation.begin_attempt(turn);
+        let progress = operation.begin_attempt(turn, lent);
         (operation, progress)
     }
 
@@ -367,20 +372,21 @@ impl RegisterOperation {
         slot: u16,
         answer: ReplicaAnswer,
         turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
     ) -> Progress {
         if !self.is_asking() || !self.tally.is_waiting(from) || slot != self.slot(from) {
             return Progress::Continue;
         }
         if let Some(refusal) = answer.refusal().cloned() {
-            return self.on_refused(from, &refusal, turn);
+            return self.on_refused(from, &refusal, turn, lent);
         }
         match (self.step, answer) {
             (Step::Promises, ReplicaAnswer::Read(Ok(found), floor)) => {
-                self.on_promised(from, found, floor, turn)
+                self.on_promised(from, found, floor, turn, lent)
             }
             (Step::Acceptance, ReplicaAnswer::Merge(Ok(()))) => {
                 self.tally.count(from);
-                self.conclude(turn)
+                self.conclude(turn, lent)
             }
             // The answer to another question: only a faulty peer sends it.
             (_, ReplicaAnswer::Read(..) | ReplicaAnswer::Merge(_) | ReplicaAnswer::Page(..)) => {
@@ -389,7 +395,13 @@ impl RegisterOperation {
         }
     }
 
-    fn on_refused(&mut self, node: NodeId, refusal: &Refusal, turn: &mut Turn<'_>) -> Progress {
+    fn on_refused(
+        &mut self,
+        node: NodeId,
+        refusal: &Refusal,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> Progress {
         let is_promise = self.step == Step::Promises;
         match refusal {
             Refusal::Older(time) => {
@@ -410,12 +422,17 @@ impl RegisterOperation {
         }
         self.trouble = Some(describe_refusal(node, refusal));
         self.tally.refuse(node);
-        self.conclude(turn)
+        self.conclude(turn, lent)
     }
 
     /// The connection to a peer is lost. Its answer no longer counts, as for other writes: the peer may have lost its
     /// disk.
-    pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) -> Progress {
+    pub(crate) fn on_peer_lost(
+        &mut self,
+        node: NodeId,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> Progress {
         let is_asked = self.tally.is_waiting(node) || self.tally.has_counted(node);
         if !self.is_asking() || !is_asked {
             return Progress::Continue;
@@ -425,18 +442,22 @@ impl RegisterOperation {
         self.trouble = Some(format!("the connection to {node} was lost"));
         self.has_lost_peer = true;
         self.limit_wait(turn);
-        self.conclude(turn)
+        self.conclude(turn, lent)
     }
 
     /// The time of [`RegisterOperation::next_deadline`] has come.
-    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(crate) fn on_deadline(
+        &mut self,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> Progress {
         self.refuse_late_requests(turn);
         if self.requests.is_empty() {
             return Progress::Done;
         }
         if self.patience_ends.take_if(|at| *at <= turn.instant()).is_some() {
             self.is_patient = false;
-            return self.conclude(turn);
+            return self.conclude(turn, lent);
         }
         if self.wake_at.is_none_or(|at| turn.instant() < at) {
             return Progress::Continue;
@@ -444,19 +465,23 @@ impl RegisterOperation {
         self.wake_at = None;
         match self.step {
             Step::Lease => Progress::Continue,
-            Step::Pause => self.begin_attempt(turn),
-            Step::Promises | Step::Acceptance => self.repeat(turn),
+            Step::Pause => self.begin_attempt(turn, lent),
+            Step::Promises | Step::Acceptance => self.repeat(turn, lent),
         }
     }
 
     /// Another version of the cluster record is in force. Replicas refuse the steps of the present attempt from now on.
-    pub(crate) fn on_new_record(&mut self, turn: &mut Turn<'_>) -> Progress {
-        if !self.is_asking() || self.epoch == turn.shared.consensus.epoch() {
+    pub(crate) fn on_new_record(
+        &mut self,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> Progress {
+        if !self.is_asking() || self.epoch == turn.cluster.consensus.epoch() {
             return Progress::Continue;
         }
         self.trouble = Some("the cluster record has changed".to_owned());
         self.is_other_record = true;
-        self.repeat(turn)
+        self.repeat(turn, lent)
     }
 
     /// Whether [`RegisterOperation::on_lease`] is to be called once the clock's lease is longer.
@@ -465,9 +490,9 @@ impl RegisterOperation {
     }
 
     /// Begins the attempt that had to wait, since the clock's lease is longer.
-    pub(crate) fn on_lease(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(crate) fn on_lease(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
         match self.step {
-            Step::Lease => self.begin_attempt(turn),
+            Step::Lease => self.begin_attempt(turn, lent),
             Step::Pause | Step::Promises | Step::Acceptance => Progress::Continue,
         }
     }

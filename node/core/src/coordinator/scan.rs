@@ -30,11 +30,12 @@ use quoit_storage::layout::StoredKey;
 
 use self::merging::{MergedRow, Merging, Unmerged};
 use self::registers::KeyReads;
-use super::floors::Floors;
-use super::portion;
-use super::{Repetition, describe_refusal, live_siblings};
-use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
-use crate::coordinator::quorum::Tally;
+use super::floors::{Floors, understands_floors};
+use super::operation::{OperationId, Origin, Progress, Routing};
+use super::quorum::Tally;
+use super::{
+    Repetition, describe_refusal, expiry, live_siblings, portion, reading_order, too_few_answers,
+};
 use crate::messages::peer::{PeerPage, Refusal, WireRow};
 use crate::replica::{PAGE_ROWS_MAX, ReplicaAnswer, ReplicaRequest};
 use crate::time::Instant;
@@ -113,9 +114,9 @@ pub(crate) struct ScanParts {
 impl ScanOperation {
     /// Begins a scan by asking R primaries for their pages.
     pub(crate) fn begin(parts: ScanParts, turn: &mut Turn<'_>) -> (Self, Progress) {
-        let order = turn.reading_order(&parts.tally, parts.id.number());
+        let order = reading_order(&parts.tally, parts.id.number(), turn);
         let now = turn.instant();
-        let wake_at = now.plus_ms(turn.patience_ms(&parts.tally));
+        let wake_at = now.plus_ms(turn.cluster.patience_ms(&parts.tally));
         let mut scan = Self {
             stretch_began: 0,
             stretch_rows: parts.limit,
@@ -158,7 +159,7 @@ impl ScanOperation {
     fn ask_next(&mut self, turn: &mut Turn<'_>) -> bool {
         let tally = &self.parts.tally;
         let is_free = |node: &NodeId| {
-            tally.is_unasked(*node) && !tally.is_learner(*node) && turn.is_reachable(*node)
+            tally.is_unasked(*node) && !tally.is_learner(*node) && turn.cluster.is_reachable(*node)
         };
         let free = self.order.iter().copied().filter(is_free);
         let Some(node) = tally.most_helpful(free) else { return false };
@@ -169,7 +170,7 @@ impl ScanOperation {
             to: self.parts.to.clone(),
             rows_max: self.stretch_rows,
             with_values: self.wants_all_values || !tally.has_waiting(),
-            takes_floor: turn.understands_floors(node),
+            takes_floor: understands_floors(node, turn.cluster),
         };
         self.parts.tally.ask(node);
         let slot = u16::try_from(slot).expect("N has 8 bits");
@@ -247,7 +248,7 @@ impl ScanOperation {
             readable = false;
             if let Ok(key) = StoredKey::from_bytes(key.clone()) {
                 let key = Key { partition: key.partition(), sort: key.sort() };
-                turn.request_rebuild(self.parts.routing, key, node);
+                turn.outbox.request_rebuild(self.parts.routing, key, node);
             }
         }
         // If the range goes on after the page, the page must have at least one row. Otherwise the scan would not
@@ -295,15 +296,15 @@ impl ScanOperation {
 
     /// Merges the pages of R replicas, and writes rows back to replicas that lack a part of them.
     fn merge(&mut self, turn: &mut Turn<'_>) -> Progress {
-        self.wake_at = turn.instant().plus_ms(turn.patience_ms(&self.parts.tally));
+        self.wake_at = turn.instant().plus_ms(turn.cluster.patience_ms(&self.parts.tally));
         let pages = std::mem::take(&mut self.pages);
         self.floor = self.floors.greatest(pages.iter().map(|(node, ..)| *node));
         let merging = Merging {
             floors: &self.floors,
             policy: self.parts.policy,
             items_max: usize::try_from(self.parts.limit).unwrap_or(usize::MAX),
-            at: turn.judging_time(self.parts.policy),
-            message_bytes_max: turn.shared.config.message_bytes_max,
+            at: expiry::judging_time(self.parts.policy, turn),
+            message_bytes_max: turn.cluster.config.message_bytes_max,
         };
         let (merged, after) = match merging.merge(pages) {
             Ok(merged) => merged,
@@ -368,7 +369,7 @@ impl ScanOperation {
 
     /// Answers the client or, if no item was found and time is left, begins the next stretch.
     fn answer_client(&mut self, turn: &mut Turn<'_>) -> Progress {
-        let at = turn.judging_time(self.parts.policy);
+        let at = expiry::judging_time(self.parts.policy, turn);
         let mut items = Vec::with_capacity(self.merged.len());
         for row in &mut self.merged {
             if let Some(Got { siblings, context, .. }) = row.reading.take() {
@@ -383,7 +384,7 @@ impl ScanOperation {
                 Some(_) if !self.parts.tally.is_majority(&row.holders, 0) => Bytes::new(),
                 last => {
                     let seen = portion::context_until(&row.set, last, self.parts.policy);
-                    turn.seal_context(&row.key, &seen)
+                    turn.cluster.seal_context(&row.key, &seen)
                 }
             };
             if !siblings.is_empty() {
@@ -422,7 +423,7 @@ impl ScanOperation {
         self.stretch_rows = self.stretch_rows.saturating_mul(STRETCH_GROWTH).min(rows_max);
         self.stretch_began = self.round + 1;
         self.wants_all_values = false;
-        self.wake_at = turn.instant().plus_ms(turn.patience_ms(&self.parts.tally));
+        self.wake_at = turn.instant().plus_ms(turn.cluster.patience_ms(&self.parts.tally));
         self.forget_merged();
         self.begin_round(turn)
     }
@@ -476,7 +477,7 @@ impl ScanOperation {
             if self.writing_back && self.parts.policy == ConflictPolicy::Register {
                 return self.continue_key_reads(turn);
             }
-            turn.shared.counters.hedged_reads += 1;
+            turn.observer.counters.hedged_reads += 1;
             if self.writing_back {
                 for row in 0..self.merged.len() {
                     if self.merged[row].unanswered > 0 {
@@ -501,7 +502,7 @@ impl ScanOperation {
             false => "sent their items",
         };
         let trouble = self.trouble.take();
-        let failure = turn.too_few_answers(&self.parts.tally, what, trouble, is_late);
+        let failure = too_few_answers(&self.parts.tally, what, trouble, is_late, turn.cluster);
         turn.refuse(self.parts.origin, failure);
         Progress::Done
     }

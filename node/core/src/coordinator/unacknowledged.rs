@@ -8,8 +8,9 @@ use quoit_ring::NodeId;
 use quoit_storage::layout::StoredKey;
 use smallvec::SmallVec;
 
-use crate::coordinator::operation::OperationId;
+use super::operation::OperationId;
 use crate::messages::peer::Refusal;
+use crate::repair::hints::Hints;
 use crate::replica::ReplicaAnswer;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -42,19 +43,19 @@ pub(crate) struct UnacknowledgedWrites {
 
 impl UnacknowledgedWrite {
     /// Stores hints for the primaries that have missed the write.
-    fn note_missed(&mut self, turn: &mut Turn<'_>) {
+    fn note_missed(&mut self, turn: &mut Turn<'_>, hints: &mut Hints) {
         if self.is_durable {
             for node in self.missed.drain(..) {
-                turn.note_hint(node, &self.key);
+                hints.note_missed(node, &self.key, turn);
             }
         }
     }
 
     /// Stores hints for all replicas that have not acknowledged the write.
-    fn give_up(mut self, turn: &mut Turn<'_>) {
+    fn give_up(mut self, turn: &mut Turn<'_>, hints: &mut Hints) {
         let own = turn.own();
         self.missed.extend(self.waiting.drain(..).filter(|node| *node != own));
-        self.note_missed(turn);
+        self.note_missed(turn, hints);
     }
 }
 
@@ -71,13 +72,18 @@ impl UnacknowledgedWrites {
     }
 
     /// Stores hints for primaries that have refused the write, and waits for the others.
-    pub(crate) fn keep(&mut self, mut write: UnacknowledgedWrite, turn: &mut Turn<'_>) {
-        write.note_missed(turn);
+    pub(crate) fn keep(
+        &mut self,
+        mut write: UnacknowledgedWrite,
+        turn: &mut Turn<'_>,
+        hints: &mut Hints,
+    ) {
+        write.note_missed(turn, hints);
         if write.waiting.is_empty() {
             return;
         }
         if self.writes.len() >= self.count_max || write.deadline <= turn.instant() {
-            return write.give_up(turn);
+            return write.give_up(turn, hints);
         }
         self.wakes.insert((write.deadline, write.id));
         self.writes.insert(write.id, write);
@@ -90,6 +96,7 @@ impl UnacknowledgedWrites {
         from: NodeId,
         answer: &ReplicaAnswer,
         turn: &mut Turn<'_>,
+        hints: &mut Hints,
     ) {
         let Some(write) = self.writes.get_mut(&id) else { return };
         let ReplicaAnswer::Merge(merged) = answer else { return };
@@ -113,20 +120,20 @@ impl UnacknowledgedWrites {
         } else if !is_there {
             write.missed.push(from);
         }
-        write.note_missed(turn);
+        write.note_missed(turn, hints);
         if write.waiting.is_empty() {
             self.forget(id);
         }
     }
 
     /// The connection to a peer is lost. Whether the peer has stored the write is unknown, so it gets a hint.
-    pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) {
+    pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>, hints: &mut Hints) {
         let mut ended = Vec::new();
         for write in self.writes.values_mut() {
             if let Some(at) = write.waiting.iter().position(|waiting| *waiting == node) {
                 write.waiting.swap_remove(at);
                 write.missed.push(node);
-                write.note_missed(turn);
+                write.note_missed(turn, hints);
                 if write.waiting.is_empty() {
                     ended.push(write.id);
                 }
@@ -138,12 +145,12 @@ impl UnacknowledgedWrites {
     }
 
     /// Gives up writes whose deadline has passed.
-    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>, hints: &mut Hints) {
         while let Some((at, id)) = self.wakes.first().copied()
             && at <= turn.instant()
         {
             if let Some(write) = self.forget(id) {
-                write.give_up(turn);
+                write.give_up(turn, hints);
             }
         }
     }

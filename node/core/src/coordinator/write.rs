@@ -31,13 +31,15 @@ use quoit_storage::store::MutationOutcome;
 use quoit_storage::version::{Content, Dot, OutOfLineValue, SiblingSet, VersionVector};
 use smallvec::{SmallVec, smallvec};
 
+use super::expiry::ValueExpiry;
+use super::operation::{OperationId, Origin, Progress, Routing, not_done};
+use super::quorum::Tally;
 use super::unacknowledged::UnacknowledgedWrite;
-use super::{SET_BYTES_MAX, describe_refusal};
-use crate::coordinator::expiry::ValueExpiry;
-use crate::coordinator::operation::{OperationId, Origin, Progress, Routing, not_done};
-use crate::coordinator::quorum::Tally;
+use super::{SET_BYTES_MAX, describe_refusal, shortage_of};
 use crate::messages::peer::Refusal;
+use crate::repair::hints::Hints;
 use crate::replica::{self, ReplicaAnswer};
+use crate::shard::dots::Dots;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -129,7 +131,12 @@ impl WriteOperation {
     ///
     /// # Errors
     /// The failure for the client. Nothing was written.
-    pub(crate) fn begin(parts: WriteParts, turn: &mut Turn<'_>) -> Result<Self, Failure> {
+    pub(crate) fn begin(
+        parts: WriteParts,
+        turn: &mut Turn<'_>,
+        dots: &mut Dots,
+        hints: &mut Hints,
+    ) -> Result<Self, Failure> {
         let mut write = Self {
             id: parts.id,
             origins: smallvec![parts.origin],
@@ -164,7 +171,7 @@ impl WriteOperation {
             written: None,
         };
         write.postpone_fallbacks(turn);
-        write.begin_round(turn)?;
+        write.begin_round(turn, dots, hints)?;
         Ok(write)
     }
 
@@ -251,7 +258,7 @@ impl WriteOperation {
             return self.give_up(turn);
         }
         let merged = codec::decode(&set).expect("this node's storage worker encoded it");
-        turn.shared.large_sets.note(&self.stored_key, &merged, turn.now.instant);
+        turn.observer.large_sets.note(&self.stored_key, &merged, turn.now.instant);
         // If siblings remain that the writer has not read, its new context must not cover the new dot. A version
         // vector that covers a dot covers all earlier dots of the same actor, and unread siblings may be among
         // them. So the client gets its old context back, and must read before it can replace the siblings.
@@ -273,6 +280,8 @@ impl WriteOperation {
         slot: u16,
         outcome: MutationOutcome,
         turn: &mut Turn<'_>,
+        dots: &mut Dots,
+        hints: &mut Hints,
     ) -> Progress {
         let failure = match outcome {
             // In a `latest` table the other replicas were asked too, so a refusal is only this replica's. In a
@@ -280,14 +289,14 @@ impl WriteOperation {
             // certainly not done.
             outcome if self.policy == ConflictPolicy::Latest => {
                 let answer = ReplicaAnswer::Merge(replica::merged(outcome));
-                return self.on_answer(turn.own(), slot, answer, turn);
+                return self.on_answer(turn.own(), slot, answer, turn, dots, hints);
             }
             outcome @ (MutationOutcome::Merged(_) | MutationOutcome::Older(_)) => {
                 let answer = ReplicaAnswer::Merge(replica::merged(outcome));
-                return self.on_answer(turn.own(), slot, answer, turn);
+                return self.on_answer(turn.own(), slot, answer, turn, dots, hints);
             }
             MutationOutcome::Incomplete => {
-                turn.request_rebuild(self.routing, self.key.clone(), turn.own());
+                turn.outbox.request_rebuild(self.routing, self.key.clone(), turn.own());
                 not_done(
                     FailureCode::NotServing,
                     "this replica may have lost writes of the key and does not coordinate it",
@@ -319,6 +328,8 @@ impl WriteOperation {
         slot: u16,
         answer: ReplicaAnswer,
         turn: &mut Turn<'_>,
+        dots: &mut Dots,
+        hints: &mut Hints,
     ) -> Progress {
         let merged = match answer {
             ReplicaAnswer::Merge(merged) => merged,
@@ -355,16 +366,16 @@ impl WriteOperation {
             // could be acknowledged and yet lose to a write that was acknowledged before this one began. So the write
             // needs a greater dot.
             Err(Refusal::Older(time)) => {
-                turn.shared.clock.observe(time);
+                turn.outbox.clock.observe(time);
                 if self.greater_dots < GREATER_DOTS_MAX {
-                    return self.next_round(turn);
+                    return self.next_round(turn, dots, hints);
                 }
                 self.trouble = Some("each attempt met a later write of the key".to_owned());
                 self.tally.refuse(from);
             }
             Err(refusal) => {
                 if refusal == Refusal::Unreadable && !self.tally.is_learner(from) {
-                    turn.request_rebuild(self.routing, self.key.clone(), from);
+                    turn.outbox.request_rebuild(self.routing, self.key.clone(), from);
                 }
                 if refusal == Refusal::WrongConfiguration {
                     self.other_record.push(from);
@@ -417,14 +428,14 @@ impl WriteOperation {
         {
             let written = Written {
                 time: HybridTime::ZERO,
-                context: turn.seal_context(&self.stored_key, new_context),
+                context: turn.cluster.seal_context(&self.stored_key, new_context),
                 dot: (dot.actor.0, dot.time),
                 acknowledged: u8::try_from(self.tally.counted()).unwrap_or(u8::MAX),
             };
             for origin in std::mem::take(&mut self.origins) {
                 turn.reply(origin, written.clone().into());
             }
-            turn.shared.slow_keys.note(&self.stored_key, true, self.began, turn.now.instant);
+            turn.observer.slow_keys.note(&self.stored_key, true, self.began, turn.now.instant);
             self.written = Some(written);
             return Progress::Done;
         }
@@ -442,7 +453,7 @@ impl WriteOperation {
 
     /// Ends the write because too few replicas have acknowledged it. Its outcome is unknown if any replica was asked.
     fn give_up(&mut self, turn: &mut Turn<'_>) -> Progress {
-        let shortage = turn.shortage(&self.tally);
+        let shortage = shortage_of(&self.tally, turn.cluster);
         let trouble =
             self.trouble.take().unwrap_or_else(|| "too few replicas can be reached".to_owned());
         let consequence = if self.was_sent {

@@ -12,7 +12,7 @@
 //! refilled, the removal waits. No data is distrusted, and the driver stays an owner all the time.
 //!
 //! **`register` tables.** A promise may keep an owner from merging a state. Then a round has to bring the key into one
-//! state, although a majority of the owners may be dead ([`Turn::rebuild_tally`]).
+//! state, although a majority of the owners may be dead ([`rebuild_tally`]).
 
 #[cfg(test)]
 mod tests;
@@ -26,11 +26,12 @@ use quoit_storage::planted::{PlantedBug, is_planted};
 use super::learner::{COMPLETE_AGAIN_MS, ENTER_AGAIN_MS, JOINT_AFTER_START_MS_MAX, JOINT_MS_MAX};
 use super::version::Version;
 use super::waits::Wait;
+use crate::cluster::Cluster;
 use crate::coordinator::quorum::Tally;
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId, Transfers};
 use crate::repair::recovery::Recovery;
 use crate::time::Instant;
-use crate::turn::{Shared, Turn};
+use crate::turn::Turn;
 
 /// The removals whose driver this node is.
 #[derive(Debug, Default)]
@@ -69,12 +70,12 @@ impl Closings {
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
     ) -> Vec<Change> {
-        let record = turn.shared.consensus.current_shared().cloned();
+        let record = turn.cluster.consensus.current_shared().cloned();
         let Some(record) = record.filter(|record| record.is_separate()) else { return Vec::new() };
         self.follow(&record, turn);
         // After a loss, peers may still count what this node has acknowledged before, until they follow a record that
         // names its new incarnation.
-        if !turn.shared.consensus.is_named() {
+        if !turn.cluster.consensus.is_named() {
             return Vec::new();
         }
         let (own, now) = (turn.own(), turn.instant());
@@ -84,7 +85,7 @@ impl Closings {
                 continue;
             }
             for id in progress.due(&record, own) {
-                if !transfers.has(id) && turn.shared.liveness.is_connected(id.peer) {
+                if !transfers.has(id) && turn.cluster.liveness.is_connected(id.peer) {
                     progress.on_begun(&record, own, id);
                     transfers.begin(id, Purpose::Close, progress.closing.configuration, turn);
                 }
@@ -101,7 +102,7 @@ impl Closings {
             let key = (it.vnode, it.seat);
             let mut progress = before.remove(&key).unwrap_or_else(|| Progress::new(it, now));
             if progress.follow(it, now) {
-                turn.shared.counters.abandoned_moves += 1;
+                turn.observer.counters.abandoned_moves += 1;
             }
             self.running.insert(key, progress);
         }
@@ -190,9 +191,9 @@ impl Closings {
         &self,
         record: &ClusterRecord,
         recovery: &Recovery,
-        shared: &Shared,
+        cluster: &Cluster,
     ) -> BTreeSet<Wait> {
-        let (own, kinds) = (shared.config.node, record.placements());
+        let (own, kinds) = (cluster.config.node, record.placements());
         let mut waits = BTreeSet::new();
         for progress in self.running.values() {
             let vnode = progress.closing.vnode;
@@ -200,7 +201,7 @@ impl Closings {
                 waits.insert(Wait::Refill(own));
             }
             let owners = kinds.iter().flat_map(|it| progress.others(record, *it, own));
-            waits.extend(owners.filter(|it| !shared.liveness.is_connected(*it)).map(Wait::Member));
+            waits.extend(owners.filter(|it| !cluster.liveness.is_connected(*it)).map(Wait::Member));
         }
         waits
     }
@@ -301,7 +302,7 @@ impl Progress {
     /// Whether the joint configuration may begin.
     fn may_enter(&self, record: &ClusterRecord, recovery: &Recovery, turn: &Turn<'_>) -> bool {
         let Closing { vnode, seat, .. } = self.closing;
-        let is_up = |node: &NodeId| turn.shared.liveness.is_connected(*node);
+        let is_up = |node: &NodeId| turn.cluster.liveness.is_connected(*node);
         let are_up =
             |placement: Placement| self.others(record, placement, turn.own()).iter().all(is_up);
         record.has_seat(turn.own(), vnode)
@@ -313,25 +314,23 @@ impl Progress {
     }
 }
 
-impl Turn<'_> {
-    /// The replicas of a round that only rebuilds a key of a `register` table, and answers no client. `usual` are those
-    /// of all other rounds.
-    ///
-    /// While a datacenter is removed, the owners that are not dead may be no majority. Then the round needs all of them
-    /// instead. Their promises meet every majority that has accepted a state, unless the dead owners are a majority alone:
-    /// the operator has given up what only these had. So the round writes the latest state again, under a ballot that no
-    /// promise forbids. Clients see this state only once a true majority holds it. If the removal is cancelled, later
-    /// states that only the dead owners had stay lost, as in the virtual nodes whose removal has ended.
-    pub(crate) fn rebuild_tally(&self, vnode: VnodeIndex, usual: Tally) -> Tally {
-        let record = self.shared.consensus.current();
-        let Some(record) = record.filter(|record| record.joint_closing(vnode).is_some()) else {
-            return usual;
-        };
-        let living: Vec<NodeId> = usual.primaries().filter(|node| !record.is_dead(*node)).collect();
-        if living.is_empty() || usual.can_reach(living.iter().copied()) {
-            return usual;
-        }
-        let all = Quorum::of_count(living.len());
-        Tally::strict(living.into_iter().map(Preference::Primary), all)
+/// The replicas of a round that only rebuilds a key of a `register` table, and answers no client. `usual` are those
+/// of all other rounds.
+///
+/// While a datacenter is removed, the owners that are not dead may be no majority. Then the round needs all of them
+/// instead. Their promises meet every majority that has accepted a state, unless the dead owners are a majority alone:
+/// the operator has given up what only these had. So the round writes the latest state again, under a ballot that no
+/// promise forbids. Clients see this state only once a true majority holds it. If the removal is cancelled, later
+/// states that only the dead owners had stay lost, as in the virtual nodes whose removal has ended.
+pub(crate) fn rebuild_tally(vnode: VnodeIndex, usual: Tally, cluster: &Cluster) -> Tally {
+    let record = cluster.consensus.current();
+    let Some(record) = record.filter(|record| record.joint_closing(vnode).is_some()) else {
+        return usual;
+    };
+    let living: Vec<NodeId> = usual.primaries().filter(|node| !record.is_dead(*node)).collect();
+    if living.is_empty() || usual.can_reach(living.iter().copied()) {
+        return usual;
     }
+    let all = Quorum::of_count(living.len());
+    Tally::strict(living.into_iter().map(Preference::Primary), all)
 }

@@ -53,11 +53,11 @@ impl Coordination {
         turn: &Turn<'_>,
     ) -> bool {
         let Routing { vnode, configuration, .. } = write.routing;
-        let closed = turn.closed_owners(vnode);
+        let closed = turn.cluster.closed_owners(vnode);
         let may_take_over = |node: NodeId| {
             !closed.contains(&node)
-                && turn.is_reachable(node)
-                && turn.may_coordinate(node, write.level)
+                && turn.cluster.is_reachable(node)
+                && turn.cluster.may_coordinate(node, write.level)
         };
         self.handed_over.contains_key(&(vnode, configuration))
             || (closed.contains(&turn.own()) && tally.primaries().any(may_take_over))
@@ -70,7 +70,7 @@ impl Coordination {
         turn: &Turn<'_>,
     ) -> bool {
         let now = turn.instant();
-        turn.closed_owners(compared.0).contains(&turn.own())
+        turn.cluster.closed_owners(compared.0).contains(&turn.own())
             && now.ms_since(*self.delayed.entry(compared).or_insert(now)) < TAKE_OVER_MS
     }
 
@@ -79,13 +79,5 @@ impl Coordination {
         for joints in [&mut self.handed_over, &mut self.delayed] {
             joints.retain(|(vnode, number), _| record.configuration(*vnode) == *number);
         }
-    }
-}
-
-impl Turn<'_> {
-    /// The owners in the datacenter that a joint configuration removes from a virtual node.
-    pub(crate) fn closed_owners(&self, vnode: VnodeIndex) -> Vec<NodeId> {
-        let Some(record) = self.shared.consensus.current() else { return Vec::new() };
-        record.joint_closing(vnode).map(|it| record.closed_owners(&it)).unwrap_or_default()
     }
 }

@@ -46,6 +46,8 @@ use crate::event::{CoreTask, Effect, StorageRequest};
 use crate::messages::peer::{Refusal, TakeOver};
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, Transfers};
 use crate::repair::recovery::Recovery;
+use crate::shard::dots::Dots;
+use crate::shard::raised_floors::RaisedFloors;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -80,17 +82,18 @@ impl Learner {
         recovery: &mut Recovery,
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
+        floors: &RaisedFloors,
     ) -> Vec<Change> {
-        let Some(record) = turn.shared.consensus.current_shared().cloned() else {
+        let Some(record) = turn.cluster.consensus.current_shared().cloned() else {
             return Vec::new();
         };
         self.follow(&record, turn);
         // After a loss, peers may still count what this node has acknowledged before, until they follow a record that
         // names its new incarnation.
-        if turn.shared.consensus.is_named() {
-            self.complete(&record, recovery, transfers, turn);
+        if turn.cluster.consensus.is_named() {
+            self.complete(&record, recovery, transfers, turn, floors);
             self.take_over(&record, recovery, transfers, turn);
-            self.fill(&record, recovery, transfers, turn);
+            self.fill(&record, recovery, transfers, turn, floors);
         }
         self.changes(&record, recovery, turn)
     }
@@ -104,18 +107,18 @@ impl Learner {
             let is_new = !before.contains_key(&it.vnode);
             let mut progress = before.remove(&it.vnode).unwrap_or_else(|| Progress::new(it, now));
             let is_abandoned = progress.follow(it, now);
-            turn.shared.counters.abandoned_moves += u64::from(is_abandoned);
+            turn.observer.counters.abandoned_moves += u64::from(is_abandoned);
             if (is_new || is_abandoned) && !it.is_joint {
                 begun.insert(it.vnode);
             }
             progress.is_loss_accepted =
-                turn.shared.continuity.accepted_losses().has(record, it.vnode);
+                turn.cluster.continuity.accepted_losses().has(record, it.vnode);
             self.moves.insert(it.vnode, progress);
         }
         // Only a round ends a promise, and none succeeds while too many owners are dead.
         if !begun.is_empty() && record.has_registers() {
             let request = StorageRequest::ForgetPromises { vnodes: begun };
-            turn.ask_storage_for_core(CoreTask::FireAndForget, request);
+            turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
         }
     }
 
@@ -136,6 +139,7 @@ impl Learner {
         recovery: &mut Recovery,
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
+        floors: &RaisedFloors,
     ) {
         for progress in self.moves.values_mut().filter(|progress| progress.running.is_joint) {
             let (vnode, configuration) = (progress.running.vnode, progress.running.configuration);
@@ -150,10 +154,10 @@ impl Learner {
                 progress.is_trusting = true;
                 recovery.expect_trust(vnode);
                 let request = StorageRequest::Trust { vnode, except: PlacementSet::EMPTY };
-                turn.ask_storage_for_core(CoreTask::Trust { vnode }, request);
+                turn.outbox.ask_storage_for_core(CoreTask::Trust { vnode }, request);
                 continue;
             }
-            for id in progress.to_complete(record, turn) {
+            for id in progress.to_complete(record, turn, floors) {
                 if !transfers.has(id) {
                     transfers.begin(id, Purpose::Complete, configuration, turn);
                 }
@@ -167,14 +171,15 @@ impl Learner {
         vnode: VnodeIndex,
         is_durable: bool,
         turn: &mut Turn<'_>,
+        dots: &mut Dots,
     ) -> bool {
         let Some(progress) = self.moves.get_mut(&vnode) else { return false };
         if !std::mem::take(&mut progress.is_trusting) {
             return false;
         }
         if is_durable {
-            forget_actor(vnode, turn);
-            turn.shared.counters.copied_vnodes += 1;
+            forget_actor(vnode, dots);
+            turn.observer.counters.copied_vnodes += 1;
             progress.next_at = turn.instant();
         } else {
             // The store has lost data meanwhile, perhaps of this copy.
@@ -203,7 +208,7 @@ impl Learner {
             }
             let since = *progress.take_over_since.get_or_insert(now);
             let source = progress.living_source(record);
-            let source = source.filter(|source| turn.shared.liveness.is_connected(*source));
+            let source = source.filter(|source| turn.cluster.liveness.is_connected(*source));
             let is_late = now.ms_since(since) >= TAKE_OVER_MS || progress.give_up_at <= now;
             let Some(source) = source.filter(|_| !is_late) else {
                 // The source's writes that are under way may end as unknown.
@@ -222,7 +227,7 @@ impl Learner {
                 }
             }
             let message = TakeOver { time: turn.time(), vnodes }.into();
-            turn.effects.push(Effect::ToPeer { to: source, request, message });
+            turn.outbox.push(Effect::ToPeer { to: source, request, message });
         }
     }
 
@@ -257,6 +262,7 @@ impl Learner {
         recovery: &Recovery,
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
+        floors: &RaisedFloors,
     ) {
         if self.is_disk_full() {
             return;
@@ -265,7 +271,7 @@ impl Learner {
             is_distrusted(progress, recovery)
                 && !progress.is_trusting
                 && !transfers.is_running(progress.running.vnode)
-                && progress.is_fill_due(record, turn)
+                && progress.is_fill_due(record, turn, floors)
         });
         let mut due: Vec<_> = due.map(|it| (it.fill_rank(), it.running.vnode)).collect();
         due.sort_unstable();
@@ -396,8 +402,8 @@ fn is_distrusted(progress: &Progress, recovery: &Recovery) -> bool {
 
 /// Replaces the actor of a virtual node of which this node was no owner for a while. It may have forgotten dots of that
 /// actor.
-pub(super) fn forget_actor(vnode: VnodeIndex, turn: &mut Turn<'_>) {
+pub(super) fn forget_actor(vnode: VnodeIndex, dots: &mut Dots) {
     if !is_planted(PlantedBug::KeepActorOfFormerOwner) {
-        turn.shared.actors.remove(vnode);
+        dots.actors.remove(vnode);
     }
 }

@@ -33,6 +33,7 @@ use crate::cluster::liveness::Liveness;
 use crate::event::{StorageAnswer, StorageRequest, Tag};
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId, Transfers};
 use crate::repair::recovery::Recovery;
+use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -97,8 +98,9 @@ impl Leftovers {
         recovery: &Recovery,
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
+        leftover_vnodes: &mut LeftoverVnodes,
     ) -> Vec<VnodeIndex> {
-        let Some(record) = turn.shared.consensus.current_shared().cloned() else {
+        let Some(record) = turn.cluster.consensus.current_shared().cloned() else {
             return Vec::new();
         };
         let has_more_to_look = self.follow(&record, turn.own());
@@ -109,18 +111,19 @@ impl Leftovers {
         if has_more_to_look && !self.to_look.is_empty() {
             let number = transfers.number(turn);
             let until = turn.instant().plus_ms(LOOK_MS_MAX);
-            turn.ask_storage(Tag::Transfer(number), StorageRequest::Barrier, until);
+            turn.outbox.ask_storage(Tag::Transfer(number), StorageRequest::Barrier, until);
             self.barrier = Some(number);
         }
         self.look(transfers, turn);
         self.send(&record, transfers, turn);
-        turn.shared.unsent = self.unsent().collect();
-        turn.shared.has_leftovers =
-            !self.to_look.is_empty() || !self.looks.is_empty() || !turn.shared.unsent.is_empty();
-        let (now, config) = (turn.instant(), &turn.shared.config);
+        leftover_vnodes.unsent = self.unsent().collect();
+        leftover_vnodes.has_any = !self.to_look.is_empty()
+            || !self.looks.is_empty()
+            || !leftover_vnodes.unsent.is_empty();
+        let (now, config) = (turn.instant(), &turn.cluster.config);
         let is_over = |vnode: VnodeIndex, leftover: &Leftover| {
             let are_owners_up =
-                || record.primaries(vnode, u8::MAX).all(|it| turn.shared.liveness.is_up(it));
+                || record.primaries(vnode, u8::MAX).all(|it| turn.cluster.liveness.is_up(it));
             let kept_ms = leftover.done_at.map(|done_at| now.ms_since(done_at));
             leftover.to_send.is_empty()
                 && kept_ms.is_some_and(|kept_ms| {
@@ -130,7 +133,7 @@ impl Leftovers {
         };
         let over = self.held.iter().filter(|(vnode, leftover)| is_over(**vnode, leftover));
         let over = over.map(|(vnode, _)| *vnode).filter(|vnode| !is_distrusted(vnode)).collect();
-        turn.shared.to_delete = self.to_delete(recovery);
+        leftover_vnodes.to_delete = self.to_delete(recovery);
         over
     }
 
@@ -242,7 +245,7 @@ impl Leftovers {
             && !turn.is_storage_full()
             && let Some(vnode) = self.to_look.pop_first()
         {
-            let Some(record) = turn.shared.consensus.current() else { return };
+            let Some(record) = turn.cluster.consensus.current() else { return };
             let look = Look { vnode, left: record.placements().into_iter().collect(), from: None };
             self.go_on(look, transfers, turn);
         }
@@ -250,14 +253,18 @@ impl Leftovers {
 
     /// Asks the storage worker for one key. Does nothing after the last placement.
     fn go_on(&mut self, look: Look, transfers: &mut Transfers, turn: &mut Turn<'_>) {
-        let Some(record) = turn.shared.consensus.current() else { return };
+        let Some(record) = turn.cluster.consensus.current() else { return };
         let Some(&placement) = look.left.last() else { return };
         let (first, to) = vnode_range(record.vnodes, look.vnode);
         let from = look.from.clone().unwrap_or(first);
         let range = Range { vnode: look.vnode, placement, floor: HybridTime::ZERO, from, to };
         let number = transfers.number(turn);
         let request = StorageRequest::Survey { range, items_max: 1 };
-        turn.ask_storage(Tag::Transfer(number), request, turn.instant().plus_ms(LOOK_MS_MAX));
+        turn.outbox.ask_storage(
+            Tag::Transfer(number),
+            request,
+            turn.instant().plus_ms(LOOK_MS_MAX),
+        );
         self.looks.insert(number, look);
     }
 
@@ -324,7 +331,8 @@ impl Leftovers {
                 continue;
             }
             let owners = record.primaries(vnode, placement);
-            let owners: Vec<NodeId> = owners.filter(|owner| turn.shared.is_alive(*owner)).collect();
+            let owners: Vec<NodeId> =
+                owners.filter(|owner| turn.cluster.is_alive(*owner)).collect();
             if let Some(&peer) = owners.get(leftover.failures % owners.len().max(1)) {
                 let id = TransferId { vnode, placement, peer };
                 transfers.begin(id, Purpose::GiveUp, record.configuration(vnode), turn);

@@ -30,9 +30,9 @@ impl Pings {
     /// `None` if nothing is left of the change.
     pub(super) fn spare_heard(&self, change: Change, turn: &Turn<'_>) -> Option<Change> {
         let Change::Abandon(mut lost) = change else { return Some(change) };
-        let record = turn.shared.consensus.current()?;
+        let record = turn.cluster.consensus.current()?;
         let is_heard = |node: NodeId| {
-            turn.shared.liveness.is_connected(node)
+            turn.cluster.liveness.is_connected(node)
                 && self.0.get(&node).is_some_and(|at| turn.instant().ms_since(*at) < HEARD_MS)
         };
         lost.retain(|(vnode, _)| !carried_out_by(record, *vnode).is_some_and(is_heard));

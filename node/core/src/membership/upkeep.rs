@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quoit_ring::layout::{Change, Layout, choose_voters, dominant_datacenter};
 use quoit_ring::{ClusterRecord, NodeId};
 
+use crate::repair::hints::Hints;
+use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -47,19 +49,20 @@ impl Upkeep {
         &mut self,
         is_forwarding: impl Fn() -> bool,
         turn: &Turn<'_>,
+        hints: &Hints,
+        leftover_vnodes: &LeftoverVnodes,
     ) -> Vec<Change> {
-        let shared = &*turn.shared;
-        let Some(record) = shared.consensus.current() else { return Vec::new() };
+        let Some(record) = turn.cluster.consensus.current() else { return Vec::new() };
         let Some(layout) = &record.layout else { return Vec::new() };
         let own = turn.own();
-        let is_up = |node: NodeId| node == own || shared.liveness.is_up(node);
+        let is_up = |node: NodeId| node == own || turn.cluster.liveness.is_up(node);
         let view = View { record, layout, own, is_up };
         // What this node still has for others would be lost with it.
-        let is_clear = !shared.has_leftovers
-            && shared.hints.all_queues().is_empty()
-            && !shared.hints.has_unsaved();
+        let is_clear =
+            !leftover_vnodes.has_any && hints.all_queues().is_empty() && !hints.has_unsaved();
         let mut changes = self.changes(&view, is_clear, turn.instant());
-        let is_upgraded = |node| node == own || shared.liveness.speaks(node, FEW_MEMBERS_SINCE);
+        let is_upgraded =
+            |node| node == own || turn.cluster.liveness.speaks(node, FEW_MEMBERS_SINCE);
         view.keep_members_for_older_nodes(&mut changes, is_upgraded);
         let departure = Change::Depart(own);
         self.is_departing = changes.contains(&departure);

@@ -10,9 +10,10 @@ use quoit_protocol::status::PLAN_WAITS;
 use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::HintKind;
 
+use crate::cluster::Cluster;
 use crate::repair::anti_entropy::transfer::{Ended, Purpose};
+use crate::repair::hints::Hints;
 use crate::time::Instant;
-use crate::turn::Shared;
 
 /// How long transfers must have had no success before that is reported, in milliseconds. Single failures are normal: the
 /// record changes every second, and floors have to be raised.
@@ -96,10 +97,10 @@ impl Wait {
 }
 
 /// The reasons that concern a node which proposes moves or is to leave, whatever its moves are.
-pub(super) fn of_member(record: &ClusterRecord, shared: &Shared) -> Vec<Wait> {
+pub(super) fn of_member(record: &ClusterRecord, cluster: &Cluster, hints: &Hints) -> Vec<Wait> {
     let Some(layout) = &record.layout else { return Vec::new() };
-    let own = shared.config.node;
-    let is_here = |node: &NodeId| *node == own || shared.liveness.is_connected(*node);
+    let own = cluster.config.node;
+    let is_here = |node: &NodeId| *node == own || cluster.liveness.is_connected(*node);
     let may_depart = layout.is_leaving(own) && record.owned_vnodes(own) == 0;
     let has_moves = layout.moves.iter().any(|it| record.members[usize::from(it.to)].id == own);
     let mut waits = Vec::new();
@@ -107,7 +108,7 @@ pub(super) fn of_member(record: &ClusterRecord, shared: &Shared) -> Vec<Wait> {
     if (has_moves || may_depart) && 2 * voters <= record.voters.len() {
         waits.push(Wait::Voters);
     }
-    if may_depart && shared.hints.all_queues().iter().any(|(kind, _)| *kind == HintKind::StandIn) {
+    if may_depart && hints.all_queues().iter().any(|(kind, _)| *kind == HintKind::StandIn) {
         waits.push(Wait::HeldWrites);
     }
     // A voter goes on to vote until enough others are up.
@@ -172,14 +173,14 @@ impl Setbacks {
     pub(super) fn waits(
         &self,
         is_awaited: impl Fn(VnodeIndex) -> bool,
-        shared: &Shared,
+        cluster: &Cluster,
     ) -> Vec<Wait> {
         let mut by_peer: BTreeMap<NodeId, &Setback> = BTreeMap::new();
         for (&(vnode, _, peer), setback) in &self.0 {
             // A refill takes long, and a joint configuration that has met one is not repeated for a while.
             let has_lasted = setback.last.ms_since(setback.first) >= SETBACK_MS
                 || matches!(setback.wait, Wait::Refill(_));
-            if has_lasted && is_awaited(vnode) && shared.liveness.is_connected(peer) {
+            if has_lasted && is_awaited(vnode) && cluster.liveness.is_connected(peer) {
                 let latest = by_peer.entry(peer).or_insert(setback);
                 if latest.last < setback.last {
                     *latest = setback;
@@ -217,9 +218,9 @@ mod tests {
     use quoit_ring::HybridTime;
 
     use super::*;
-    use crate::membership::bench::{Bench, OWN, WHOLE, move_of, record};
     use crate::messages::peer::Refusal;
     use crate::repair::anti_entropy::transfer::{JobResult, TransferId};
+    use crate::turn::bench::{Bench, OWN, WHOLE, move_of, record};
 
     #[test]
     fn transfers_are_reported_once_they_have_had_no_success_for_a_while() {
@@ -231,7 +232,7 @@ mod tests {
             result,
             bytes: 0,
         };
-        let waits = |setbacks: &Setbacks| setbacks.waits(|_| true, &bench.shared);
+        let waits = |setbacks: &Setbacks| setbacks.waits(|_| true, &bench.cluster);
         for (result, wait) in [
             (Ok(JobResult { is_gathered: false, ..WHOLE }), Wait::Keys(peer)),
             (Ok(JobResult { catches_up_to: Some(HybridTime(9)), ..WHOLE }), Wait::Floor(peer)),

@@ -6,21 +6,20 @@ use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::access::Access;
 use quoit_ring::{ClusterRecord, NodeId};
 
-use super::NodeCore;
+use super::{NodeCore, turn};
+use crate::cluster::ClientRequestId;
 use crate::cluster::record::{ChangeResult, OperatorChange};
 use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Effect, Effects};
 use crate::messages::handshake::EXTENSION_SINCE;
 use crate::time::Now;
-use crate::turn::ClientRequestId;
 
 impl NodeCore {
     /// Whether this node has compared its record with those of its peers, and knows of no later one. Until then, a node
     /// that has just started may have access rules of any age.
     pub fn has_caught_up(&self) -> bool {
-        let shared = &self.shared;
-        let is_ahead = |node| shared.liveness.epoch(node) > self.epoch();
-        shared.continuity.is_confirmed() && !shared.consensus.members().any(is_ahead)
+        let is_ahead = |node| self.cluster.liveness.epoch(node) > self.epoch();
+        self.cluster.continuity.is_confirmed() && !self.cluster.consensus.members().any(is_ahead)
     }
 
     pub(super) fn has_extension(&self) -> bool {
@@ -46,12 +45,12 @@ impl NodeCore {
         };
         if let Some(failure) = self.extension_refusal() {
             let origin = Origin::Client { connection, request };
-            return Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+            return turn!(self, now, effects).refuse(origin, failure);
         }
-        let deadline_ms = ask.deadline_ms.clamp(1, self.shared.config.deadline_ms_max);
+        let deadline_ms = ask.deadline_ms.clamp(1, self.cluster.config.deadline_ms_max);
         let deadline = now.instant.plus_ms(u64::from(deadline_ms));
         let mut events = Vec::new();
-        let consensus = &mut self.shared.consensus;
+        let consensus = &mut self.cluster.consensus;
         consensus.on_operator_change(from, change, deadline, now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);
     }
@@ -60,12 +59,12 @@ impl NodeCore {
     /// the version of a member that is away is unknown.
     fn extension_refusal(&self) -> Option<Failure> {
         let record = self.record().filter(|record| record.extension.is_none())?;
-        let liveness = &self.shared.liveness;
+        let liveness = &self.cluster.liveness;
         let is_upgraded = |node: NodeId| {
-            node == self.shared.config.node
+            node == self.cluster.config.node
                 || (liveness.is_connected(node) && liveness.speaks(node, EXTENSION_SINCE))
         };
-        let mut members = self.shared.consensus.members();
+        let mut members = self.cluster.consensus.members();
         let node = members.find(|node| !record.is_dead(*node) && !is_upgraded(*node))?;
         Some(if liveness.is_connected(node) {
             let reason = format!(
@@ -93,13 +92,17 @@ impl NodeCore {
         };
         let (connection, request) = from;
         let origin = Origin::Client { connection, request };
-        Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+        turn!(self, now, effects).refuse(origin, failure);
     }
 
     fn tell_access(&self, (connection, request): ClientRequestId, effects: &mut Effects) {
         let rules = self.record().map_or(Access::NONE, ClusterRecord::access).clone();
-        let answer =
-            AccessAnswer { node: self.shared.config.node, epoch: self.epoch(), rules, token: None };
+        let answer = AccessAnswer {
+            node: self.cluster.config.node,
+            epoch: self.epoch(),
+            rules,
+            token: None,
+        };
         effects.push(Effect::ToClient { connection, request, message: Box::new(answer).into() });
     }
 }

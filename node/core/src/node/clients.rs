@@ -6,9 +6,11 @@ use quoit_protocol::{
 use quoit_ring::NodeId;
 use quoit_storage::planted::{PlantedBug, is_planted};
 
-use super::{KnownWrite, NodeCore, Operation, known_writes};
-use crate::admission::{KeyMessage, RoutedWrite};
+use super::{NodeCore, turn};
+use crate::admission::{self, KeyMessage, RoutedWrite};
+use crate::cluster::ClientRequestId;
 use crate::cluster::record::{ChangeResult, RecordEvent};
+use crate::coordinator::expiry;
 use crate::coordinator::forward::ForwardOperation;
 use crate::coordinator::operation::{OperationId, Origin, Progress, not_done};
 use crate::coordinator::quorum::Tally;
@@ -18,8 +20,9 @@ use crate::coordinator::write::WriteOperation;
 use crate::event::{ConnectionId, CoreTask, Effect, Effects, StatusDetail, StorageRequest};
 use crate::messages::peer::{Forward, PeerMessage};
 use crate::observer::trace::TracedRequest;
+use crate::shard::known_writes::{self, KnownWrite};
+use crate::shard::operations::Operation;
 use crate::time::Now;
-use crate::turn::ClientRequestId;
 
 impl NodeCore {
     /// Begins a client's request. The client's rights were checked before.
@@ -33,30 +36,32 @@ impl NodeCore {
     ) {
         let origin = Origin::Client { connection, request };
         if let Some(traced) = TracedRequest::of(&message, self.record()) {
-            self.shared.traces.begin(origin, Some(traced), now.instant);
+            self.observer.traces.begin(origin, Some(traced), now.instant);
         }
         // Only operations on keys have a head. Their number is limited; the other requests are answered at once.
         if message.head().is_some() {
-            self.shared.foreground.note(now.instant);
+            // A refused request counts too: background work must yield most when clients overload the node.
+            self.shard.pacing.foreground.note(now.instant);
             let refused = self.node_refusal(now).or_else(|| self.connection_refusal(connection));
             if let Some(failure) = refused {
-                return Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+                return turn!(self, now, effects).refuse(origin, failure);
             }
-            self.shared.in_flight.begin(connection, request);
+            // Before the operation begins, because it may answer at once, and the answer ends this count.
+            self.shard.pending.in_flight.begin(connection, request);
         }
         match message {
             ClientRequest::Hello(hello) => {
-                let turn = Self::turn(&mut self.shared, now, effects);
-                let message = turn.welcome(&hello);
-                turn.effects.push(Effect::ToClient { connection, request, message });
+                let turn = turn!(self, now, effects);
+                let message = admission::welcome(&hello, &turn);
+                effects.push(Effect::ToClient { connection, request, message });
             }
             ClientRequest::AskRecord(_) => {
-                let turn = Self::turn(&mut self.shared, now, effects);
-                let message = turn.tell_record();
-                turn.effects.push(Effect::ToClient { connection, request, message });
+                let turn = turn!(self, now, effects);
+                let message = admission::tell_record(&turn);
+                effects.push(Effect::ToClient { connection, request, message });
             }
             ClientRequest::AskTime(_) => {
-                let time = self.shared.clock.read(now.wall);
+                let time = self.shard.clock.read(now.wall);
                 let message = Box::new(RecordAnswer { record: None, time }).into();
                 effects.push(Effect::ToClient { connection, request, message });
             }
@@ -69,12 +74,12 @@ impl NodeCore {
             ClientRequest::AskActivity(_) => {
                 self.on_ask_status((connection, request), StatusDetail::Activity, now, effects);
             }
-            ClientRequest::AcceptLoss(_) if self.shared.continuity.is_declared_dead() => {
+            ClientRequest::AcceptLoss(_) if self.cluster.continuity.is_declared_dead() => {
                 // If its removal is cancelled, the other replicas may still refill it.
                 let reason = "this node was removed and serves nobody, so it accepts no loss: see `quoit status` \
                               for the nodes that wait for that, or keep this one with `quoit cancel`";
                 let failure = not_done(FailureCode::Invalid, reason);
-                Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+                turn!(self, now, effects).refuse(origin, failure);
             }
             ClientRequest::AcceptLoss(accept) => {
                 self.accept_loss(accept.vnode, now, effects);
@@ -102,14 +107,14 @@ impl NodeCore {
             ClientRequest::ChangeKey(change) => self.begin_change(origin, *change, now, effects),
             ClientRequest::Scan(scan) => {
                 let id = self.new_id(origin);
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                let parts = turn.admit_scan(id, origin, scan);
+                let mut turn = turn!(self, now, effects);
+                let parts = admission::admit_scan(id, origin, scan, &mut turn);
                 self.begin_scan(origin, parts, now, effects);
             }
             ClientRequest::Export(export) => {
                 let id = self.new_id(origin);
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                let parts = turn.admit_export(id, origin, export);
+                let mut turn = turn!(self, now, effects);
+                let parts = admission::admit_export(id, origin, export, &mut turn);
                 self.begin_scan(origin, parts, now, effects);
             }
         }
@@ -123,39 +128,39 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let (connection, request) = from;
-        let mut turn = Self::turn(&mut self.shared, now, effects);
+        let mut turn = turn!(self, now, effects);
         if turn.is_storage_full() {
             return turn.refuse(Origin::Client { connection, request }, overloaded());
         }
         let task = CoreTask::Figures { connection, request, more };
-        turn.ask_storage_for_core(task, StorageRequest::Figures);
+        turn.outbox.ask_storage_for_core(task, StorageRequest::Figures);
     }
 
     /// Draws the id of a new operation, and connects the trace of `origin` with it.
     pub(super) fn new_id(&mut self, origin: Origin) -> OperationId {
-        let id = self.operations.new_id();
-        self.shared.traces.name(origin, id);
+        let id = self.shard.operations.new_id();
+        self.observer.traces.name(origin, id);
         id
     }
 
     /// Whether the maximum number of operations is in progress.
     pub(super) fn is_full(&self) -> bool {
-        self.operation_count() >= self.shared.config.operations_max
+        self.operation_count() >= self.cluster.config.operations_max
             && !is_planted(PlantedBug::UnboundedQueue)
     }
 
     /// The failure for every new operation while the node is stopping, departing or full; `None` if operations may begin.
     pub(super) fn node_refusal(&mut self, now: Now) -> Option<Failure> {
-        if self.draining {
+        if self.cluster.process.draining {
             let reason = "this node is stopping: ask another";
             return Some(not_done(FailureCode::NotServing, reason));
         }
-        if self.membership.is_departing() {
+        if self.shard.membership.is_departing() {
             let reason = "this node is leaving the cluster: ask another";
             return Some(not_done(FailureCode::NotServing, reason));
         }
         self.is_full().then(|| {
-            let retry_after_ms = self.shared.overload_backoff.on_refused(now.instant);
+            let retry_after_ms = self.shard.pending.overload_backoff.on_refused(now.instant);
             Failure { retry_after_ms, ..overloaded() }
         })
     }
@@ -163,8 +168,8 @@ impl NodeCore {
     /// The failure for a client that already has its maximum number of operations in progress. This limit keeps room
     /// for other clients.
     fn connection_refusal(&self, connection: ConnectionId) -> Option<Failure> {
-        let most = self.shared.config.operations_per_client_max;
-        (self.shared.in_flight.count(connection) >= most).then(|| {
+        let most = self.cluster.config.operations_per_client_max;
+        (self.shard.pending.in_flight.count(connection) >= most).then(|| {
             not_done(
                 FailureCode::Overloaded,
                 "this client has the maximum number of requests in progress at this node: try again later",
@@ -174,10 +179,10 @@ impl NodeCore {
 
     fn on_get(&mut self, origin: Origin, get: Get, now: Now, effects: &mut Effects) {
         let id = self.new_id(origin);
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        match turn.admit_get(id, origin, get) {
+        let mut turn = turn!(self, now, effects);
+        match admission::admit_get(id, origin, get, &mut turn) {
             Ok(parts) => {
-                turn.count_request(&parts.stored_key, false);
+                turn.observer.count_request(&parts.stored_key, false, now.instant);
                 self.begin_read(parts, now, effects);
             }
             Err(failure) => turn.refuse(origin, failure),
@@ -186,11 +191,12 @@ impl NodeCore {
 
     pub(super) fn begin_read(&mut self, parts: ReadParts, now: Now, effects: &mut Effects) {
         let id = parts.id;
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        let (read, progress) = ReadOperation::begin(parts, &mut turn);
+        let mut turn = turn!(self, now, effects);
+        let (read, progress) =
+            ReadOperation::begin(parts, &mut turn, &self.shard.hedge_delays, &self.shard.floors);
         let operation = Operation::Read(Box::new(read));
         match progress {
-            Progress::Continue => self.operations.keep(id, operation),
+            Progress::Continue => self.shard.operations.keep(id, operation),
             Progress::Done => self.on_ended(&operation),
         }
     }
@@ -202,12 +208,12 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let mut turn = Self::turn(&mut self.shared, now, effects);
+        let mut turn = turn!(self, now, effects);
         match parts {
             Ok(parts) => {
-                if let Some(record) = turn.shared.consensus.current() {
+                if let Some(record) = turn.cluster.consensus.current() {
                     let token = record.vnodes.first_token(parts.routing.vnode);
-                    turn.shared.load.note(parts.routing.table, token, false);
+                    turn.observer.load.note(parts.routing.table, token, false);
                 }
                 self.continue_scan(parts, now, effects);
             }
@@ -218,10 +224,10 @@ impl NodeCore {
     /// Begins a scan that was counted as a request before.
     pub(super) fn continue_scan(&mut self, parts: ScanParts, now: Now, effects: &mut Effects) {
         let id = parts.id;
-        let mut turn = Self::turn(&mut self.shared, now, effects);
+        let mut turn = turn!(self, now, effects);
         let (scan, progress) = ScanOperation::begin(parts, &mut turn);
         if progress == Progress::Continue {
-            self.operations.keep(id, Operation::Scan(Box::new(scan)));
+            self.shard.operations.keep(id, Operation::Scan(Box::new(scan)));
         }
     }
 
@@ -234,45 +240,45 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let mut turn = Self::turn(&mut self.shared, now, effects);
+        let mut turn = turn!(self, now, effects);
         let write_id = known_writes::id_of(&write);
         // A repetition must not become a second write. It gets the result of the first attempt, or waits for it.
-        if let Some(known) = write_id.and_then(|id| self.known_writes.get(id)) {
-            turn.shared.counters.repeated_writes += 1;
+        if let Some(known) = write_id.and_then(|id| self.shard.known_writes.get(id)) {
+            turn.observer.counters.repeated_writes += 1;
             match known {
                 KnownWrite::Done(written) => return turn.reply(origin, written.clone().into()),
                 KnownWrite::Running(id) => {
-                    let Some(Operation::Write(running)) = self.operations.get_mut(*id) else {
+                    let Some(Operation::Write(running)) = self.shard.operations.get_mut(*id) else {
                         unreachable!("a write that has ended is done or forgotten");
                     };
                     return running.join(origin, &mut turn);
                 }
             }
         }
-        let id = self.operations.new_id();
-        turn.shared.traces.name(origin, id);
-        let routed = match turn.route_write(&write.head, &write.key) {
+        let id = self.shard.operations.new_id();
+        turn.observer.traces.name(origin, id);
+        let routed = match admission::route_write(&write.head, &write.key, &mut turn) {
             Ok(routed) => routed,
             Err(failure) => return turn.refuse(origin, failure),
         };
         if let Origin::Client { .. } = origin {
-            turn.count_request(&routed.stored_key, true);
+            turn.observer.count_request(&routed.stored_key, true, now.instant);
         }
         if routed.is_register() {
             let message = KeyMessage::Write(write);
             return self.coordinate_or_forward(id, origin, message, routed, now, effects);
         }
-        let tally = match turn.write_tally(&routed) {
+        let tally = match admission::write_tally(&routed, turn.cluster) {
             Ok(tally) => tally,
             Err(failure) => return turn.refuse(origin, failure),
         };
         let own = turn.own();
         let may_coordinate = match tally.is_learner(own) {
             // A learner coordinates once it has all data.
-            true => self.recovery.distrust(routed.routing.vnode).is_none(),
+            true => self.shard.recovery.distrust(routed.routing.vnode).is_none(),
             false => {
                 tally.primaries().any(|node| node == own)
-                    && !self.membership.coordination.is_handed_over(&routed, &tally, &turn)
+                    && !self.shard.membership.coordination.is_handed_over(&routed, &tally, &turn)
             }
         };
         // In a sloppy table, a fallback coordinates if no primary can be reached. If a peer has forwarded the write
@@ -281,32 +287,36 @@ impl NodeCore {
             && tally.is_sloppy()
             && (matches!(origin, Origin::Peer { .. })
                 || !tally.primaries().any(|node| {
-                    turn.is_reachable(node) && turn.may_coordinate(node, routed.level)
+                    turn.cluster.is_reachable(node)
+                        && turn.cluster.may_coordinate(node, routed.level)
                 }));
         // The client may reach no other node, so a node whose disk hangs passes its writes on.
-        let passes_on = turn.shared.disk_watch.hangs()
+        let passes_on = turn.outbox.is_disk_hanging()
             && matches!(origin, Origin::Client { .. })
             && tally.old_list().any(|node| {
-                node != own && turn.is_reachable(node) && turn.may_coordinate(node, routed.level)
+                node != own
+                    && turn.cluster.is_reachable(node)
+                    && turn.cluster.may_coordinate(node, routed.level)
             });
         if passes_on || (!may_coordinate && !stands_in) {
             return self.forward(id, origin, write, (&routed, &tally), now, effects);
         }
         let problem = self.coordination_problem();
-        let mut turn = Self::turn(&mut self.shared, now, effects);
+        let mut turn = turn!(self, now, effects);
         if let Some(failure) = problem {
             return turn.refuse(origin, failure);
         }
         write.write_id = write_id;
-        let begun = turn
-            .admit_write(id, origin, write, routed, tally)
-            .and_then(|parts| WriteOperation::begin(parts, &mut turn));
+        let begun =
+            admission::admit_write(id, origin, write, routed, tally, &mut turn).and_then(|parts| {
+                WriteOperation::begin(parts, &mut turn, &mut self.shard.dots, &mut self.shard.hints)
+            });
         match begun {
             Ok(write) => {
                 if let Some(write_id) = write_id {
-                    self.known_writes.remember(write_id, KnownWrite::Running(id));
+                    self.shard.known_writes.remember(write_id, KnownWrite::Running(id));
                 }
-                self.operations.keep(id, Operation::Write(Box::new(write)));
+                self.shard.operations.keep(id, Operation::Write(Box::new(write)));
             }
             Err(failure) => turn.refuse(origin, failure),
         }
@@ -314,11 +324,10 @@ impl NodeCore {
 
     /// The failure for every write while this node may not coordinate writes; `None` if it may.
     pub(super) fn coordination_problem(&self) -> Option<Failure> {
-        let shared = &self.shared;
-        if !shared.continuity.is_confirmed() {
-            return Some(not_done(FailureCode::NotServing, shared.continuity.refusal()));
+        if !self.cluster.continuity.is_confirmed() {
+            return Some(not_done(FailureCode::NotServing, self.cluster.continuity.refusal()));
         }
-        let problem = shared.clock_problem.as_ref().or(shared.storage_problem.as_ref());
+        let problem = self.cluster.clocks.problem.as_ref().or(self.shard.storage_problem.as_ref());
         problem.map(|problem| not_done(FailureCode::NotServing, problem.clone()))
     }
 
@@ -338,9 +347,10 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let avoided: Vec<NodeId> = tally.nodes().filter(|it| self.is_avoided(*it, now)).collect();
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        let is_handed_over = self.membership.coordination.is_handed_over(routed, tally, &turn);
-        let closed = turn.closed_owners(routed.routing.vnode);
+        let mut turn = turn!(self, now, effects);
+        let is_handed_over =
+            self.shard.membership.coordination.is_handed_over(routed, tally, &turn);
+        let closed = turn.cluster.closed_owners(routed.routing.vnode);
         if let Origin::Peer { .. } = origin
             && !is_handed_over
         {
@@ -358,30 +368,33 @@ impl NodeCore {
         let may_coordinate = |node: &NodeId| {
             *node != own
                 && (is_handed_over || !tally.is_learner(*node))
-                && turn.may_coordinate(*node, routed.level)
+                && turn.cluster.may_coordinate(*node, routed.level)
         };
         let primaries = tally.primaries().filter(may_coordinate);
         let mut order = turn.by_responsiveness(primaries, rotation);
-        order.retain(|node| turn.is_reachable(*node));
+        order.retain(|node| turn.cluster.is_reachable(*node));
         // Two owners in a datacenter that is removed would pass the write back and forth.
         order.retain(|node| !is_handed_over || !closed.contains(node));
         order.sort_by_key(|node| (avoided.contains(node), closed.contains(node)));
         if order.is_empty() && tally.is_sloppy() {
             let may_stand_in = |node: &NodeId| {
-                tally.is_fallback(*node) && turn.is_reachable(*node) && may_coordinate(node)
+                tally.is_fallback(*node) && turn.cluster.is_reachable(*node) && may_coordinate(node)
             };
             order.extend(tally.nodes().filter(may_stand_in));
         }
         if order.is_empty() {
             let mut primaries = tally.primaries();
-            let place = match primaries.all(|node| turn.may_coordinate(node, routed.level)) {
+            let place = match primaries.all(|node| turn.cluster.may_coordinate(node, routed.level))
+            {
                 true => String::new(),
-                false => turn.in_datacenter_of(&[own]),
+                false => turn.cluster.in_datacenter_of(&[own]),
             };
             let message = format!("no primary of the key{place} can be reached");
             return turn.refuse(origin, not_done(FailureCode::Unavailable, message));
         }
-        let Some(to) = order.into_iter().find(|node| turn.understands_expiry(*node, &write)) else {
+        let Some(to) =
+            order.into_iter().find(|node| expiry::understands_expiry(*node, &write, turn.cluster))
+        else {
             let failure = not_done(
                 FailureCode::Protocol,
                 "the key's nodes run an older version, which knows only times to live and no other \
@@ -389,7 +402,8 @@ impl NodeCore {
             );
             return turn.refuse(origin, failure);
         };
-        write.head = turn.forwarded_head(routed.routing, routed.deadline, write.head.level);
+        write.head =
+            admission::forwarded_head(routed.routing, routed.deadline, write.head.level, &turn);
         let forward = ForwardOperation { origin, to, deadline: routed.deadline, is_read: false };
         self.send_forward(id, forward, Box::new(Forward { write }).into(), now, effects);
     }
@@ -404,13 +418,11 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let to = forward.to;
-        let turn = Self::turn(&mut self.shared, now, effects);
-        turn.shared.counters.forwards += 1;
-        turn.shared.liveness.on_asked(to, now.instant);
-        let traces = &mut turn.shared.traces;
-        traces.on_asked(id.request(0), to, StageKind::Forward, now.instant);
-        turn.effects.push(Effect::ToPeer { to, request: id.request(0), message });
-        self.operations.keep(id, Operation::Forward(forward));
+        self.observer.counters.forwards += 1;
+        self.shard.pending.silences.on_asked(to, now.instant);
+        self.observer.traces.on_asked(id.request(0), to, StageKind::Forward, now.instant);
+        effects.push(Effect::ToPeer { to, request: id.request(0), message });
+        self.shard.operations.keep(id, Operation::Forward(forward));
     }
 
     fn on_change_tables(
@@ -424,12 +436,12 @@ impl NodeCore {
             let (connection, request) = origin;
             let origin = Origin::Client { connection, request };
             let failure = not_done(FailureCode::Invalid, reason);
-            return Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+            return turn!(self, now, effects).refuse(origin, failure);
         }
-        let deadline_ms = change.deadline_ms.clamp(1, self.shared.config.deadline_ms_max);
+        let deadline_ms = change.deadline_ms.clamp(1, self.cluster.config.deadline_ms_max);
         let deadline = now.instant.plus_ms(u64::from(deadline_ms));
         let mut events = Vec::new();
-        self.shared.consensus.on_change(
+        self.cluster.consensus.on_change(
             origin,
             change.change,
             deadline,
@@ -454,13 +466,13 @@ impl NodeCore {
             self.update_scrubbed_tables(now.instant);
         }
         self.on_member_events(&events, now, effects);
-        let mut turn = Self::turn(&mut self.shared, now, effects);
+        let mut turn = turn!(self, now, effects);
         for event in events {
             let RecordEvent::Change((connection, request), result) = event else { continue };
             let failure = match result {
                 ChangeResult::Done => {
-                    let message = turn.tell_record();
-                    turn.effects.push(Effect::ToClient { connection, request, message });
+                    let message = admission::tell_record(&turn);
+                    turn.outbox.push(Effect::ToClient { connection, request, message });
                     continue;
                 }
                 ChangeResult::Invalid(reason) => not_done(FailureCode::Invalid, reason),

@@ -1,27 +1,30 @@
 //! Operations in progress, when the owners of their keys change.
 
-use super::key_queues::KeyRequest;
-use super::{NodeCore, Operation};
+use super::{NodeCore, turn};
 use crate::event::Effects;
+use crate::shard::key_queues::KeyRequest;
+use crate::shard::operations::Operation;
 use crate::time::Now;
 
 impl NodeCore {
     /// Continues the operations under a new record whose keys may have other owners now.
     pub(super) fn on_configurations(&mut self, now: Now, effects: &mut Effects) {
         self.renew_rounds(now, effects);
-        let record = self.shared.consensus.current().filter(|record| record.layout.is_some());
+        let record = self.cluster.consensus.current().filter(|record| record.layout.is_some());
         let Some(record) = record else { return };
-        self.membership.coordination.on_record(record);
+        self.shard.membership.coordination.on_record(record);
         if record.has_registers() {
-            self.shared.two_step_keys.on_record(record, now.instant);
+            self.shard.register_keys.two_step.on_record(record, now.instant);
         }
-        let mut outdated = self.operations.ids();
+        // The ids are collected first, because a step may end its operation and begin another one.
+        let mut outdated = self.shard.operations.ids();
         outdated.retain(|id| {
-            let routing = self.operations.get_mut(*id).and_then(|operation| operation.routing());
+            let routing =
+                self.shard.operations.get_mut(*id).and_then(|operation| operation.routing());
             routing.is_some_and(|it| record.configuration(it.vnode) != it.configuration)
         });
         for id in outdated {
-            self.with_operation(id, now, effects, |operation, turn| {
+            self.with_operation(id, now, effects, |operation, turn, _| {
                 operation.on_new_configuration(turn)
             });
         }
@@ -34,7 +37,7 @@ impl NodeCore {
             Operation::Read(read) if read.begins_again() => {
                 let origin = read.origin();
                 let id = self.new_id(origin);
-                let mut turn = Self::turn(&mut self.shared, now, effects);
+                let mut turn = turn!(self, now, effects);
                 match read.again(id, &turn) {
                     Ok(parts) => self.begin_read(parts, now, effects),
                     Err(failure) => turn.refuse(origin, failure),
@@ -43,7 +46,7 @@ impl NodeCore {
             Operation::Scan(scan) if scan.begins_again() => {
                 let origin = scan.origin();
                 let id = self.new_id(origin);
-                let mut turn = Self::turn(&mut self.shared, now, effects);
+                let mut turn = turn!(self, now, effects);
                 match scan.again(id, &turn) {
                     Ok(parts) => self.continue_scan(parts, now, effects),
                     Err(failure) => turn.refuse(origin, failure),

@@ -4,7 +4,7 @@
 use quoit_ring::{Member, NodeId, VnodeIndex};
 use quoit_storage::store::Distrust;
 
-use super::NodeCore;
+use super::{NodeCore, turn};
 use crate::cluster::continuity::{CONTINUITY_FILE, Continuity, Life, Step};
 use crate::event::{CoreTask, Effect, Effects, StorageRequest};
 use crate::repair::anti_entropy::Wanted;
@@ -18,16 +18,16 @@ const SILENT_SHOWN_MAX: usize = 3;
 impl NodeCore {
     /// Executes all steps that [`crate::cluster::continuity::Continuity`] has to make now.
     pub(super) fn advance_continuity(&mut self, now: Now, effects: &mut Effects) {
-        let members: Vec<NodeId> = self.shared.consensus.members().collect();
-        let epoch = self.shared.consensus.epoch();
-        let is_behind = members.iter().any(|member| self.shared.liveness.epoch(*member) > epoch);
-        self.shared.continuity.set_behind(is_behind);
-        while let Some(step) = self.shared.continuity.step(&members, now) {
+        let members: Vec<NodeId> = self.cluster.consensus.members().collect();
+        let epoch = self.cluster.consensus.epoch();
+        let is_behind = members.iter().any(|member| self.cluster.liveness.epoch(*member) > epoch);
+        self.cluster.continuity.set_behind(is_behind);
+        while let Some(step) = self.cluster.continuity.step(&members, now) {
             match step {
                 Step::Save(bytes) => {
                     let request = StorageRequest::Save { name: CONTINUITY_FILE, bytes };
-                    let mut turn = Self::turn(&mut self.shared, now, effects);
-                    turn.ask_storage_for_core(CoreTask::Continuity, request);
+                    let mut turn = turn!(self, now, effects);
+                    turn.outbox.ask_storage_for_core(CoreTask::Continuity, request);
                 }
                 Step::BeginEra { remembered, held } => {
                     self.on_loss(remembered, held, now, effects);
@@ -50,8 +50,8 @@ impl NodeCore {
         )));
         self.forget_lost_data(now);
         self.update_vote_right(now, effects);
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        turn.ask_storage_for_core(CoreTask::Era, StorageRequest::BeginEra);
+        let mut turn = turn!(self, now, effects);
+        turn.outbox.ask_storage_for_core(CoreTask::Era, StorageRequest::BeginEra);
     }
 
     /// Handles the loss of a part of the tables, which the store could not read and has given up. The node keeps its
@@ -70,27 +70,28 @@ impl NodeCore {
         )));
         self.forget_lost_data(now);
         self.wake_membership(now);
-        self.recovery.begin(distrusted.into_iter());
+        self.shard.recovery.begin(distrusted.into_iter());
         self.follow_owners();
-        Self::turn(&mut self.shared, now, effects)
+        turn!(self, now, effects)
+            .outbox
             .ask_storage_for_core(CoreTask::FireAndForget, StorageRequest::NoteLoss);
-        self.anti_entropy.run(Wanted::default(), now.instant);
+        self.shard.anti_entropy.run(Wanted::default(), now.instant);
         self.trust_refilled_vnodes(now, effects);
     }
 
     /// Has the other parts of the core forget what depends on data that this node has lost.
     fn forget_lost_data(&mut self, now: Now) {
         // The lost data may include dots of the present actors, and an actor must not create a dot after that.
-        self.shared.actors.clear();
-        self.settling.on_own_loss();
-        self.membership.on_loss(now.instant);
+        self.shard.dots.actors.clear();
+        self.shard.settling.on_own_loss();
+        self.shard.membership.on_loss(now.instant);
     }
 
     /// Sets whether this node may vote on the cluster record, and under which incarnation.
     fn update_vote_right(&mut self, now: Now, effects: &mut Effects) {
-        let votes_as = self.shared.continuity.votes_as();
+        let votes_as = self.cluster.continuity.votes_as();
         let mut events = Vec::new();
-        self.shared.consensus.set_votes_as(votes_as, now.instant, effects, &mut events);
+        self.cluster.consensus.set_votes_as(votes_as, now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);
     }
 
@@ -101,16 +102,16 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         if let Err(reason) = result {
-            self.shared.storage_problem = Some(reason.clone());
+            self.shard.storage_problem = Some(reason.clone());
         } else {
-            let vnodes = match self.shared.consensus.current() {
+            let vnodes = match self.cluster.consensus.current() {
                 Some(record) => record.vnodes,
-                None => self.shared.config.genesis.vnodes,
+                None => self.cluster.config.genesis.vnodes,
             };
             let all = vnodes.all().map(|vnode| (vnode, Distrust::All));
-            self.recovery.begin(all);
+            self.shard.recovery.begin(all);
         }
-        self.shared.continuity.on_era_begun(result, now.instant);
+        self.cluster.continuity.on_era_begun(result, now.instant);
         self.advance_continuity(now, effects);
     }
 
@@ -125,9 +126,9 @@ impl NodeCore {
                 "the file {CONTINUITY_FILE}, which shows losses of data, cannot be saved: {reason}"
             )));
         }
-        if self.shared.continuity.on_saved(result, now.instant) {
+        if self.cluster.continuity.on_saved(result, now.instant) {
             self.update_vote_right(now, effects);
-            self.recovery.judge_all();
+            self.shard.recovery.judge_all();
             // The peers must learn the node's incarnation before any other message reaches them.
             self.send_pings(now, effects);
         }
@@ -144,29 +145,29 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        if !self.shared.consensus.members().any(|member| member == from) {
+        if !self.cluster.consensus.members().any(|member| member == from) {
             return;
         }
-        self.membership.pings.on_ping(from, now.instant);
-        if self.shared.continuity.on_ping(from, life, remembered, now.instant) {
+        self.shard.membership.pings.on_ping(from, now.instant);
+        if self.cluster.continuity.on_ping(from, life, remembered, now.instant) {
             effects.push(Effect::Note(format!(
                 "{from} has lost its data, and is refilled from the other replicas"
             )));
-            self.settling.on_peer_renewed(from);
+            self.shard.settling.on_peer_renewed(from);
         }
         self.advance_continuity(now, effects);
     }
 
     pub(super) fn on_new_record(&mut self, now: Now, effects: &mut Effects) {
-        let own = self.shared.config.node;
-        let named = self.shared.consensus.current().map_or(0, |record| record.incarnation(own));
-        self.shared.continuity.on_named(named);
+        let own = self.cluster.config.node;
+        let named = self.cluster.consensus.current().map_or(0, |record| record.incarnation(own));
+        self.cluster.continuity.on_named(named);
         self.follow_owners();
         if self.record().is_some_and(|record| record.layout.is_some()) {
             // Data that this node keeps for a former owner goes to the present owners.
-            self.handoff.wake_at(now.instant);
+            self.shard.handoff.wake_at(now.instant);
         }
-        self.recovery.judge_all();
+        self.shard.recovery.judge_all();
         self.wake_membership(now);
         self.advance_continuity(now, effects);
     }
@@ -174,29 +175,30 @@ impl NodeCore {
     /// Reports the owners of the virtual nodes to the refill and to the check for a loss, which need them only while the
     /// record has a layout. Call this whenever another record is in force.
     pub(super) fn follow_owners(&mut self) {
-        let record = self.shared.consensus.current().filter(|record| record.layout.is_some());
+        let record = self.cluster.consensus.current().filter(|record| record.layout.is_some());
         if let Some(record) = record {
-            self.recovery.on_owners(record, self.shared.config.node);
-            if self.shared.continuity.is_named_by(record) {
-                self.recovery.on_tables_known(record);
+            self.shard.recovery.on_owners(record, self.cluster.config.node);
+            if self.cluster.continuity.is_named_by(record) {
+                self.shard.recovery.on_tables_known(record);
             }
             // Any time in the past will do: what has changed is saved at once.
-            self.shared.continuity.on_record(record, self.started);
+            self.cluster.continuity.on_record(record, self.cluster.process.started);
             self.await_living_owners();
         }
     }
 
     /// Makes the store trust the virtual nodes that have merged the data of enough other replicas.
     pub(super) fn trust_refilled_vnodes(&mut self, now: Now, effects: &mut Effects) {
-        let consensus = &self.shared.consensus;
-        let own = self.shared.config.node;
-        self.recovery.on_record(consensus.is_named(), now.instant);
+        let consensus = &self.cluster.consensus;
+        let own = self.cluster.config.node;
+        self.shard.recovery.on_record(consensus.is_named(), now.instant);
         let record = consensus.current();
-        let due = self.recovery.due(record, own, now.instant, |peer| self.shared.is_alive(peer));
-        let mut turn = Self::turn(&mut self.shared, now, effects);
+        let due =
+            self.shard.recovery.due(record, own, now.instant, |peer| self.cluster.is_alive(peer));
+        let mut turn = turn!(self, now, effects);
         for (vnode, except) in due {
             let request = StorageRequest::Trust { vnode, except };
-            turn.ask_storage_for_core(CoreTask::Trust { vnode }, request);
+            turn.outbox.ask_storage_for_core(CoreTask::Trust { vnode }, request);
         }
     }
 
@@ -208,14 +210,14 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         match result {
-            Ok(()) => self.settling.collect_vnode(vnode, now.instant),
-            Err(reason) => self.shared.storage_problem = Some(reason.clone()),
+            Ok(()) => self.shard.settling.collect_vnode(vnode, now.instant),
+            Err(reason) => self.shard.storage_problem = Some(reason.clone()),
         }
-        let was_under_way = self.recovery.is_under_way();
-        self.recovery.on_trusted(vnode, result.is_ok());
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        self.membership.on_trusted(vnode, result.is_ok(), &mut turn);
-        if was_under_way && !self.recovery.is_under_way() {
+        let was_under_way = self.shard.recovery.is_under_way();
+        self.shard.recovery.on_trusted(vnode, result.is_ok());
+        let mut turn = turn!(self, now, effects);
+        self.shard.membership.on_trusted(vnode, result.is_ok(), &mut turn, &mut self.shard.dots);
+        if was_under_way && !self.shard.recovery.is_under_way() {
             effects.push(Effect::Note(
                 "this node is refilled, and counts as a replica again".to_owned(),
             ));
@@ -230,10 +232,15 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         if let Err(reason) = result {
-            self.shared.storage_problem = Some(reason.clone());
+            self.shard.storage_problem = Some(reason.clone());
         }
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        self.membership.on_distrusted(result.is_ok(), &mut self.recovery, &mut turn);
+        let turn = turn!(self, now, effects);
+        self.shard.membership.on_distrusted(
+            result.is_ok(),
+            &mut self.shard.recovery,
+            &turn,
+            &mut self.shard.dots,
+        );
     }
 
     /// Trusts a virtual node, or all, as they are. An operator asks for this if no other replica has the lost data.
@@ -243,9 +250,9 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let mut count = self.recovery.accept_loss(vnode);
-        if let Some(record) = self.shared.consensus.current() {
-            count += self.shared.continuity.accept_loss(record, vnode, now.instant);
+        let mut count = self.shard.recovery.accept_loss(vnode);
+        if let Some(record) = self.cluster.consensus.current() {
+            count += self.cluster.continuity.accept_loss(record, vnode, now.instant);
         }
         self.advance_continuity(now, effects);
         self.wake_membership(now);
@@ -259,35 +266,38 @@ impl NodeCore {
     /// Asks the store how far the commit log is durable. Pings report this to the peers, which remember it. Also starts
     /// the exchanges of a refill if regular exchanges are switched off.
     pub(super) fn ask_durable_sequence(&mut self, now: Now, effects: &mut Effects) {
-        self.recovery.judge_all();
-        let are_exchanges_off = self.shared.config.repair_interval_ms == 0;
-        if are_exchanges_off && self.recovery.is_under_way() && self.refill_at <= now.instant {
-            self.refill_at = now.instant.plus_ms(REFILL_EVERY_MS);
-            self.anti_entropy.run(Wanted::default(), now.instant);
+        self.shard.recovery.judge_all();
+        let are_exchanges_off = self.cluster.config.repair_interval_ms == 0;
+        if are_exchanges_off
+            && self.shard.recovery.is_under_way()
+            && self.shard.refill_at <= now.instant
+        {
+            self.shard.refill_at = now.instant.plus_ms(REFILL_EVERY_MS);
+            self.shard.anti_entropy.run(Wanted::default(), now.instant);
         }
-        if !std::mem::replace(&mut self.durable_asked, true) {
-            let mut turn = Self::turn(&mut self.shared, now, effects);
-            turn.ask_storage_for_core(CoreTask::Durable, StorageRequest::Durable);
+        if !std::mem::replace(&mut self.cluster.process.durable_asked, true) {
+            let mut turn = turn!(self, now, effects);
+            turn.outbox.ask_storage_for_core(CoreTask::Durable, StorageRequest::Durable);
         }
     }
 
     pub(super) fn on_durable(&mut self, sequence: u64) {
-        self.durable_asked = false;
-        self.shared.continuity.on_durable(sequence);
+        self.cluster.process.durable_asked = false;
+        self.cluster.continuity.on_durable(sequence);
     }
 
     /// Why the node does not count as a replica yet, as text for operators.
     pub(super) fn unconfirmed(&self) -> Option<String> {
-        if self.shared.continuity.is_confirmed() {
+        if self.cluster.continuity.is_confirmed() {
             return None;
         }
-        if self.shared.continuity.is_declared_dead() {
+        if self.cluster.continuity.is_declared_dead() {
             let text = "this node was removed from the cluster, but is running again: it stores and answers nothing, \
                         and stops once the others have its virtual nodes; run `quoit cancel` to keep it and its data";
             return Some(text.to_owned());
         }
-        let members: Vec<NodeId> = self.shared.consensus.members().collect();
-        let (answered, others) = self.shared.continuity.answered(&members);
+        let members: Vec<NodeId> = self.cluster.consensus.members().collect();
+        let (answered, others) = self.cluster.continuity.answered(&members);
         Some(format!(
             "this node is still checking whether it has lost data: {answered} of the {others} \
              other members have said what they remember of it, and {} must{}",
@@ -298,8 +308,8 @@ impl NodeCore {
 
     /// Names members that have not answered since the start, with their addresses in the cluster record.
     fn silent_members(&self) -> String {
-        let Some(record) = self.shared.consensus.current() else { return String::new() };
-        let continuity = &self.shared.continuity;
+        let Some(record) = self.cluster.consensus.current() else { return String::new() };
+        let continuity = &self.cluster.continuity;
         let is_silent = |member: &&Member| {
             continuity.is_awaited(member.id) && !continuity.has_answered(member.id)
         };
@@ -315,32 +325,32 @@ impl NodeCore {
     /// The node's incarnation; `None` until the node has found out whether it has lost data, and has a new incarnation
     /// if it has.
     pub fn incarnation(&self) -> Option<u64> {
-        self.shared.continuity.life().map(|life| life.incarnation)
+        self.cluster.continuity.life().map(|life| life.incarnation)
     }
 
     /// The incarnation that the record must name so that the node can vote: 0 if it has never lost data. `None` as for
     /// [`NodeCore::incarnation`].
     pub fn votes_as(&self) -> Option<u64> {
-        self.shared.continuity.votes_as()
+        self.cluster.continuity.votes_as()
     }
 
     /// Number of virtual nodes of which this node is a replica, and in how many of these it does not count yet for at
     /// least one table.
     pub fn recovering(&self) -> (u32, u32) {
         let count = |vnodes: usize| u32::try_from(vnodes).unwrap_or(u32::MAX);
-        let Some(record) = self.shared.consensus.current() else {
-            let vnodes = self.shared.config.genesis.vnodes.get();
-            return (vnodes, count(self.recovery.distrusted().count()));
+        let Some(record) = self.cluster.consensus.current() else {
+            let vnodes = self.cluster.config.genesis.vnodes.get();
+            return (vnodes, count(self.shard.recovery.distrusted().count()));
         };
-        let own = self.shared.config.node;
+        let own = self.cluster.config.node;
         let mut kinds = record.placements();
         if kinds.is_empty() {
-            kinds.insert(self.shared.config.genesis.replication.into());
+            kinds.insert(self.cluster.config.genesis.replication.into());
         }
         let is_held =
             |vnode: &VnodeIndex| kinds.iter().any(|it| record.is_primary(own, *vnode, *it));
         let held = record.vnodes.all().filter(is_held).count();
-        let distrusted = self.recovery.distrusted().map(|(vnode, _)| vnode);
+        let distrusted = self.shard.recovery.distrusted().map(|(vnode, _)| vnode);
         (count(held), count(distrusted.filter(is_held).count()))
     }
 }

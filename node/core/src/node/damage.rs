@@ -5,7 +5,6 @@
 //! up, only their own keys are unreadable here. So this node first compares itself with all other replicas, and waits
 //! until everything that they hold is durable here.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -14,28 +13,19 @@ use quoit_storage::store::vnodes_of;
 
 use super::NodeCore;
 use crate::repair::anti_entropy::Wanted;
-use crate::time::{Instant, Now};
+use crate::shard::Removal;
+use crate::time::Now;
 
 /// How often the comparisons are requested, in milliseconds.
 const COMPARE_EVERY_MS: u64 = 30_000;
-
-/// A request to give up damaged blocks.
-pub(super) struct Removal {
-    /// The virtual nodes with keys of the blocks.
-    vnodes: BTreeSet<VnodeIndex>,
-    /// Comparisons that began earlier do not count.
-    since: HybridTime,
-    /// When the comparisons were requested last.
-    compared_at: Instant,
-}
 
 impl NodeCore {
     /// Whether this replica may give up everything that it holds in these ranges of stored keys. The first call for a
     /// range begins the comparisons on which the answer depends, so repeat the call about once a second.
     pub fn may_give_up(&mut self, lost: &[Range<Bytes>], now: Now) -> bool {
-        let Some(record) = self.shared.consensus.current() else { return false };
+        let Some(record) = self.cluster.consensus.current() else { return false };
         let vnodes = vnodes_of(lost, record.vnodes);
-        let compare = match &mut self.removal {
+        let compare = match &mut self.shard.removal {
             Some(removal) if removal.vnodes == vnodes => {
                 let is_due = now.instant.ms_since(removal.compared_at) >= COMPARE_EVERY_MS;
                 if is_due {
@@ -44,18 +34,18 @@ impl NodeCore {
                 is_due
             }
             other => {
-                let since = self.shared.clock.read(now.wall);
+                let since = self.shard.clock.read(now.wall);
                 *other = Some(Removal { vnodes, since, compared_at: now.instant });
                 true
             }
         };
-        let is_replaceable = self.removal.as_ref().is_some_and(|removal| {
+        let is_replaceable = self.shard.removal.as_ref().is_some_and(|removal| {
             removal.vnodes.iter().all(|vnode| self.is_replaceable(*vnode, removal.since))
         });
         if is_replaceable {
-            self.removal = None;
+            self.shard.removal = None;
         } else if compare {
-            self.anti_entropy.run(Wanted::default(), now.instant);
+            self.shard.anti_entropy.run(Wanted::default(), now.instant);
         }
         is_replaceable
     }
@@ -63,19 +53,19 @@ impl NodeCore {
     /// Whether all other replicas of a virtual node are up, and have been compared with this one since this time. Only
     /// comparisons with replicas that have lost nothing themselves are remembered.
     fn is_replaceable(&self, vnode: VnodeIndex, since: HybridTime) -> bool {
-        let Some(record) = self.shared.consensus.current() else { return false };
+        let Some(record) = self.cluster.consensus.current() else { return false };
         // While owners change, this node may have data that its future owner lacks.
-        if record.is_joint(vnode) || self.shared.unsent.contains(&vnode) {
+        if record.is_joint(vnode) || self.shard.leftover_vnodes.unsent.contains(&vnode) {
             return false;
         }
-        let own = self.shared.config.node;
+        let own = self.cluster.config.node;
         record.placements().into_iter().filter(|it| record.is_primary(own, vnode, *it)).all(
             |placement| {
                 let compared = self.compared(vnode, placement);
                 let is_compared =
                     |peer: NodeId| compared.iter().any(|(node, at)| *node == peer && *at >= since);
                 let mut others = record.primaries(vnode, placement).filter(|node| *node != own);
-                others.all(|peer| self.shared.liveness.is_up(peer) && is_compared(peer))
+                others.all(|peer| self.cluster.liveness.is_up(peer) && is_compared(peer))
             },
         )
     }

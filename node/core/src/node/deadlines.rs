@@ -2,9 +2,12 @@
 
 use quoit_ring::NodeId;
 
-use super::NodeCore;
+use super::{NodeCore, turn};
+use crate::admission;
 use crate::event::{CoreTask, Effects, StorageRequest};
 use crate::time::Now;
+use crate::turn::rebuilds::Rebuild;
+use crate::turn::relays;
 
 /// Interval of the pings to all connected peers.
 const PING_EVERY_MS: u64 = 1_000;
@@ -16,55 +19,76 @@ const OUTVOTING_PEERS: usize = 2;
 impl NodeCore {
     /// Does everything that is due.
     pub(super) fn on_deadline(&mut self, now: Now, effects: &mut Effects) {
-        while let Some(id) = self.operations.due(now.instant) {
-            self.with_operation(id, now, effects, |operation, turn| operation.on_deadline(turn));
+        while let Some(id) = self.shard.operations.due(now.instant) {
+            self.with_operation(id, now, effects, |operation, turn, lent| {
+                operation.on_deadline(turn, lent)
+            });
         }
         self.refuse_late_requests(now, effects);
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        self.unacknowledged_writes.on_deadline(&mut turn);
-        let unanswered = turn.shared.relays.on_deadline(now.instant);
-        turn.ask_unanswered(unanswered);
+        let mut turn = turn!(self, now, effects);
+        self.shard.unacknowledged_writes.on_deadline(&mut turn, &mut self.shard.hints);
+        let unanswered = self.shard.pending.relays.on_deadline(now.instant);
+        let mut turn = turn!(self, now, effects);
+        relays::ask_unanswered(unanswered, &mut turn);
         let mut events = Vec::new();
-        self.shared.consensus.on_deadline(now.instant, effects, &mut events);
+        self.cluster.consensus.on_deadline(now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);
         self.advance_continuity(now, effects);
-        if self.shared.continuity.is_confirmed() {
+        if self.cluster.continuity.is_confirmed() {
             self.repair(now, effects);
         }
-        if self.next_ping <= now.instant {
-            self.next_ping = now.instant.plus_ms(PING_EVERY_MS);
+        if self.cluster.process.next_ping <= now.instant {
+            self.cluster.process.next_ping = now.instant.plus_ms(PING_EVERY_MS);
             self.check_clock(now);
-            self.shared.disk_watch.check();
-            self.shared.note_hanging_disk();
+            self.shard.pending.storage.disk_watch.check();
+            self.shard.note_hanging_disk();
             self.ask_durable_sequence(now, effects);
             self.send_pings(now, effects);
         }
     }
 
     fn repair(&mut self, now: Now, effects: &mut Effects) {
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        self.anti_entropy.on_deadline(self.recovery.is_under_way(), &mut turn);
-        if self.scrub.next_deadline().is_some_and(|wake| wake <= now.instant) {
-            self.scrub.on_deadline(&mut turn);
+        let mut turn = turn!(self, now, effects);
+        self.shard.anti_entropy.on_deadline(
+            self.shard.recovery.is_under_way(),
+            &mut turn,
+            &mut self.shard.pacing,
+        );
+        if self.shard.scrub.next_deadline().is_some_and(|wake| wake <= now.instant) {
+            self.shard.scrub.on_deadline(
+                &mut turn,
+                &self.shard.pacing,
+                &self.shard.leftover_vnodes,
+            );
         }
-        if self.handoff.next_deadline().is_some_and(|wake| wake <= now.instant) {
-            self.handoff.on_deadline(&mut turn);
+        if self.shard.handoff.next_deadline().is_some_and(|wake| wake <= now.instant) {
+            self.shard.handoff.on_deadline(
+                &mut turn,
+                &mut self.shard.dots,
+                &mut self.shard.hints,
+                &mut self.shard.pacing,
+            );
         }
-        if self.membership.next_transfer().is_some_and(|wake| wake <= now.instant) {
-            self.membership.on_deadline(&mut turn);
+        if self.shard.membership.next_transfer().is_some_and(|wake| wake <= now.instant) {
+            self.shard.membership.on_deadline(&mut turn, &mut self.shard.pacing);
         }
-        if self.settling.next_deadline().is_some_and(|wake| wake <= now.instant) {
-            let oldest_dot = self.operations.oldest_dot();
-            self.settling.on_deadline(oldest_dot, &mut turn);
+        if self.shard.settling.next_deadline().is_some_and(|wake| wake <= now.instant) {
+            let oldest_dot = self.shard.operations.oldest_dot();
+            self.shard.settling.on_deadline(
+                oldest_dot,
+                &mut turn,
+                &self.shard.hints,
+                &self.shard.leftover_vnodes,
+            );
         }
     }
 
     /// Pings all connected members.
     pub(super) fn send_pings(&mut self, now: Now, effects: &mut Effects) {
-        let own = self.shared.config.node;
-        let shared = &self.shared;
-        let peers = shared.consensus.members().filter(|id| *id != own);
-        let peers: Vec<NodeId> = peers.filter(|id| shared.liveness.is_connected(*id)).collect();
+        let own = self.cluster.config.node;
+        let peers = self.cluster.consensus.members().filter(|id| *id != own);
+        let peers: Vec<NodeId> =
+            peers.filter(|id| self.cluster.liveness.is_connected(*id)).collect();
         for peer in peers {
             self.send_ping(peer, now, effects);
         }
@@ -76,14 +100,15 @@ impl NodeCore {
     /// before or after all others. It also answers no reads of values that expire: so large a difference is for
     /// operators to correct.
     pub(super) fn check_clock(&mut self, now: Now) {
-        let offset = self.shared.liveness.median_offset_ms(now);
-        let is_wrong = offset.unsigned_abs() > self.shared.config.clock_offset_ms_max;
-        self.checked_ahead_ms = now.wall_ahead_ms();
-        let walls_ahead_ms = self.shared.liveness.walls_ahead_ms(now);
-        self.shared.fastest_ahead_ms = walls_ahead_ms.iter().copied().max().unwrap_or(i64::MIN);
-        self.shared.corrected.correct(walls_ahead_ms);
-        self.shared.clock_correction_ms = if is_wrong { offset } else { 0 };
-        self.shared.clock_problem = is_wrong.then(|| {
+        let offset = self.cluster.liveness.median_offset_ms(now);
+        let is_wrong = offset.unsigned_abs() > self.cluster.config.clock_offset_ms_max;
+        self.cluster.clocks.checked_ahead_ms = now.wall_ahead_ms();
+        let walls_ahead_ms = self.cluster.liveness.walls_ahead_ms(now);
+        self.cluster.clocks.fastest_ahead_ms =
+            walls_ahead_ms.iter().copied().max().unwrap_or(i64::MIN);
+        self.cluster.clocks.corrected.correct(walls_ahead_ms);
+        self.cluster.clocks.correction_ms = if is_wrong { offset } else { 0 };
+        self.cluster.clocks.problem = is_wrong.then(|| {
             format!(
                 "this node's clock is {} s {} those of the other nodes: until it is corrected, the node \
                  coordinates no writes, and no reads of values that expire",
@@ -95,28 +120,28 @@ impl NodeCore {
 
     /// Whether the node has just started with a wall clock that may be wrong, and has not compared this clock yet.
     fn waits_for_clocks(&self, now: Now) -> bool {
-        self.has_started_late
-            && now.instant.ms_since(self.started) < CLOCKS_WAIT_MS
-            && self.shared.consensus.members().count() > OUTVOTING_PEERS
-            && self.shared.liveness.offsets_ms(now).count() < OUTVOTING_PEERS
+        self.cluster.clocks.has_started_late
+            && now.instant.ms_since(self.cluster.process.started) < CLOCKS_WAIT_MS
+            && self.cluster.consensus.members().count() > OUTVOTING_PEERS
+            && self.cluster.liveness.offsets_ms(now).count() < OUTVOTING_PEERS
     }
 
     /// Completes an event: passes on the refusals of this node's own replica, starts queued rebuilds of keys and
     /// the reads that scans need, and asks for a longer lease of hybrid time if the present one runs out.
     pub(super) fn finish_event(&mut self, now: Now, effects: &mut Effects) {
-        if let Some(at) = self.shared.hints.save_at() {
-            self.handoff.wake_at(at);
+        if let Some(at) = self.shard.hints.save_at() {
+            self.shard.handoff.wake_at(at);
         }
         // A refusal may queue a rebuild, and this replica may refuse requests of a rebuild. The loop ends, because the
         // read or the round that rebuilds a key never queues another rebuild, and a scan reads each of its keys once.
         loop {
-            if let Some((request, answer)) = self.shared.own_refusals.pop_front() {
-                self.on_answer(self.shared.config.node, request, answer, now, effects);
-            } else if let Some(rebuild) = self.shared.rebuild_queue.pop_front() {
+            if let Some((request, answer)) = self.shard.pending.own_refusals.pop_front() {
+                self.on_answer(self.cluster.config.node, request, answer, now, effects);
+            } else if let Some(rebuild) = self.shard.pending.rebuilds.queue.pop_front() {
                 self.begin_rebuild(&rebuild, now, effects);
-            } else if let Some((request, get)) = self.shared.scan_reads.pop_front() {
+            } else if let Some((request, get)) = self.shard.pending.scan_reads.pop_front() {
                 self.begin_scan_read(request, get, now, effects);
-            } else if let Some((request, response)) = self.shared.scan_answers.pop_front() {
+            } else if let Some((request, response)) = self.shard.pending.scan_answers.pop_front() {
                 self.on_scan_read(request, response, now, effects);
             } else {
                 break;
@@ -124,35 +149,36 @@ impl NodeCore {
         }
         // A lease cannot be taken back: after a restart, hybrid time continues above it. So none is taken while the
         // wall clock is wrong.
-        let is_clock_right = self.shared.clock_problem.is_none();
-        let wanted = self.shared.clock.wanted_lease(now.wall, self.shared.config.lease_ms);
+        let is_clock_right = self.cluster.clocks.problem.is_none();
+        let wanted = self.shard.clock.wanted_lease(now.wall, self.cluster.config.lease_ms);
         if let Some(lease) = wanted
             && is_clock_right
-            && !self.lease_asked
-            && self.lease_not_before <= now.instant
+            && !self.shard.lease.is_asked
+            && self.shard.lease.not_before <= now.instant
             && !self.waits_for_clocks(now)
         {
-            self.lease_asked = true;
-            self.shared.lease_wanted = lease;
-            let mut turn = Self::turn(&mut self.shared, now, effects);
-            turn.ask_storage_for_core(CoreTask::Lease, StorageRequest::ExtendLease { lease });
+            self.shard.lease.is_asked = true;
+            self.shard.lease.wanted = lease;
+            let mut turn = turn!(self, now, effects);
+            turn.outbox
+                .ask_storage_for_core(CoreTask::Lease, StorageRequest::ExtendLease { lease });
         }
     }
 
     /// Reads a key without a client, to rebuild it on a replica where it is incomplete. In a `register` table, a round
     /// does this. If it is impossible now, the request is forgotten: the next read or scrub that finds the key
     /// incomplete queues it again.
-    fn begin_rebuild(&mut self, rebuild: &crate::turn::Rebuild, now: Now, effects: &mut Effects) {
+    fn begin_rebuild(&mut self, rebuild: &Rebuild, now: Now, effects: &mut Effects) {
         if self.is_full() {
             return;
         }
         if self.is_register(rebuild.routing.table) {
             return self.begin_register_rebuild(rebuild, now, effects);
         }
-        let id = self.operations.new_id();
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        if let Ok(parts) = turn.admit_rebuild(id, rebuild) {
-            self.shared.rebuilds_running += 1;
+        let id = self.shard.operations.new_id();
+        let mut turn = turn!(self, now, effects);
+        if let Ok(parts) = admission::admit_rebuild(id, rebuild, &mut turn) {
+            self.shard.pending.rebuilds.running += 1;
             self.begin_read(parts, now, effects);
         }
     }

@@ -9,7 +9,8 @@ use quoit_protocol::members::{
 use quoit_ring::layout::{Change, Staged};
 use quoit_ring::{ConfigurationNumber, NodeId, VnodeIndex};
 
-use super::NodeCore;
+use super::{NodeCore, turn};
+use crate::cluster::ClientRequestId;
 use crate::cluster::record::{ChangeResult, RecordEvent};
 use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Effect, Effects};
@@ -18,29 +19,35 @@ use crate::messages::handshake::LAYOUT_SINCE;
 use crate::messages::peer::{NotMember, PeerMessage, Refusal, TakeOver, TookOver};
 use crate::repair::settle::owners;
 use crate::time::Now;
-use crate::turn::ClientRequestId;
 
 impl NodeCore {
     /// Continues the moves that this node takes part in, if it is time.
     pub(super) fn advance_membership(&mut self, now: Now, effects: &mut Effects) {
-        if self.membership.next_deadline().is_none_or(|wake| wake > now.instant) {
+        if self.shard.membership.next_deadline().is_none_or(|wake| wake > now.instant) {
             return;
         }
-        let own = self.shared.config.node;
+        let own = self.cluster.config.node;
         if self.record().is_some_and(|record| record.member(own).is_none()) {
-            self.membership = Membership::default();
-            self.draining = true;
+            self.shard.membership = Membership::default();
+            self.cluster.process.draining = true;
             return effects.push(Effect::LeftCluster);
         }
-        if !self.shared.continuity.is_confirmed() {
+        if !self.cluster.continuity.is_confirmed() {
             return;
         }
-        let is_forwarding = || self.operations.is_forwarding();
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        let changes = self.membership.advance(&mut self.recovery, is_forwarding, &mut turn);
-        self.scrub.on_moves(&turn);
+        let is_forwarding = || self.shard.operations.is_forwarding();
+        let mut turn = turn!(self, now, effects);
+        let changes = self.shard.membership.advance(
+            &mut self.shard.recovery,
+            is_forwarding,
+            &mut turn,
+            &self.shard.hints,
+            &self.shard.floors,
+            &mut self.shard.leftover_vnodes,
+        );
+        self.shard.scrub.on_moves(&turn, &self.shard.leftover_vnodes);
         let mut events = Vec::new();
-        let consensus = &mut self.shared.consensus;
+        let consensus = &mut self.cluster.consensus;
         consensus.set_own_changes(changes, now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);
     }
@@ -48,36 +55,36 @@ impl NodeCore {
     /// Looks at the moves again, because something has happened that may concern them.
     pub(super) fn wake_membership(&mut self, now: Now) {
         if self.record().is_some_and(|record| record.layout.is_some()) {
-            self.membership.wake_at(now.instant);
+            self.shard.membership.wake_at(now.instant);
         }
     }
 
     /// Has the check for a loss wait only for members that can answer. After the recovery of a cluster, most owners may
     /// be dead.
     pub(super) fn await_living_owners(&mut self) {
-        let consensus = &self.shared.consensus;
+        let consensus = &self.cluster.consensus;
         let Some(record) = consensus.followed_after_era().or(consensus.current()) else { return };
         let Some(layout) = &record.layout else { return };
         let mut living = owners(record);
         living.retain(|owner| !layout.is_dead(*owner));
-        let own = record.datacenter(self.shared.config.node);
+        let own = record.datacenter(self.cluster.config.node);
         let is_near = |owner: &NodeId| record.is_separate() && record.datacenter(*owner) == own;
         let near = living.iter().copied().filter(is_near).collect();
-        self.shared.continuity.on_owners(living, near);
+        self.cluster.continuity.on_owners(living, near);
     }
 
     /// An operator asks for the members and their changes.
     pub(super) fn on_ask_members(&mut self, from: ClientRequestId, effects: &mut Effects) {
         let (connection, request) = from;
-        let consensus = &self.shared.consensus;
+        let consensus = &self.cluster.consensus;
         let accepted = consensus.accepted().map(|(ballot, record)| AcceptedRecord {
             ballot: (ballot.round, ballot.node, ballot.nonce),
             record: record.clone(),
         });
-        let copying: CopyingStatus = self.membership.copying(&self.shared.config);
+        let copying: CopyingStatus = self.shard.membership.copying(&self.cluster.config);
         let members = Members {
-            node: self.shared.config.node,
-            votes_as: self.shared.continuity.votes_as(),
+            node: self.cluster.config.node,
+            votes_as: self.cluster.continuity.votes_as(),
             record: consensus.current().cloned(),
             accepted,
             copying,
@@ -98,12 +105,12 @@ impl NodeCore {
             let (connection, request) = from;
             let failure = not_done(FailureCode::Invalid, reason);
             let origin = Origin::Client { connection, request };
-            return Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+            return turn!(self, now, effects).refuse(origin, failure);
         }
-        let deadline_ms = message.deadline_ms.clamp(1, self.shared.config.deadline_ms_max);
+        let deadline_ms = message.deadline_ms.clamp(1, self.cluster.config.deadline_ms_max);
         let deadline = now.instant.plus_ms(u64::from(deadline_ms));
         let mut events = Vec::new();
-        let consensus = &mut self.shared.consensus;
+        let consensus = &mut self.cluster.consensus;
         let change = match message.change {
             MembersChange::Stage(staged) => Some(Change::Stage(staged)),
             MembersChange::Cancel => Some(Change::Cancel),
@@ -121,15 +128,14 @@ impl NodeCore {
 
     /// A connected member that knows neither changes of members nor `register` tables.
     pub(super) fn outdated_member(&self) -> Option<NodeId> {
-        let liveness = &self.shared.liveness;
+        let liveness = &self.cluster.liveness;
         let is_old =
             |node: &NodeId| liveness.is_connected(*node) && !liveness.speaks(*node, LAYOUT_SINCE);
-        self.shared.consensus.members().find(is_old)
+        self.cluster.consensus.members().find(is_old)
     }
 
     /// Why a change of the members must not even be proposed now, as text for the operator.
     fn members_refusal(&self, change: &MembersChange) -> Option<String> {
-        let shared = &self.shared;
         if let Some(node) = self.outdated_member() {
             return Some(format!(
                 "{node} runs an older version, which cannot read a record with changed members: upgrade it first"
@@ -145,7 +151,8 @@ impl NodeCore {
             Staged::Remove(node) => Some(*node),
             Staged::Join(_) | Staged::Leave(_) | Staged::Set { .. } => None,
         });
-        let is_up = |node: &NodeId| *node == shared.config.node || shared.liveness.is_up(*node);
+        let is_up =
+            |node: &NodeId| *node == self.cluster.config.node || self.cluster.liveness.is_up(*node);
         let node = removed.find(is_up)?;
         Some(format!(
             "{node} answers, so it can leave by itself: use quoit leave {node}, or stop it first if it must not come \
@@ -187,7 +194,7 @@ impl NodeCore {
         };
         let (connection, request) = from;
         let origin = Origin::Client { connection, request };
-        Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+        turn!(self, now, effects).refuse(origin, failure);
     }
 
     /// Distrusts all data, because this node has followed versions of the record that are lost. It does what it would
@@ -198,10 +205,10 @@ impl NodeCore {
              replica does not count until it is refilled from the others"
                 .to_owned(),
         ));
-        let incarnation = self.shared.continuity.incarnation().saturating_add(1);
-        self.shared.consensus.on_new_era_expected(incarnation);
+        let incarnation = self.cluster.continuity.incarnation().saturating_add(1);
+        self.cluster.consensus.on_new_era_expected(incarnation);
         // A later incarnation than the disk has is a sign of a loss.
-        self.shared.continuity.on_named(incarnation);
+        self.cluster.continuity.on_named(incarnation);
         self.await_living_owners();
         self.advance_continuity(now, effects);
     }
@@ -224,7 +231,7 @@ impl NodeCore {
     ) {
         match message {
             PeerMessage::Ping(ping) => {
-                let consensus = &self.shared.consensus;
+                let consensus = &self.cluster.consensus;
                 let epoch = consensus.epoch();
                 let record = consensus.current().filter(|_| epoch > ping.epoch).cloned();
                 let message = Box::new(NotMember { epoch, record }).into();
@@ -232,7 +239,7 @@ impl NodeCore {
             }
             decided @ PeerMessage::Decided(_) => {
                 let mut events = Vec::new();
-                let consensus = &mut self.shared.consensus;
+                let consensus = &mut self.cluster.consensus;
                 consensus.on_message(from, 0, decided, now.instant, effects, &mut events);
                 self.on_record_events(events, now, effects);
             }
@@ -249,11 +256,11 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        self.shared.adopt_peer_time(ask.time, now);
+        self.adopt_peer_time(ask.time, now);
         let result = self.hand_over(from, &ask.vnodes, now);
-        let turn = Self::turn(&mut self.shared, now, effects);
+        let turn = turn!(self, now, effects);
         let message = TookOver { time: turn.time(), result }.into();
-        turn.effects.push(Effect::ToPeer { to: from, request, message });
+        effects.push(Effect::ToPeer { to: from, request, message });
     }
 
     /// Hands over the coordination of writes in these virtual nodes to their learner. Succeeds once this node
@@ -264,7 +271,7 @@ impl NodeCore {
         vnodes: &[(VnodeIndex, ConfigurationNumber)],
         now: Now,
     ) -> Result<(), Refusal> {
-        let own = self.shared.config.node;
+        let own = self.cluster.config.node;
         let record = self.record().ok_or(Refusal::WrongConfiguration)?;
         let is_present = |&(vnode, configuration): &(VnodeIndex, ConfigurationNumber)| {
             record.joint_move(vnode).is_some_and(|it| {
@@ -274,11 +281,13 @@ impl NodeCore {
         if !vnodes.iter().all(is_present) {
             return Err(Refusal::WrongConfiguration);
         }
+        // Also if the answer is a refusal. New writes are forwarded from now on, so those in progress come to an end,
+        // and a later request of the learner succeeds.
         for joint in vnodes {
-            self.membership.coordination.hand_over(*joint, now.instant);
+            self.shard.membership.coordination.hand_over(*joint, now.instant);
         }
         let vnodes: BTreeSet<VnodeIndex> = vnodes.iter().map(|(vnode, _)| *vnode).collect();
-        let is_writing = self.operations.is_writing(|vnode| vnodes.contains(&vnode));
+        let is_writing = self.shard.operations.is_writing(|vnode| vnodes.contains(&vnode));
         if is_writing { Err(Refusal::Overloaded) } else { Ok(()) }
     }
 }

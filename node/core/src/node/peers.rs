@@ -4,14 +4,16 @@ use quoit_protocol::{ClientResponse, Failure};
 use quoit_ring::NodeId;
 use quoit_storage::planted::{PlantedBug, is_planted};
 
-use super::{NodeCore, Operation};
+use super::{NodeCore, turn};
 use crate::admission::KeyMessage;
 use crate::coordinator::operation::{OperationId, Origin, Progress};
 use crate::event::{Effect, Effects, Tag};
 use crate::messages::peer::{PeerMessage, Ping, Refusal, Relay, Relayed};
 use crate::repair::anti_entropy::serve::{ExchangeRequest, NotServed};
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
+use crate::shard::operations::Operation;
 use crate::time::Now;
+use crate::turn::relays;
 
 impl NodeCore {
     pub(super) fn on_peer(
@@ -26,10 +28,17 @@ impl NodeCore {
         if self.is_not_member(from) {
             return self.on_stranger(from, message, now, effects);
         }
-        self.shared.liveness.on_heard(from);
-        if self.membership.awaits(from, request, &message) {
-            let mut turn = Self::turn(&mut self.shared, now, effects);
-            return self.membership.on_peer(from, request, message, &mut turn);
+        self.shard.pending.silences.end(from);
+        // Transfers get the same kinds of answer as exchanges. Only the number of the request tells them apart.
+        if self.shard.membership.awaits(from, request, &message) {
+            let mut turn = turn!(self, now, effects);
+            return self.shard.membership.on_peer(
+                from,
+                request,
+                message,
+                &mut turn,
+                &mut self.shard.pacing,
+            );
         }
         match message {
             PeerMessage::Read(read) => {
@@ -50,17 +59,17 @@ impl NodeCore {
             PeerMessage::Relay(relay) => self.on_relay(from, request, *relay, now, effects),
             PeerMessage::Relayed(relayed) => self.on_relayed(*relayed, now, effects),
             PeerMessage::ReadAnswer(answer) => {
-                self.shared.adopt_peer_time(answer.time, now);
+                self.adopt_peer_time(answer.time, now);
                 let floor = answer.floor.unwrap_or_default();
                 let answer = ReplicaAnswer::Read(answer.found, floor);
                 self.on_answer(from, request, answer, now, effects);
             }
             PeerMessage::MergeAnswer(answer) => {
-                self.shared.adopt_peer_time(answer.time, now);
+                self.adopt_peer_time(answer.time, now);
                 self.on_merge_answer(from, request, answer.merged, now, effects);
             }
             PeerMessage::PageAnswer(answer) => {
-                self.shared.adopt_peer_time(answer.time, now);
+                self.adopt_peer_time(answer.time, now);
                 let floor = answer.floor.unwrap_or_default();
                 let answer = ReplicaAnswer::Page(answer.page, floor);
                 self.on_answer(from, request, answer, now, effects);
@@ -71,7 +80,7 @@ impl NodeCore {
             PeerMessage::ForwardChange(forward) => {
                 self.on_forward(from, request, KeyMessage::Change(forward.change), now, effects);
             }
-            PeerMessage::Stages(stages) => self.shared.traces.on_stages(from, request, stages),
+            PeerMessage::Stages(stages) => self.observer.traces.on_stages(from, request, stages),
             PeerMessage::Forwarded(forwarded) => {
                 let result = forwarded.result.map(ClientResponse::from);
                 self.on_forwarded(from, request, result, now, effects);
@@ -95,32 +104,51 @@ impl NodeCore {
             PeerMessage::HandOver(it) => {
                 self.serve_exchange(from, request, ExchangeRequest::HandOver(it), now, effects);
             }
-            PeerMessage::Pushed(pushed) if self.handoff.awaits(from, request) => {
-                self.shared.adopt_peer_time(pushed.time, now);
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                self.handoff.on_answer(from, request, pushed, &mut turn);
+            PeerMessage::Pushed(pushed) if self.shard.handoff.awaits(from, request) => {
+                self.adopt_peer_time(pushed.time, now);
+                let mut turn = turn!(self, now, effects);
+                self.shard.handoff.on_answer(
+                    from,
+                    request,
+                    pushed,
+                    &mut turn,
+                    &mut self.shard.hints,
+                );
             }
             answer @ (PeerMessage::RootsCompared(_)
             | PeerMessage::NodesCompared(_)
             | PeerMessage::Reconciled(_)
             | PeerMessage::Pushed(_)) => {
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                self.anti_entropy.on_peer(from, request, answer, &mut turn);
+                let mut turn = turn!(self, now, effects);
+                self.shard.anti_entropy.on_peer(
+                    from,
+                    request,
+                    answer,
+                    &mut turn,
+                    &mut self.shard.pacing,
+                );
             }
             PeerMessage::AskPromise(ask) => {
-                self.shared.adopt_peer_time(ask.time, now);
-                let oldest_dot = self.operations.oldest_dot();
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                self.settling.on_ask_promise(from, request, &ask, oldest_dot, &mut turn);
+                self.adopt_peer_time(ask.time, now);
+                let oldest_dot = self.shard.operations.oldest_dot();
+                let mut turn = turn!(self, now, effects);
+                self.shard.settling.on_ask_promise(
+                    (from, request),
+                    &ask,
+                    oldest_dot,
+                    &mut turn,
+                    &self.shard.hints,
+                    &self.shard.leftover_vnodes,
+                );
             }
             PeerMessage::Promised(promised) => {
-                self.shared.adopt_peer_time(promised.time, now);
-                self.settling.on_promised(from, request, &promised, now.instant);
+                self.adopt_peer_time(promised.time, now);
+                self.shard.settling.on_promised(from, request, &promised, now.instant);
             }
             PeerMessage::Settle(settle) => {
-                self.shared.adopt_peer_time(settle.time, now);
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                if let Err(what) = self.settling.on_settle(from, settle, &mut turn) {
+                self.adopt_peer_time(settle.time, now);
+                let mut turn = turn!(self, now, effects);
+                if let Err(what) = self.shard.settling.on_settle(from, settle, &mut turn) {
                     turn.refuse_malformed(from, what);
                 }
             }
@@ -137,7 +165,7 @@ impl NodeCore {
             | PeerMessage::AskRecord(_)
             | PeerMessage::NotMember(_)) => {
                 let mut events = Vec::new();
-                let consensus = &mut self.shared.consensus;
+                let consensus = &mut self.cluster.consensus;
                 consensus.on_message(from, request, record, now.instant, effects, &mut events);
                 self.on_record_events(events, now, effects);
             }
@@ -153,33 +181,34 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        self.shared.adopt_peer_time(message.head().time, now);
-        self.shared.foreground.note(now.instant);
+        self.adopt_peer_time(message.head().time, now);
+        self.shard.pacing.foreground.note(now.instant);
         if message.head().deadline_ms == 0 {
             // The time ran out on the way, and the coordinator has given up.
-            self.shared.counters.too_late += 1;
+            self.observer.counters.too_late += 1;
             return;
         }
         if message.head().trace.is_some() {
-            self.shared.traces.begin_serving(from, request, now.instant);
+            self.observer.traces.begin_serving(from, request, now.instant);
         }
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        let admitted = match turn.record() {
+        let mut turn = turn!(self, now, effects);
+        let admitted = match turn.cluster.record() {
             _ if turn.is_storage_full() => Err(Refusal::Overloaded),
-            _ if !turn.shared.continuity.is_confirmed() => Err(Refusal::Recovering),
+            _ if !turn.cluster.continuity.is_confirmed() => Err(Refusal::Recovering),
             Err(_) => Err(Refusal::WrongConfiguration),
             Ok(record) => {
-                replica::admit(record, turn.own(), message, turn.shared.config.message_bytes_max)
-                    .and_then(|storage| turn.verify_ballot(storage))
+                replica::admit(record, turn.own(), message, turn.cluster.config.message_bytes_max)
+                    .and_then(|storage| replica::verify_ballot(storage, &turn))
                     .and_then(|storage| turn.verify_disk(storage))
             }
         };
         match admitted {
             Ok(storage) => {
-                turn.before_merge(message);
+                turn.outbox.before_merge(message);
                 let until = now.instant.plus_ms(u64::from(message.head().deadline_ms));
                 let (takes_floor, fence) = (message.takes_floor(), message.fence());
-                turn.ask_storage(Tag::Peer { from, request, takes_floor, fence }, storage, until);
+                let tag = Tag::Peer { from, request, takes_floor, fence };
+                turn.ask_storage_with_hints(tag, storage, until, &mut self.shard.hints);
             }
             Err(refusal) => {
                 let answer = message.refused(refusal);
@@ -199,7 +228,8 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let Relay { request: relayed, others } = relay;
-        Self::turn(&mut self.shared, now, effects).hand_on(from, &relayed, others);
+        let mut turn = turn!(self, now, effects);
+        relays::hand_on(from, &relayed, others, &mut turn);
         self.serve_peer(from, request, &relayed.into(), now, effects);
     }
 
@@ -208,7 +238,7 @@ impl NodeCore {
     fn on_relayed(&mut self, relayed: Relayed, now: Now, effects: &mut Effects) {
         let Relayed { coordinator, number, request } = relayed;
         let is_member = self.record().is_some_and(|record| record.member(coordinator).is_some());
-        if is_member && coordinator != self.shared.config.node {
+        if is_member && coordinator != self.cluster.config.node {
             self.serve_peer(coordinator, number, &request.into(), now, effects);
         }
     }
@@ -223,12 +253,12 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         if is_planted(PlantedBug::RelayAnswersForAll) {
-            for (node, number) in self.shared.relays.behind(from, request) {
+            for (node, number) in self.shard.pending.relays.behind(from, request) {
                 self.on_merge_answer(node, number, merged.clone(), now, effects);
             }
         }
-        let is_relayed = self.shared.relays.on_answer(from, request);
-        self.shared.counters.relayed_writes += u64::from(is_relayed);
+        let is_relayed = self.shard.pending.relays.on_answer(from, request);
+        self.observer.counters.relayed_writes += u64::from(is_relayed);
         self.on_answer(from, request, ReplicaAnswer::Merge(merged), now, effects);
     }
 
@@ -242,25 +272,25 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let head = *message.head();
-        self.shared.adopt_peer_time(head.time, now);
-        let mut turn = Self::turn(&mut self.shared, now, effects);
+        self.adopt_peer_time(head.time, now);
+        let mut turn = turn!(self, now, effects);
         let kind = message.kind();
-        let distrust = |vnode| self.recovery.distrust(vnode);
+        let distrust = |vnode| self.shard.recovery.distrust(vnode);
         let waits_for_writes = message.first_comparisons().iter().any(|&compared| {
-            self.membership.coordination.delays_removal(compared, &turn)
-                && self.operations.is_writing(|vnode| vnode == compared.0)
+            self.shard.membership.coordination.delays_removal(compared, &turn)
+                && self.shard.operations.is_writing(|vnode| vnode == compared.0)
         });
         let is_hint = matches!(message, ExchangeRequest::HandOver(_));
-        let exceeds_share = message.exceeds_share(&mut turn);
-        let refusal = match turn.record() {
+        let exceeds_share = message.exceeds_share(&turn, &mut self.shard.pacing);
+        let refusal = match turn.cluster.record() {
             _ if waits_for_writes || exceeds_share => Refusal::Overloaded,
-            _ if turn.is_storage_full() || turn.shared.disk_watch.hangs() => Refusal::Overloaded,
-            _ if !turn.shared.continuity.is_confirmed() => Refusal::Recovering,
+            _ if turn.is_storage_full() || turn.outbox.is_disk_hanging() => Refusal::Overloaded,
+            _ if !turn.cluster.continuity.is_confirmed() => Refusal::Recovering,
             Err(_) => Refusal::WrongConfiguration,
             Ok(record) => match message.admit(record, turn.own(), from, distrust) {
                 Ok(storage) => {
                     let until = now.instant.plus_ms(u64::from(head.deadline_ms));
-                    return turn.ask_storage(
+                    return turn.outbox.ask_storage(
                         Tag::PeerExchange { from, request, is_hint },
                         storage,
                         until,
@@ -272,7 +302,7 @@ impl NodeCore {
             },
         };
         let message = kind.refused(refusal, turn.time());
-        turn.effects.push(Effect::ToPeer { to: from, request, message });
+        turn.outbox.push(Effect::ToPeer { to: from, request, message });
     }
 
     /// A peer has forwarded a client's request to this node.
@@ -286,10 +316,10 @@ impl NodeCore {
     ) {
         let origin = Origin::Peer { node: from, request };
         if message.head().trace.is_some() {
-            self.shared.traces.begin(origin, None, now.instant);
+            self.observer.traces.begin(origin, None, now.instant);
         }
         if let Some(failure) = self.node_refusal(now) {
-            return Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+            return turn!(self, now, effects).refuse(origin, failure);
         }
         match message {
             KeyMessage::Write(write) => self.begin_write(origin, write, now, effects),
@@ -305,10 +335,10 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        self.shared.traces.on_answered(from, request, now.instant);
+        self.observer.traces.on_answered(from, request, now.instant);
         self.note_forwarded(from, &result, now);
         let (id, _) = OperationId::of_request(request);
-        self.with_operation(id, now, effects, |operation, turn| match operation {
+        self.with_operation(id, now, effects, |operation, turn, _| match operation {
             Operation::Forward(forward) => forward.on_forwarded(from, result, turn),
             Operation::Write(_)
             | Operation::Read(_)
@@ -326,7 +356,7 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        if from != self.shared.config.node
+        if from != self.cluster.config.node
             && let Some(Refusal::WrongConfiguration | Refusal::UnknownTable) = answer.refusal()
         {
             // One of the two nodes follows an older cluster record. The ping names this node's epoch, so that the node
@@ -334,52 +364,63 @@ impl NodeCore {
             self.send_ping(from, now, effects);
             // Without changes of members, only a peer that has no record yet refuses a configuration number. The steps
             // of a round are refused under any other record.
-            let is_newer = self.shared.liveness.epoch(from) > self.shared.consensus.epoch()
+            let is_newer = self.cluster.liveness.epoch(from) > self.cluster.consensus.epoch()
                 && !self.may_be_of_round(request);
-            self.shared.has_missed_changes |=
+            self.cluster.has_missed_changes |=
                 is_newer && answer.refusal() == Some(&Refusal::WrongConfiguration);
             // While members change, operations are tried again as soon as both nodes follow the same record. Rounds
             // always are.
-            if self.shared.may_owners_change() || self.shared.consensus.has_registers() {
-                self.shared.consensus.ask(from, now.instant, effects);
+            if self.cluster.may_owners_change() || self.cluster.consensus.has_registers() {
+                self.cluster.consensus.ask(from, now.instant, effects);
             }
         }
-        self.shared.traces.on_answered(from, request, now.instant);
+        self.observer.traces.on_answered(from, request, now.instant);
         let (id, slot) = OperationId::of_request(request);
-        if self.operations.get_mut(id).is_none() {
-            self.shared.states_in_transit.on_answer(request);
-            let mut turn = Self::turn(&mut self.shared, now, effects);
-            return self.unacknowledged_writes.on_answer((id, slot), from, &answer, &mut turn);
+        // An operation may end before all replicas have answered. A late answer still decides whether its replica
+        // needs a hint, and whether the next round must spare that replica.
+        if self.shard.operations.get_mut(id).is_none() {
+            self.shard.register_keys.in_transit.on_answer(request);
+            let mut turn = turn!(self, now, effects);
+            return self.shard.unacknowledged_writes.on_answer(
+                (id, slot),
+                from,
+                &answer,
+                &mut turn,
+                &mut self.shard.hints,
+            );
         }
-        self.with_operation(id, now, effects, |operation, turn| {
-            operation.on_answer(from, slot, answer, turn)
+        self.with_operation(id, now, effects, |operation, turn, lent| {
+            operation.on_answer(from, slot, answer, turn, lent)
         });
     }
 
     pub(super) fn on_peer_lost(&mut self, node: NodeId, now: Now, effects: &mut Effects) {
-        self.shared.liveness.on_disconnected(node);
-        self.shared.states_in_transit.on_peer_lost(node);
-        for id in self.operations.ids() {
-            self.with_operation(id, now, effects, |operation, turn| {
-                operation.on_peer_lost(node, turn)
+        // First, so that no operation below turns to the lost peer again.
+        self.cluster.liveness.on_disconnected(node);
+        self.shard.pending.silences.end(node);
+        self.shard.register_keys.in_transit.on_peer_lost(node);
+        for id in self.shard.operations.ids() {
+            self.with_operation(id, now, effects, |operation, turn, lent| {
+                operation.on_peer_lost(node, turn, lent)
             });
         }
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        self.anti_entropy.on_peer_lost(node, &mut turn);
-        self.membership.on_peer_lost(node, &mut turn);
-        self.handoff.on_peer_lost(node, &mut turn);
-        self.unacknowledged_writes.on_peer_lost(node, &mut turn);
-        let unanswered = turn.shared.relays.on_peer_lost(node);
-        turn.ask_unanswered(unanswered);
+        let mut turn = turn!(self, now, effects);
+        self.shard.anti_entropy.on_peer_lost(node, &mut turn);
+        self.shard.membership.on_peer_lost(node, &mut turn);
+        self.shard.handoff.on_peer_lost(node, &turn, &mut self.shard.hints);
+        self.shard.unacknowledged_writes.on_peer_lost(node, &mut turn, &mut self.shard.hints);
+        let unanswered = self.shard.pending.relays.on_peer_lost(node);
+        let mut turn = turn!(self, now, effects);
+        relays::ask_unanswered(unanswered, &mut turn);
         // If the node is a learner, its moves are abandoned after a while.
         self.wake_membership(now);
     }
 
     fn on_ping(&mut self, from: NodeId, ping: &Ping, now: Now, effects: &mut Effects) {
-        self.shared.adopt_peer_time(ping.time, now);
-        self.shared.liveness.on_clock(from, ping.wall, now.instant);
-        self.shared.liveness.on_epoch(from, ping.epoch);
-        self.shared.consensus.on_epoch_seen(from, ping.epoch, now.instant, effects);
+        self.adopt_peer_time(ping.time, now);
+        self.cluster.liveness.on_clock(from, ping.wall, now.instant);
+        self.cluster.liveness.on_epoch(from, ping.epoch);
+        self.cluster.consensus.on_epoch_seen(from, ping.epoch, now.instant, effects);
         self.check_clock(now);
         self.on_life_reported(from, ping.life, ping.remembered, now, effects);
     }
@@ -387,10 +428,10 @@ impl NodeCore {
     pub(super) fn send_ping(&mut self, to: NodeId, now: Now, effects: &mut Effects) {
         let message = Ping {
             wall: now.wall,
-            time: self.shared.clock.read(now.wall),
-            epoch: self.shared.consensus.epoch(),
-            life: self.shared.continuity.life(),
-            remembered: self.shared.continuity.life_of(to),
+            time: self.shard.clock.read(now.wall),
+            epoch: self.cluster.consensus.epoch(),
+            life: self.cluster.continuity.life(),
+            remembered: self.cluster.continuity.life_of(to),
         };
         effects.push(Effect::ToPeer { to, request: 0, message: message.into() });
     }

@@ -21,12 +21,12 @@ const READY_NEAR_AFTER_MS: u64 = 10_000;
 impl NodeCore {
     /// The cluster record in force; `None` until the first one is decided.
     pub fn record(&self) -> Option<&ClusterRecord> {
-        self.shared.consensus.current()
+        self.cluster.consensus.current()
     }
 
     /// Version of the record in force; 0 without a record.
     pub fn epoch(&self) -> Epoch {
-        self.shared.consensus.epoch()
+        self.cluster.consensus.epoch()
     }
 
     /// The greatest number of replicas that a key has in all datacenters together, if they count separately; otherwise 0.
@@ -41,12 +41,12 @@ impl NodeCore {
     /// The corrected clock: the median of the wall clocks of this node and its peers. Reads return no value that
     /// expires before this time.
     pub fn corrected_wall(&self, now: Now) -> WallTime {
-        self.shared.corrected.read(now.instant.0 / 1_000)
+        self.cluster.clocks.corrected.read(now.instant.0 / 1_000)
     }
 
     /// This node's part of the handshake with a peer. `address` is where the node listens.
     pub fn hello(&self, address: std::net::SocketAddr) -> PeerHello {
-        let consensus = &self.shared.consensus;
+        let consensus = &self.cluster.consensus;
         // Older peers could not read a record with a layout, and do not know the steps of rounds in `register` tables.
         let has_layout = consensus.current().is_some_and(|record| record.layout.is_some());
         PeerHello {
@@ -57,9 +57,9 @@ impl NodeCore {
             },
             version_max: PEER_VERSION,
             cluster: consensus.genesis().cluster,
-            node: self.shared.config.node,
+            node: self.cluster.config.node,
             address,
-            boot_count: self.shared.config.boot_count,
+            boot_count: self.cluster.config.boot_count,
             genesis_hash: consensus.genesis_hash(),
             epoch: consensus.epoch(),
             record_hash: consensus.hash(),
@@ -68,22 +68,22 @@ impl NodeCore {
 
     /// Counters since the start.
     pub fn counters(&self) -> Counters {
-        self.shared.counters
+        self.observer.counters
     }
 
     /// Number of operations in progress for one client connection.
     pub fn operation_count_of(&self, connection: ConnectionId) -> usize {
-        self.shared.in_flight.count(connection)
+        self.shard.pending.in_flight.count(connection)
     }
 
     /// Number of operations in progress, and of requests that wait for one.
     pub fn operation_count(&self) -> usize {
-        self.operations.len() + self.key_queues.waiting()
+        self.shard.operations.len() + self.shard.key_queues.waiting()
     }
 
     /// Number of operations among these that this node has begun by itself, to rebuild keys.
     pub fn rebuild_count(&self) -> usize {
-        self.shared.rebuilds_running
+        self.shard.pending.rebuilds.running
     }
 
     /// Reasons why the node does not serve fully, as text for operators. Empty if it does.
@@ -91,26 +91,30 @@ impl NodeCore {
         let missing = self.record().is_none().then(|| {
             "no cluster record yet: a majority of the initial members must be up once".to_owned()
         });
-        let shared = &self.shared;
         let unconfirmed = self.unconfirmed();
-        [missing, unconfirmed, shared.clock_problem.clone(), shared.storage_problem.clone()]
-            .into_iter()
-            .flatten()
-            .collect()
+        [
+            missing,
+            unconfirmed,
+            self.cluster.clocks.problem.clone(),
+            self.shard.storage_problem.clone(),
+        ]
+        .into_iter()
+        .flatten()
+        .collect()
     }
 
     /// Reasons why the node is not ready to serve after its start. Empty from the first time on that there are none.
     pub fn not_ready(&mut self, now: Now) -> Vec<String> {
-        if self.was_ready {
+        if self.cluster.process.was_ready {
             return Vec::new();
         }
         let mut reasons = self.problems();
-        if self.shared.clock.lease() <= self.shared.clock.read(now.wall) {
+        if self.shard.clock.lease() <= self.shard.clock.read(now.wall) {
             reasons.push("the clock's lease is not durable yet".to_owned());
         }
         if let Some(record) = self.record() {
-            let own = self.shared.config.node;
-            let here = |id: NodeId| id == own || self.shared.liveness.is_connected(id);
+            let own = self.cluster.config.node;
+            let here = |id: NodeId| id == own || self.cluster.liveness.is_connected(id);
             // Members without virtual nodes, such as those that are about to join, are not needed.
             let mut needed = match record.layout {
                 Some(_) => owners(record),
@@ -125,18 +129,18 @@ impl NodeCore {
                 && near.clone().filter(|id| here(**id)).count() > near.count() / 2;
             let wait_ms =
                 if has_near_majority { READY_NEAR_AFTER_MS } else { READY_ALONE_AFTER_MS };
-            let waited = now.instant.ms_since(self.started) >= wait_ms;
+            let waited = now.instant.ms_since(self.cluster.process.started) >= wait_ms;
             if up <= needed.len() / 2 && !waited {
                 reasons.push(format!("{up} of {} members are connected", needed.len()));
             }
         }
-        self.was_ready = reasons.is_empty();
+        self.cluster.process.was_ready = reasons.is_empty();
         reasons
     }
 
     /// Names the replicas that keep deleted data from being garbage-collected, as text for operators.
     pub(crate) fn settling_problem(&self, now: Now) -> Option<String> {
-        let away = self.settling.waits_for(now.instant);
+        let away = self.shard.settling.waits_for(now.instant);
         let names: Vec<String> = away.iter().map(ToString::to_string).collect();
         (!names.is_empty()).then(|| {
             format!(
@@ -150,7 +154,9 @@ impl NodeCore {
     /// Why this node's part of a plan for changes of members cannot go on, and what to do, as texts for operators.
     pub fn plan_waits(&self) -> Vec<String> {
         // A node that is not confirmed takes no part in the plan, and says why in `problems`.
-        let record = self.record().filter(|_| self.shared.continuity.is_confirmed());
-        record.map_or_else(Vec::new, |it| self.membership.waits(it, &self.recovery, &self.shared))
+        let record = self.record().filter(|_| self.cluster.continuity.is_confirmed());
+        record.map_or_else(Vec::new, |it| {
+            self.shard.membership.waits(it, &self.shard.recovery, &self.cluster, &self.shard.hints)
+        })
     }
 }

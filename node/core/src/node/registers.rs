@@ -13,9 +13,8 @@ use quoit_storage::version::ChangeName;
 use smallvec::SmallVec;
 
 use super::clients::overloaded;
-use super::key_queues::KeyRequest;
-use super::{NodeCore, Operation, known_writes};
-use crate::admission::{KeyMessage, RoutedWrite};
+use super::{NodeCore, turn};
+use crate::admission::{self, KeyMessage, RoutedWrite};
 use crate::coordinator::forward::ForwardOperation;
 use crate::coordinator::operation::{OperationId, Origin, Progress, Routing, not_done};
 use crate::coordinator::register::{
@@ -24,8 +23,12 @@ use crate::coordinator::register::{
 use crate::event::Effects;
 use crate::messages::handshake::LAYOUT_SINCE;
 use crate::messages::peer::ForwardChange;
+use crate::shard::key_queues::KeyRequest;
+use crate::shard::known_writes;
+use crate::shard::operations::Operation;
+use crate::shard::register_keys::LentToRound;
 use crate::time::Now;
-use crate::turn::Rebuild;
+use crate::turn::rebuilds::Rebuild;
 
 /// How long this node forwards nothing to a coordinator that has refused because it does not serve: it is starting, is
 /// stopping, or has a problem with its clock or disk.
@@ -41,14 +44,20 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let id = self.new_id(origin);
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        let routed = match turn.route_write(&change.head, &change.key) {
+        let mut turn = turn!(self, now, effects);
+        let routed = match admission::route_write(&change.head, &change.key, &mut turn) {
             Ok(routed) if routed.is_register() => routed,
-            Ok(routed) => return turn.refuse(origin, turn.no_conditions_in(&routed)),
+            Ok(routed) => {
+                return turn.refuse(origin, admission::no_conditions_in(&routed, turn.cluster));
+            }
             Err(failure) => return turn.refuse(origin, unsearched(failure, change.is_repeated)),
         };
         if let Origin::Client { .. } = origin {
-            turn.count_request(&routed.stored_key, change.action != KeyAction::Keep);
+            turn.observer.count_request(
+                &routed.stored_key,
+                change.action != KeyAction::Keep,
+                now.instant,
+            );
         }
         self.coordinate_or_forward(id, origin, KeyMessage::Change(change), routed, now, effects);
     }
@@ -66,13 +75,13 @@ impl NodeCore {
         let version = message.peer_version_min();
         let coordinator =
             self.coordinator_of(routed.routing, &routed.stored_key, origin, version, now);
-        let mut turn = Self::turn(&mut self.shared, now, effects);
+        let mut turn = turn!(self, now, effects);
         let to = match coordinator {
             Ok(node) => node,
             Err(failure) => return turn.refuse(origin, failure),
         };
         if to != turn.own() {
-            let head = turn.forwarded_head(routed.routing, routed.deadline, None);
+            let head = admission::forwarded_head(routed.routing, routed.deadline, None, &turn);
             let forward =
                 ForwardOperation { origin, to, deadline: routed.deadline, is_read: false };
             return self.send_forward(id, forward, message.into_forward(head), now, effects);
@@ -84,7 +93,7 @@ impl NodeCore {
         let name = name.map(|WriteId(high, low)| ChangeName::of_id((high, low)));
         let key = message.key().clone();
         let is_repeated = matches!(&message, KeyMessage::Change(change) if change.is_repeated);
-        match turn.admit_register(origin, message, name, &routed) {
+        match admission::admit_register(origin, message, name, &routed, &mut turn) {
             Ok(request) => {
                 let RoutedWrite { routing, stored_key, .. } = routed;
                 self.coordinate(KeyRequest { routing, key, stored_key, request }, now, effects);
@@ -102,7 +111,7 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let RegisterRequest { origin, deadline, .. } = asked.request;
-        let own = self.shared.config.node;
+        let own = self.cluster.config.node;
         let to = match self.coordinator_of(
             asked.routing,
             &asked.stored_key,
@@ -113,15 +122,12 @@ impl NodeCore {
             Ok(node) if node == own => return self.coordinate(asked, now, effects),
             Ok(node) => node,
             Err(failure) => {
-                return Self::turn(&mut self.shared, now, effects).refuse(origin, failure);
+                return turn!(self, now, effects).refuse(origin, failure);
             }
         };
         let id = self.new_id(origin);
-        let head = Self::turn(&mut self.shared, now, effects).forwarded_head(
-            asked.routing,
-            deadline,
-            None,
-        );
+        let turn = turn!(self, now, effects);
+        let head = admission::forwarded_head(asked.routing, deadline, None, &turn);
         let change = ChangeKey {
             // Nothing is changed, so the id only has to differ from those of other requests.
             id: ChangeId { write: WriteId(own.0, id.number()), begun: head.time },
@@ -145,9 +151,13 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let (origin, is_full) = (Origin::Scan { request }, self.is_full());
-        let id = self.operations.new_id();
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        match if is_full { Err(overloaded()) } else { turn.admit_get(id, origin, get) } {
+        let id = self.shard.operations.new_id();
+        let mut turn = turn!(self, now, effects);
+        match if is_full {
+            Err(overloaded())
+        } else {
+            admission::admit_get(id, origin, get, &mut turn)
+        } {
             Ok(parts) => self.begin_read(parts, now, effects),
             Err(failure) => turn.refuse(origin, failure),
         }
@@ -162,7 +172,7 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let (id, slot) = OperationId::of_request(request);
-        self.with_operation(id, now, effects, |operation, turn| match operation {
+        self.with_operation(id, now, effects, |operation, turn, _| match operation {
             Operation::Scan(scan) => scan.on_key_read(slot, response, turn),
             _ => Progress::Continue,
         });
@@ -179,11 +189,11 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        let Ok(routed) = turn.route_rebuild(rebuild) else { return };
+        let mut turn = turn!(self, now, effects);
+        let Ok(routed) = admission::route_rebuild(rebuild, &mut turn) else { return };
         let RoutedWrite { routing, stored_key, deadline, .. } = routed;
-        let is_primary = turn.coordinated_routing(routing).is_ok();
-        if self.key_queues.has_rebuild(&stored_key) {
+        let is_primary = admission::coordinated_routing(routing, turn.cluster).is_ok();
+        if self.shard.key_queues.has_rebuild(&stored_key) {
             return;
         }
         let task = if is_primary { RegisterTask::Rebuild } else { RegisterTask::Read };
@@ -204,7 +214,7 @@ impl NodeCore {
         version: u16,
         now: Now,
     ) -> Result<NodeId, Failure> {
-        let (own, liveness) = (self.shared.config.node, &self.shared.liveness);
+        let (own, liveness) = (self.cluster.config.node, &self.cluster.liveness);
         let Routing { vnode, placement, .. } = routing;
         let mut nodes = SmallVec::<[NodeId; 3]>::new();
         if let Some(record) = self.record() {
@@ -213,7 +223,9 @@ impl NodeCore {
             let parting = record.parting_owners(vnode);
             nodes.sort_by_key(|node| parting.contains(node));
         }
-        if self.membership.coordination.ends_rounds(routing, now.instant) && nodes.contains(&own) {
+        if self.shard.membership.coordination.ends_rounds(routing, now.instant)
+            && nodes.contains(&own)
+        {
             nodes.retain(|node| *node != own);
             if nodes.is_empty() || matches!(origin, Origin::Peer { .. }) {
                 // The move takes about a second. Clients try for that long only after this code.
@@ -243,7 +255,10 @@ impl NodeCore {
         // The first one that answers and serves or, if none seems to, the first one.
         let may_serve = |node: &NodeId| match *node == own {
             true => self.coordination_problem().is_none(),
-            false => self.shared.penalty(*node, now.instant) == 0 && !self.is_avoided(*node, now),
+            false => {
+                self.shard.pending.silences.penalty(*node, now.instant, &self.cluster) == 0
+                    && !self.is_avoided(*node, now)
+            }
         };
         let serving = nodes.iter().copied().find(may_serve);
         serving.or(nodes.first().copied()).ok_or_else(|| {
@@ -253,7 +268,7 @@ impl NodeCore {
 
     /// Whether a peer has lately refused a forwarded request because it does not serve.
     pub(super) fn is_avoided(&self, node: NodeId, now: Now) -> bool {
-        self.avoided.get(&node).is_some_and(|until| now.instant < *until)
+        self.shard.avoided.get(&node).is_some_and(|until| now.instant < *until)
     }
 
     /// A peer has answered a forwarded request. If it does not serve now, other nodes coordinate in its place for a
@@ -268,9 +283,9 @@ impl NodeCore {
         now: Now,
     ) {
         if matches!(result, Err(failure) if failure.code == FailureCode::NotServing) {
-            self.avoided.insert(from, now.instant.plus_ms(AVOID_MS));
+            self.shard.avoided.insert(from, now.instant.plus_ms(AVOID_MS));
         }
-        if !self.shared.consensus.has_registers() {
+        if !self.cluster.consensus.has_registers() {
             return;
         }
         let time = match result {
@@ -279,7 +294,7 @@ impl NodeCore {
             Ok(_) => HybridTime::ZERO,
             Err(failure) => failure.time,
         };
-        self.shared.adopt_peer_time(time, now);
+        self.adopt_peer_time(time, now);
     }
 
     /// Whether a table has the policy `register`.
@@ -291,10 +306,10 @@ impl NodeCore {
     /// Whether a request to a replica belongs to a round, or to an operation that has ended and may have been one.
     pub(super) fn may_be_of_round(&mut self, request: u64) -> bool {
         let (id, _) = OperationId::of_request(request);
-        match self.operations.get_mut(id) {
+        match self.shard.operations.get_mut(id) {
             Some(Operation::Register(_)) => true,
             Some(_) => false,
-            None => self.shared.consensus.has_registers(),
+            None => self.cluster.consensus.has_registers(),
         }
     }
 
@@ -304,19 +319,20 @@ impl NodeCore {
             return self.refuse_request(&asked.request, failure, now, effects);
         }
         // Most requests find their key idle. They need no place in its queue.
-        let is_alone = now.instant < asked.request.deadline && self.key_queues.begin_alone(&asked);
-        if !is_alone && self.key_queues.is_full(&asked.stored_key) {
+        let is_alone =
+            now.instant < asked.request.deadline && self.shard.key_queues.begin_alone(&asked);
+        if !is_alone && self.shard.key_queues.is_full(&asked.stored_key) {
             let reason = "the maximum number of requests waits for this key: try again later";
             let failure = not_done(FailureCode::Overloaded, reason);
             return self.refuse_request(&asked.request, failure, now, effects);
         }
-        self.shared.rebuilds_running += usize::from(asked.is_rebuild());
+        self.shard.pending.rebuilds.running += usize::from(asked.is_rebuild());
         let key = asked.stored_key.clone();
         if is_alone {
             if self.begin_round([asked], now, effects) == Progress::Done {
                 self.on_round_ended(&key, now, effects);
             }
-        } else if self.key_queues.add(asked) {
+        } else if self.shard.key_queues.add(asked) {
             self.begin_rounds(&key, now, effects);
         }
     }
@@ -324,11 +340,11 @@ impl NodeCore {
     /// Begins the next round of a key. A round that ends at once is followed by another one.
     fn begin_rounds(&mut self, key: &StoredKey, now: Now, effects: &mut Effects) {
         self.refuse_late_requests(now, effects);
-        while let Some(asked) = self.key_queues.begin(key) {
+        while let Some(asked) = self.shard.key_queues.begin(key) {
             if self.begin_round(asked, now, effects) == Progress::Continue {
                 return;
             }
-            self.shared.rebuilds_running -= self.key_queues.end(key).rebuilds;
+            self.shard.pending.rebuilds.running -= self.shard.key_queues.end(key).rebuilds;
         }
     }
 
@@ -339,10 +355,10 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) -> Progress {
-        let turn = Self::turn(&mut self.shared, now, effects);
+        let turn = turn!(self, now, effects);
         let all = asked.as_ref();
         let traced = all.iter().find(|it| it.routing.trace.is_some()).unwrap_or(&all[0]);
-        let routing = turn.coordinated_routing(traced.routing);
+        let routing = admission::coordinated_routing(traced.routing, turn.cluster);
         let mut asked = asked.into_iter();
         let KeyRequest { key, stored_key, request, .. } =
             asked.next().expect("a round has requests");
@@ -357,22 +373,27 @@ impl NodeCore {
                 return Progress::Done;
             }
         };
-        let id = self.operations.new_id();
-        let mut turn = Self::turn(&mut self.shared, now, effects);
-        requests.iter().for_each(|it| turn.shared.traces.name(it.origin, id));
-        turn.shared.counters.rounds += 1;
+        let id = self.shard.operations.new_id();
+        let mut turn = turn!(self, now, effects);
+        requests.iter().for_each(|it| turn.observer.traces.name(it.origin, id));
+        turn.observer.counters.rounds += 1;
         let parts = RegisterParts { id, routing, key, stored_key, requests };
-        let (round, progress) = RegisterOperation::begin(parts, &mut turn);
+        let mut lent = LentToRound {
+            dots: &mut self.shard.dots,
+            hints: &mut self.shard.hints,
+            register_keys: &mut self.shard.register_keys,
+        };
+        let (round, progress) = RegisterOperation::begin(parts, &mut turn, &mut lent);
         if progress == Progress::Continue {
-            self.operations.keep(id, Operation::Register(round));
+            self.shard.operations.keep(id, Operation::Register(round));
         }
         progress
     }
 
     /// A round has ended, and all its requests are answered. Begins the next one, if requests wait for the same key.
     pub(super) fn on_round_ended(&mut self, key: &StoredKey, now: Now, effects: &mut Effects) {
-        let ended = self.key_queues.end(key);
-        self.shared.rebuilds_running -= ended.rebuilds;
+        let ended = self.shard.key_queues.end(key);
+        self.shard.pending.rebuilds.running -= ended.rebuilds;
         if ended.has_waiting {
             self.begin_rounds(key, now, effects);
         }
@@ -387,13 +408,13 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let failure = unsearched(failure, request.may_be_done);
-        Self::turn(&mut self.shared, now, effects).refuse(request.origin, failure);
+        turn!(self, now, effects).refuse(request.origin, failure);
     }
 
     /// Refuses the waiting requests whose deadline has passed.
     pub(super) fn refuse_late_requests(&mut self, now: Now, effects: &mut Effects) {
-        for late in self.key_queues.take_late(now.instant) {
-            self.shared.rebuilds_running -= usize::from(late.is_rebuild());
+        for late in self.shard.key_queues.take_late(now.instant) {
+            self.shard.pending.rebuilds.running -= usize::from(late.is_rebuild());
             let failure = not_done(
                 FailureCode::Unavailable,
                 "time ran out while the request waited for earlier ones of the same key; it was not begun",
@@ -405,11 +426,12 @@ impl NodeCore {
     /// Passes a new version of the record to all rounds in progress. Replicas serve only the steps of rounds that began
     /// under the version that they follow.
     pub(super) fn renew_rounds(&mut self, now: Now, effects: &mut Effects) {
-        for id in self.operations.ids() {
-            let is_round = matches!(self.operations.get_mut(id), Some(Operation::Register(_)));
+        for id in self.shard.operations.ids() {
+            let is_round =
+                matches!(self.shard.operations.get_mut(id), Some(Operation::Register(_)));
             if is_round {
-                self.with_operation(id, now, effects, |operation, turn| match operation {
-                    Operation::Register(round) => round.on_new_record(turn),
+                self.with_operation(id, now, effects, |operation, turn, lent| match operation {
+                    Operation::Register(round) => round.on_new_record(turn, &mut lent.for_round()),
                     _ => Progress::Continue,
                 });
             }

@@ -13,8 +13,8 @@ use quoit_ring::{NodeId, Placement, Table, VnodeIndex};
 use quoit_storage::layout::HintKind;
 use quoit_storage::store::StoreFigures;
 
+use super::NodeCore;
 use crate::messages::handshake::Twin;
-use crate::node::NodeCore;
 use crate::repair::hints::HintQueue;
 use crate::time::Now;
 
@@ -26,19 +26,19 @@ impl NodeCore {
     /// status shows the conflict, because messages for one of these nodes reach another.
     pub fn set_shared_id(&mut self, node: NodeId, addresses: Vec<SocketAddr>) {
         match addresses.is_empty() {
-            true => self.shared_ids.remove(&node),
-            false => self.shared_ids.insert(node, addresses),
+            true => self.observer.notices.shared_ids.remove(&node),
+            false => self.observer.notices.shared_ids.insert(node, addresses),
         };
     }
 
     /// Sets the nodes that the transport has lately refused, because a running node has their id. The node's status shows
     /// them.
     pub fn set_twins(&mut self, twins: Vec<Twin>) {
-        self.shared_mut().continuity.twins = twins;
+        self.cluster.continuity.twins = twins;
     }
 
     fn shared_id_problems(&self) -> impl Iterator<Item = String> {
-        self.shared_ids.iter().map(|(node, addresses)| {
+        self.observer.notices.shared_ids.iter().map(|(node, addresses)| {
             let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
             format!(
                 "several running nodes have the id {node} ({}): stop all but the right one, and give each \
@@ -53,7 +53,7 @@ impl NodeCore {
         let mut problems = self.problems();
         let (held, recovering) = self.recovering();
         if recovering > 0 {
-            let own = self.shared().config.node;
+            let own = self.cluster.config.node;
             let names = self.tables_lost().join(", ");
             let lost = if names.is_empty() { "those with N=1" } else { &names };
             problems.push(format!(
@@ -76,7 +76,7 @@ impl NodeCore {
                  the node tries again, but it refuses writes once memory or the log is full"
             ));
         }
-        let scrub = self.scrub().status();
+        let scrub = self.shard.scrub.status();
         if scrub.waiting > 0 || scrub.hidden > 0 {
             problems.push(format!(
                 "the scrub has found damage: {} keys are being rebuilt from the other replicas, and \
@@ -85,27 +85,26 @@ impl NodeCore {
             ));
         }
         let waiting = self.not_ready(now);
-        let has_started = waiting.is_empty() || self.shared().continuity.is_declared_dead();
+        let has_started = waiting.is_empty() || self.cluster.continuity.is_declared_dead();
         let state = match (has_started, problems.is_empty()) {
             (false, _) => "starting",
             (true, false) => "degraded",
             (true, true) => "serving",
         };
-        problems.extend(self.shared().space_problem.clone());
+        problems.extend(self.observer.notices.space_problem.clone());
         problems.extend(self.reload_problem());
         problems.extend(self.shared_id_problems());
-        problems.extend(self.shared().continuity.twins.iter().map(Twin::to_string));
+        problems.extend(self.cluster.continuity.twins.iter().map(Twin::to_string));
         problems.extend(self.settling_problem(now));
         problems.extend(self.plan_waits());
-        let shared = self.shared();
-        let own = shared.config.node;
-        let members = shared.consensus.members().map(|node| MemberStatus {
+        let own = self.cluster.config.node;
+        let members = self.cluster.consensus.members().map(|node| MemberStatus {
             node,
-            up: node == own || shared.liveness.is_up(node),
-            clock_offset_ms: shared.liveness.offset_ms(node, now),
+            up: node == own || self.cluster.liveness.is_up(node),
+            clock_offset_ms: self.cluster.liveness.offset_ms(node, now),
         });
         let mut counters = self.counters().named();
-        if let Some(space) = shared.disk_space {
+        if let Some(space) = self.observer.notices.disk_space {
             counters.push((DISK_FREE_BYTES.to_owned(), space.free_bytes));
             counters.push((DISK_SIZE_BYTES.to_owned(), space.size_bytes));
         }
@@ -114,12 +113,12 @@ impl NodeCore {
             state: state.to_owned(),
             problems,
             epoch: self.epoch(),
-            boot_count: shared.config.boot_count,
-            incarnation: shared.continuity.incarnation(),
+            boot_count: self.cluster.config.boot_count,
+            incarnation: self.cluster.continuity.incarnation(),
             replica_vnodes: held,
             recovering_vnodes: recovering,
             uptime_ms: self.uptime_ms(now),
-            version: shared.config.version.clone(),
+            version: self.cluster.config.version.clone(),
             members: members.collect(),
             tables: figures
                 .tables
@@ -148,7 +147,7 @@ impl NodeCore {
     /// Names of tables that have lost data here and have no other replica.
     fn tables_lost(&self) -> Vec<&str> {
         let Some(record) = self.record() else { return Vec::new() };
-        let (own, distrusted) = (self.shared().config.node, self.distrusted());
+        let (own, distrusted) = (self.cluster.config.node, self.distrusted());
         let is_lost = |placement: Placement| {
             distrusted.iter().any(|(vnode, distrust)| {
                 distrust.concerns(placement) && record.primaries(*vnode, placement).eq([own])
@@ -165,22 +164,21 @@ impl NodeCore {
     pub fn activity(&mut self, now: Now) -> Option<Activity> {
         let vnodes = self.record()?.vnodes;
         let exchanges = self.exchange_statuses();
-        let shared = self.shared_mut();
-        if let Some(record) = shared.consensus.current() {
-            shared.load.forget_dropped(record);
+        if let Some(record) = self.cluster.consensus.current() {
+            self.observer.load.forget_dropped(record);
         }
         Some(Activity {
-            hot_keys: shared.hot_keys.hottest(vnodes, now.instant),
-            large_sets: shared.large_sets.largest(vnodes, now.instant),
+            hot_keys: self.observer.hot_keys.hottest(vnodes, now.instant),
+            large_sets: self.observer.large_sets.largest(vnodes, now.instant),
             exchanges,
-            slow_keys: shared.slow_keys.slowest(vnodes, now.instant),
+            slow_keys: self.observer.slow_keys.slowest(vnodes, now.instant),
             measured: Measured::default(),
         })
     }
 
     fn hint_statuses(&self, now: Now) -> Vec<HintStatus> {
-        let hints = &self.shared().hints;
-        let time = self.shared().clock.read(now.wall);
+        let hints = &self.shard.hints;
+        let time = self.shard.clock.read(now.wall);
         let status = |queue: HintQueue| {
             let (figures, (kind, target)) = (hints.figures(queue), queue);
             HintStatus {
@@ -189,7 +187,7 @@ impl NodeCore {
                 number: figures.number,
                 bytes: figures.bytes,
                 oldest_ms: time.wall().0.saturating_sub(figures.oldest.wall().0),
-                per_second: self.handoff().rate(queue),
+                per_second: self.shard.handoff.rate(queue),
             }
         };
         hints.all_queues().into_iter().map(status).collect()
@@ -198,7 +196,7 @@ impl NodeCore {
     /// For the tables and virtual nodes of a request: when each other replica's data was last known to be here.
     pub(crate) fn repair_status(&self, what: AskRepair, now: Now) -> Option<RepairStatus> {
         let record = self.record()?;
-        let (own, recovering) = (self.shared().config.node, self.distrusted());
+        let (own, recovering) = (self.cluster.config.node, self.distrusted());
         let of_table = |table: &&Table| what.table.is_none_or(|wanted| wanted == table.id);
         let tables = record.tables.iter().filter(of_table);
         let placements: BTreeSet<Placement> = tables.map(Table::placement).collect();
@@ -220,7 +218,7 @@ impl NodeCore {
                 }
             }));
         }
-        let time = self.shared().clock.read(now.wall);
+        let time = self.shard.clock.read(now.wall);
         Some(RepairStatus { time, peers: self.exchange_statuses(), vnodes })
     }
 }

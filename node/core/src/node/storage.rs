@@ -2,11 +2,12 @@
 
 use quoit_storage::store::MutationOutcome;
 
-use super::{NodeCore, Operation};
+use super::{NodeCore, turn};
 use crate::coordinator::operation::{OperationId, Progress};
 use crate::event::{CoreTask, Effect, Effects, StatusDetail, StorageAnswer, Tag};
 use crate::repair::anti_entropy::{Wanted, serve};
 use crate::replica;
+use crate::shard::operations::Operation;
 use crate::time::Now;
 
 /// Pause before the next attempt to save a lease, after one has failed.
@@ -22,20 +23,32 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        self.shared.on_storage_answered(tag, &answer);
+        self.shard.pending.storage.on_answered(tag, &answer);
+        self.shard.note_hanging_disk();
         let answer = self.on_fallback_written(answer, now);
+        // Before the answer reaches its operation: after a failed commit, the next dot needs a new actor.
         self.note_storage_health(&answer);
         if answer == StorageAnswer::TooLate {
             // No answer is needed: the operation or peer that asked gives up at its own deadline. Only an exchange or a
             // transfer must be told, because it waits for each of its steps.
-            self.shared.counters.too_late += 1;
+            self.observer.counters.too_late += 1;
             if let Tag::Settling(_) = tag {
                 unreachable!("requests of settled time have no deadline");
             }
-            let mut turn = Self::turn(&mut self.shared, now, effects);
+            let mut turn = turn!(self, now, effects);
             match tag {
-                Tag::Exchange(number) => self.anti_entropy.on_storage(number, answer, &mut turn),
-                Tag::Transfer(number) => self.membership.on_storage(number, answer, &mut turn),
+                Tag::Exchange(number) => self.shard.anti_entropy.on_storage(
+                    number,
+                    answer,
+                    &mut turn,
+                    &mut self.shard.pacing,
+                ),
+                Tag::Transfer(number) => self.shard.membership.on_storage(
+                    number,
+                    answer,
+                    &mut turn,
+                    &mut self.shard.pacing,
+                ),
                 _ => {}
             }
             return;
@@ -44,33 +57,45 @@ impl NodeCore {
             Tag::Operation(request) => self.on_operation_storage(request, answer, now, effects),
             Tag::Peer { from, request, takes_floor, fence } => {
                 if let Some(answer) = replica::answer(answer) {
-                    let mut turn = Self::turn(&mut self.shared, now, effects);
-                    let answer = turn.fenced(fence, answer);
+                    let mut turn = turn!(self, now, effects);
+                    let answer = replica::fenced(fence, answer, turn.cluster);
                     turn.answer_peer((from, request), answer, takes_floor);
                 }
             }
             Tag::Exchange(number) => {
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                self.anti_entropy.on_storage(number, answer, &mut turn);
+                let mut turn = turn!(self, now, effects);
+                self.shard.anti_entropy.on_storage(
+                    number,
+                    answer,
+                    &mut turn,
+                    &mut self.shard.pacing,
+                );
             }
             Tag::PeerExchange { from, request, .. } => {
-                let mut turn = Self::turn(&mut self.shared, now, effects);
+                let mut turn = turn!(self, now, effects);
                 serve::rebuild_blocked(&answer, &mut turn);
-                let (time, is_busy) = (turn.time(), turn.shared.foreground.is_busy(now.instant));
+                let (time, is_busy) =
+                    (turn.time(), self.shard.pacing.foreground.is_busy(now.instant));
                 match serve::answer(answer, time, is_busy) {
                     Ok(Some(message)) => {
-                        turn.effects.push(Effect::ToPeer { to: from, request, message });
+                        turn.outbox.push(Effect::ToPeer { to: from, request, message });
                     }
                     Ok(None) => {}
                     Err(what) => turn.refuse_malformed(from, what),
                 }
             }
             Tag::Settling(number) => {
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                let has_raised = self.settling.on_storage(number, answer, &mut turn);
-                if has_raised && self.recovery.is_under_way() {
+                let mut turn = turn!(self, now, effects);
+                let has_raised = self.shard.settling.on_storage(
+                    number,
+                    answer,
+                    &mut turn,
+                    &mut self.shard.floors,
+                    &self.shard.pacing,
+                );
+                if has_raised && self.shard.recovery.is_under_way() {
                     // A refill counts only merges that began after this replica had the floor of the others.
-                    self.anti_entropy.run(Wanted::default(), now.instant);
+                    self.shard.anti_entropy.run(Wanted::default(), now.instant);
                 }
                 if has_raised {
                     // A learner compares again once it has the floor of the owners.
@@ -78,8 +103,8 @@ impl NodeCore {
                 }
             }
             Tag::Transfer(number) => {
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                self.membership.on_storage(number, answer, &mut turn);
+                let mut turn = turn!(self, now, effects);
+                self.shard.membership.on_storage(number, answer, &mut turn, &mut self.shard.pacing);
             }
             Tag::Core(task) => self.on_core_storage(task, answer, now, effects),
         }
@@ -92,13 +117,13 @@ impl NodeCore {
             return answer;
         };
         if hint.is_some() {
-            self.shared.counters.hints.noted += 1;
-            self.handoff.wake_at(now.instant);
+            self.observer.counters.hints.noted += 1;
+            self.shard.handoff.wake_at(now.instant);
         }
-        self.shared.hints.after_stand_in(primary, key, hint.as_ref());
+        self.shard.hints.after_stand_in(primary, key, hint.as_ref());
         if let Ok(MutationOutcome::Refused(_)) = outcome {
             // The earlier writes for this primary may be damaged, so dots of the present actor may be forgotten.
-            self.shared.actors.remove_stand_in(primary);
+            self.shard.dots.actors.remove_stand_in(primary);
         }
         match outcome {
             Ok(outcome) => StorageAnswer::Applied(outcome),
@@ -114,12 +139,10 @@ impl NodeCore {
     fn note_storage_health(&mut self, answer: &StorageAnswer) {
         match answer {
             StorageAnswer::NotCommitted(reason) => {
-                self.shared.actors.clear();
-                self.shared.storage_problem = Some(reason.clone());
+                self.shard.dots.actors.clear();
+                self.shard.storage_problem = Some(reason.clone());
             }
-            StorageAnswer::Applied(MutationOutcome::Merged(_)) => {
-                self.shared.storage_problem = None
-            }
+            StorageAnswer::Applied(MutationOutcome::Merged(_)) => self.shard.storage_problem = None,
             StorageAnswer::Applied(_)
             | StorageAnswer::AppliedMany(_)
             | StorageAnswer::FallbackWritten { .. }
@@ -155,28 +178,31 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let (id, slot) = OperationId::of_request(request);
-        let is_write = matches!(self.operations.get_mut(id), Some(Operation::Write(_)));
+        let is_write = matches!(self.shard.operations.get_mut(id), Some(Operation::Write(_)));
         match answer {
             StorageAnswer::Prepared(set) => {
-                self.with_operation(id, now, effects, |operation, turn| match operation {
+                self.with_operation(id, now, effects, |operation, turn, _| match operation {
                     Operation::Write(write) => write.on_prepared(slot, set, turn),
                     _ => Progress::Continue,
                 });
             }
             StorageAnswer::Applied(outcome) if is_write => {
-                self.with_operation(id, now, effects, |operation, turn| match operation {
-                    Operation::Write(write) => write.on_applied(slot, outcome, turn),
+                self.with_operation(id, now, effects, |operation, turn, lent| match operation {
+                    Operation::Write(write) => {
+                        write.on_applied(slot, outcome, turn, lent.dots, lent.hints)
+                    }
                     _ => Progress::Continue,
                 });
             }
             other => {
-                let fence = self.operations.get_mut(id).and_then(|operation| operation.fence());
+                let fence =
+                    self.shard.operations.get_mut(id).and_then(|operation| operation.fence());
                 if let Some(mut answer) = replica::answer(other) {
                     if let Some(fence) = fence {
-                        let turn = Self::turn(&mut self.shared, now, effects);
-                        answer = turn.fenced(fence, answer);
+                        let turn = turn!(self, now, effects);
+                        answer = replica::fenced(fence, answer, turn.cluster);
                     }
-                    self.on_answer(self.shared.config.node, request, answer, now, effects);
+                    self.on_answer(self.cluster.config.node, request, answer, now, effects);
                 }
             }
         }
@@ -195,10 +221,10 @@ impl NodeCore {
                 self.on_lease_saved(result, now, effects);
             }
             (CoreTask::Vote, StorageAnswer::Saved(result)) => {
-                self.shared.consensus.on_vote_saved(result, now.instant, effects, &mut events);
+                self.cluster.consensus.on_vote_saved(result, now.instant, effects, &mut events);
             }
             (CoreTask::Record, StorageAnswer::Saved(result)) => {
-                self.shared.consensus.on_record_saved(result, now.instant, effects, &mut events);
+                self.cluster.consensus.on_record_saved(result, now.instant, effects, &mut events);
             }
             (CoreTask::Continuity, StorageAnswer::Saved(result)) => {
                 self.on_continuity_saved(&result, now, effects);
@@ -213,35 +239,46 @@ impl NodeCore {
                 self.on_distrusted(&result, now, effects);
             }
             (CoreTask::NextHints { queue }, StorageAnswer::Hints(hints)) => {
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                self.handoff.on_hints(queue, hints, &mut turn);
+                let mut turn = turn!(self, now, effects);
+                self.shard.handoff.on_hints(queue, hints, &mut turn, &mut self.shard.hints);
             }
             (CoreTask::Handoff { queue }, answer) => {
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                self.handoff.on_gathered(queue, answer, &mut turn);
+                let mut turn = turn!(self, now, effects);
+                self.shard.handoff.on_gathered(
+                    queue,
+                    answer,
+                    &mut turn,
+                    &mut self.shard.hints,
+                    &mut self.shard.pacing,
+                );
             }
             (CoreTask::ChangeHints, StorageAnswer::Saved(result)) => {
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                self.handoff.on_saved(result, &mut turn);
+                let mut turn = turn!(self, now, effects);
+                self.shard.handoff.on_saved(result, &mut turn, &mut self.shard.hints);
             }
             (CoreTask::Scrub, StorageAnswer::Scrubbed(found)) => {
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                if let Some(wanted) = self.scrub.on_scrubbed(*found, &mut turn) {
-                    self.anti_entropy.run(wanted, now.instant);
+                let mut turn = turn!(self, now, effects);
+                if let Some(wanted) = self.shard.scrub.on_scrubbed(
+                    *found,
+                    &mut turn,
+                    &self.shard.pacing,
+                    &self.shard.leftover_vnodes,
+                ) {
+                    self.shard.anti_entropy.run(wanted, now.instant);
                 }
             }
             (CoreTask::Scrub, StorageAnswer::Saved(_)) => {
-                self.scrub.on_earlier_writes_done(now.instant);
+                self.shard.scrub.on_earlier_writes_done(now.instant);
             }
-            (CoreTask::Scrub, _) => self.scrub.on_failed(now.instant),
+            (CoreTask::Scrub, _) => self.shard.scrub.on_failed(now.instant),
             (CoreTask::ScrubRead, StorageAnswer::Found(read)) => {
-                let mut turn = Self::turn(&mut self.shared, now, effects);
-                self.scrub.on_checked(&read.found, &mut turn);
+                let mut turn = turn!(self, now, effects);
+                self.shard.scrub.on_checked(&read.found, &mut turn);
             }
             (CoreTask::Recount, StorageAnswer::Recounted { leaves, hides_keys }) => {
-                let record = self.shared.consensus.current();
-                for vnode in self.scrub.on_recounted(leaves, hides_keys, record) {
-                    self.settling.collect_vnode(vnode, now.instant);
+                let record = self.cluster.consensus.current();
+                for vnode in self.shard.scrub.on_recounted(leaves, hides_keys, record) {
+                    self.shard.settling.collect_vnode(vnode, now.instant);
                 }
             }
             // A failure needs no retry: the next pass of the scrub finds the same keys again.
@@ -270,7 +307,7 @@ impl NodeCore {
                     }
                     StatusDetail::Activity => {
                         status.activity = self.activity(now).map(Box::new);
-                        status.counters.extend(self.shared.load.named());
+                        status.counters.extend(self.observer.load.named());
                     }
                 }
                 let message = Box::new(status).into();
@@ -284,17 +321,26 @@ impl NodeCore {
     /// Resumes the writes and rounds that wait for a longer lease. If the lease could not be saved, they keep waiting,
     /// and the core asks again after [`LEASE_RETRY_MS`].
     fn on_lease_saved(&mut self, result: Result<(), String>, now: Now, effects: &mut Effects) {
-        self.lease_asked = false;
+        self.shard.lease.is_asked = false;
         if let Err(reason) = result {
-            self.shared.storage_problem = Some(reason);
-            self.lease_not_before = now.instant.plus_ms(LEASE_RETRY_MS);
+            self.shard.storage_problem = Some(reason);
+            self.shard.lease.not_before = now.instant.plus_ms(LEASE_RETRY_MS);
             return;
         }
-        self.shared.clock.extend(self.shared.lease_wanted);
-        self.shared.storage_problem = None;
-        for id in self.operations.ids() {
-            if self.operations.get_mut(id).is_some_and(|operation| operation.waits_for_lease()) {
-                self.with_operation(id, now, effects, |operation, turn| operation.on_lease(turn));
+        // Only now may dots exceed the former lease. After a crash, the clock continues above the durable lease, so no
+        // time is issued twice.
+        self.shard.clock.extend(self.shard.lease.wanted);
+        self.shard.storage_problem = None;
+        for id in self.shard.operations.ids() {
+            if self
+                .shard
+                .operations
+                .get_mut(id)
+                .is_some_and(|operation| operation.waits_for_lease())
+            {
+                self.with_operation(id, now, effects, |operation, turn, lent| {
+                    operation.on_lease(turn, lent)
+                });
             }
         }
     }

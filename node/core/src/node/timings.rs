@@ -15,8 +15,8 @@ impl NodeCore {
         | Spent::Write { waited_us, merged_us: took_us, .. }) = spent;
         let work = match tag {
             Tag::Operation(_) | Tag::Peer { .. } => return self.note_wait(waited_us, now),
-            Tag::Exchange(_) if self.anti_entropy.is_refilling() => {
-                self.shared.share.on_refill(now.instant);
+            Tag::Exchange(_) if self.shard.anti_entropy.is_refilling() => {
+                self.shard.pacing.share.on_refill(now.instant);
                 Work::Refill
             }
             Tag::Exchange(_) => Work::AntiEntropy,
@@ -27,12 +27,12 @@ impl NodeCore {
             Tag::Core(CoreTask::NextHints { .. } | CoreTask::Handoff { .. }) => Work::Hints,
             Tag::Core(_) => return,
         };
-        let is_busy = self.shared.foreground.is_busy(now.instant);
-        self.shared.share.on_step(work, took_us, is_busy, now.instant);
+        let is_busy = self.shard.pacing.foreground.is_busy(now.instant);
+        self.shard.pacing.share.on_step(work, took_us, is_busy, now.instant);
     }
 
     /// Reports how long a request of a client has waited in a queue of this node.
     pub fn note_wait(&mut self, waited_us: u64, now: Now) {
-        self.shared.share.on_wait(waited_us, now.instant);
+        self.shard.pacing.share.on_wait(waited_us, now.instant);
     }
 }

@@ -54,9 +54,10 @@ pub(crate) use self::rate_limit::TokenBucket;
 pub(crate) use self::schedule::Wanted;
 use crate::config::CoreConfig;
 use crate::coordinator::operation::Routing;
-use crate::event::{Effect, StorageAnswer, Tag};
+use crate::event::{StorageAnswer, Tag};
 use crate::messages::peer::{PeerMessage, Pushed, Reconciled};
 use crate::random::Random;
+use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -243,7 +244,12 @@ impl AntiEntropy {
 
     /// Begins exchanges that are due, sends messages that had to wait, and ends exchanges without an answer in time.
     /// `is_refilling` is whether this node refills lost data.
-    pub(crate) fn on_deadline(&mut self, is_refilling: bool, turn: &mut Turn<'_>) {
+    pub(crate) fn on_deadline(
+        &mut self,
+        is_refilling: bool,
+        turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
+    ) {
         if self.wake.is_none_or(|wake| wake > turn.instant()) {
             return;
         }
@@ -256,7 +262,7 @@ impl AntiEntropy {
             let interval_ms = self.interval_ms(id, turn);
             let Some(peer) = self.peers.get_mut(&id) else { continue };
             let is_due = peer.next_at <= now
-                && turn.shared.liveness.is_up(id)
+                && turn.cluster.liveness.is_up(id)
                 && (peer.wanted.is_some() || interval_ms > 0);
             let mut result = Ok(());
             match &mut peer.exchange {
@@ -265,7 +271,7 @@ impl AntiEntropy {
                 }
                 Some(_) => {}
                 None if is_due && running < EXCHANGES_MAX => {
-                    let peers = turn.shared.consensus.members();
+                    let peers = turn.cluster.consensus.members();
                     let rank = peers.filter(|member| *member < id).count();
                     let wanted = peer.take_wanted(interval_ms, now);
                     peer.exchange = Exchange::begin(id, rank, wanted, turn);
@@ -276,7 +282,7 @@ impl AntiEntropy {
                 None => continue,
             }
             if result.is_ok() {
-                result = self.continue_exchange(id, turn, Exchange::resume);
+                result = self.continue_exchange(id, turn, pacing, Exchange::resume);
             }
             self.end_if_over(id, result, turn);
         }
@@ -287,7 +293,7 @@ impl AntiEntropy {
     fn follow_members(&mut self, turn: &mut Turn<'_>) {
         let own = turn.own();
         let members: Vec<NodeId> =
-            turn.shared.consensus.members().filter(|member| *member != own).collect();
+            turn.cluster.consensus.members().filter(|member| *member != own).collect();
         let before = self.peers.len();
         self.peers.retain(|id, _| members.contains(id));
         if self.peers.len() < before {
@@ -309,9 +315,15 @@ impl AntiEntropy {
     }
 
     /// The storage worker has answered a request of an exchange.
-    pub(crate) fn on_storage(&mut self, number: u64, answer: StorageAnswer, turn: &mut Turn<'_>) {
+    pub(crate) fn on_storage(
+        &mut self,
+        number: u64,
+        answer: StorageAnswer,
+        turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
+    ) {
         let Some((id, requester)) = self.requests.remove(&number) else { return };
-        let result = self.continue_exchange(id, turn, |exchange, context, turn| {
+        let result = self.continue_exchange(id, turn, pacing, |exchange, context, turn| {
             exchange.on_storage(requester, answer, context, turn)
         });
         self.end_if_over(id, result, turn);
@@ -325,6 +337,7 @@ impl AntiEntropy {
         number: u64,
         message: PeerMessage,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) {
         let requester = match self.requests.get(&number) {
             Some((id, requester)) if *id == from => *requester,
@@ -336,7 +349,7 @@ impl AntiEntropy {
         {
             peer.busy_until = turn.instant().plus_ms(PEER_BUSY_MS);
         }
-        let result = self.continue_exchange(from, turn, |exchange, context, turn| {
+        let result = self.continue_exchange(from, turn, pacing, |exchange, context, turn| {
             exchange.on_peer(requester, message, context, turn)
         });
         self.end_if_over(from, result, turn);
@@ -346,7 +359,7 @@ impl AntiEntropy {
     /// The connection to a peer was lost: the exchange with it fails. If the peer is in another datacenter, the next one
     /// begins as soon as the connection is back.
     pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) {
-        if turn.shared.is_far(node)
+        if turn.cluster.is_far(node)
             && let Some(peer) = self.peers.get_mut(&node)
         {
             peer.bring_forward(turn.instant());
@@ -363,15 +376,24 @@ impl AntiEntropy {
         &mut self,
         id: NodeId,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
         call: impl FnOnce(&mut Exchange, &mut ExchangeContext<'_>, &mut Turn<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let work = if self.is_refilling { Work::Refill } else { Work::AntiEntropy };
         let Self { peers, requests, last_request, bucket, merged, .. } = self;
         let Some(peer) = peers.get_mut(&id) else { return Ok(()) };
         let now = turn.instant();
-        let is_busy = peer.busy_until > now || turn.shared.foreground.is_busy(now);
-        let mut context =
-            ExchangeContext { peer: id, requests, last_request, bucket, merged, is_busy, work };
+        let is_busy = peer.busy_until > now || pacing.foreground.is_busy(now);
+        let mut context = ExchangeContext {
+            peer: id,
+            requests,
+            last_request,
+            bucket,
+            pacing,
+            merged,
+            is_busy,
+            work,
+        };
         match &mut peer.exchange {
             Some(exchange) => call(exchange, &mut context, turn),
             None => Ok(()),
@@ -397,20 +419,20 @@ impl AntiEntropy {
                     true => pause_ms.min(BLOCKED_MS),
                     false => pause_ms,
                 });
-                turn.shared.counters.exchanges += 1;
+                turn.observer.counters.exchanges += 1;
                 None
             }
             Err(failure) => {
                 let jitter = self.random.below(RETRY_MS);
                 peer.next_at = now.plus_ms(RETRY_MS.min(interval) + jitter);
-                turn.shared.counters.failed_exchanges += 1;
+                turn.observer.counters.failed_exchanges += 1;
                 Some(failure)
             }
         };
         if let Some(Failure::Malformed(what)) = failure {
             turn.refuse_malformed(id, what);
         }
-        let counters = &mut turn.shared.counters;
+        let counters = &mut turn.observer.counters;
         let transferred = exchange.transferred();
         counters.repair_keys_in += transferred.keys_in;
         counters.repair_keys_out += transferred.keys_out;
@@ -443,6 +465,7 @@ struct ExchangeContext<'a> {
     requests: &'a mut BTreeMap<u64, (NodeId, Requester)>,
     last_request: &'a mut u64,
     bucket: &'a mut TokenBucket,
+    pacing: &'a mut Pacing,
     merged: &'a mut Vec<Merged>,
     /// Whether clients are active at this node or at the peer.
     is_busy: bool,
@@ -458,17 +481,17 @@ impl ExchangeContext<'_> {
     }
 
     /// When the next transfer of the exchange may begin.
-    fn ready_at(&mut self, turn: &mut Turn<'_>) -> Instant {
+    fn ready_at(&mut self, turn: &Turn<'_>) -> Instant {
         let ready = self.bucket.ready_at(self.is_busy, turn.instant());
-        let ready = ready.max(turn.shared.share.ready_at(self.work, turn.instant()));
-        ready.max(turn.distance_ready_at(self.peer))
+        let ready = ready.max(self.pacing.share.ready_at(self.work, turn.instant()));
+        ready.max(self.pacing.distance_ready_at(self.peer, turn))
     }
 
     /// Maximum size of the rows in a message, in bytes.
-    fn bytes_max(&self, turn: &Turn<'_>) -> usize {
+    fn bytes_max(&self) -> usize {
         match self.work {
             _ if !self.is_busy => ROW_BYTES_MAX,
-            Work::Refill if turn.shared.share.is_measured() => REFILL_ROW_BYTES_MAX,
+            Work::Refill if self.pacing.share.is_measured() => REFILL_ROW_BYTES_MAX,
             _ => BUSY_ROW_BYTES_MAX,
         }
     }
@@ -476,23 +499,18 @@ impl ExchangeContext<'_> {
 
 /// Starts a rebuild of a key at a node where it is incomplete.
 pub(crate) fn request_rebuild(key: StoredKey, node: NodeId, turn: &mut Turn<'_>) {
-    let Some(record) = turn.shared.consensus.current() else { return };
+    let Some(record) = turn.cluster.consensus.current() else { return };
     let Some(table) = record.table_by_id(key.table()) else { return };
     let routing = Routing::new(record, table, record.vnodes.vnode_of(key.token()));
-    turn.request_rebuild(routing, Key { partition: key.partition(), sort: key.sort() }, node);
+    turn.outbox.request_rebuild(
+        routing,
+        Key { partition: key.partition(), sort: key.sort() },
+        node,
+    );
 }
 
-impl Turn<'_> {
-    /// Counts a message that no correct node sends, and closes the connection to its sender.
-    pub(crate) fn refuse_malformed(&mut self, node: NodeId, what: &str) {
-        self.shared.counters.malformed += 1;
-        let reason = format!("it sent {what}");
-        self.effects.push(Effect::Disconnect { node, reason });
-    }
-
-    /// Asks the storage worker for a step of an exchange.
-    fn ask_storage_step(&mut self, number: u64, request: crate::event::StorageRequest) {
-        let until = self.instant().plus_ms(STEP_MS);
-        self.ask_storage(Tag::Exchange(number), request, until);
-    }
+/// Asks the storage worker for a step of an exchange.
+fn ask_storage_step(number: u64, request: crate::event::StorageRequest, turn: &mut Turn<'_>) {
+    let until = turn.instant().plus_ms(STEP_MS);
+    turn.outbox.ask_storage(Tag::Exchange(number), request, until);
 }

@@ -31,15 +31,17 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quoit_ring::{HybridTime, NodeId, Placement};
 use quoit_storage::layout::{HintKind, StoredKey};
-use quoit_storage::store::{Hint, Hints};
+use quoit_storage::store::{self, Hint};
 
 use self::delivery::{BACK_OFF_MS, Delivery, State};
-use self::judgement::Judgement;
+use self::judgement::{Judgement, hint_age_left_ms, is_read_without_target, judge};
 use self::pass::{Group, Pass, Step};
 use super::anti_entropy::{BUSY_ROW_BYTES_MAX, ROW_BYTES_MAX, TokenBucket};
-use super::hints::{DropReason, HintQueue};
+use super::hints::{DropReason, HintQueue, Hints};
 use crate::config::CoreConfig;
 use crate::event::{CoreTask, StorageRequest};
+use crate::shard::dots::Dots;
+use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -103,21 +105,27 @@ impl Handoff {
     }
 
     /// Advances all deliveries and saves changes of hints.
-    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn on_deadline(
+        &mut self,
+        turn: &mut Turn<'_>,
+        dots: &mut Dots,
+        hints: &mut Hints,
+        pacing: &mut Pacing,
+    ) {
         self.wake = None;
-        for queue in turn.shared.hints.saved_queues() {
-            if let Some(at) = self.advance(queue, turn) {
+        for queue in hints.saved_queues() {
+            if let Some(at) = self.advance(queue, turn, hints, pacing) {
                 self.wake_at(at);
             }
         }
-        turn.save_hints();
-        for hint in turn.shared.hints.take_kept() {
+        hints.save(turn, dots);
+        for hint in hints.take_kept() {
             let delivery = self.deliveries.entry((hint.kind, hint.target));
             let delivery = delivery.or_insert_with(|| Delivery::new(turn.instant()));
             delivery.first_kept = delivery.first_kept.into_iter().chain([hint.time]).min();
             self.wake_at(turn.instant());
         }
-        if let Some(at) = turn.shared.hints.save_at() {
+        if let Some(at) = hints.save_at() {
             self.wake_at(at);
         }
     }
@@ -128,25 +136,30 @@ impl Handoff {
     }
 
     /// Advances the delivery of one queue. Returns when to call again if no event comes before.
-    fn advance(&mut self, queue: HintQueue, turn: &mut Turn<'_>) -> Option<Instant> {
+    fn advance(
+        &mut self,
+        queue: HintQueue,
+        turn: &mut Turn<'_>,
+        hints: &mut Hints,
+        pacing: &mut Pacing,
+    ) -> Option<Instant> {
         let (now, (kind, id)) = (turn.instant(), queue);
         let delivery = self.deliveries.entry(queue).or_insert_with(|| Delivery::new(now));
         delivery.rate.turn_over(now);
         match &mut delivery.state {
             State::Idle if delivery.not_before > now => Some(delivery.not_before),
             State::Idle => {
-                let is_up = turn.shared.liveness.is_up(id);
+                let is_up = turn.cluster.liveness.is_up(id);
                 if is_up && turn.is_storage_full() {
                     return Some(now.plus_ms(FULL_MS));
                 }
-                let wait_ms =
-                    turn.hint_age_left_ms(kind, turn.shared.hints.saved_figures(queue).oldest);
+                let wait_ms = hint_age_left_ms(kind, hints.saved_figures(queue).oldest, turn);
                 // Nothing can be delivered to a target that is down. Its queue is read only to drop hints that have
                 // expired, or references to a node that is no member any more.
                 if !is_up
-                    && turn.is_member(id)
+                    && turn.cluster.is_member(id)
                     && wait_ms > 0
-                    && !turn.is_read_without_target(queue)
+                    && !is_read_without_target(queue, turn.cluster)
                 {
                     return Some(now.plus_ms(wait_ms.clamp(EXPIRY_MS.0, EXPIRY_MS.1)));
                 }
@@ -156,19 +169,19 @@ impl Handoff {
                     from: delivery.from,
                     count_max: PASS_HINTS_MAX,
                 };
-                turn.ask_storage_for_core(CoreTask::NextHints { queue }, request);
+                turn.outbox.ask_storage_for_core(CoreTask::NextHints { queue }, request);
                 None
             }
             State::Passing(pass) => match &pass.step {
-                Step::Next => self.continue_pass(queue, turn),
+                Step::Next => self.continue_pass(queue, turn, hints, pacing),
                 Step::Reading | Step::Storing { .. } => None,
                 Step::Sent { until, .. } if *until > now => Some(*until),
                 Step::Sent { .. } => {
-                    pass.fail(turn);
-                    self.continue_pass(queue, turn)
+                    pass.fail(hints);
+                    self.continue_pass(queue, turn, hints, pacing)
                 }
             },
-            State::Deleting if !turn.shared.hints.is_deleting(queue) => {
+            State::Deleting if !hints.is_deleting(queue) => {
                 delivery.state = State::Idle;
                 Some(now)
             }
@@ -177,25 +190,31 @@ impl Handoff {
     }
 
     /// Handles the next hints of a queue, and begins a pass with them.
-    pub(crate) fn on_hints(&mut self, queue: HintQueue, hints: Hints, turn: &mut Turn<'_>) {
+    pub(crate) fn on_hints(
+        &mut self,
+        queue: HintQueue,
+        read: store::Hints,
+        turn: &mut Turn<'_>,
+        hints: &mut Hints,
+    ) {
         let now = turn.instant();
         self.wake = Some(now);
         let delivery = self.deliveries.entry(queue).or_insert_with(|| Delivery::new(now));
-        let Hints { hints, broken } = hints;
-        let Some(last) = hints.last().map(|hint| hint.time) else {
-            return Self::on_end_of_queue(delivery, queue, broken, turn);
+        let store::Hints { hints: batch, broken } = read;
+        let Some(last) = batch.last().map(|hint| hint.time) else {
+            return Self::on_end_of_queue(delivery, queue, broken, turn, hints);
         };
         let first =
-            delivery.first_kept.into_iter().chain(hints.first().map(|hint| hint.time)).min();
-        turn.shared.hints.set_oldest(queue, first.unwrap_or(last));
+            delivery.first_kept.into_iter().chain(batch.first().map(|hint| hint.time)).min();
+        hints.set_oldest(queue, first.unwrap_or(last));
         let mut pass = Pass { last, ..Pass::default() };
         let mut groups: BTreeMap<(Placement, NodeId), VecDeque<Hint>> = BTreeMap::new();
-        for hint in hints {
-            match turn.judge(&hint) {
-                _ if !turn.shared.hints.may_read(&hint) => pass.keep(&hint),
+        for hint in batch {
+            match judge(&hint, turn) {
+                _ if !hints.may_read(&hint) => pass.keep(&hint),
                 Judgement::Drop(reason) => {
-                    turn.shared.hints.before_read(&hint);
-                    pass.drop_hint(reason, hint, turn);
+                    hints.before_read(&hint);
+                    pass.drop_hint(reason, hint, turn, hints);
                 }
                 Judgement::Keep => pass.keep(&hint),
                 Judgement::Deliver { placement, to } => {
@@ -214,6 +233,7 @@ impl Handoff {
         queue: HintQueue,
         broken: bool,
         turn: &mut Turn<'_>,
+        hints: &mut Hints,
     ) {
         delivery.state = State::Idle;
         match delivery.first_kept.take() {
@@ -231,36 +251,42 @@ impl Handoff {
             None => {
                 // The queue was read from its front and is empty, or what is left of it cannot be read. Hints that
                 // are still counted are lost. It is unknown which ones these were.
-                let lost = turn.shared.hints.clear_queue(queue);
-                turn.shared.counters.hints.drop_for(DropReason::Unreadable, lost);
-                delivery.from = turn.shared.hints.time_after_all();
+                let lost = hints.clear_queue(queue);
+                turn.observer.counters.hints.drop_for(DropReason::Unreadable, lost);
+                delivery.from = hints.time_after_all();
             }
         }
     }
 
     /// Delivers the next hints of a pass, or ends the pass. Returns when to call again if no event comes before.
-    fn continue_pass(&mut self, queue: HintQueue, turn: &mut Turn<'_>) -> Option<Instant> {
+    fn continue_pass(
+        &mut self,
+        queue: HintQueue,
+        turn: &mut Turn<'_>,
+        hints: &mut Hints,
+        pacing: &mut Pacing,
+    ) -> Option<Instant> {
         let (now, (kind, id)) = (turn.instant(), queue);
         let delivery = self.deliveries.get_mut(&queue).expect("it is advanced");
         let is_busy =
-            !self.is_stopping && (turn.shared.foreground.is_busy(now) || delivery.busy_until > now);
+            !self.is_stopping && (pacing.foreground.is_busy(now) || delivery.busy_until > now);
         let State::Passing(pass) = &mut delivery.state else { return None };
         if let Some(Group { to, .. }) = pass.groups.front()
             && *to != turn.own()
-            && !turn.shared.liveness.is_up(*to)
+            && !turn.cluster.liveness.is_up(*to)
         {
-            pass.fail(turn);
+            pass.fail(hints);
         }
         if pass.groups.is_empty() {
-            self.end_pass(queue, turn);
+            self.end_pass(queue, turn, hints);
             return None;
         }
         let mut ready_at = self.bucket.ready_at(is_busy, now);
         if is_busy {
-            ready_at = ready_at.max(turn.shared.share.ready_at(Work::Hints, now));
+            ready_at = ready_at.max(pacing.share.ready_at(Work::Hints, now));
         }
         if let Some(Group { to, .. }) = pass.groups.front() {
-            ready_at = ready_at.max(turn.distance_ready_at(*to));
+            ready_at = ready_at.max(pacing.distance_ready_at(*to, turn));
         }
         if ready_at > now {
             return Some(ready_at);
@@ -268,26 +294,26 @@ impl Handoff {
         if turn.is_storage_full() {
             return Some(now.plus_ms(FULL_MS));
         }
-        if kind == HintKind::StandIn && !pass.skip_changing(turn) {
+        if kind == HintKind::StandIn && !pass.skip_changing(hints) {
             return Some(now);
         }
-        let Group { hints, .. } = pass.groups.front()?;
-        let keys: Vec<StoredKey> = hints.iter().map(|hint| hint.key.clone()).collect();
+        let Group { hints: batch, .. } = pass.groups.front()?;
+        let keys: Vec<StoredKey> = batch.iter().map(|hint| hint.key.clone()).collect();
         // The row that is read now may lack writes that come later. So from now on such a write gets a hint of its
         // own.
-        for hint in hints.iter().filter(|hint| !pass.relayed.contains_key(*hint)) {
-            turn.shared.hints.before_read(hint);
+        for hint in batch.iter().filter(|hint| !pass.relayed.contains_key(*hint)) {
+            hints.before_read(hint);
         }
         pass.step = Step::Reading;
         let bytes_max = if is_busy { BUSY_ROW_BYTES_MAX } else { ROW_BYTES_MAX };
         let stand_in_for = (kind == HintKind::StandIn).then_some(id);
         let request = StorageRequest::Gather { stand_in_for, keys, bytes_max };
-        turn.ask_storage_for_core(CoreTask::Handoff { queue }, request);
+        turn.outbox.ask_storage_for_core(CoreTask::Handoff { queue }, request);
         None
     }
 
     /// Ends a pass, and has its delivered and dropped hints deleted.
-    fn end_pass(&mut self, queue: HintQueue, turn: &mut Turn<'_>) {
+    fn end_pass(&mut self, queue: HintQueue, turn: &Turn<'_>, hints: &mut Hints) {
         let now = turn.instant();
         self.wake = Some(now);
         let delivery = self.deliveries.get_mut(&queue).expect("it is advanced");
@@ -310,24 +336,29 @@ impl Handoff {
         }
         if !delivered.is_empty() || !dropped.is_empty() {
             delivery.state = State::Deleting;
-            turn.shared.hints.delete(delivered, dropped);
+            hints.delete(delivered, dropped);
         }
     }
 
     /// Changes of hints were saved, or could not be saved.
-    pub(crate) fn on_saved(&mut self, result: Result<(), String>, turn: &mut Turn<'_>) {
+    pub(crate) fn on_saved(
+        &mut self,
+        result: Result<(), String>,
+        turn: &mut Turn<'_>,
+        hints: &mut Hints,
+    ) {
         self.wake = Some(turn.instant());
-        let (delivered, dropped) = turn.shared.hints.on_saved(result, turn.instant());
-        let counters = &mut turn.shared.counters.hints;
+        let (delivered, dropped) = hints.on_saved(result, turn.instant());
+        let counters = &mut turn.observer.counters.hints;
         counters.delivered += delivered;
         dropped.into_iter().for_each(|reason| counters.drop_for(reason, 1));
     }
 
     /// The connection to a node was lost. Its answers will not come any more, so the passes that wait for one fail.
-    pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) {
+    pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &Turn<'_>, hints: &mut Hints) {
         for pass in self.deliveries.values_mut().filter_map(Delivery::pass) {
             if matches!(pass.step, Step::Sent { to, .. } if to == node) {
-                pass.fail(turn);
+                pass.fail(hints);
                 self.wake = Some(turn.instant());
             }
         }

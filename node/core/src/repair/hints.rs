@@ -37,6 +37,7 @@ pub(crate) use self::drop_reason::DropReason;
 use self::recent::RecentlyHinted;
 use self::stand_ins::StandInState;
 use crate::event::{CoreTask, HintChanges, StorageRequest};
+use crate::shard::dots::Dots;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -170,6 +171,40 @@ impl Hints {
         self.changes.removed().chain(saving).any(|hint| queue_of(hint) == queue)
     }
 
+    /// Notes that a primary has missed a write. The write must be durable here.
+    pub(crate) fn note_missed(&mut self, target: NodeId, key: &StoredKey, turn: &mut Turn<'_>) {
+        let (time, bytes_max) = (turn.time(), turn.cluster.config.hint_bytes_max);
+        let noted = self.note(target, key, time, bytes_max);
+        let counters = &mut turn.observer.counters.hints;
+        match noted {
+            Noted::New => counters.noted += 1,
+            Noted::Already => {}
+            Noted::Full => {
+                counters.noted += 1;
+                counters.drop_for(DropReason::Full, 1);
+            }
+        }
+    }
+
+    /// Saves the changes of hints, if any are due.
+    pub(super) fn save(&mut self, turn: &mut Turn<'_>, dots: &mut Dots) {
+        if self.has_unsaved() && self.not_before <= turn.now.instant {
+            let changes = self.take_changes();
+            self.noted_bytes = 0;
+            if changes.is_empty() {
+                return;
+            }
+            self.saving = Some(changes.clone());
+            // The storage worker deletes these stand-ins before it stores any new one. So this node has forgotten
+            // their dots, and must not create more as the same actor.
+            for hint in changes.removed().filter(|hint| hint.kind == HintKind::StandIn) {
+                dots.actors.remove_stand_in(hint.target);
+            }
+            turn.outbox
+                .ask_storage_for_core(CoreTask::ChangeHints, StorageRequest::ChangeHints(changes));
+        }
+    }
+
     /// Notes a reference, unless a recent one already covers the write.
     fn note(&mut self, target: NodeId, key: &StoredKey, now: HybridTime, bytes_max: u64) -> Noted {
         if self.recent.has(target, key) {
@@ -281,40 +316,4 @@ enum Noted {
     New,
     Already,
     Full,
-}
-
-impl Turn<'_> {
-    /// Notes that a primary has missed a write. The write must be durable here.
-    pub(crate) fn note_hint(&mut self, target: NodeId, key: &StoredKey) {
-        let (time, bytes_max) = (self.time(), self.shared.config.hint_bytes_max);
-        let noted = self.shared.hints.note(target, key, time, bytes_max);
-        let counters = &mut self.shared.counters.hints;
-        match noted {
-            Noted::New => counters.noted += 1,
-            Noted::Already => {}
-            Noted::Full => {
-                counters.noted += 1;
-                counters.drop_for(DropReason::Full, 1);
-            }
-        }
-    }
-
-    /// Saves the changes of hints, if any are due.
-    pub(super) fn save_hints(&mut self) {
-        let hints = &mut self.shared.hints;
-        if hints.has_unsaved() && hints.not_before <= self.now.instant {
-            let changes = hints.take_changes();
-            hints.noted_bytes = 0;
-            if changes.is_empty() {
-                return;
-            }
-            hints.saving = Some(changes.clone());
-            // The storage worker deletes these stand-ins before it stores any new one. So this node has forgotten
-            // their dots, and must not create more as the same actor.
-            for hint in changes.removed().filter(|hint| hint.kind == HintKind::StandIn) {
-                self.shared.actors.remove_stand_in(hint.target);
-            }
-            self.ask_storage_for_core(CoreTask::ChangeHints, StorageRequest::ChangeHints(changes));
-        }
-    }
 }

@@ -28,6 +28,8 @@ use serde::{Deserialize, Serialize};
 
 use super::anti_entropy::{Wanted, request_rebuild};
 use crate::event::{CoreTask, StorageRequest};
+use crate::shard::leftover_vnodes::LeftoverVnodes;
+use crate::shard::pacing::Pacing;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -167,11 +169,11 @@ impl Scrub {
     }
 
     /// Follows the virtual nodes that this node has handed over. If there is a new one, an urgent pass deletes its
-    /// keys. Call this after each change of [`Shared::to_delete`](crate::turn::Shared::to_delete): a virtual node that
+    /// keys. Call this after each change of [`LeftoverVnodes::to_delete`]: a virtual node that
     /// returns to this node for a moment, and is given up again, has new keys to delete.
-    pub(crate) fn on_moves(&mut self, turn: &Turn<'_>) {
-        let (to_delete, unsent) = (&turn.shared.to_delete, &turn.shared.unsent);
-        let record = turn.shared.consensus.current().filter(|record| record.layout.is_some());
+    pub(crate) fn on_moves(&mut self, turn: &Turn<'_>, leftover_vnodes: &LeftoverVnodes) {
+        let (to_delete, unsent) = (&leftover_vnodes.to_delete, &leftover_vnodes.unsent);
+        let record = turn.cluster.consensus.current().filter(|record| record.layout.is_some());
         let Some(record) = record else { return };
         // After a start, `to_delete` is empty for a while. The virtual nodes stay known meanwhile, unless the node finds
         // keys there. So another pass begins only if there is something to delete.
@@ -197,7 +199,12 @@ impl Scrub {
     }
 
     /// Reads the next step, and checks damaged keys and hidden ranges again, as far as they are due.
-    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn on_deadline(
+        &mut self,
+        turn: &mut Turn<'_>,
+        pacing: &Pacing,
+        leftover_vnodes: &LeftoverVnodes,
+    ) {
         let now = turn.instant();
         if self.check_at.is_some_and(|at| at <= now) {
             self.check_damaged(turn);
@@ -205,11 +212,11 @@ impl Scrub {
         if self.recount_at.is_some_and(|at| at <= now) {
             self.recount_next(turn);
         }
-        let is_off = turn.shared.config.scrub_period_ms == 0 && !self.is_urgent;
+        let is_off = turn.cluster.config.scrub_period_ms == 0 && !self.is_urgent;
         if self.is_reading || self.next_at > now {
             return;
         }
-        let Some(record) = turn.shared.consensus.current().filter(|_| !is_off) else {
+        let Some(record) = turn.cluster.consensus.current().filter(|_| !is_off) else {
             self.next_at = now.plus_ms(if is_off { PAUSE_MS.1 } else { RETRY_MS });
             return;
         };
@@ -219,23 +226,23 @@ impl Scrub {
         }
         if self.has_earlier_writes {
             (self.is_reading, self.has_restarted) = (true, false);
-            return turn.ask_storage_for_core(CoreTask::Scrub, StorageRequest::Barrier);
+            return turn.outbox.ask_storage_for_core(CoreTask::Scrub, StorageRequest::Barrier);
         }
         if self.state.from.is_empty() {
             self.state.began_ms = turn.now.wall.0;
             self.bytes = 0;
         }
-        let is_busy = turn.shared.foreground.is_busy(now);
+        let is_busy = pacing.foreground.is_busy(now);
         let step = ScrubStep {
             from: Bytes::copy_from_slice(&self.state.from),
             entries_max: STEP_ENTRIES,
             bytes_max: if is_busy { BUSY_STEP_BYTES } else { STEP_BYTES },
             tables: self.state.tables.clone(),
             table_id_next: record.table_id_next,
-            foreign: turn.shared.to_delete.clone(),
+            foreign: leftover_vnodes.to_delete.clone(),
         };
         (self.is_reading, self.has_restarted) = (true, false);
-        turn.ask_storage_for_core(CoreTask::Scrub, StorageRequest::Scrub(Box::new(step)));
+        turn.outbox.ask_storage_for_core(CoreTask::Scrub, StorageRequest::Scrub(Box::new(step)));
     }
 
     /// The storage worker has carried out, or refused, all writes that it had before [`StorageRequest::Barrier`].
@@ -247,7 +254,13 @@ impl Scrub {
     }
 
     /// Handles the result of a step. Returns what an exchange should compare soon.
-    pub(crate) fn on_scrubbed(&mut self, found: Scrubbed, turn: &mut Turn<'_>) -> Option<Wanted> {
+    pub(crate) fn on_scrubbed(
+        &mut self,
+        found: Scrubbed,
+        turn: &mut Turn<'_>,
+        pacing: &Pacing,
+        leftover_vnodes: &LeftoverVnodes,
+    ) -> Option<Wanted> {
         let now = turn.instant();
         self.is_reading = false;
         self.bytes += found.bytes;
@@ -261,10 +274,11 @@ impl Scrub {
         }
         self.delete_dropped(found.dropped, turn);
         delete_strays(found.strays, turn);
-        handed_over::delete(found.foreign, turn);
-        let hidden = found.hidden.filter(|leaves| !handed_over::has_all(leaves, turn));
+        handed_over::delete(found.foreign, turn, leftover_vnodes);
+        let hidden =
+            found.hidden.filter(|leaves| !handed_over::has_all(leaves, turn, leftover_vnodes));
         let wanted = hidden.and_then(|leaves| self.recount(leaves, turn));
-        self.next_at = now.plus_ms(self.pause_ms(found.bytes, turn));
+        self.next_at = now.plus_ms(self.pause_ms(found.bytes, turn, pacing));
         match found.until {
             _ if self.has_restarted => {}
             Some(until) => self.state.from = until.to_vec(),
@@ -277,10 +291,10 @@ impl Scrub {
     }
 
     /// Pause after a step with this many bytes, so that the pass keeps its rate.
-    fn pause_ms(&self, bytes: u64, turn: &Turn<'_>) -> u64 {
-        let period_ms = turn.shared.config.scrub_period_ms.max(1);
+    fn pause_ms(&self, bytes: u64, turn: &Turn<'_>, pacing: &Pacing) -> u64 {
+        let period_ms = turn.cluster.config.scrub_period_ms.max(1);
         let usual = (self.total_bytes.saturating_mul(1_000) / period_ms).max(RATE_MIN);
-        let rate = match (self.is_urgent, turn.shared.foreground.is_busy(turn.instant())) {
+        let rate = match (self.is_urgent, pacing.foreground.is_busy(turn.instant())) {
             (true, false) => usual.max(URGENT_RATE),
             (true, true) => usual.max(BUSY_URGENT_RATE),
             (false, _) => usual,
@@ -294,7 +308,7 @@ impl Scrub {
         self.state.ended_ms = turn.now.wall.0;
         self.is_urgent = false;
         // A small store is verified long before the next pass is due.
-        let period_ms = turn.shared.config.scrub_period_ms;
+        let period_ms = turn.cluster.config.scrub_period_ms;
         let took_ms = turn.now.wall.0.saturating_sub(self.state.began_ms);
         let left_ms = period_ms.saturating_sub(took_ms).max(PAUSE_MS.0);
         self.next_at = now.plus_ms(left_ms);
@@ -305,7 +319,7 @@ impl Scrub {
         self.save_at = turn.instant().plus_ms(SAVE_MS);
         let bytes = rmp_serde::to_vec(&self.state).expect("plain data always encodes").into();
         let request = StorageRequest::Save { name: SCRUB_FILE, bytes };
-        turn.ask_storage_for_core(CoreTask::ScrubProgress, request);
+        turn.outbox.ask_storage_for_core(CoreTask::ScrubProgress, request);
     }
 
     /// Deletes keys of dropped tables.
@@ -322,7 +336,7 @@ impl Scrub {
             values: Vec::new(),
         };
         let mutations = keys.into_iter().map(mutation).collect();
-        turn.ask_storage_for_core(
+        turn.outbox.ask_storage_for_core(
             CoreTask::FireAndForget,
             StorageRequest::ApplyMany { mutations, is_synced: false },
         );
@@ -330,12 +344,13 @@ impl Scrub {
 
     /// Has the digests of leaves computed again in which damage hides keys. Returns what an exchange should compare.
     fn recount(&mut self, leaves: Span<usize>, turn: &mut Turn<'_>) -> Option<Wanted> {
-        let record = turn.shared.consensus.current()?;
+        let record = turn.cluster.consensus.current()?;
         let vnode_of = |leaf| record.vnodes.vnode_of(first_token(leaf));
         let (first, last) = (vnode_of(leaves.start), vnode_of(leaves.end.max(1) - 1));
         self.hidden.insert(leaves.start, leaves.end);
         self.recount_at.get_or_insert(turn.now.instant.plus_ms(RECOUNT_MS));
-        turn.ask_storage_for_core(CoreTask::Recount, StorageRequest::RecountLeaves { leaves });
+        turn.outbox
+            .ask_storage_for_core(CoreTask::Recount, StorageRequest::RecountLeaves { leaves });
         Some(Wanted { placement: None, vnode: (first == last).then_some(first) })
     }
 
@@ -348,7 +363,7 @@ impl Scrub {
         self.last_recounted = start;
         self.recount_at = Some(turn.instant().plus_ms(RECOUNT_MS));
         let request = StorageRequest::RecountLeaves { leaves: start..end };
-        turn.ask_storage_for_core(CoreTask::Recount, request);
+        turn.outbox.ask_storage_for_core(CoreTask::Recount, request);
     }
 
     /// Leaves were computed again. Returns the virtual nodes in which no keys are hidden any more: garbage collection
@@ -378,13 +393,13 @@ impl Scrub {
         }
         *at = now.plus_ms(CHECK_MS);
         self.checking = Some(key.clone());
-        let record = turn.shared.consensus.current();
+        let record = turn.cluster.consensus.current();
         let table = record.and_then(|record| record.table_by_id(key.table()));
         // A key of a dropped table is not replicated any more.
         let placement = table.map_or(Placement::NONE, Table::placement);
         let request =
             StorageRequest::Read { key: key.clone(), placement, values: Some(Portion::ALL) };
-        turn.ask_storage_for_core(CoreTask::ScrubRead, request);
+        turn.outbox.ask_storage_for_core(CoreTask::ScrubRead, request);
     }
 
     /// A damaged key was read again. If it is still damaged, another rebuild begins.
@@ -396,7 +411,7 @@ impl Scrub {
             return;
         }
         let own = turn.own();
-        let Some(record) = turn.shared.consensus.current() else { return };
+        let Some(record) = turn.cluster.consensus.current() else { return };
         let vnode = record.vnodes.vnode_of(key.token());
         let table = record.table_by_id(key.table());
         if table.is_some_and(|table| record.is_primary(own, vnode, table.placement())) {
@@ -419,7 +434,7 @@ fn delete_strays(strays: Vec<(StoredKey, Dot)>, turn: &mut Turn<'_>) {
     if strays.is_empty() {
         return;
     }
-    let record = turn.shared.consensus.current();
+    let record = turn.cluster.consensus.current();
     let mutation = |(key, dot): (StoredKey, Dot)| {
         let table = record.and_then(|record| record.table_by_id(key.table()));
         Mutation {
@@ -432,7 +447,7 @@ fn delete_strays(strays: Vec<(StoredKey, Dot)>, turn: &mut Turn<'_>) {
     };
     let mutations = strays.into_iter().map(mutation).collect();
     let request = StorageRequest::ApplyMany { mutations, is_synced: false };
-    turn.ask_storage_for_core(CoreTask::FireAndForget, request);
+    turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
 }
 
 /// How far through the store a key is, in thousandths. Keys begin with their token, and tokens are evenly
@@ -447,17 +462,18 @@ fn permille(from: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::bench::{Bench, record};
+    use crate::turn::bench::{Bench, record};
 
     /// Has the scrub begin its next step.
     #[track_caller]
     fn next_step(scrub: &mut Scrub, bench: &mut Bench) -> ScrubStep {
         bench.at_ms += PAUSE_MS.1;
-        bench.call(|_, _, turn| scrub.on_deadline(turn));
+        bench.call(|state, turn| scrub.on_deadline(turn, &state.pacing, &state.leftover_vnodes));
         let mut asked = bench.asked();
         if asked == [StorageRequest::Barrier] {
             scrub.on_earlier_writes_done(bench.now());
-            bench.call(|_, _, turn| scrub.on_deadline(turn));
+            bench
+                .call(|state, turn| scrub.on_deadline(turn, &state.pacing, &state.leftover_vnodes));
             asked = bench.asked();
         }
         let [StorageRequest::Scrub(step)] = &asked[..] else { panic!("{asked:?}") };
@@ -468,15 +484,15 @@ mod tests {
     fn an_urgent_pass_reads_nothing_before_all_earlier_writes_are_done() {
         let mut bench = Bench::new(record(1, Vec::new()));
         let mut scrub = Scrub::new(ScrubState::default(), bench.now());
-        bench.shared.to_delete = BTreeSet::from([VnodeIndex(0)]);
-        bench.call(|_, _, turn| scrub.on_moves(turn));
-        bench.call(|_, _, turn| scrub.on_deadline(turn));
+        bench.state.leftover_vnodes.to_delete = BTreeSet::from([VnodeIndex(0)]);
+        bench.call(|state, turn| scrub.on_moves(turn, &state.leftover_vnodes));
+        bench.call(|state, turn| scrub.on_deadline(turn, &state.pacing, &state.leftover_vnodes));
         assert_eq!(bench.asked(), [StorageRequest::Barrier]);
         // A table is dropped meanwhile.
         scrub.on_record([TableId(1)].into(), bench.now());
         scrub.on_record(BTreeSet::new(), bench.now());
         scrub.on_earlier_writes_done(bench.now());
-        bench.call(|_, _, turn| scrub.on_deadline(turn));
+        bench.call(|state, turn| scrub.on_deadline(turn, &state.pacing, &state.leftover_vnodes));
         assert_eq!(bench.asked(), [StorageRequest::Barrier]);
         scrub.on_earlier_writes_done(bench.now());
         assert_eq!(next_step(&mut scrub, &mut bench).foreign, BTreeSet::from([VnodeIndex(0)]));
@@ -488,17 +504,17 @@ mod tests {
         let handed_over = BTreeSet::from([VnodeIndex(0)]);
         let state = ScrubState { handed_over: handed_over.clone(), ..ScrubState::default() };
         let mut scrub = Scrub::new(state, bench.now());
-        bench.call(|_, _, turn| scrub.on_moves(turn));
-        bench.shared.to_delete.clone_from(&handed_over);
-        bench.call(|_, _, turn| scrub.on_moves(turn));
+        bench.call(|state, turn| scrub.on_moves(turn, &state.leftover_vnodes));
+        bench.state.leftover_vnodes.to_delete.clone_from(&handed_over);
+        bench.call(|state, turn| scrub.on_moves(turn, &state.leftover_vnodes));
         assert!(!scrub.is_urgent, "the keys were deleted before the start");
         // The node has found keys, and gives them to the present owners first.
-        bench.shared.to_delete.clear();
-        bench.shared.unsent.clone_from(&handed_over);
-        bench.call(|_, _, turn| scrub.on_moves(turn));
-        bench.shared.unsent.clear();
-        bench.shared.to_delete.clone_from(&handed_over);
-        bench.call(|_, _, turn| scrub.on_moves(turn));
+        bench.state.leftover_vnodes.to_delete.clear();
+        bench.state.leftover_vnodes.unsent.clone_from(&handed_over);
+        bench.call(|state, turn| scrub.on_moves(turn, &state.leftover_vnodes));
+        bench.state.leftover_vnodes.unsent.clear();
+        bench.state.leftover_vnodes.to_delete.clone_from(&handed_over);
+        bench.call(|state, turn| scrub.on_moves(turn, &state.leftover_vnodes));
         assert!(scrub.is_urgent);
     }
 
@@ -513,7 +529,9 @@ mod tests {
             next_step(&mut scrub, &mut bench);
             scrub.on_record([kept].into(), bench.now());
             let found = Scrubbed { until, ..Scrubbed::default() };
-            bench.call(|_, _, turn| scrub.on_scrubbed(found, turn));
+            bench.call(|state, turn| {
+                scrub.on_scrubbed(found, turn, &state.pacing, &state.leftover_vnodes)
+            });
             let step = next_step(&mut scrub, &mut bench);
             assert!(step.from.is_empty() && scrub.is_urgent);
             assert_eq!(step.tables, BTreeSet::from([kept]));

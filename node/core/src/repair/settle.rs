@@ -73,9 +73,14 @@ use self::promises::may_promise;
 pub(crate) use self::round::owners;
 use self::round::{KnownKinds, Round, leader};
 use super::anti_entropy::Merged;
+use super::hints::Hints;
 use super::messages::Settle;
-use crate::event::{Effect, StorageAnswer, StorageRequest, Tag};
+use crate::coordinator::expiry;
+use crate::event::{Effect, StorageAnswer, StorageRequest};
 use crate::random::Random;
+use crate::shard::leftover_vnodes::LeftoverVnodes;
+use crate::shard::pacing::Pacing;
+use crate::shard::raised_floors::RaisedFloors;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -161,17 +166,23 @@ impl Settling {
 
     /// Raises floors that have caught up, continues the round, and collects garbage. `oldest_dot` is the oldest dot
     /// of the writes that this node has in progress.
-    pub(crate) fn on_deadline(&mut self, oldest_dot: Option<HybridTime>, turn: &mut Turn<'_>) {
+    pub(crate) fn on_deadline(
+        &mut self,
+        oldest_dot: Option<HybridTime>,
+        turn: &mut Turn<'_>,
+        hints: &Hints,
+        leftover_vnodes: &LeftoverVnodes,
+    ) {
         let now = turn.instant();
         self.raise_caught_up(oldest_dot, turn);
-        if turn.shared.config.repair_interval_ms == 0 {
+        if turn.cluster.config.repair_interval_ms == 0 {
             // Without periodic exchanges no round can end. But exchanges that an operator has started may let floors
             // catch up.
             self.wake = (!self.caught_up.is_empty()).then(|| now.plus_ms(CHECK_MS));
             return;
         }
         self.renew_round(turn);
-        self.ask_promises(oldest_dot, turn);
+        self.ask_promises(oldest_dot, turn, hints, leftover_vnodes);
         if self.announce_at <= now {
             self.announce_at = now.plus_ms(CHECK_MS);
             self.announce_settled(turn);
@@ -188,12 +199,12 @@ impl Settling {
     /// Ends a round that is complete, too old or out of date, and begins the next one.
     fn renew_round(&mut self, turn: &mut Turn<'_>) {
         let now = turn.instant();
-        let Some(record) = turn.shared.consensus.current() else { return };
+        let Some(record) = turn.cluster.consensus.current() else { return };
         self.kinds.follow(record);
-        let behind_ms = turn.shared.config.settle_behind_ms;
+        let behind_ms = turn.cluster.config.settle_behind_ms;
         // Values expire by the corrected clock. Under a floor later than that clock they would be collected too
         // early.
-        let time = turn.shared.clock.read(turn.now.wall).min(turn.shared.corrected_time(turn.now));
+        let time = turn.outbox.clock.read(turn.now.wall).min(expiry::corrected_time(turn));
         let wall_ms = time.wall().0.saturating_sub(behind_ms) >> BUCKET_MS_BITS << BUCKET_MS_BITS;
         let until = HybridTime::at(WallTime(wall_ms));
         if let Some(round) = &mut self.round {
@@ -285,7 +296,7 @@ impl Settling {
         }
         for (floor, vnodes) in by_floor {
             if may_promise(floor, oldest_dot, turn) {
-                turn.shared.clock.observe(floor);
+                turn.outbox.clock.observe(floor);
                 self.caught_up.retain(|vnode, _| !vnodes.contains(vnode));
                 self.raise(vnodes, floor, turn);
             }
@@ -294,7 +305,7 @@ impl Settling {
 
     /// Raises the floors of virtual nodes that are settled, here and at their other replicas.
     fn announce_settled(&mut self, turn: &mut Turn<'_>) {
-        let Some(record) = turn.shared.consensus.current() else { return };
+        let Some(record) = turn.cluster.consensus.current() else { return };
         // A round that does not follow the record in force yet may not know all tables.
         let Some(round) = self.round.as_mut().filter(|it| it.epoch == record.epoch) else { return };
         let (epoch, until, settled) = (round.epoch, round.until, round.take_settled());
@@ -317,7 +328,7 @@ impl Settling {
                     None => Vec::new(),
                 };
                 let message = Settle { epoch, time, until, vnodes, configurations }.into();
-                turn.effects.push(Effect::ToPeer { to, request: 0, message });
+                turn.outbox.push(Effect::ToPeer { to, request: 0, message });
             }
         }
         self.raise(settled, until, turn);
@@ -325,7 +336,7 @@ impl Settling {
 
     fn raise(&mut self, vnodes: Vec<VnodeIndex>, floor: HybridTime, turn: &mut Turn<'_>) {
         let number = self.number(Request::Raise { vnodes: vnodes.clone(), floor });
-        turn.ask_storage_settling(number, StorageRequest::RaiseFloors { vnodes, floor });
+        turn.outbox.ask_storage_settling(number, StorageRequest::RaiseFloors { vnodes, floor });
     }
 
     /// A peer has lost its data, and with it its promises. A round that relied on them is given up.
@@ -356,7 +367,7 @@ impl Settling {
         turn: &mut Turn<'_>,
     ) -> Result<(), &'static str> {
         let own = turn.own();
-        let Some(record) = turn.shared.consensus.current() else { return Ok(()) };
+        let Some(record) = turn.cluster.consensus.current() else { return Ok(()) };
         self.kinds.follow(record);
         let is_same = record.layout.is_none() && record.epoch == settle.epoch;
         let most = record.replication_max().unwrap_or(1);
@@ -400,6 +411,8 @@ impl Settling {
         number: u64,
         answer: StorageAnswer,
         turn: &mut Turn<'_>,
+        floors: &mut RaisedFloors,
+        pacing: &Pacing,
     ) -> bool {
         let Some(request) = self.requests.remove(&number) else { return false };
         let has_raised =
@@ -410,29 +423,21 @@ impl Settling {
             }
             (Request::Raise { vnodes, floor }, StorageAnswer::Saved(Ok(()))) => {
                 for vnode in &vnodes {
-                    let known = turn.shared.floors.entry(*vnode).or_default();
-                    *known = floor.max(*known);
+                    floors.raise(*vnode, floor);
                 }
                 self.collection.queue.extend(vnodes);
                 self.wake = Some(turn.instant());
             }
             (Request::Collectible, StorageAnswer::Collectible(Ok(found))) => {
-                self.on_collectible(found, turn);
+                self.on_collectible(found, turn, pacing);
             }
             (Request::Collect, StorageAnswer::AppliedMany(outcomes)) => {
-                self.on_collected(&outcomes, turn);
+                self.on_collected(&outcomes, turn, pacing);
             }
-            (Request::Collectible | Request::Collect, _) => self.fail_step(turn),
+            (Request::Collectible | Request::Collect, _) => self.fail_step(turn, pacing),
             (Request::Promise { .. } | Request::PeerPromise { .. } | Request::Raise { .. }, _) => {}
         }
         has_raised
-    }
-}
-
-impl Turn<'_> {
-    fn ask_storage_settling(&mut self, number: u64, request: StorageRequest) {
-        self.shared.in_storage += 1;
-        self.effects.push(Effect::ToStorage { tag: Tag::Settling(number), request, until: None });
     }
 }
 
@@ -441,7 +446,7 @@ mod tests {
     use quoit_ring::{TableId, TableOptions};
 
     use super::*;
-    use crate::membership::bench::record;
+    use crate::turn::bench::record;
 
     #[test]
     fn a_floor_catches_up_although_comparisons_with_two_peers_alternate() {

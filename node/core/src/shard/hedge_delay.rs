@@ -7,8 +7,12 @@
 //! `RetryPolicy::hedge_after`.
 
 use hdrhistogram::Histogram;
+use quoit_ring::NodeId;
 
+use crate::config::CoreConfig;
+use crate::coordinator::quorum::Tally;
 use crate::time::Instant;
+use crate::turn::Turn;
 
 /// Percentage of recent answers that arrived within the delay.
 const PERCENTILE: f64 = 99.0;
@@ -60,6 +64,38 @@ impl HedgeDelay {
     /// When a read that begins now is to be hedged.
     pub(crate) fn hedge_at(&self, now: Instant) -> Instant {
         Instant(now.0.saturating_add(self.delay_us))
+    }
+}
+
+/// The delays of near and far reads. They are separate, because the distance of another datacenter is no slowness.
+pub(crate) struct HedgeDelays {
+    near: HedgeDelay,
+    /// The delay for reads that need nodes of other datacenters, from the response times of such nodes.
+    far: HedgeDelay,
+}
+
+impl HedgeDelays {
+    pub(crate) fn new(config: &CoreConfig) -> Self {
+        Self {
+            near: HedgeDelay::new(config.read_patience_ms),
+            far: HedgeDelay::new(config.far_patience_ms),
+        }
+    }
+
+    /// When a read that begins at this moment asks a further replica, unless enough have answered.
+    pub(crate) fn hedge_at(&self, tally: &Tally, turn: &Turn<'_>) -> Instant {
+        match turn.cluster.needs_far_nodes(tally) {
+            true => self.far.hedge_at(turn.instant()),
+            false => self.near.hedge_at(turn.instant()),
+        }
+    }
+
+    /// Notes that a replica has answered a read that was sent at `asked`.
+    pub(crate) fn on_answer(&mut self, node: NodeId, asked: Instant, turn: &Turn<'_>) {
+        match turn.cluster.is_far(node) {
+            true => self.far.on_answer(asked, turn.instant()),
+            false => self.near.on_answer(asked, turn.instant()),
+        }
     }
 }
 

@@ -10,8 +10,8 @@ use quoit_ring::{ClusterRecord, NodeId};
 use quoit_storage::layout::StoredKey;
 use smallvec::SmallVec;
 
+use crate::cluster::Cluster;
 use crate::time::Instant;
-use crate::turn::Turn;
 
 /// How long a state counts as on its way if its replica does not answer, in milliseconds.
 const TRANSIT_MS_MAX: u64 = 30_000;
@@ -70,13 +70,15 @@ impl StatesInTransit {
     }
 }
 
-impl Turn<'_> {
-    /// Whether later messages to a replica may arrive before a state with this encoded size.
-    pub(crate) fn may_be_overtaken(&self, state_bytes: usize, has_out_of_line: bool) -> bool {
-        has_out_of_line
-            || state_bytes >= LARGE_BYTES_MIN
-            || self.shared.consensus.current().is_some_and(ClusterRecord::is_separate)
-    }
+/// Whether later messages to a replica may arrive before a state with this encoded size.
+pub(crate) fn may_be_overtaken(
+    state_bytes: usize,
+    has_out_of_line: bool,
+    cluster: &Cluster,
+) -> bool {
+    has_out_of_line
+        || state_bytes >= LARGE_BYTES_MIN
+        || cluster.consensus.current().is_some_and(ClusterRecord::is_separate)
 }
 
 #[cfg(test)]

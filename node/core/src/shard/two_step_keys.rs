@@ -64,7 +64,7 @@ mod tests {
     use quoit_ring::{TableId, Token};
 
     use super::*;
-    use crate::membership::bench::{move_of, record};
+    use crate::turn::bench::{move_of, record};
 
     /// A key in the first virtual node.
     fn key(number: usize) -> StoredKey {

@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 
 use quoit_ring::{ClusterRecord, NodeId, REPLICAS_MAX};
 
+use super::Turn;
 use crate::coordinator::operation::OperationId;
 use crate::event::Effect;
 use crate::messages::peer::{PeerHead, Relay, Relayed, RelayedRequest};
 use crate::replica::ReplicaRequest;
 use crate::time::Instant;
-use crate::turn::Turn;
 
 /// How long the replicas behind a relay have to answer, in milliseconds.
 const ANSWER_MS: u64 = 1_000;
@@ -192,86 +192,90 @@ impl RelayedRequest {
     }
 }
 
-impl Turn<'_> {
-    /// Sends a request to several replicas, to each under a number of its own. If the request is a write, and datacenters
-    /// count separately, it crosses once to each other datacenter.
-    pub(crate) fn ask_all(&mut self, to: &[(NodeId, u64)], request: ReplicaRequest) {
-        let is_separate = self.shared.consensus.current().is_some_and(ClusterRecord::is_separate);
-        let relayed = if is_separate { RelayedRequest::of(&request) } else { None };
-        let left = relayed.map(|relayed| self.ask_relays(to, &relayed));
-        let Some((&(last, last_number), others)) = left.as_deref().unwrap_or(to).split_last()
-        else {
-            return;
-        };
-        for &(node, number) in others {
-            self.ask(node, number, request.clone());
-        }
-        self.ask(last, last_number, request);
+/// Sends a request to several replicas, to each under a number of its own. If the request is a write, and datacenters
+/// count separately, it crosses once to each other datacenter.
+pub(crate) fn ask_all(to: &[(NodeId, u64)], request: ReplicaRequest, turn: &mut Turn<'_>) {
+    let is_separate = turn.cluster.consensus.current().is_some_and(ClusterRecord::is_separate);
+    let relayed = if is_separate { RelayedRequest::of(&request) } else { None };
+    let left = relayed.map(|relayed| ask_relays(to, &relayed, turn));
+    let Some((&(last, last_number), others)) = left.as_deref().unwrap_or(to).split_last() else {
+        return;
+    };
+    // The last replica gets the request itself, which saves one copy.
+    for &(node, number) in others {
+        turn.ask(node, number, request.clone());
     }
+    turn.ask(last, last_number, request);
+}
 
-    /// Sends a request once to each other datacenter in which several replicas are to get it. Returns the replicas that
-    /// are left.
-    fn ask_relays(&mut self, to: &[(NodeId, u64)], request: &RelayedRequest) -> Vec<(NodeId, u64)> {
-        let Some(record) = self.shared.consensus.current() else { return to.to_vec() };
-        let mut datacenters: BTreeMap<Option<&str>, Vec<(NodeId, u64)>> = BTreeMap::new();
-        for &(node, number) in to {
-            datacenters.entry(record.datacenter(node)).or_default().push((node, number));
-        }
-        let mut left = datacenters.remove(&record.datacenter(self.own())).unwrap_or_default();
-        let far: Vec<Vec<(NodeId, u64)>> = datacenters.into_values().collect();
-        for mut asked in far {
-            let others = asked.len() - 1;
-            if others == 0 || !self.shared.relays.has_room(others, request) {
-                left.extend(asked);
-                continue;
-            }
-            let (operation, _) = OperationId::of_request(asked[0].1);
-            let nodes = asked.iter().map(|(node, _)| *node);
-            let first = self.by_responsiveness(nodes, operation.number())[0];
-            asked.sort_by_key(|(node, _)| *node != first);
-            let (relay, number) = asked.remove(0);
-            let now = self.instant();
-            self.shared.liveness.on_asked(relay, now);
-            let relays = &mut self.shared.relays;
-            relays.remember((relay, number), asked.clone(), request.clone(), now);
-            let message = Box::new(Relay { request: request.clone(), others: asked }).into();
-            self.effects.push(Effect::ToPeer { to: relay, request: number, message });
-        }
-        left
+/// Sends a request once to each other datacenter in which several replicas are to get it. Returns the replicas that
+/// are left.
+fn ask_relays(
+    to: &[(NodeId, u64)],
+    request: &RelayedRequest,
+    turn: &mut Turn<'_>,
+) -> Vec<(NodeId, u64)> {
+    let Some(record) = turn.cluster.consensus.current() else { return to.to_vec() };
+    let mut datacenters: BTreeMap<Option<&str>, Vec<(NodeId, u64)>> = BTreeMap::new();
+    for &(node, number) in to {
+        datacenters.entry(record.datacenter(node)).or_default().push((node, number));
     }
+    let mut left = datacenters.remove(&record.datacenter(turn.own())).unwrap_or_default();
+    let far: Vec<Vec<(NodeId, u64)>> = datacenters.into_values().collect();
+    for mut asked in far {
+        let others = asked.len() - 1;
+        if others == 0 || !turn.outbox.pending.relays.has_room(others, request) {
+            left.extend(asked);
+            continue;
+        }
+        let (operation, _) = OperationId::of_request(asked[0].1);
+        let nodes = asked.iter().map(|(node, _)| *node);
+        let first = turn.by_responsiveness(nodes, operation.number())[0];
+        asked.sort_by_key(|(node, _)| *node != first);
+        let (relay, number) = asked.remove(0);
+        let now = turn.instant();
+        // Only the relay counts as asked. If it hangs, the replicas behind it must not seem slow.
+        turn.outbox.pending.silences.on_asked(relay, now);
+        let relays = &mut turn.outbox.pending.relays;
+        relays.remember((relay, number), asked.clone(), request.clone(), now);
+        let message = Box::new(Relay { request: request.clone(), others: asked }).into();
+        turn.outbox.push(Effect::ToPeer { to: relay, request: number, message });
+    }
+    left
+}
 
-    /// Sends replicas the requests that they have not answered by way of a relay.
-    pub(crate) fn ask_unanswered(&mut self, unanswered: Vec<Unanswered>) {
-        for Unanswered { to, number, mut request, deadline } in unanswered {
-            let left_ms = deadline.ms_since(self.instant());
-            if left_ms > 0 {
-                request.head_mut().deadline_ms = u32::try_from(left_ms).unwrap_or(u32::MAX);
-                self.shared.counters.repeated_relays += 1;
-                self.ask(to, number, request.into());
-            }
+/// Sends replicas the requests that they have not answered by way of a relay.
+pub(crate) fn ask_unanswered(unanswered: Vec<Unanswered>, turn: &mut Turn<'_>) {
+    for Unanswered { to, number, mut request, deadline } in unanswered {
+        let left_ms = deadline.ms_since(turn.instant());
+        if left_ms > 0 {
+            // The deadline in a request is a duration, and a part of it has passed since the first attempt.
+            request.head_mut().deadline_ms = u32::try_from(left_ms).unwrap_or(u32::MAX);
+            turn.observer.counters.repeated_relays += 1;
+            turn.ask(to, number, request.into());
         }
     }
+}
 
-    /// Hands a coordinator's request on to other replicas in the datacenter of this node.
-    pub(crate) fn hand_on(
-        &mut self,
-        coordinator: NodeId,
-        request: &RelayedRequest,
-        others: Vec<(NodeId, u64)>,
-    ) {
-        let own = self.own();
-        let record = self.shared.consensus.current().filter(|record| record.is_separate());
-        let Some(record) = record.filter(|_| request.head().deadline_ms > 0) else { return };
-        let is_neighbour = |(node, _): &(NodeId, u64)| {
-            ![own, coordinator].contains(node)
-                && record.member(*node).is_some()
-                && record.datacenter(*node) == record.datacenter(own)
-        };
-        for (to, number) in others.into_iter().filter(is_neighbour).take(REPLICAS_MAX) {
-            let message = Relayed { coordinator, number, request: request.clone() };
-            let message = Box::new(message).into();
-            self.effects.push(Effect::ToPeer { to, request: 0, message });
-        }
+/// Hands a coordinator's request on to other replicas in the datacenter of this node.
+pub(crate) fn hand_on(
+    coordinator: NodeId,
+    request: &RelayedRequest,
+    others: Vec<(NodeId, u64)>,
+    turn: &mut Turn<'_>,
+) {
+    let own = turn.own();
+    let record = turn.cluster.consensus.current().filter(|record| record.is_separate());
+    let Some(record) = record.filter(|_| request.head().deadline_ms > 0) else { return };
+    let is_neighbour = |(node, _): &(NodeId, u64)| {
+        ![own, coordinator].contains(node)
+            && record.member(*node).is_some()
+            && record.datacenter(*node) == record.datacenter(own)
+    };
+    for (to, number) in others.into_iter().filter(is_neighbour).take(REPLICAS_MAX) {
+        let message = Relayed { coordinator, number, request: request.clone() };
+        let message = Box::new(message).into();
+        turn.outbox.push(Effect::ToPeer { to, request: 0, message });
     }
 }
 
@@ -286,8 +290,8 @@ mod tests {
     };
 
     use super::*;
-    use crate::membership::bench::{Bench, OWN, member};
     use crate::messages::peer::{PeerMerge, PeerMessage};
+    use crate::turn::bench::{Bench, OWN, member};
 
     const RELAY: NodeId = NodeId(4);
     const OTHERS: [NodeId; 2] = [NodeId(5), NodeId(6)];
@@ -400,11 +404,11 @@ mod tests {
         let mut bench = coordinator();
         let write = ReplicaRequest::from(request(10, 5_000));
         let replicas: Vec<(NodeId, u64)> = (1..=3).map(|id| (NodeId(id), id)).collect();
-        bench.call(|_, _, turn| turn.ask_all(&replicas, write.clone()));
+        bench.call(|_, turn| ask_all(&replicas, write.clone(), turn));
         let sent = bench.sent();
         assert!(matches!(sent[..], [(_, _, PeerMessage::Relay(_))]), "{sent:?}");
-        bench.shared.relays.bytes = BYTES_MAX;
-        bench.call(|_, _, turn| turn.ask_all(&replicas, write.clone()));
+        bench.pending.relays.bytes = BYTES_MAX;
+        bench.call(|_, turn| ask_all(&replicas, write.clone(), turn));
         let sent = bench.sent();
         assert!(sent.iter().all(|(.., message)| matches!(message, PeerMessage::Merge(_))));
         let asked: Vec<(NodeId, u64)> = sent.iter().map(|(to, number, _)| (*to, *number)).collect();

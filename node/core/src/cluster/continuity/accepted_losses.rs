@@ -65,7 +65,7 @@ fn dead_owners(record: &ClusterRecord, vnode: VnodeIndex) -> impl Iterator<Item 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::bench::{OWN, move_of, record};
+    use crate::turn::bench::{OWN, move_of, record};
 
     #[test]
     fn an_acceptance_holds_for_the_owners_that_were_dead_and_ends_with_its_move() {

@@ -8,7 +8,8 @@ use crate::turn::Turn;
 impl ReadOperation {
     /// The replicas that were not asked and can be reached, in the order in which they are asked.
     fn unasked<'a>(&'a self, turn: &'a Turn<'_>) -> impl Iterator<Item = NodeId> + Clone + 'a {
-        let is_free = |node: &NodeId| self.tally.is_unasked(*node) && turn.is_reachable(*node);
+        let is_free =
+            |node: &NodeId| self.tally.is_unasked(*node) && turn.cluster.is_reachable(*node);
         self.order.iter().copied().filter(is_free)
     }
 

@@ -45,7 +45,7 @@ impl ReadOperation {
         for (behind, has) in
             behind.into_iter().map(|node| (node, &before)).chain(late.map(|node| (node, &set)))
         {
-            turn.shared.counters.background_repairs += 1;
+            turn.observer.counters.background_repairs += 1;
             let values = self.lacked(&both, has);
             self.send_merge(behind, both.clone(), values, false, turn);
         }
@@ -90,8 +90,8 @@ impl ReadOperation {
             return;
         }
         for node in std::mem::take(&mut self.to_rebuild) {
-            if turn.is_reachable(node) {
-                turn.shared.counters.rebuilds += 1;
+            if turn.cluster.is_reachable(node) {
+                turn.observer.counters.rebuilds += 1;
                 let values = self.lacked(&merged, &Bytes::new());
                 self.send_merge(node, merged.clone(), values, true, turn);
             }
@@ -104,7 +104,7 @@ impl ReadOperation {
     pub(super) fn request_rebuilds(&mut self, turn: &mut Turn<'_>) {
         if !self.is_rebuild() {
             for node in std::mem::take(&mut self.to_rebuild) {
-                turn.request_rebuild(self.routing, self.key.clone(), node);
+                turn.outbox.request_rebuild(self.routing, self.key.clone(), node);
             }
         }
     }

@@ -10,8 +10,10 @@ use quoit_storage::version::{Dot, SiblingSet};
 
 use super::super::{encode_to_send, live_siblings, portion};
 use super::{LATE_ANSWERS_MS, Phase, ReadOperation};
+use crate::coordinator::expiry;
 use crate::coordinator::operation::{Origin, Progress};
 use crate::messages::context;
+use crate::shard::raised_floors::RaisedFloors;
 use crate::turn::Turn;
 
 impl ReadOperation {
@@ -21,9 +23,9 @@ impl ReadOperation {
     /// 2. read another replica, if the answer will be partial and no majority of primaries was read;
     /// 3. fetch an out-of-line value that no answer contained;
     /// 4. answer the client, after read repair if the replicas differ.
-    pub(super) fn evaluate(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(super) fn evaluate(&mut self, turn: &mut Turn<'_>, floors: &RaisedFloors) -> Progress {
         if self.policy == ConflictPolicy::Register {
-            return self.evaluate_register(turn);
+            return self.evaluate_register(turn, floors);
         }
         let Some(((_, first), others)) = self.answers.split_first() else {
             unreachable!("no level asks for nothing");
@@ -40,8 +42,12 @@ impl ReadOperation {
                 return self.give_up(turn);
             }
         };
-        if !self.includes_session(&merged, turn) {
-            return self.read_more("the session has seen more of the key than they hold", turn);
+        if !self.includes_session(&merged, floors) {
+            return self.read_more(
+                "the session has seen more of the key than they hold",
+                turn,
+                floors,
+            );
         }
         self.last_returned = self.last_returned(&merged, turn);
         if self.is_partial() && is_planted(PlantedBug::AllSiblingsOrNone) {
@@ -54,21 +60,21 @@ impl ReadOperation {
         let read = self.answers.iter().map(|(node, _)| *node);
         if self.is_partial() && self.count_primaries(read) < self.tally.majority() {
             let trouble = "a majority must hold siblings that are too large for one answer";
-            return self.read_more(trouble, turn);
+            return self.read_more(trouble, turn, floors);
         }
         // The client needs only the values in its answer. A replica that is repaired or rebuilt needs all of them.
         let lacks_holders = self.lacks_holders(&merged);
         let needs_all_values = differ || lacks_holders || !self.to_rebuild.is_empty();
         let wanted_until = self.last_returned.filter(|_| !needs_all_values);
         if let Some(missing) = self.missing(&merged, wanted_until) {
-            return self.fetch(missing, turn);
+            return self.fetch(missing, turn, floors);
         }
         let answers = std::mem::take(&mut self.answers);
         self.sources = answers.iter().map(|(node, _)| *node).collect();
         if !differ && !lacks_holders {
             return self.answer_client(merged, false, turn);
         }
-        self.begin_read_repair(merged, answers, turn)
+        self.begin_read_repair(merged, answers, turn, floors)
     }
 
     /// Whether the merged set includes everything that this client's session has seen. Versions up to the virtual
@@ -77,11 +83,11 @@ impl ReadOperation {
     /// A replica that was not read may have a higher floor. But if all replicas have answered and a version is in no
     /// answer, the version was garbage-collected, so it counts as included. In a sloppy table it may be missing for
     /// another reason: a fallback may hand a write over, and forget it, between two answers.
-    fn includes_session(&self, merged: &Bytes, turn: &Turn<'_>) -> bool {
+    fn includes_session(&self, merged: &Bytes, floors: &RaisedFloors) -> bool {
         if self.at_least.is_empty() || is_planted(PlantedBug::ForgetSession) {
             return true;
         }
-        let own = turn.shared.floors.get(&self.routing.vnode).copied().unwrap_or_default();
+        let own = floors.of(self.routing.vnode).unwrap_or_default();
         let floor = own.max(self.floors.greatest(self.answers.iter().map(|(node, _)| *node)));
         let covers = codec::decode(merged).is_ok_and(|set| match self.policy {
             ConflictPolicy::Siblings => {
@@ -118,14 +124,14 @@ impl ReadOperation {
         }
         portion::last_that_fits(
             set,
-            turn.judging_time(self.policy),
-            turn.shared.config.message_bytes_max,
+            expiry::judging_time(self.policy, turn),
+            turn.cluster.config.message_bytes_max,
         )
     }
 
     /// Requires one answer more than there are, from any datacenter. If no replica is left to give it, the read fails with
     /// the reason `why`.
-    fn read_more(&mut self, why: &str, turn: &mut Turn<'_>) -> Progress {
+    fn read_more(&mut self, why: &str, turn: &mut Turn<'_>, floors: &RaisedFloors) -> Progress {
         self.phase = Phase::Collecting;
         if !self.ask_any(turn) && !self.tally.has_waiting() {
             self.trouble = Some(why.to_owned());
@@ -133,7 +139,7 @@ impl ReadOperation {
         }
         self.tally.require_more();
         self.ask_for_all_parts(turn);
-        self.conclude(turn)
+        self.conclude(turn, floors)
     }
 
     fn merge_answers(&self) -> Result<Bytes, String> {
@@ -169,9 +175,9 @@ impl ReadOperation {
             }
         };
         let now = turn.now.instant;
-        turn.shared.large_sets.note(&self.stored_key, &set, now);
+        turn.observer.large_sets.note(&self.stored_key, &set, now);
         if let Origin::Client { .. } = self.origin {
-            turn.shared.slow_keys.note(&self.stored_key, false, self.began, now);
+            turn.observer.slow_keys.note(&self.stored_key, false, self.began, now);
         }
         let returned = portion::siblings_until(&set, self.last_returned);
         let seen = match self.policy {
@@ -187,8 +193,12 @@ impl ReadOperation {
         };
         let got = Got {
             time: HybridTime::ZERO,
-            siblings: live_siblings(returned, &self.values, turn.judging_time(self.policy)),
-            context: turn.seal_context(&self.stored_key, &seen),
+            siblings: live_siblings(
+                returned,
+                &self.values,
+                expiry::judging_time(self.policy, turn),
+            ),
+            context: turn.cluster.seal_context(&self.stored_key, &seen),
             answered: u8::try_from(answered).unwrap_or(u8::MAX),
             repaired,
         };

@@ -8,8 +8,8 @@ impl ReadOperation {
     /// Asks more replicas, or writes back to more of them, because those that were asked are slow.
     pub(super) fn hedge(&mut self, turn: &mut Turn<'_>) {
         self.wake_at = self.deadline;
-        turn.shared.counters.hedged_reads += 1;
-        let ask_all_at = self.began.plus_ms(turn.patience_ms(&self.tally));
+        turn.observer.counters.hedged_reads += 1;
+        let ask_all_at = self.began.plus_ms(turn.cluster.patience_ms(&self.tally));
         match &mut self.phase {
             // Hedge with one extra replica first. Asking all of them at once would multiply the load exactly when
             // replicas are slow; that is left for `read_patience_ms`.

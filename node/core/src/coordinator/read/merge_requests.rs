@@ -9,6 +9,7 @@ use super::super::portion::{Message, SplitMerge};
 use super::{
     BACKGROUND_REPAIR_MS, MERGE_MESSAGE_MS, Phase, ROUND_SLOTS, ReadOperation, WRITE_BACK_SLOT,
 };
+use crate::coordinator::floors::under_floor;
 use crate::messages::peer::{PeerMerge, wire_values};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;
@@ -33,7 +34,7 @@ impl ReadOperation {
             // A fallback holds only what it took for a primary, and hands that over.
             return;
         }
-        let bytes_max = turn.shared.config.message_bytes_max;
+        let bytes_max = turn.cluster.config.message_bytes_max;
         self.split_merges.retain(|(other, _)| *other != node);
         self.split_merges.push((node, SplitMerge::new(set, values, rebuild, bytes_max)));
         self.send_next(node, turn);
@@ -61,7 +62,7 @@ impl ReadOperation {
         // Only the last message has the set, and with it the floor.
         let (set, floor) = match set.is_empty() && !values.is_empty() {
             true => (set, None),
-            false => turn.under_floor(node, set, floor),
+            false => under_floor(node, set, floor, turn.cluster),
         };
         let (key, stands_in_for) = (self.key.clone(), None);
         let merge = PeerMerge { head, key, set, rebuild, values, stands_in_for, floor };

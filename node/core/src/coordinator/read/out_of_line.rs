@@ -11,6 +11,7 @@ use super::super::portion;
 use super::{FETCH_SLOT, FETCHES_MAX, Phase, ReadOperation};
 use crate::coordinator::operation::Progress;
 use crate::messages::peer::{Refusal, WireSet, out_of_line_values};
+use crate::shard::raised_floors::RaisedFloors;
 use crate::turn::Turn;
 
 impl ReadOperation {
@@ -30,7 +31,12 @@ impl ReadOperation {
 
     /// Fetches a missing value from a replica whose set contains its dot. If there is none, asks a replica that
     /// was not read before.
-    pub(super) fn fetch(&mut self, missing: Dot, turn: &mut Turn<'_>) -> Progress {
+    pub(super) fn fetch(
+        &mut self,
+        missing: Dot,
+        turn: &mut Turn<'_>,
+        floors: &RaisedFloors,
+    ) -> Progress {
         self.fetches += 1;
         // A replica sends the values after a dot. So ask for those after the value that precedes the missing one (inner
         // `None`: the missing one is the first). The outer `None` means that the set lacks the missing value.
@@ -41,7 +47,8 @@ impl ReadOperation {
             Some(earlier.last())
         };
         let holder = self.answers.iter().find_map(|(node, set)| {
-            let may_have_it = !self.failed_fetches.contains(node) && turn.is_reachable(*node);
+            let may_have_it =
+                !self.failed_fetches.contains(node) && turn.cluster.is_reachable(*node);
             Some((*node, preceding(set).filter(|_| may_have_it)?))
         });
         let from = holder.filter(|_| self.fetches <= FETCHES_MAX);
@@ -52,7 +59,7 @@ impl ReadOperation {
             self.trouble
                 .get_or_insert_with(|| "no replica has sent an intact copy of a value".to_owned());
         }
-        self.conclude(turn)
+        self.conclude(turn, floors)
     }
 
     /// A replica that was asked for a missing value, or read again, has answered.
@@ -62,6 +69,7 @@ impl ReadOperation {
         read: Result<WireSet, Refusal>,
         floor: HybridTime,
         turn: &mut Turn<'_>,
+        floors: &RaisedFloors,
     ) -> Progress {
         let Phase::Fetching { from } = &mut self.phase else { return Progress::Continue };
         if *from != Some(node) {
@@ -87,10 +95,10 @@ impl ReadOperation {
             }
             Err(refusal) => {
                 self.failed_fetches.push(node);
-                return self.on_refused(node, &refusal, turn);
+                return self.on_refused(node, &refusal, turn, floors);
             }
         }
-        self.evaluate(turn)
+        self.evaluate(turn, floors)
     }
 
     /// The first out-of-line value that was not received, among the siblings of a set up to the dot `until`

@@ -10,6 +10,7 @@ use super::super::floors::is_refused_by_floor;
 use super::{FETCH_SLOT, FETCHES_MAX, Phase, ReadOperation};
 use crate::coordinator::operation::Progress;
 use crate::messages::peer::Refusal;
+use crate::shard::raised_floors::RaisedFloors;
 use crate::turn::Turn;
 
 impl ReadOperation {
@@ -20,6 +21,7 @@ impl ReadOperation {
         merged: Bytes,
         answers: Vec<(NodeId, Bytes)>,
         turn: &mut Turn<'_>,
+        floors: &RaisedFloors,
     ) -> Progress {
         let (holders, behind): (Vec<_>, Vec<_>) =
             answers.iter().partition(|(_, set)| codec::has_same_pairs(set, &merged));
@@ -41,10 +43,10 @@ impl ReadOperation {
         }
         self.merged_answers = answers;
         self.phase = Phase::WritingBack { merged, holders, asked };
-        let patience_ms = turn.patience_ms(&self.tally);
+        let patience_ms = turn.cluster.patience_ms(&self.tally);
         self.wake_at = turn.instant().plus_ms(patience_ms);
         self.write_back_to_others(0, turn);
-        self.conclude(turn)
+        self.conclude(turn, floors)
     }
 
     /// Whether enough primaries hold the merged set for the client to get its answer, if `slow` of these do not count. A
@@ -82,7 +84,7 @@ impl ReadOperation {
             let free = |node: &&NodeId| {
                 !expected.contains(node)
                     && !self.tally.is_fallback(**node)
-                    && turn.is_reachable(**node)
+                    && turn.cluster.is_reachable(**node)
                     && (self.is_partial() || self.tally.lacks_holder(**node, &expected, slow))
             };
             let Some(&node) = self.order.iter().find(free) else { return };
@@ -101,6 +103,7 @@ impl ReadOperation {
         node: NodeId,
         merged: Result<(), Refusal>,
         turn: &mut Turn<'_>,
+        floors: &RaisedFloors,
     ) -> Progress {
         if merged.is_ok() && self.send_next(node, turn) {
             return Progress::Continue;
@@ -108,7 +111,7 @@ impl ReadOperation {
         self.split_merges.retain(|(other, _)| *other != node);
         let Phase::WritingBack { merged: set, holders, asked, .. } = &mut self.phase else {
             let is_answered = matches!(self.phase, Phase::Answered { .. });
-            return if is_answered { self.conclude(turn) } else { Progress::Continue };
+            return if is_answered { self.conclude(turn, floors) } else { Progress::Continue };
         };
         if merged == Err(Refusal::Lacks) && !self.sent_all_values.contains(&node) {
             let set = set.clone();
@@ -122,7 +125,7 @@ impl ReadOperation {
             // The replica's floor says that a part of the set was deleted, so the replica does not hold the set.
             Err(Refusal::Older(time)) if is_refused_by_floor(self.policy, time) => {
                 self.floors.note_refusal(node, time, turn);
-                return self.read_again(node, turn);
+                return self.read_again(node, turn, floors);
             }
             // `Older` without a floor: the replica of a `latest` table holds a later write. A later read that
             // meets this replica returns that write, and so does not go back.
@@ -138,12 +141,12 @@ impl ReadOperation {
                 self.write_back_to_others(0, turn);
             }
         }
-        self.conclude(turn)
+        self.conclude(turn, floors)
     }
 
     /// Reads a replica again whose floor has refused the merged set. All answers are then merged again, with this
     /// replica's newest answer and floor.
-    fn read_again(&mut self, node: NodeId, turn: &mut Turn<'_>) -> Progress {
+    fn read_again(&mut self, node: NodeId, turn: &mut Turn<'_>, floors: &RaisedFloors) -> Progress {
         self.fetches += 1;
         if self.fetches > FETCHES_MAX {
             self.trouble =
@@ -156,6 +159,6 @@ impl ReadOperation {
         self.answers.append(&mut self.merged_answers);
         self.phase = Phase::Fetching { from: Some(node) };
         self.send_read(node, FETCH_SLOT, true, None, turn);
-        self.conclude(turn)
+        self.conclude(turn, floors)
     }
 }

@@ -14,7 +14,9 @@ use quoit_storage::layout::StoredKey;
 use super::super::agreement::agreed;
 use super::super::register::{RegisterRequest, RegisterTask, has_expired};
 use super::{Phase, ReadOperation};
+use crate::coordinator::expiry;
 use crate::coordinator::operation::{Progress, Routing};
+use crate::shard::raised_floors::RaisedFloors;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -30,7 +32,11 @@ pub(super) enum Dissent {
 
 impl ReadOperation {
     /// Answers the client if a majority holds one state. Otherwise waits for more replicas.
-    pub(super) fn evaluate_register(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(super) fn evaluate_register(
+        &mut self,
+        turn: &mut Turn<'_>,
+        floors: &RaisedFloors,
+    ) -> Progress {
         let decoded = self.answers.iter().map(|(node, set)| {
             let set = codec::decode(set).map_err(|error| format!("{node}: {error}"))?;
             Ok((*node, self.floors.of(*node), set))
@@ -45,7 +51,7 @@ impl ReadOperation {
         let Some(state) = agreed(&answers, &self.tally) else {
             return self.wait_for_others(turn);
         };
-        let judged_at = turn.judging_time(self.policy);
+        let judged_at = expiry::judging_time(self.policy, turn);
         if state.versions().iter().any(|it| has_expired(it, judged_at)) {
             // A majority has answered, so a round takes the place of the read.
             return self.give_up(turn);
@@ -57,7 +63,7 @@ impl ReadOperation {
             None => codec::encode(&state),
         };
         if let Some(missing) = self.missing(&state, None) {
-            return self.fetch(missing, turn);
+            return self.fetch(missing, turn, floors);
         }
         // The other answers stay in `answers`, and are repaired after the answer to the client.
         let answers = std::mem::take(&mut self.answers);
@@ -75,7 +81,9 @@ impl ReadOperation {
         while self.ask_next(turn) {}
         let until = match self.dissent {
             Dissent::Until(until) => until,
-            Dissent::No | Dissent::Round => turn.instant().plus_ms(turn.patience_ms(&self.tally)),
+            Dissent::No | Dissent::Round => {
+                turn.instant().plus_ms(turn.cluster.patience_ms(&self.tally))
+            }
         };
         self.dissent = Dissent::Until(until);
         if !self.tally.has_waiting() || until <= turn.instant() {

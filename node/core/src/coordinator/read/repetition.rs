@@ -5,6 +5,8 @@ use quoit_protocol::Failure;
 
 use super::super::{OTHER_RECORD_MS, Repetition};
 use super::{Phase, ReadOperation, ReadParts};
+use crate::admission;
+use crate::coordinator::may_try_again;
 use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
 use crate::turn::Turn;
 
@@ -29,7 +31,7 @@ impl ReadOperation {
     /// # Errors
     /// The failure for the client.
     pub(crate) fn again(self, id: OperationId, turn: &Turn<'_>) -> Result<ReadParts, Failure> {
-        let (routing, tally) = turn.reroute(self.routing, self.level)?;
+        let (routing, tally) = admission::reroute(self.routing, self.level, turn.cluster)?;
         Ok(ReadParts {
             id,
             origin: self.origin,
@@ -39,7 +41,7 @@ impl ReadOperation {
             key: self.key,
             stored_key: self.stored_key,
             at_least: self.at_least,
-            rebuild_required: turn.rebuild_required(routing)?,
+            rebuild_required: admission::rebuild_required(routing, turn.cluster)?,
             to_rebuild: Vec::new(),
             level: self.level,
             tally,
@@ -65,7 +67,7 @@ impl ReadOperation {
     /// follow the same one. Then it waits, and begins again after [`OTHER_RECORD_MS`]. Returns whether it does.
     pub(super) fn waits_for_record(&mut self, turn: &Turn<'_>) -> bool {
         let waits = self.is_other_record
-            && turn.may_try_again(self.deadline)
+            && may_try_again(self.deadline, turn)
             && !self.is_rebuild()
             && !matches!(self.phase, Phase::Answered { .. });
         if waits {

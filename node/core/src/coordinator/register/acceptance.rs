@@ -12,13 +12,17 @@ use smallvec::SmallVec;
 use super::super::ValueMissing;
 use super::compute::{Basis, NextState, Outcome, Verdict};
 use super::{PerRequest, RegisterOperation, RegisterRequest, RegisterTask, Step, WaitingRequest};
+use crate::coordinator::expiry;
 use crate::coordinator::operation::{Origin, Progress, not_done};
 use crate::event::{StorageRequest, Tag};
 use crate::messages::context;
 use crate::messages::peer::{PeerAccept, wire_values};
+use crate::repair::hints::Hints;
 use crate::replica::ReplicaRequest;
+use crate::shard::register_keys::{LentToRound, RegisterKeys};
+use crate::shard::states_in_transit::may_be_overtaken;
 use crate::time::Instant;
-use crate::turn::Turn;
+use crate::turn::{Turn, relays};
 
 /// What the outcomes of the requests still depend on.
 enum Missing {
@@ -43,15 +47,16 @@ impl RegisterOperation {
         &mut self,
         latest: Option<&SiblingSet>,
         turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
     ) -> Progress {
         let (outcomes, next) = match self.compute(latest, turn) {
             Ok(computed) => computed,
-            Err(Missing::Value) => return self.ask_for_value(turn),
-            Err(Missing::Promises) => return self.ask_for_promises(turn),
+            Err(Missing::Value) => return self.ask_for_value(turn, lent),
+            Err(Missing::Promises) => return self.ask_for_promises(turn, lent),
             Err(Missing::Agreement) => return self.wait_for_agreement(turn),
         };
         if outcomes.iter().any(|outcome| outcome.verdict == Verdict::Outdated) {
-            turn.shared.two_step_keys.add(&self.stored_key, turn.now.instant);
+            lent.register_keys.two_step.add(&self.stored_key, turn.now.instant);
         }
         for (waiting, outcome) in self.requests.iter_mut().zip(outcomes) {
             waiting.outcome = Some(outcome);
@@ -61,10 +66,10 @@ impl RegisterOperation {
         self.answer(forgotten, turn);
         match next {
             _ if self.requests.is_empty() => Progress::Done,
-            Some(next) => self.send_state(next, turn),
+            Some(next) => self.send_state(next, turn, lent),
             None => {
                 self.keep_reservation(latest);
-                self.answer_all(turn)
+                self.answer_all(turn, lent.hints, lent.register_keys)
             }
         }
     }
@@ -88,8 +93,8 @@ impl RegisterOperation {
             value: value.map(|value| value.bytes.clone()),
             ballot: self.ballot,
             token: self.stored_key.token(),
-            judged_at: turn.judging_time(ConflictPolicy::Register),
-            expires: &|expiry| turn.expires(expiry),
+            judged_at: expiry::judging_time(ConflictPolicy::Register, turn),
+            expires: &|expiry| expiry::expires(expiry, turn),
         };
         let mut computed = basis.compute(&self.requests)?;
         if self.continues_from_memory() && !computed.must_be_written(self.ballot) {
@@ -125,19 +130,24 @@ impl RegisterOperation {
 
     /// The out-of-line value of the latest state is needed, but this node's own replica does not have it. A replica makes
     /// one promise for each ballot, so another attempt asks all of them for the value.
-    fn ask_for_value(&mut self, turn: &mut Turn<'_>) -> Progress {
+    fn ask_for_value(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
         if !self.wants_values {
             self.wants_values = true;
-            return self.begin_attempt(turn);
+            return self.begin_attempt(turn, lent);
         }
         if self.tally.has_waiting() {
             return Progress::Continue;
         }
         self.trouble = Some("none has sent an intact copy of the value".to_owned());
-        self.give_up(turn)
+        self.give_up(turn, lent)
     }
 
-    fn send_state(&mut self, next: NextState, turn: &mut Turn<'_>) -> Progress {
+    fn send_state(
+        &mut self,
+        next: NextState,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> Progress {
         for waiting in &mut self.requests {
             waiting.note_sent(self.ballot);
         }
@@ -149,13 +159,13 @@ impl RegisterOperation {
             self.tally = self.tally.clone().for_write();
         }
         let (set, values) = (codec::encode(&next.set), wire_values(next.value.clone()));
-        let reserved_until = self.reserve(&set, turn);
-        self.may_be_overtaken = turn.may_be_overtaken(set.len(), next.value.is_some());
+        let reserved_until = self.reserve(&set, turn, lent.register_keys);
+        self.may_be_overtaken = may_be_overtaken(set.len(), next.value.is_some(), turn.cluster);
         let mut nodes = self.ask_replicas(&[], turn);
         let (head, epoch, key) = (self.head(turn), self.epoch, self.key.clone());
         // Under the attempt's own record, `replica::admit` cannot refuse. So this node's replica gets the state without
         // decoding it.
-        if epoch == turn.shared.consensus.epoch() && turn.shared.continuity.is_confirmed() {
+        if epoch == turn.cluster.consensus.epoch() && turn.cluster.continuity.is_confirmed() {
             nodes.retain(|node| *node != turn.own());
             let until = turn.instant().plus_ms(u64::from(head.deadline_ms));
             self.accept_locally(next, reserved_until, until, turn);
@@ -163,8 +173,8 @@ impl RegisterOperation {
         let asked: SmallVec<[_; 3]> =
             nodes.into_iter().map(|node| (node, self.id.request(self.slot(node)))).collect();
         let accept = PeerAccept { head, epoch, key, set, values, reserved_until };
-        turn.ask_all(&asked, ReplicaRequest::Accept(accept));
-        self.conclude(turn)
+        relays::ask_all(&asked, ReplicaRequest::Accept(accept), turn);
+        self.conclude(turn, lent)
     }
 
     /// Asks this node's own replica to accept the next state. The storage worker drops the request after `until`.
@@ -184,43 +194,50 @@ impl RegisterOperation {
         });
         // A coordinator is in the old list of a joint configuration, so it is no learner.
         let request = StorageRequest::Accept { mutation, reserved_until, learns: false };
-        turn.ask_storage(Tag::Operation(self.id.request(self.slot(turn.own()))), request, until);
+        let tag = Tag::Operation(self.id.request(self.slot(turn.own())));
+        turn.outbox.ask_storage(tag, request, until);
     }
 
     /// Answers all requests: a majority holds the state from which the outcomes follow.
-    pub(super) fn answer_all(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(super) fn answer_all(
+        &mut self,
+        turn: &mut Turn<'_>,
+        hints: &mut Hints,
+        register_keys: &mut RegisterKeys,
+    ) -> Progress {
         if let Some(reserved) = self.reserving.take() {
-            turn.shared.reserved_keys.remember(&self.stored_key, reserved);
+            register_keys.reserved.remember(&self.stored_key, reserved);
         }
         let requests = std::mem::take(&mut self.requests);
         if requests.iter().any(|waiting| waiting.request.origin != Origin::Nobody) {
             let is_write = requests.iter().any(|waiting| waiting.request.task.may_change());
-            turn.shared.slow_keys.note(&self.stored_key, is_write, self.began, turn.now.instant);
+            turn.observer.slow_keys.note(&self.stored_key, is_write, self.began, turn.now.instant);
         }
         self.answer(requests, turn);
         if self.step == Step::Promises {
             // Nothing is written that would make the key complete again at these replicas.
             for node in std::mem::take(&mut self.incomplete) {
-                turn.request_rebuild(self.routing, self.key.clone(), node);
+                turn.outbox.request_rebuild(self.routing, self.key.clone(), node);
             }
             return Progress::Done;
         }
-        self.note_states_in_transit(turn);
+        self.note_states_in_transit(turn, register_keys);
         if self.tally.has_counted(turn.own()) {
             let replicas = self.tally.old_list();
-            let missed: Vec<_> = replicas.filter(|node| !turn.is_reachable(*node)).collect();
-            missed.into_iter().for_each(|node| turn.note_hint(node, &self.stored_key));
+            let missed: Vec<_> =
+                replicas.filter(|node| !turn.cluster.is_reachable(*node)).collect();
+            missed.into_iter().for_each(|node| hints.note_missed(node, &self.stored_key, turn));
         }
         Progress::Done
     }
 
     /// Notes the replicas that have not answered the accepted state yet, so that the next round does not overtake it.
-    fn note_states_in_transit(&self, turn: &mut Turn<'_>) {
+    fn note_states_in_transit(&self, turn: &Turn<'_>, register_keys: &mut RegisterKeys) {
         let (own, now) = (turn.own(), turn.instant());
         let is_open = |node: &NodeId| *node != own && self.tally.is_waiting(*node);
         for node in self.tally.nodes().filter(|node| self.may_be_overtaken && is_open(node)) {
             let request = self.id.request(self.slot(node));
-            turn.shared.states_in_transit.add(request, &self.stored_key, node, now);
+            register_keys.in_transit.add(request, &self.stored_key, node, now);
         }
     }
 
@@ -264,7 +281,7 @@ impl RegisterOperation {
             }
         };
         let seen = context::of_register(version, self.greatest_floor());
-        let context = turn.seal_context(&self.stored_key, &seen);
+        let context = turn.cluster.seal_context(&self.stored_key, &seen);
         let dot = version.map_or((0, HybridTime::ZERO), |dot| (dot.actor.0, dot.time));
         let time = HybridTime::ZERO;
         let acknowledged = u8::try_from(self.tally.counted()).unwrap_or(u8::MAX);

@@ -10,21 +10,29 @@ use super::{
     ATTEMPTS_MAX, FAR_PAUSE_MS_MAX, PAUSE_MS_MAX, RegisterOperation, RegisterTask, Step,
     WaitingRequest,
 };
+use crate::admission;
 use crate::coordinator::operation::{Progress, not_done};
+use crate::coordinator::too_few_answers;
+use crate::membership::rebuild_tally;
 use crate::messages::peer::PeerHead;
+use crate::shard::register_keys::{LentToRound, RegisterKeys};
 use crate::turn::Turn;
 
 impl RegisterOperation {
     /// Begins an attempt under the record in force: draws a ballot, and takes the first step.
-    pub(super) fn begin_attempt(&mut self, turn: &mut Turn<'_>) -> Progress {
-        let (routing, tally) = match turn.reroute(self.routing, Level::Quorum) {
+    pub(super) fn begin_attempt(
+        &mut self,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> Progress {
+        let (routing, tally) = match admission::reroute(self.routing, Level::Quorum, turn.cluster) {
             Ok(present) => present,
             Err(failure) => return self.refuse_all(&failure, turn),
         };
         let is_rebuild = |it: &WaitingRequest| matches!(it.request.task, RegisterTask::Rebuild);
         let replica_count = tally.replica_count();
         let tally = match self.requests.iter().all(is_rebuild) {
-            true => turn.rebuild_tally(routing.vnode, tally),
+            true => rebuild_tally(routing.vnode, tally, turn.cluster),
             false => tally,
         };
         self.has_all_replicas = tally.replica_count() == replica_count;
@@ -34,17 +42,17 @@ impl RegisterOperation {
             return self.refuse_all(&not_done(FailureCode::WrongConfiguration, reason), turn);
         }
         (self.routing, self.tally) = (routing, tally);
-        self.epoch = turn.shared.consensus.epoch();
+        self.epoch = turn.cluster.consensus.epoch();
         (self.wake_at, self.patience_ends, self.is_patient) = (None, None, true);
-        let reachable = || self.tally.nodes().filter(|node| turn.is_reachable(*node));
+        let reachable = || self.tally.nodes().filter(|node| turn.cluster.is_reachable(*node));
         if !self.tally.can_reach(reachable()) {
             let reachable = self.tally.count_nodes(reachable());
             let replicas = self.tally.replica_count();
             self.trouble = Some(format!("only {reachable} of {replicas} can be reached"));
-            return self.give_up(turn);
+            return self.give_up(turn, lent);
         }
         for waiting in &mut self.requests {
-            let Ok(dot) = turn.draw_dot(self.routing.vnode, None) else {
+            let Ok(dot) = lent.dots.draw(self.routing.vnode, None, turn) else {
                 self.step = Step::Lease;
                 return Progress::Continue;
             };
@@ -53,20 +61,20 @@ impl RegisterOperation {
         }
         self.attempt += 1;
         self.attempt_began = turn.instant();
-        turn.shared.counters.round_attempts += 1;
+        turn.observer.counters.round_attempts += 1;
         self.promises.clear();
         self.values.clear();
         self.incomplete.clear();
         self.older = HybridTime::ZERO;
         (self.is_other_record, self.has_lost_peer) = (false, false);
         self.reserving = None;
-        if let Some(latest) = self.take_reserved(turn) {
-            return self.carry_out(Some(&latest), turn);
+        if let Some(latest) = self.take_reserved(lent.register_keys) {
+            return self.carry_out(Some(&latest), turn, lent);
         }
-        if self.is_blind() && !self.takes_two_steps(turn) {
-            return self.carry_out(None, turn);
+        if self.is_blind() && !self.takes_two_steps(turn, lent.register_keys) {
+            return self.carry_out(None, turn, lent);
         }
-        self.ask_for_promises(turn)
+        self.ask_for_promises(turn, lent)
     }
 
     /// Whether no request needs the latest state.
@@ -75,14 +83,14 @@ impl RegisterOperation {
     }
 
     /// Whether plain writes ask for promises too, in order to continue the list of changes.
-    fn takes_two_steps(&self, turn: &Turn<'_>) -> bool {
-        let Some(record) = turn.shared.consensus.current() else { return false };
+    fn takes_two_steps(&self, turn: &Turn<'_>, register_keys: &RegisterKeys) -> bool {
+        let Some(record) = turn.cluster.consensus.current() else { return false };
         !self.is_list_lost
-            && turn.shared.two_step_keys.contains(&self.stored_key, record, turn.instant())
+            && register_keys.two_step.contains(&self.stored_key, record, turn.instant())
     }
 
     /// Decides how the present step goes on, after every answer.
-    pub(super) fn conclude(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(super) fn conclude(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
         if self.step == Step::Promises
             && self.has_spared()
             && !(self.is_patient && self.tally.can_reach(self.promising()))
@@ -94,14 +102,14 @@ impl RegisterOperation {
             || (is_planted(PlantedBug::PromiseOfOldList) && self.tally.is_reached_in_old_list());
         match self.step {
             Step::Lease | Step::Pause => Progress::Continue,
-            Step::Promises if is_promised => self.on_majority_promised(turn),
-            Step::Acceptance if is_reached => self.answer_all(turn),
+            Step::Promises if is_promised => self.on_majority_promised(turn, lent),
+            Step::Acceptance if is_reached => self.answer_all(turn, lent.hints, lent.register_keys),
             Step::Promises | Step::Acceptance if self.tally.can_be_reached() => Progress::Continue,
             Step::Promises if self.can_rebuild_from(self.promised()) => {
-                self.rebuild_from_promised(turn)
+                self.rebuild_from_promised(turn, lent)
             }
             Step::Promises if self.can_rebuild_from(self.promising()) => Progress::Continue,
-            Step::Promises | Step::Acceptance => self.repeat(turn),
+            Step::Promises | Step::Acceptance => self.repeat(turn, lent),
         }
     }
 
@@ -115,7 +123,7 @@ impl RegisterOperation {
         let is_due = |node: &NodeId| self.tally.is_unasked(*node) && !spared.contains(node);
         let replicas = self.tally.primaries().filter(is_due);
         let (reachable, others): (SmallVec<_>, SmallVec<_>) =
-            replicas.partition(|node| turn.is_reachable(*node));
+            replicas.partition(|node| turn.cluster.is_reachable(*node));
         reachable.iter().for_each(|node| self.tally.ask(*node));
         others.iter().for_each(|node| self.tally.refuse(*node));
         reachable
@@ -131,27 +139,27 @@ impl RegisterOperation {
     /// Waits only a little longer for replicas that have not answered, because another attempt may succeed without them.
     /// Each attempt waits longer than the one before: otherwise replicas with slow disks would never be in time.
     pub(super) fn limit_wait(&mut self, turn: &Turn<'_>) {
-        let patience_ms = u64::from(self.attempt) * turn.patience_ms(&self.tally);
+        let patience_ms = u64::from(self.attempt) * turn.cluster.patience_ms(&self.tally);
         self.wake_at.get_or_insert(turn.instant().plus_ms(patience_ms));
     }
 
     /// Begins another attempt after a pause, because too many replicas have refused this one. Gives up if another attempt
     /// would not help. The random pause lets one of two competing coordinators finish.
-    pub(super) fn repeat(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(super) fn repeat(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
         let may_succeed =
             self.older > HybridTime::ZERO || self.is_other_record || self.has_lost_peer;
         if !may_succeed || self.attempt >= ATTEMPTS_MAX {
-            return self.give_up(turn);
+            return self.give_up(turn, lent);
         }
         if self.older > HybridTime::ZERO {
-            turn.shared.counters.older += 1;
-            turn.shared.clock.observe(self.older);
+            turn.observer.counters.older += 1;
+            turn.outbox.clock.observe(self.older);
         }
         let pause_ms = match self.is_other_record {
             true => OTHER_RECORD_MS,
             false => {
                 let longest_ms = self.longest_pause_ms(turn);
-                1 + turn.shared.random.below(longest_ms)
+                lent.dots.draw_pause_ms(longest_ms)
             }
         };
         self.pause_ms_max = (2 * self.pause_ms_max).min(PAUSE_MS_MAX);
@@ -166,7 +174,7 @@ impl RegisterOperation {
     /// attempt needs other datacenters, that depends on their distance. So the pauses grow with the time after which this
     /// attempt was refused. That is half the time of a whole attempt if the first of the two steps was refused.
     fn longest_pause_ms(&self, turn: &Turn<'_>) -> u64 {
-        if !turn.needs_far_nodes(&self.tally) {
+        if !turn.cluster.needs_far_nodes(&self.tally) {
             return self.pause_ms_max;
         }
         let taken_ms = turn.instant().ms_since(self.attempt_began).max(1);
@@ -178,23 +186,23 @@ impl RegisterOperation {
     /// A replica that has lost the key's value refuses to promise if it is asked for the value. Then only the requests
     /// end that need the value. The others replace it: otherwise the readers of a lost value could keep everybody from
     /// writing a new one. For the same reason, plain writes go on without promises if replicas have lost the key.
-    pub(super) fn give_up(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(super) fn give_up(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
         if !self.incomplete.is_empty() && self.is_blind() && !self.is_list_lost {
             self.is_list_lost = true;
-            return self.begin_attempt(turn);
+            return self.begin_attempt(turn, lent);
         }
         let trouble = self.trouble.take();
-        let failure = turn.too_few_answers(&self.tally, "have agreed", trouble, false);
+        let failure = too_few_answers(&self.tally, "have agreed", trouble, false, turn.cluster);
         // The hybrid time of a node that was once started with a wrong clock may be hours ahead. Other replicas refuse
         // its ballots, so another node has to coordinate.
-        let code = match self.ballot.time > turn.shared.time_bound(turn.now) {
+        let code = match self.ballot.time > turn.cluster.time_bound(turn.now) {
             true => FailureCode::NotServing,
             false => failure.code,
         };
         let failure = Failure { code, ..failure };
         if !self.is_rebuild() {
             for node in &self.incomplete {
-                turn.request_rebuild(self.routing, self.key.clone(), *node);
+                turn.outbox.request_rebuild(self.routing, self.key.clone(), *node);
             }
         }
         let is_needing = |waiting: &WaitingRequest| waiting.request.task.needs_value();
@@ -207,7 +215,7 @@ impl RegisterOperation {
             waiting.refuse(&failure, turn);
         }
         self.wants_values = false;
-        self.begin_attempt(turn)
+        self.begin_attempt(turn, lent)
     }
 
     /// Refuses the requests whose deadline has passed. The others stay.
@@ -218,7 +226,7 @@ impl RegisterOperation {
             return;
         }
         let trouble = self.trouble.clone();
-        let failure = turn.too_few_answers(&self.tally, "have agreed", trouble, true);
+        let failure = too_few_answers(&self.tally, "have agreed", trouble, true, turn.cluster);
         for waiting in self.requests.extract_if(.., |waiting| is_late(waiting)) {
             waiting.refuse(&failure, turn);
         }

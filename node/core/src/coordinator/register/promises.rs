@@ -15,8 +15,10 @@ use quoit_storage::version::{OutOfLineValue, SiblingSet};
 use super::super::agreement::agreed;
 use super::{RegisterOperation, RegisterTask, Step};
 use crate::coordinator::operation::Progress;
+use crate::coordinator::too_few_answers;
 use crate::messages::peer::{PeerPromise, Refusal, WireSet, out_of_line_values};
 use crate::replica::ReplicaRequest;
+use crate::shard::register_keys::LentToRound;
 use crate::turn::Turn;
 
 /// How long a round waits for slow replicas to spare the key a new ballot, in milliseconds.
@@ -27,9 +29,13 @@ const PATIENCE_DIVISOR: u64 = 4;
 impl RegisterOperation {
     /// Asks the replicas for promises, this node's own one among them. Those to which the last state is still on its
     /// way are asked later, and only if the others are not enough.
-    pub(super) fn ask_for_promises(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(super) fn ask_for_promises(
+        &mut self,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> Progress {
         self.step = Step::Promises;
-        let mut spared = turn.shared.states_in_transit.receivers(&self.stored_key, turn.instant());
+        let mut spared = lent.register_keys.in_transit.receivers(&self.stored_key, turn.instant());
         if self.attempt > 1 || self.is_rebuild() {
             spared.clear();
         }
@@ -37,7 +43,7 @@ impl RegisterOperation {
         if self.has_spared() {
             self.begin_patience(turn);
         }
-        self.conclude(turn)
+        self.conclude(turn, lent)
     }
 
     /// Asks all replicas for promises that were not asked yet, but those in `spared`.
@@ -80,7 +86,7 @@ impl RegisterOperation {
         let deadline = self.requests.iter().map(|waiting| waiting.request.deadline).min();
         let left_ms = deadline.unwrap_or(now).ms_since(now);
         let wait_ms =
-            PATIENCE_MS.max(turn.patience_ms(&self.tally)).min(left_ms / PATIENCE_DIVISOR);
+            PATIENCE_MS.max(turn.cluster.patience_ms(&self.tally)).min(left_ms / PATIENCE_DIVISOR);
         self.patience_ends.get_or_insert(now.plus_ms(wait_ms));
     }
 
@@ -126,12 +132,17 @@ impl RegisterOperation {
     /// Goes on with a rebuild that has fewer promises than a majority. Requests that may change the key are refused, and
     /// their clients try again: a replica that has lost all its data refuses the new state too, and their outcome would
     /// then be unknown.
-    pub(super) fn rebuild_from_promised(&mut self, turn: &mut Turn<'_>) -> Progress {
-        let failure = turn.too_few_answers(&self.tally, "have agreed", self.trouble.clone(), false);
+    pub(super) fn rebuild_from_promised(
+        &mut self,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> Progress {
+        let failure =
+            too_few_answers(&self.tally, "have agreed", self.trouble.clone(), false, turn.cluster);
         for waiting in self.requests.extract_if(.., |waiting| waiting.request.task.may_change()) {
             waiting.refuse(&failure, turn);
         }
-        self.on_majority_promised(turn)
+        self.on_majority_promised(turn, lent)
     }
 
     /// A replica has promised, and has sent its state.
@@ -141,6 +152,7 @@ impl RegisterOperation {
         (encoded, values): WireSet,
         floor: HybridTime,
         turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
     ) -> Progress {
         let token = self.stored_key.token();
         let is_state = |set: &SiblingSet| {
@@ -149,11 +161,11 @@ impl RegisterOperation {
         let Some(set) = codec::decode(&encoded).ok().filter(is_state) else {
             self.trouble = Some(format!("{node} has sent a damaged state"));
             self.tally.refuse(node);
-            return self.conclude(turn);
+            return self.conclude(turn, lent);
         };
         // No correct replica promises a ballot that is not above its own state.
         if let Some(held) = set.ballot().filter(|held| *held >= self.ballot) {
-            return self.on_refused(node, &Refusal::Older(held.time), turn);
+            return self.on_refused(node, &Refusal::Older(held.time), turn, lent);
         }
         if let Some(version) = set.out_of_line().next() {
             let is_intact = |value: &OutOfLineValue| {
@@ -163,12 +175,16 @@ impl RegisterOperation {
         }
         self.tally.count(node);
         self.promises.push((node, floor, set));
-        self.conclude(turn)
+        self.conclude(turn, lent)
     }
 
     /// Enough replicas have promised. The latest of their states is not older than any state that was accepted by a
     /// majority before, and no lower ballot can reach a majority any more.
-    pub(super) fn on_majority_promised(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(super) fn on_majority_promised(
+        &mut self,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> Progress {
         let states = self.promises.iter().map(|(_, floor, set)| (*floor, set.clone()));
         let latest = SiblingSet::merge_under_floors(states, ConflictPolicy::Register);
         let latest = match latest.ballot() {
@@ -176,7 +192,7 @@ impl RegisterOperation {
             // Changes up to the floor may have been made, deleted and garbage-collected.
             None => latest.with_base(self.greatest_floor()),
         };
-        self.carry_out(Some(&latest), turn)
+        self.carry_out(Some(&latest), turn, lent)
     }
 
     pub(super) fn greatest_floor(&self) -> HybridTime {

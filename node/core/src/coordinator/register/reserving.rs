@@ -6,14 +6,16 @@ use quoit_storage::codec;
 use quoit_storage::version::SiblingSet;
 
 use super::{RegisterOperation, RegisterTask, WaitingRequest};
+use crate::coordinator::expiry;
+use crate::shard::register_keys::RegisterKeys;
 use crate::shard::reserved_keys::{Reserved, ReservedKeys};
 use crate::turn::Turn;
 
 impl RegisterOperation {
     /// The latest state of the key, if the replicas have reserved the key for this node until after the ballot of this
     /// attempt.
-    pub(super) fn take_reserved(&mut self, turn: &mut Turn<'_>) -> Option<SiblingSet> {
-        let reserved = turn.shared.reserved_keys.take(&self.stored_key)?;
+    pub(super) fn take_reserved(&mut self, register_keys: &mut RegisterKeys) -> Option<SiblingSet> {
+        let reserved = register_keys.reserved.take(&self.stored_key)?;
         // After a loss of data, this node has another actor, for which nothing is reserved.
         let is_in_force = reserved.epoch == self.epoch
             && reserved.ballot.actor == self.ballot.actor
@@ -39,14 +41,18 @@ impl RegisterOperation {
     /// replicas have to reserve the key with it; `None` if they have reserved it already, or if it is of no use.
     ///
     /// Plain writes need no promises anyway, so they only keep a reservation.
-    pub(super) fn reserve(&mut self, state: &Bytes, turn: &mut Turn<'_>) -> Option<HybridTime> {
+    pub(super) fn reserve(
+        &mut self,
+        state: &Bytes,
+        turn: &Turn<'_>,
+        register_keys: &mut RegisterKeys,
+    ) -> Option<HybridTime> {
         let is_reserved = self.continues_from_memory();
         let reserved = self.reserving.take().filter(|_| is_reserved);
         let may_follow =
             |waiting: &WaitingRequest| matches!(waiting.request.task, RegisterTask::Change { .. });
         let mut is_worth_while = || {
-            self.requests.iter().any(may_follow)
-                && turn.shared.reserved_keys.count(&self.stored_key)
+            self.requests.iter().any(may_follow) && register_keys.reserved.count(&self.stored_key)
         };
         if self.tally.is_joint()
             || codec::has_out_of_line(state)
@@ -54,15 +60,15 @@ impl RegisterOperation {
         {
             return None;
         }
-        let (now, ballot) = (turn.shared.corrected_time(turn.now), self.ballot);
+        let (now, ballot) = (expiry::corrected_time(turn), self.ballot);
         let state = state.clone();
-        let duration_ms = ReservedKeys::duration_ms(turn.shared.config.lease_ms);
+        let duration_ms = ReservedKeys::duration_ms(turn.cluster.config.lease_ms);
         if let Some(reserved) = reserved.filter(|it| it.until > now.plus_ms(duration_ms / 2)) {
             self.reserving = Some(Reserved { state, ballot, ..reserved });
             return None;
         }
         let until = Some(now.plus_ms(duration_ms)).filter(|until| *until > ballot.time)?;
-        if !turn.shared.reserved_keys.make_room(&self.stored_key, turn.now.instant) {
+        if !register_keys.reserved.make_room(&self.stored_key, turn.now.instant) {
             return None;
         }
         self.reserving = Some(Reserved { state, ballot, until, epoch: self.epoch });

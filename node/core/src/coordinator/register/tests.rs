@@ -11,7 +11,7 @@ use quoit_storage::version::Version;
 
 use self::replicas::{B, C, Coordinator, Message, Replica, new_value, record, state};
 use super::*;
-use crate::membership::bench::OWN;
+use crate::turn::bench::OWN;
 
 fn write(text: &str) -> RegisterTask {
     RegisterTask::Write(new_value(text))
@@ -61,7 +61,7 @@ impl Coordinator {
 
     /// A ballot of another coordinator, above all until now.
     fn other_ballot(&self) -> Dot {
-        Dot { time: self.bench.shared.clock.last().plus_ms(1), actor: Actor(8) }
+        Dot { time: self.bench.clock.last().plus_ms(1), actor: Actor(8) }
     }
 
     /// Takes the operation to the point at which its new state is sent. Then B and C refuse the state, because they have
@@ -243,7 +243,7 @@ fn a_condition_is_not_false_while_an_earlier_attempt_may_make_the_change() {
     let ben = Version { dot, content: new_value("ben").content, expires: None };
     let ben = free.after(ben, &[]);
     [B, C].into_iter().for_each(|node| key.replica(node).set = ben.clone());
-    key.bench.shared.clock.observe(dot.time);
+    key.bench.clock.observe(dot.time);
     key.wait();
     key.serve([B, C]);
     // Both hold the same state, but the state with "ann" is still on its way to this node's replica.
@@ -279,15 +279,15 @@ fn a_request_that_runs_out_of_time_is_unknown_only_if_its_change_was_sent() {
 #[test]
 fn a_round_needs_a_majority_that_can_be_reached() {
     let mut key = Coordinator::holding(&state(10, "0"));
-    [B, C].into_iter().for_each(|node| key.bench.shared.liveness.on_disconnected(node));
+    [B, C].into_iter().for_each(|node| key.bench.cluster.liveness.on_disconnected(node));
     key.begin([add_one()]);
     assert!(!failure(key.response(0)).unknown);
 
     let mut key = Coordinator::holding(&state(10, "0"));
     key.begin([write("1")]);
     for node in [B, C] {
-        key.bench.shared.liveness.on_disconnected(node);
-        key.step(|operation, turn| operation.on_peer_lost(node, turn));
+        key.bench.cluster.liveness.on_disconnected(node);
+        key.step(|operation, turn, lent| operation.on_peer_lost(node, turn, lent));
     }
     key.wait();
     assert!(failure(key.response(0)).unknown);
@@ -298,7 +298,7 @@ fn a_node_whose_ballots_are_refused_because_of_its_clock_leaves_the_key_to_anoth
     for (is_ahead, code) in [(false, FailureCode::Unavailable), (true, FailureCode::NotServing)] {
         let mut key = Coordinator::holding(&state(10, "0"));
         if is_ahead {
-            let clock = &mut key.bench.shared.clock;
+            let clock = &mut key.bench.clock;
             let later = clock.lease().plus_ms(3_600_000);
             clock.observe(later);
             clock.extend(later.plus_ms(1_000));
@@ -317,21 +317,21 @@ fn a_node_whose_ballots_are_refused_because_of_its_clock_leaves_the_key_to_anoth
 #[test]
 fn a_replica_that_cannot_be_reached_gets_a_hint() {
     let mut key = Coordinator::holding(&state(10, "0"));
-    key.bench.shared.liveness.on_disconnected(B);
+    key.bench.cluster.liveness.on_disconnected(B);
     key.begin([write("1")]);
     key.serve([OWN, C]);
     assert!(matches!(key.response(0), ClientResponse::Written(_)));
-    assert_eq!(key.bench.shared.counters.hints.noted, 1);
+    assert_eq!(key.bench.observer.counters.hints.noted, 1);
 }
 
 #[test]
 fn an_attempt_waits_for_a_longer_lease_of_the_clock() {
     let mut key = Coordinator::holding(&state(10, "0"));
-    let lease = key.bench.shared.clock.lease();
-    key.bench.shared.clock.observe(lease);
+    let lease = key.bench.clock.lease();
+    key.bench.clock.observe(lease);
     key.begin([add_one()]);
     assert_eq!((key.waits_for(), key.asked().len()), (Some(Step::Lease), 0));
-    key.bench.shared.clock.extend(lease.plus_ms(1_000));
+    key.bench.clock.extend(lease.plus_ms(1_000));
     key.step(RegisterOperation::on_lease);
     assert_eq!((key.waits_for(), key.asked().len()), (Some(Step::Promises), 3));
 }
@@ -434,7 +434,7 @@ fn a_replica_that_has_lost_the_key_gets_it_by_another_round() {
     key.answer(B, request, ReplicaAnswer::Read(Err(Refusal::Unreadable), HybridTime::ZERO));
     key.serve([OWN, C]);
     assert!(matches!(key.response(0), ClientResponse::Got(_)));
-    let rebuilds = key.bench.shared.rebuild_queue.iter().map(|rebuild| rebuild.node);
+    let rebuilds = key.bench.pending.rebuilds.queue.iter().map(|rebuild| rebuild.node);
     assert_eq!(rebuilds.collect::<Vec<_>>(), [B]);
 
     // The others agree. Yet the state is written, because B cannot get it in another way.

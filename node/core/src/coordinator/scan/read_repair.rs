@@ -8,6 +8,7 @@ use quoit_storage::version::{OutOfLineValue, SiblingSet};
 use super::super::describe_refusal;
 use super::super::floors::is_refused_by_floor;
 use super::{ScanOperation, WRITE_BACK_SLOT};
+use crate::coordinator::floors::under_floor;
 use crate::coordinator::operation::Progress;
 use crate::messages::peer::{PeerMerge, Refusal, wire_values};
 use crate::replica::ReplicaRequest;
@@ -17,7 +18,7 @@ impl ScanOperation {
     /// Requests the rebuild of a key at a replica that lacks a part of it, because the key is too large for a
     /// write-back.
     pub(super) fn request_row_rebuild(&mut self, row: usize, node: NodeId, turn: &mut Turn<'_>) {
-        turn.request_rebuild(self.parts.routing, self.key_of(row), node);
+        turn.outbox.request_rebuild(self.parts.routing, self.key_of(row), node);
         let trouble = "replicas differ about a key whose siblings are too large for one message, and are \
                        being repaired: try again soon";
         self.trouble = Some(trouble.to_owned());
@@ -52,7 +53,7 @@ impl ScanOperation {
         let lacks = |value: &&OutOfLineValue| {
             held.set.holds(value.dot) && has.is_none_or(|has| !has.holds(value.dot))
         };
-        let (set, floor) = turn.under_floor(node, held.encoded.clone(), self.floor);
+        let (set, floor) = under_floor(node, held.encoded.clone(), self.floor, turn.cluster);
         let merge = PeerMerge {
             head: self.parts.routing.head(turn.time(), turn.instant(), self.parts.deadline),
             key: Key { partition: held.key.partition(), sort: held.key.sort() },
@@ -71,7 +72,7 @@ impl ScanOperation {
         let holders = &self.merged[row].holders;
         let free = |node: &&NodeId| {
             !tried.contains(node)
-                && turn.is_reachable(**node)
+                && turn.cluster.is_reachable(**node)
                 && self.parts.tally.lacks_holder(**node, holders, 0)
         };
         if let Some(&node) = self.order.iter().find(free) {

@@ -14,6 +14,8 @@ use quoit_storage::codec;
 use super::super::{Repetition, SET_BYTES_MAX};
 use super::ScanOperation;
 use super::merging::MergedRow;
+use crate::admission;
+use crate::coordinator::expiry;
 use crate::coordinator::operation::Progress;
 use crate::replica::PAGE_BYTES_MAX;
 use crate::turn::Turn;
@@ -95,7 +97,7 @@ impl ScanOperation {
         self.key_reads.running.clear();
         self.end_page_before(
             first_open.unwrap_or(self.merged.len()),
-            turn.judging_time(self.parts.policy),
+            expiry::judging_time(self.parts.policy, turn),
         );
         self.answer_client(turn)
     }
@@ -105,10 +107,11 @@ impl ScanOperation {
         reads.slot = reads.slot.wrapping_add(1);
         reads.running.insert(reads.slot, row);
         let request = self.parts.id.request(reads.slot);
-        let mut head = turn.forwarded_head(self.parts.routing, self.parts.deadline, None);
+        let mut head =
+            admission::forwarded_head(self.parts.routing, self.parts.deadline, None, turn);
         head.trace = None;
         let get = Get { head, key: self.key_of(row), at_least: Seen::default() };
-        turn.shared.scan_reads.push_back((request, get));
+        turn.outbox.read_for_scan(request, get);
     }
 
     /// Leaves out the rows from `end` on, and those for which the page has no room: the reads may have returned more and

@@ -5,6 +5,8 @@ use quoit_protocol::Failure;
 
 use super::super::{OTHER_RECORD_MS, Repetition};
 use super::{ScanOperation, ScanParts};
+use crate::admission;
+use crate::coordinator::may_try_again;
 use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
 use crate::turn::Turn;
 
@@ -30,7 +32,8 @@ impl ScanOperation {
     /// # Errors
     /// The failure for the client.
     pub(crate) fn again(self, id: OperationId, turn: &Turn<'_>) -> Result<ScanParts, Failure> {
-        let (routing, tally) = turn.reroute_scan(self.parts.routing, self.parts.level)?;
+        let (routing, tally) =
+            admission::reroute_scan(self.parts.routing, self.parts.level, turn.cluster)?;
         Ok(ScanParts { id, routing, tally, ..self.parts })
     }
 
@@ -45,7 +48,7 @@ impl ScanOperation {
     /// - for the end of the move, if only the new list of a joint configuration lacks answers. The next configuration
     ///   ends the pause.
     pub(super) fn waits_for_record(&mut self, turn: &Turn<'_>) -> bool {
-        if !turn.may_try_again(self.parts.deadline) {
+        if !may_try_again(self.parts.deadline, turn) {
             return false;
         }
         let tally = &self.parts.tally;

@@ -92,7 +92,7 @@ impl WriteOperation {
             self.dot.is_some_and(seen)
         };
         match read {
-            Ok(read) if turn.is_current(self.routing) && has_write(&read.0) => {
+            Ok(read) if turn.cluster.is_current(self.routing) && has_write(&read.0) => {
                 self.send_values(node, slot, read, turn);
             }
             Ok(_) => {

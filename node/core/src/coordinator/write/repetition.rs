@@ -8,6 +8,8 @@ use quoit_ring::NodeId;
 
 use super::super::OTHER_RECORD_MS;
 use super::WriteOperation;
+use crate::admission;
+use crate::coordinator::may_try_again;
 use crate::coordinator::operation::{Progress, Routing};
 use crate::coordinator::quorum::Tally;
 use crate::turn::Turn;
@@ -26,7 +28,8 @@ impl WriteOperation {
         let is_owner = |(_, tally): &(Routing, Tally)| {
             tally.old_list().any(|node| node == own) && !tally.is_fallback(own) && !was_fallback
         };
-        let rerouted = turn.reroute_write(self.routing, self.level).ok().filter(is_owner);
+        let rerouted =
+            admission::reroute_write(self.routing, self.level, turn.cluster).ok().filter(is_owner);
         let (Some((routing, tally)), Some(round)) = (rerouted, self.round.checked_add(1)) else {
             self.trouble = Some("the owners of the key have changed".to_owned());
             return self.give_up(turn);
@@ -71,7 +74,7 @@ impl WriteOperation {
         }
         let is_possible = !self.other_record.is_empty()
             && self.sent_set.is_some()
-            && turn.may_try_again(self.deadline);
+            && may_try_again(self.deadline, turn);
         if !is_possible {
             return false;
         }
@@ -90,7 +93,7 @@ impl WriteOperation {
         let nodes: Vec<NodeId> = std::mem::take(&mut self.other_record);
         let Some(set) = self.sent_set.clone() else { return };
         for node in nodes {
-            if !turn.is_reachable(node) {
+            if !turn.cluster.is_reachable(node) {
                 continue;
             }
             self.supplied.retain(|other| *other != node);

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::WriteOperation;
 use crate::messages::peer::{PeerMerge, WireValue, wire_values};
 use crate::replica::ReplicaRequest;
-use crate::turn::Turn;
+use crate::turn::{Turn, relays};
 
 impl WriteOperation {
     /// Sends the set to the other primaries. Of the out-of-line values only the new one goes with it, because the
@@ -19,7 +19,7 @@ impl WriteOperation {
         self.sent_set = Some(set.clone());
         let mut asked = SmallVec::<[_; 4]>::new();
         for node in others {
-            if !turn.is_reachable(node) {
+            if !turn.cluster.is_reachable(node) {
                 self.tally.refuse(node);
                 continue;
             }
@@ -27,7 +27,7 @@ impl WriteOperation {
             asked.push((node, self.id.request(self.slot(node))));
         }
         let merge = self.merge_request(None, set.clone(), wire_values(self.own_value()), turn);
-        turn.ask_all(&asked, ReplicaRequest::Merge(merge));
+        relays::ask_all(&asked, ReplicaRequest::Merge(merge), turn);
         self.ask_fallbacks(false, turn);
     }
 
@@ -62,7 +62,7 @@ impl WriteOperation {
     /// ones.
     pub(super) fn postpone_fallbacks(&mut self, turn: &Turn<'_>) {
         if self.tally.is_sloppy() {
-            self.fallbacks_at = turn.instant().plus_ms(turn.patience_ms(&self.tally));
+            self.fallbacks_at = turn.instant().plus_ms(turn.cluster.patience_ms(&self.tally));
         }
     }
 
@@ -82,13 +82,13 @@ impl WriteOperation {
                 continue;
             }
             while let Some(fallback) = self.tally.unasked_fallback() {
-                if !turn.is_reachable(fallback) {
+                if !turn.cluster.is_reachable(fallback) {
                     self.tally.refuse(fallback);
                     continue;
                 }
                 self.tally.stand_in(fallback, primary);
                 self.tally.ask(fallback);
-                turn.shared.counters.stand_ins += 1;
+                turn.observer.counters.stand_ins += 1;
                 self.send_set(fallback, set.clone(), turn);
                 break;
             }

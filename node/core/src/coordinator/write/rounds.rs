@@ -8,25 +8,34 @@ use quoit_storage::store::{Change, FallbackWrite, Mutation};
 use quoit_storage::version::{SiblingSet, Version};
 
 use super::WriteOperation;
+use crate::coordinator::expiry;
 use crate::coordinator::operation::Progress;
 use crate::event::{StorageRequest, Tag};
 use crate::messages::context::writes_of;
+use crate::repair::hints::Hints;
+use crate::shard::dots::Dots;
 use crate::turn::Turn;
 
 impl WriteOperation {
     /// Begins a round: draws a dot and asks replicas to merge the write under it.
-    pub(super) fn begin_round(&mut self, turn: &mut Turn<'_>) -> Result<(), Failure> {
+    pub(super) fn begin_round(
+        &mut self,
+        turn: &mut Turn<'_>,
+        dots: &mut Dots,
+        hints: &mut Hints,
+    ) -> Result<(), Failure> {
         let own = turn.own();
         // A fallback coordinates only if no primary can be reached. It stores the write in place of the first one.
         if self.tally.is_fallback(own) && self.tally.stands_in_for(own).is_none() {
-            let is_missed = |node: &NodeId| !turn.is_reachable(*node) && self.tally.helps(*node);
+            let is_missed =
+                |node: &NodeId| !turn.cluster.is_reachable(*node) && self.tally.helps(*node);
             let missed = self.tally.primaries().find(is_missed);
             if let Some(primary) = missed.or_else(|| self.tally.primaries().next()) {
                 self.tally.stand_in(own, primary);
             }
         }
-        let dot = turn.draw_dot(self.routing.vnode, self.tally.stands_in_for(own))?;
-        let expires = turn.expires(self.expiry);
+        let dot = dots.draw(self.routing.vnode, self.tally.stands_in_for(own), turn)?;
+        let expires = expiry::expires(self.expiry, turn);
         let version = Version { dot, content: self.content.clone(), expires };
         self.was_sent = true;
         self.dot = Some(dot);
@@ -40,6 +49,7 @@ impl WriteOperation {
                     Change::Merge { set, rebuild: false, authority: None },
                     false,
                     turn,
+                    hints,
                 );
                 self.replicate(&encoded, turn);
             }
@@ -47,7 +57,7 @@ impl WriteOperation {
             ConflictPolicy::Siblings => {
                 self.new_context = None;
                 let context = writes_of(&self.context);
-                self.merge_locally(Change::Write { context, version }, true, turn);
+                self.merge_locally(Change::Write { context, version }, true, turn, hints);
             }
             ConflictPolicy::Register => unreachable!("`register` tables have rounds of their own"),
         }
@@ -56,7 +66,13 @@ impl WriteOperation {
 
     /// Asks this node's own replica. With `wants_prepared`, the storage worker reports the merged set before the
     /// log is synced.
-    fn merge_locally(&mut self, change: Change, wants_prepared: bool, turn: &mut Turn<'_>) {
+    fn merge_locally(
+        &mut self,
+        change: Change,
+        wants_prepared: bool,
+        turn: &mut Turn<'_>,
+        hints: &mut Hints,
+    ) {
         let mutation = Mutation {
             key: self.stored_key.clone(),
             placement: self.routing.placement,
@@ -74,13 +90,19 @@ impl WriteOperation {
             }
             None => StorageRequest::Apply { mutation: Box::new(mutation), wants_prepared },
         };
-        turn.ask_storage(Tag::Operation(self.id.request(slot)), request, self.deadline);
+        let tag = Tag::Operation(self.id.request(slot));
+        turn.ask_storage_with_hints(tag, request, self.deadline, hints);
     }
 
     /// Begins the next round, under a greater dot. Acknowledgements of the former dot no longer count: a quorum
     /// must hold the same dot.
-    pub(super) fn next_round(&mut self, turn: &mut Turn<'_>) -> Progress {
-        if !turn.is_current(self.routing) {
+    pub(super) fn next_round(
+        &mut self,
+        turn: &mut Turn<'_>,
+        dots: &mut Dots,
+        hints: &mut Hints,
+    ) -> Progress {
+        if !turn.cluster.is_current(self.routing) {
             self.trouble = Some("the owners of the key have changed".to_owned());
             return self.give_up(turn);
         }
@@ -88,7 +110,7 @@ impl WriteOperation {
             self.trouble = Some("the owners of the key have changed too often".to_owned());
             return self.give_up(turn);
         };
-        turn.shared.counters.older += 1;
+        turn.observer.counters.older += 1;
         self.greater_dots += 1;
         self.round = round;
         self.own_slot = None;
@@ -98,7 +120,7 @@ impl WriteOperation {
         self.forget_refusals();
         self.tally.restart();
         // The greater dot may be later than the clock's lease allows. Then the round begins once the lease is longer.
-        self.waits_for_lease = self.begin_round(turn).is_err();
+        self.waits_for_lease = self.begin_round(turn, dots, hints).is_err();
         self.conclude(turn)
     }
 
@@ -108,12 +130,17 @@ impl WriteOperation {
     }
 
     /// Begins the round that had to wait, since the clock's lease is longer.
-    pub(crate) fn on_lease(&mut self, turn: &mut Turn<'_>) -> Progress {
-        if !turn.is_current(self.routing) {
+    pub(crate) fn on_lease(
+        &mut self,
+        turn: &mut Turn<'_>,
+        dots: &mut Dots,
+        hints: &mut Hints,
+    ) -> Progress {
+        if !turn.cluster.is_current(self.routing) {
             self.trouble = Some("the owners of the key have changed".to_owned());
             return self.give_up(turn);
         }
-        self.waits_for_lease = self.begin_round(turn).is_err();
+        self.waits_for_lease = self.begin_round(turn, dots, hints).is_err();
         self.conclude(turn)
     }
 }

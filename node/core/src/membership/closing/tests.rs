@@ -1,12 +1,11 @@
 use quoit_ring::ConfigurationNumber;
-use quoit_ring::layout::Move;
-use quoit_ring::layout::PlannedMove;
+use quoit_ring::layout::{Move, PlannedMove};
 use quoit_storage::planted::check_finds;
 
 use super::super::version::VERSION_MS;
 use super::*;
-use crate::membership::bench::{Bench, OWN, WHOLE, record};
 use crate::repair::anti_entropy::transfer::JobResult;
+use crate::turn::bench::{Bench, OWN, WHOLE, record};
 
 const VNODE: VnodeIndex = VnodeIndex(0);
 const REMOVAL: PlannedMove = PlannedMove { vnode: VNODE, seat: 2, to: OWN };
@@ -41,7 +40,7 @@ fn removing(number: ConfigurationNumber) -> ClusterRecord {
 impl Node {
     fn new(record: ClusterRecord) -> Self {
         let mut bench = Bench::new(record);
-        bench.recovery = Recovery::default();
+        bench.state.recovery = Recovery::default();
         Self { bench, closings: Closings::default() }
     }
 
@@ -49,14 +48,14 @@ impl Node {
     fn advance(&mut self) -> Vec<Change> {
         let Self { bench, closings } = self;
         bench.at_ms += VERSION_MS;
-        bench.call(|recovery, transfers, turn| closings.advance(recovery, transfers, turn))
+        bench.call(|state, turn| closings.advance(&state.recovery, &mut state.transfers, turn))
     }
 
     /// The owners with which this node compares.
     fn comparing(&self) -> Vec<u64> {
         let is_compared = |peer: &u64| {
             let id = TransferId { vnode: VNODE, placement: Placement::new(3), peer: NodeId(*peer) };
-            self.bench.transfers.has(id)
+            self.bench.state.transfers.has(id)
         };
         (1..=3).filter(is_compared).collect()
     }
@@ -65,7 +64,7 @@ impl Node {
     #[track_caller]
     fn compared(&mut self, peers: &[u64], result: JobResult) {
         assert_eq!(self.comparing(), peers);
-        self.bench.transfers.on_loss();
+        self.bench.state.transfers.on_loss();
         let configuration = self.bench.record().configuration(VNODE);
         for peer in peers {
             let id = TransferId { vnode: VNODE, placement: Placement::new(3), peer: NodeId(*peer) };
@@ -119,7 +118,7 @@ fn a_removal_waits_for_an_owner_that_is_away_unless_it_is_dead() {
             record
         };
         let mut node = Node::new(with_dead(BEFORE));
-        node.bench.shared.liveness.on_disconnected(NodeId(1));
+        node.bench.cluster.liveness.on_disconnected(NodeId(1));
         let enter = vec![Change::Enter(vec![(REMOVAL, BEFORE)])];
         assert_eq!(node.advance(), if is_dead { enter } else { Vec::new() });
         node.bench.follow(with_dead(JOINT));
@@ -136,7 +135,7 @@ fn a_joint_configuration_ends_if_an_owner_is_being_refilled_and_begins_again_lat
     assert_eq!(node.advance(), [Change::Abandon(vec![(VNODE, JOINT)])]);
     node.bench.follow(removing(AFTER));
     assert_eq!(node.advance(), []);
-    assert_eq!(node.bench.shared.counters.abandoned_moves, 1);
+    assert_eq!(node.bench.observer.counters.abandoned_moves, 1);
     node.bench.at_ms += ENTER_AGAIN_MS;
     assert_eq!(node.advance(), [Change::Enter(vec![(REMOVAL, AFTER)])]);
 }
@@ -154,9 +153,9 @@ fn a_joint_configuration_that_takes_too_long_is_abandoned() {
 #[test]
 fn a_driver_that_distrusts_its_data_removes_nothing() {
     let mut node = Node::new(removing(BEFORE));
-    node.bench.recovery.add(&[VNODE]);
+    node.bench.state.recovery.add(&[VNODE]);
     assert_eq!(node.advance(), []);
     let mut node = Node::new(removing(JOINT));
-    node.bench.recovery.add(&[VNODE]);
+    node.bench.state.recovery.add(&[VNODE]);
     assert_eq!(node.advance(), [Change::Abandon(vec![(VNODE, JOINT)])]);
 }

@@ -13,6 +13,7 @@ use quoit_storage::planted::{PlantedBug, is_planted};
 use self::fill::{FILL_AGAIN_MS, LastPass, Pass};
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId};
 use crate::repair::recovery::RequiredMerges;
+use crate::shard::raised_floors::RaisedFloors;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -135,9 +136,9 @@ impl Progress {
     }
 
     /// Whether the next transfer may begin.
-    fn may_go_on(&self, turn: &Turn<'_>) -> bool {
-        let floor = turn.shared.floors.get(&self.running.vnode);
-        let has_floor = self.awaited_floor.is_some_and(|awaited| floor >= Some(&awaited));
+    fn may_go_on(&self, turn: &Turn<'_>, floors: &RaisedFloors) -> bool {
+        let floor = floors.of(self.running.vnode);
+        let has_floor = self.awaited_floor.is_some_and(|awaited| floor >= Some(awaited));
         self.next_at <= turn.instant() || has_floor
     }
 
@@ -209,7 +210,8 @@ impl Progress {
         if !is_free || self.is_filling() || self.enter_at > now {
             return false;
         }
-        let is_up = |node: NodeId| turn.shared.liveness.is_connected(node) && !record.is_dead(node);
+        let is_up =
+            |node: NodeId| turn.cluster.liveness.is_connected(node) && !record.is_dead(node);
         // Without the source, others have to complete the copy.
         let can_complete = match self.living_source(record) {
             None => self.is_enough(record, |peer, _| is_up(peer)),
@@ -239,8 +241,13 @@ impl Progress {
     }
 
     /// The transfers that complete the copy in the joint configuration, and are due.
-    pub(super) fn to_complete(&self, record: &ClusterRecord, turn: &Turn<'_>) -> Vec<TransferId> {
-        if !self.may_go_on(turn) {
+    pub(super) fn to_complete(
+        &self,
+        record: &ClusterRecord,
+        turn: &Turn<'_>,
+        floors: &RaisedFloors,
+    ) -> Vec<TransferId> {
+        if !self.may_go_on(turn, floors) {
             return Vec::new();
         }
         let vnode = self.running.vnode;
@@ -251,7 +258,7 @@ impl Progress {
                 Some(_) => self.needed(record, placement).collect(),
             };
             let lacking = peers.into_iter().filter(|peer| {
-                !self.has_merged(*peer, placement) && turn.shared.liveness.is_connected(*peer)
+                !self.has_merged(*peer, placement) && turn.cluster.liveness.is_connected(*peer)
             });
             ids.extend(lacking.map(|peer| TransferId { vnode, placement, peer }));
         }

@@ -7,9 +7,9 @@ use quoit_storage::planted::check_finds;
 use super::super::version::VERSION_MS;
 use super::progress::JOINT_MS_MAX;
 use super::*;
-use crate::membership::bench::{Bench, OWN, WHOLE, move_of, record};
 use crate::messages::peer::PeerMessage;
 use crate::repair::anti_entropy::transfer::{JobResult, TransferId};
+use crate::turn::bench::{Bench, OWN, WHOLE, move_of, record};
 
 const VNODE: VnodeIndex = VnodeIndex(0);
 const SOURCE: NodeId = NodeId(3);
@@ -36,7 +36,7 @@ fn moving(number: ConfigurationNumber) -> ClusterRecord {
 
 impl Node {
     fn waits(&self) -> Vec<Wait> {
-        self.learner.waits(self.bench.record(), &self.bench.shared.liveness).into_iter().collect()
+        self.learner.waits(self.bench.record(), &self.bench.cluster.liveness).into_iter().collect()
     }
 
     fn new(record: ClusterRecord) -> Self {
@@ -45,18 +45,24 @@ impl Node {
 
     fn advance(&mut self) -> Vec<Change> {
         let Self { bench, learner } = self;
-        bench.call(|recovery, transfers, turn| learner.advance(recovery, transfers, turn))
+        bench.call(|state, turn| {
+            learner.advance(&mut state.recovery, &mut state.transfers, turn, &state.floors)
+        })
     }
 
     fn is_copying_from(&self, peer: NodeId) -> bool {
-        self.bench.transfers.has(TransferId { vnode: VNODE, placement: Placement::new(3), peer })
+        self.bench.state.transfers.has(TransferId {
+            vnode: VNODE,
+            placement: Placement::new(3),
+            peer,
+        })
     }
 
     /// Ends the transfer from a peer.
     #[track_caller]
     fn copied(&mut self, purpose: Purpose, peer: NodeId, bytes: u64, result: JobResult) {
         assert!(self.is_copying_from(peer));
-        self.bench.transfers.on_loss();
+        self.bench.state.transfers.on_loss();
         let id = TransferId { vnode: VNODE, placement: Placement::new(3), peer };
         let configuration = self.bench.record().configuration(VNODE);
         let ended = Ended { id, purpose, configuration, result: Ok(result), bytes };
@@ -72,9 +78,9 @@ impl Node {
     /// The store trusts the virtual node.
     fn trust(&mut self) {
         let Self { bench, learner } = self;
-        bench.call(|recovery, _, turn| {
-            recovery.on_trusted(VNODE, true);
-            assert!(learner.on_trusted(VNODE, true, turn));
+        bench.call(|state, turn| {
+            state.recovery.on_trusted(VNODE, true);
+            assert!(learner.on_trusted(VNODE, true, turn, &mut state.dots));
         });
     }
 
@@ -106,13 +112,13 @@ fn completed() -> Node {
 #[test]
 fn nothing_is_copied_before_the_store_distrusts_the_virtual_node() {
     let mut node = Node::new(moving(BEFORE));
-    node.bench.recovery = Recovery::default();
+    node.bench.state.recovery = Recovery::default();
     assert_eq!(node.advance(), []);
     assert_eq!(node.bench.asked(), []);
-    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.recovery).collect();
+    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery).collect();
     assert_eq!(to_distrust, [VNODE]);
-    node.bench.recovery.begin([(VNODE, Distrust::All)].into_iter());
-    assert_eq!(node.learner.to_distrust(&node.bench.recovery).count(), 0);
+    node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
+    assert_eq!(node.learner.to_distrust(&node.bench.state.recovery).count(), 0);
     node.advance();
     assert!(node.is_copying_from(NodeId(1)));
 }
@@ -132,14 +138,14 @@ fn the_joint_configuration_begins_once_the_source_has_little_that_is_new() {
         assert_eq!(node.advance(), []);
         node.copied(Purpose::Fill, peer, bytes, result);
         // The floor is raised at once.
-        node.bench.shared.floors.insert(VNODE, FLOOR);
+        node.bench.state.floors.raise(VNODE, FLOOR);
         let changes = node.advance();
         assert_eq!(changes, if is_ready { &enter[..] } else { &[] });
     }
     // The same changes are wanted until they are made.
     node.bench.at_ms += 500;
     assert_eq!(node.advance(), enter);
-    node.bench.shared.liveness.on_disconnected(SOURCE);
+    node.bench.cluster.liveness.on_disconnected(SOURCE);
     assert_eq!(node.advance(), [], "the source could not complete the copy");
 }
 
@@ -272,7 +278,7 @@ fn an_operator_is_asked_to_accept_a_loss_if_too_few_other_owners_are_left() {
     node.bench.follow(record.clone());
     node.advance();
     assert_eq!(node.waits(), [Wait::Returned(NodeId(2))]);
-    [NodeId(2), SOURCE].into_iter().for_each(|id| node.bench.shared.liveness.on_disconnected(id));
+    [NodeId(2), SOURCE].into_iter().for_each(|id| node.bench.cluster.liveness.on_disconnected(id));
     assert_eq!(node.waits(), [Wait::AcceptedLoss], "only n1 has the data");
     node.bench.accept_loss();
     node.advance();
@@ -287,7 +293,7 @@ fn an_accepted_loss_does_not_leave_out_an_owner_that_is_away_for_a_moment() {
     node.advance();
     node.bench.accept_loss();
     for owner in [1, 2] {
-        node.bench.shared.liveness.on_disconnected(NodeId(owner));
+        node.bench.cluster.liveness.on_disconnected(NodeId(owner));
     }
     node.advance();
     assert!(!node.is_trusting());
@@ -319,14 +325,14 @@ fn a_source_that_does_not_hand_over_the_writes_is_not_awaited_forever() {
     node.bench.at_ms += 1;
     assert_eq!(node.advance(), [Change::Finish(vec![(VNODE, JOINT)])]);
     let mut node = completed();
-    node.bench.shared.liveness.on_disconnected(SOURCE);
+    node.bench.cluster.liveness.on_disconnected(SOURCE);
     assert_eq!(node.advance(), [Change::Finish(vec![(VNODE, JOINT)])]);
 }
 
 #[test]
 fn a_node_that_restarts_with_a_trusted_copy_in_a_joint_configuration_continues() {
     let mut node = Node::new(moving(JOINT));
-    node.bench.recovery = Recovery::default();
+    node.bench.state.recovery = Recovery::default();
     assert_eq!(node.advance(), []);
     node.take_over();
 }
@@ -345,7 +351,7 @@ fn a_joint_configuration_that_takes_too_long_is_abandoned_and_tried_again_later(
     node.bench.follow(moving(AFTER));
     let abandoned = node.bench.at_ms;
     assert_eq!(node.advance(), []);
-    assert_eq!(node.bench.shared.counters.abandoned_moves, 1);
+    assert_eq!(node.bench.observer.counters.abandoned_moves, 1);
     node.copied(Purpose::Fill, NodeId(1), 5, WHOLE);
     while node.advance().is_empty() {
         // Passes are repeated, so that little is left when the time has come.
@@ -365,7 +371,7 @@ fn after_an_abandoned_move_the_store_distrusts_the_copy_again() {
     node.bench.follow(moving(AFTER));
     assert_eq!(node.advance(), []);
     assert!(!node.is_copying_from(NodeId(1)));
-    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.recovery).collect();
+    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery).collect();
     assert_eq!(to_distrust, [VNODE]);
 }
 
@@ -379,8 +385,8 @@ fn a_learner_copies_again_after_an_abandoned_move() {
     assert_eq!(node.advance(), [Change::Finish(vec![(VNODE, JOINT)])]);
     node.bench.follow(moving(AFTER));
     assert_eq!(node.advance(), []);
-    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.recovery).collect();
-    node.bench.recovery.add(&to_distrust);
+    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery).collect();
+    node.bench.state.recovery.add(&to_distrust);
     let mut joint_again = moving(JOINT);
     joint_again.configurations = vec![ConfigurationNumber(AFTER.0 + 1)];
     node.bench.follow(joint_again);
@@ -425,7 +431,7 @@ fn an_owner_that_loses_data_which_is_needed_ends_the_joint_configuration() {
 fn a_learner_that_loses_its_data_copies_everything_again() {
     let mut node = completed();
     node.learner.on_loss(node.bench.now());
-    node.bench.recovery.begin([(VNODE, Distrust::All)].into_iter());
+    node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
     node.advance();
     assert!(!node.is_trusting());
     assert!(node.is_copying_from(SOURCE));

@@ -4,8 +4,8 @@ use quoit_storage::planted::check_finds;
 use quoit_storage::store::Survey;
 
 use super::*;
-use crate::membership::bench::{Bench, WHOLE, move_of, record};
 use crate::repair::anti_entropy::transfer::JobResult;
+use crate::turn::bench::{Bench, WHOLE, move_of, record};
 
 const VNODE: VnodeIndex = VnodeIndex(0);
 
@@ -19,13 +19,20 @@ impl Node {
     /// The store trusts the virtual node, as that of a former owner does.
     fn new(record: ClusterRecord) -> Self {
         let mut bench = Bench::new(record);
-        bench.recovery = Recovery::default();
+        bench.state.recovery = Recovery::default();
         Self { bench, leftovers: Leftovers::default() }
     }
 
     fn advance(&mut self) -> Vec<VnodeIndex> {
         let Self { bench, leftovers } = self;
-        bench.call(|recovery, transfers, turn| leftovers.advance(recovery, transfers, turn))
+        bench.call(|state, turn| {
+            leftovers.advance(
+                &state.recovery,
+                &mut state.transfers,
+                turn,
+                &mut state.leftover_vnodes,
+            )
+        })
     }
 
     /// The storage worker has done all earlier writes.
@@ -33,7 +40,7 @@ impl Node {
         let Self { bench, leftovers } = self;
         let (number, answer) = (leftovers.barrier, StorageAnswer::Saved(Ok(())));
         let number = number.expect("it waits for earlier writes");
-        bench.call(|_, transfers, turn| leftovers.on_looked(number, answer, transfers, turn));
+        bench.call(|state, turn| leftovers.on_looked(number, answer, &mut state.transfers, turn));
     }
 
     /// Answers the search for keys. Returns whether all searches have ended.
@@ -46,19 +53,19 @@ impl Node {
         let answer = StorageAnswer::Surveyed(Survey { items, ..Survey::default() });
         let (number, _) = leftovers.looks.first_key_value().expect("it is looking");
         let number = *number;
-        bench.call(|_, transfers, turn| leftovers.on_looked(number, answer, transfers, turn))
+        bench.call(|state, turn| leftovers.on_looked(number, answer, &mut state.transfers, turn))
     }
 
     /// The owner to which data is being sent.
     fn receiver(&self) -> Option<NodeId> {
         let id = |peer| TransferId { vnode: VNODE, placement: Placement::new(3), peer };
-        (1..=3).map(NodeId).find(|peer| self.bench.transfers.has(id(*peer)))
+        (1..=3).map(NodeId).find(|peer| self.bench.state.transfers.has(id(*peer)))
     }
 
     /// Ends the final exchange.
     fn sent(&mut self, result: JobResult) {
         let peer = self.receiver().expect("data is being sent");
-        self.bench.transfers.on_loss();
+        self.bench.state.transfers.on_loss();
         let id = TransferId { vnode: VNODE, placement: Placement::new(3), peer };
         let configuration = self.bench.record().configuration(VNODE);
         let (purpose, result) = (Purpose::GiveUp, Ok(result));
@@ -70,9 +77,9 @@ impl Node {
 #[test]
 fn a_former_owner_deletes_its_data_only_after_the_present_owners_have_it() {
     let mut node = Node::new(record(1, Vec::new()));
-    let kept_ms = node.bench.shared.config.leftover_ms;
+    let kept_ms = node.bench.cluster.config.leftover_ms;
     assert_eq!(node.advance(), []);
-    assert!(node.bench.shared.has_leftovers, "it is not known yet");
+    assert!(node.bench.state.leftover_vnodes.has_any, "it is not known yet");
     assert!(node.look(true) && !node.leftovers.is_sent(VNODE));
     assert_eq!(node.advance(), []);
     let first = node.receiver();
@@ -82,17 +89,17 @@ fn a_former_owner_deletes_its_data_only_after_the_present_owners_have_it() {
     node.bench.at_ms += kept_ms;
     assert_eq!(node.advance(), []);
     assert_ne!(node.receiver(), first);
-    assert!(node.bench.shared.has_leftovers);
+    assert!(node.bench.state.leftover_vnodes.has_any);
     node.sent(accepted);
     assert_eq!(node.advance(), []);
-    assert!(!node.bench.shared.has_leftovers && node.leftovers.is_sent(VNODE));
+    assert!(!node.bench.state.leftover_vnodes.has_any && node.leftovers.is_sent(VNODE));
     // The data is kept for a while, and deleted once the store distrusts it.
     node.bench.at_ms += kept_ms;
     assert_eq!(node.advance(), [VNODE]);
-    assert_eq!(node.bench.shared.to_delete, BTreeSet::new());
-    node.bench.recovery.begin([(VNODE, Distrust::All)].into_iter());
+    assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::new());
+    node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
     assert_eq!(node.advance(), []);
-    assert_eq!(node.bench.shared.to_delete, BTreeSet::from([VNODE]));
+    assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::from([VNODE]));
 }
 
 /// The former owner may have items that were deleted long ago. An owner that is being refilled accepts them, because it
@@ -113,14 +120,14 @@ fn a_deletion_without_a_final_exchange_is_found() {
 #[test]
 fn distrusted_data_of_a_former_owner_is_deleted_only_after_an_owner_has_it() {
     let mut node = Node::new(record(1, Vec::new()));
-    node.bench.recovery.begin([(VNODE, Distrust::All)].into_iter());
+    node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
     assert_eq!(node.advance(), []);
     assert!(node.look(true));
     assert_eq!(node.advance(), []);
-    assert_eq!(node.bench.shared.to_delete, BTreeSet::new());
+    assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::new());
     node.sent(JobResult { is_scattered: true, ..WHOLE });
     assert_eq!(node.advance(), [], "the store distrusts it already");
-    assert_eq!(node.bench.shared.to_delete, BTreeSet::from([VNODE]));
+    assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::from([VNODE]));
 }
 
 #[test]
@@ -133,7 +140,7 @@ fn keys_are_searched_for_after_all_earlier_writes() {
     node.finish_writes();
     let asked = node.bench.asked();
     assert!(matches!(asked[..], [StorageRequest::Survey { .. }]), "{asked:?}");
-    assert!(node.bench.shared.has_leftovers);
+    assert!(node.bench.state.leftover_vnodes.has_any);
 }
 
 #[test]
@@ -141,18 +148,18 @@ fn a_virtual_node_without_keys_stays_trusted() {
     let mut node = Node::new(record(1, Vec::new()));
     node.advance();
     assert!(node.look(false));
-    node.bench.at_ms += 10 * node.bench.shared.config.leftover_ms;
+    node.bench.at_ms += 10 * node.bench.cluster.config.leftover_ms;
     assert_eq!(node.advance(), []);
-    assert!(!node.bench.shared.has_leftovers && node.receiver().is_none());
+    assert!(!node.bench.state.leftover_vnodes.has_any && node.receiver().is_none());
 }
 
 #[test]
 fn what_this_node_copies_for_a_move_is_not_deleted() {
     let moving = record(1, vec![move_of(0, 2, false)]);
     let mut node = Node::new(moving);
-    node.bench.recovery.begin([(VNODE, Distrust::All)].into_iter());
+    node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
     assert_eq!(node.advance(), []);
-    assert_eq!(node.bench.shared.to_delete, BTreeSet::new());
+    assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::new());
     // The plan is cancelled.
     let mut cancelled = record(1, Vec::new());
     cancelled.epoch.0 += 1;
@@ -160,10 +167,14 @@ fn what_this_node_copies_for_a_move_is_not_deleted() {
     node.advance();
     node.look(true);
     node.advance();
-    assert_eq!(node.bench.shared.to_delete, BTreeSet::new(), "it may be the only copy");
+    assert_eq!(
+        node.bench.state.leftover_vnodes.to_delete,
+        BTreeSet::new(),
+        "it may be the only copy"
+    );
     node.sent(JobResult { is_scattered: true, ..WHOLE });
     node.advance();
-    assert_eq!(node.bench.shared.to_delete, BTreeSet::from([VNODE]));
+    assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::from([VNODE]));
 }
 
 #[test]
@@ -176,15 +187,15 @@ fn a_virtual_node_whose_seat_comes_back_is_left_alone() {
     returned.epoch.0 += 1;
     returned.owners = vec![vec![0, 1, 3]];
     node.bench.follow(returned);
-    node.bench.at_ms += 10 * node.bench.shared.config.leftover_ms;
+    node.bench.at_ms += 10 * node.bench.cluster.config.leftover_ms;
     assert_eq!(node.advance(), []);
-    assert!(!node.bench.shared.has_leftovers && node.receiver().is_none());
+    assert!(!node.bench.state.leftover_vnodes.has_any && node.receiver().is_none());
     // The seat is lost again.
     let mut lost = record(1, Vec::new());
     lost.epoch.0 += 2;
     node.bench.follow(lost);
     node.advance();
-    assert!(node.bench.shared.has_leftovers && node.look(true));
+    assert!(node.bench.state.leftover_vnodes.has_any && node.look(true));
 }
 
 #[test]
@@ -207,6 +218,6 @@ fn a_former_owner_gets_a_seat_back_without_a_final_exchange_if_dead_owners_preve
             may_learn
         });
         assert_eq!(failures, failures_needed, "dead: {dead:?}");
-        assert_eq!(node.bench.shared.to_delete, BTreeSet::new());
+        assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::new());
     }
 }

@@ -4,7 +4,7 @@ use quoit_ring::{
 };
 
 use super::*;
-use crate::membership::bench::member;
+use crate::turn::bench::member;
 
 fn join(id: u64) -> Staged {
     Staged::Join(member(id))

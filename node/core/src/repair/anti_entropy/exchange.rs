@@ -92,7 +92,7 @@ impl Exchange {
     ) -> Option<Self> {
         let since = turn.time();
         let own = turn.own();
-        let record = turn.shared.consensus.current()?;
+        let record = turn.cluster.consensus.current()?;
         let count = |n: Placement| (n, wanted_vnodes(record, n, own, peer, wanted).len());
         let shared: Vec<(Placement, usize)> =
             record.placements().into_iter().map(count).filter(|(_, count)| *count > 0).collect();
@@ -216,7 +216,7 @@ impl Exchange {
         turn: &mut Turn<'_>,
     ) -> Result<(), Failure> {
         let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
-        let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
+        let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
         if !self.is_current(vnode, record) {
             self.done += 1;
             return Ok(());
@@ -280,14 +280,14 @@ impl Exchange {
             }
             (Requester::Job(vnode), PeerMessage::Reconciled(reconciled)) => {
                 let differences = reconciled.result?;
-                let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
+                let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
                 if self.has_layout && has_later_table(record, &differences.rows) {
                     // This replica would skip the rows of such a table, and report that it has everything.
                     return self.on_temporary_refusal(requester, true, context, turn);
                 }
                 let bytes: usize = differences.rows.iter().map(bytes_of_row).sum();
                 context.bucket.charge(bytes);
-                turn.charge_distance(self.peer, bytes);
+                context.pacing.charge_distance(self.peer, bytes, turn);
                 self.continue_job(vnode, context, turn, |job, job_context| {
                     job.on_differences(differences, job_context)
                 })
@@ -342,8 +342,8 @@ impl Exchange {
         on_answer: impl FnOnce(&mut Job, &JobContext<'_>) -> Result<Step, Failure>,
     ) -> Result<(), Failure> {
         self.follow_record(context, turn)?;
-        let (head, bytes_max) = (self.head(Requester::Job(vnode), turn), context.bytes_max(turn));
-        let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
+        let (head, bytes_max) = (self.head(Requester::Job(vnode), turn), context.bytes_max());
+        let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
         // The new record may have ended the job.
         let Some((job, pending)) = self.jobs.get_mut(&vnode) else {
             return self.begin_work(context, turn);
@@ -376,7 +376,7 @@ impl Exchange {
                 if let PeerMessage::Push(push) = &message {
                     let bytes = push.rows.iter().map(bytes_of_row).sum();
                     context.bucket.charge(bytes);
-                    turn.charge_distance(self.peer, bytes);
+                    context.pacing.charge_distance(self.peer, bytes, turn);
                 }
                 if ready > now {
                     return self.hold(vnode, message, ready);

@@ -3,11 +3,8 @@
 //! If datacenters count separately, a second bucket limits what exchanges, hints and copies of moves send to other
 //! datacenters and ask from there. All of them share it, because they share the line.
 
-use quoit_ring::NodeId;
-
 use crate::config::CoreConfig;
 use crate::time::Instant;
-use crate::turn::Turn;
 
 /// Capacity of the bucket, in milliseconds of its rate.
 const BURST_MS: u64 = 50;
@@ -67,24 +64,6 @@ impl TokenBucket {
     /// Subtracts the size of a transfer.
     pub(crate) fn charge(&mut self, bytes: usize) {
         self.level = self.level.saturating_sub_unsigned(bytes as u64);
-    }
-}
-
-impl Turn<'_> {
-    /// When a transfer to or from a peer may begin by the limit between datacenters; at once if the peer is in this one.
-    pub(crate) fn distance_ready_at(&mut self, peer: NodeId) -> Instant {
-        let now = self.instant();
-        match self.shared.is_far(peer) {
-            true => self.shared.distance_bucket.ready_at(false, now),
-            false => now,
-        }
-    }
-
-    /// Subtracts the size of a transfer to or from a peer from the limit between datacenters.
-    pub(crate) fn charge_distance(&mut self, peer: NodeId, bytes: usize) {
-        if self.shared.is_far(peer) {
-            self.shared.distance_bucket.charge(bytes);
-        }
     }
 }
 

@@ -57,9 +57,9 @@ impl Peer {
 impl AntiEntropy {
     /// Interval between the exchanges with a peer, in milliseconds; 0 if there are no regular ones.
     pub(super) fn interval_ms(&self, peer: NodeId, turn: &Turn<'_>) -> u64 {
-        let config = &turn.shared.config;
+        let config = &turn.cluster.config;
         let (near_ms, far_ms) = (config.repair_interval_ms, config.datacenter_interval_ms);
-        match turn.shared.is_far(peer) {
+        match turn.cluster.is_far(peer) {
             false => near_ms,
             true if near_ms == 0 => 0,
             true if self.is_refilling && (far_ms == 0 || far_ms > near_ms) => near_ms,
@@ -72,16 +72,16 @@ impl AntiEntropy {
         if std::mem::replace(&mut self.is_refilling, is_refilling) || !is_refilling {
             return;
         }
-        let latest = turn.instant().plus_ms(turn.shared.config.repair_interval_ms);
-        let far = self.peers.iter_mut().filter(|(id, _)| turn.shared.is_far(**id));
+        let latest = turn.instant().plus_ms(turn.cluster.config.repair_interval_ms);
+        let far = self.peers.iter_mut().filter(|(id, _)| turn.cluster.is_far(**id));
         far.for_each(|(_, peer)| peer.bring_forward(latest));
     }
 
     /// Decides when [`AntiEntropy::on_deadline`] is to be called.
     pub(super) fn set_wake(&mut self, turn: &Turn<'_>) {
         let running = self.peers.values().filter(|peer| peer.exchange.is_some()).count();
-        let liveness = &turn.shared.liveness;
-        let is_off = turn.shared.config.repair_interval_ms == 0;
+        let liveness = &turn.cluster.liveness;
+        let is_off = turn.cluster.config.repair_interval_ms == 0;
         let wakes = self.peers.iter().filter_map(|(id, peer)| match &peer.exchange {
             Some(exchange) => exchange.next_deadline(),
             None if peer.wanted.is_none() && self.interval_ms(*id, turn) == 0 => None,

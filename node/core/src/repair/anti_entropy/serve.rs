@@ -29,6 +29,7 @@ use crate::messages::peer::{
     RepairHead, RootsCompared, out_of_line_values, wire_values,
 };
 use crate::repair::messages::RepairRow;
+use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
 use crate::turn::Turn;
 
@@ -92,25 +93,25 @@ impl ExchangeRequest {
 
     /// Whether the request waits for this node's share of the time. The peer sends it again soon. The last steps of a move
     /// do not wait.
-    pub(crate) fn exceeds_share(&self, turn: &mut Turn<'_>) -> bool {
+    pub(crate) fn exceeds_share(&self, turn: &Turn<'_>, pacing: &mut Pacing) -> bool {
         let now = turn.instant();
         let vnode = match self {
             Self::Reconcile(message) => {
                 if message.items.is_empty() {
-                    turn.shared.share.on_refill(now);
+                    pacing.share.on_refill(now);
                 }
                 message.vnode
             }
             Self::Push(message) => message.vnode,
             Self::HandOver(_) => {
-                return turn.shared.share.ready_at(Work::Hints, now)
-                    > now.plus_ms(HINTS_DEBT_MS_MAX);
+                return pacing.share.ready_at(Work::Hints, now) > now.plus_ms(HINTS_DEBT_MS_MAX);
             }
             Self::Roots(_) | Self::Nodes(_) => return false,
         };
         // With less debt, the peer's pause would last longer than the debt does.
-        turn.shared.share.ready_at(Work::Serving, now) > now.plus_ms(SERVING_DEBT_MS_MAX)
+        pacing.share.ready_at(Work::Serving, now) > now.plus_ms(SERVING_DEBT_MS_MAX)
             && turn
+                .cluster
                 .record()
                 .is_ok_and(|record| vnode.0 < record.vnodes.get() && !record.is_joint(vnode))
     }
@@ -414,8 +415,8 @@ pub(super) mod tests {
     use quoit_ring::{ClusterId, RingKey, Table, TableId, TableOptions, VnodeCount, assignment};
 
     use super::*;
-    use crate::membership::bench::member;
     use crate::messages::peer::HandOver;
+    use crate::turn::bench::member;
 
     /// A record with three members and the table 2. The table 1 was dropped.
     pub(in super::super) fn record() -> ClusterRecord {

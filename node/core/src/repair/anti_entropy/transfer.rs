@@ -38,6 +38,7 @@ use crate::messages::peer::{
     RepairHead, RootsCompared,
 };
 use crate::random::Random;
+use crate::shard::pacing::Pacing;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -156,7 +157,7 @@ impl Transfers {
     /// A number for a request to the storage worker, with `Tag::Transfer`, or to a peer.
     pub(crate) fn number(&mut self, turn: &Turn<'_>) -> u64 {
         // Random, because a peer may still answer requests that this node sent before it restarted.
-        let first = || Random::new(turn.shared.config.seed ^ TRANSFER_SEED).draw();
+        let first = || Random::new(turn.cluster.config.seed ^ TRANSFER_SEED).draw();
         let number = self.last_request.map_or_else(first, |last| last.wrapping_add(1));
         self.last_request = Some(number);
         number
@@ -224,18 +225,28 @@ impl Transfers {
     }
 
     /// The storage worker has answered a request of a transfer.
-    pub(crate) fn on_storage(&mut self, number: u64, answer: StorageAnswer, turn: &mut Turn<'_>) {
+    pub(crate) fn on_storage(
+        &mut self,
+        number: u64,
+        answer: StorageAnswer,
+        turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
+    ) {
         let Some(id) = self.asked(number) else { return };
         let result = match answer {
-            answer if self.is_copying_large_sets(id) => self.on_set_stored(id, answer, turn),
+            answer if self.is_copying_large_sets(id) => {
+                self.on_set_stored(id, answer, turn, pacing)
+            }
             StorageAnswer::Roots(roots) => {
-                self.on_own_roots(id, &roots, turn);
+                self.on_own_roots(id, &roots, turn, pacing);
                 Ok(())
             }
             StorageAnswer::TooLate => {
                 Err(Failure::Refused("the storage worker is overloaded".to_owned()))
             }
-            answer => self.continue_job(id, turn, |job, context| job.on_storage(answer, context)),
+            answer => {
+                self.continue_job(id, turn, pacing, |job, context| job.on_storage(answer, context))
+            }
         };
         self.end_if_failed(id, result, turn);
     }
@@ -252,14 +263,15 @@ impl Transfers {
         number: u64,
         message: PeerMessage,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) {
         let Some(id) = self.asked(number).filter(|id| id.peer == from) else { return };
         if is_from_busy_peer(&message) {
             self.busy_until.insert(from, turn.instant().plus_ms(PEER_BUSY_MS));
         }
         let result = match self.is_copying_large_sets(id) {
-            true => self.on_set_answer(id, message, turn),
-            false => self.on_answer(id, message, turn),
+            true => self.on_set_answer(id, message, turn, pacing),
+            false => self.on_answer(id, message, turn, pacing),
         };
         self.end_if_failed(id, result, turn);
     }
@@ -290,25 +302,34 @@ impl Transfers {
         id: TransferId,
         message: PeerMessage,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) -> Result<(), Failure> {
         match message {
             PeerMessage::RootsCompared(RootsCompared { result: Ok(compared), .. }) => {
-                self.on_roots_compared(id, &compared, turn)
+                self.on_roots_compared(id, &compared, turn, pacing)
             }
-            PeerMessage::NodesCompared(NodesCompared { result: Ok(differ), .. }) => {
-                self.continue_job(id, turn, |job, context| job.on_nodes_compared(differ, context))
-            }
+            PeerMessage::NodesCompared(NodesCompared { result: Ok(differ), .. }) => self
+                .continue_job(id, turn, pacing, |job, context| {
+                    job.on_nodes_compared(differ, context)
+                }),
             PeerMessage::Reconciled(Reconciled { result: Ok(differences), .. }) => {
-                let record = turn.shared.consensus.current();
+                let record = turn.cluster.consensus.current();
                 if record.is_none_or(|record| has_later_table(record, &differences.rows)) {
                     // This replica would skip the rows of such a table, and report that it has everything.
                     return self.on_refused(id, Refusal::WrongConfiguration, turn.instant());
                 }
-                self.note_received(id, differences.rows.iter().map(bytes_of_row).sum(), turn);
-                self.continue_job(id, turn, |job, context| job.on_differences(differences, context))
+                self.note_received(
+                    id,
+                    differences.rows.iter().map(bytes_of_row).sum(),
+                    turn,
+                    pacing,
+                );
+                self.continue_job(id, turn, pacing, |job, context| {
+                    job.on_differences(differences, context)
+                })
             }
             PeerMessage::Pushed(Pushed { result: Ok(merged), .. }) => {
-                self.continue_job(id, turn, |job, context| job.on_pushed(&merged, context))
+                self.continue_job(id, turn, pacing, |job, context| job.on_pushed(&merged, context))
             }
             PeerMessage::RootsCompared(RootsCompared { result: Err(refusal), .. })
             | PeerMessage::NodesCompared(NodesCompared { result: Err(refusal), .. })
@@ -321,7 +342,13 @@ impl Transfers {
     }
 
     /// Sends this node's root to the peer, which compares it with its own.
-    fn on_own_roots(&mut self, id: TransferId, roots: &[Root], turn: &mut Turn<'_>) {
+    fn on_own_roots(
+        &mut self,
+        id: TransferId,
+        roots: &[Root],
+        turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
+    ) {
         let Some(transfer) = self.running.get_mut(&id) else { return };
         transfer.own_floor = roots.iter().map(|root| root.floor).max().unwrap_or_default();
         let message = CompareRoots {
@@ -330,7 +357,7 @@ impl Transfers {
             roots: roots.iter().map(|root| (root.floor, root.hash)).collect(),
             vnodes: vec![(id.vnode, transfer.configuration)],
         };
-        self.send_at(id, message.into(), turn.instant(), turn);
+        self.send_at(id, message.into(), turn.instant(), turn, pacing);
     }
 
     /// The peer has compared the root. If the roots differ, a job begins.
@@ -339,6 +366,7 @@ impl Transfers {
         id: TransferId,
         compared: &DifferingRoots,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) -> Result<(), Failure> {
         let Some(transfer) = self.running.get_mut(&id) else { return Ok(()) };
         let mut positions = compared.differ.iter().map(|(at, _)| at).chain(&compared.distrusted);
@@ -369,11 +397,11 @@ impl Transfers {
             self.end(id, Ok(JobResult { is_gathered: false, ..result }), turn);
             return Ok(());
         }
-        let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
+        let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
         let mut job = Job::new(id.vnode, id.placement, floor, result).with_role(role);
         job.is_damage_accepted = transfer.is_damage_accepted(id, turn);
         let step = transfer.job.insert(job).begin(record);
-        self.execute(id, step, turn);
+        self.execute(id, step, turn, pacing);
         Ok(())
     }
 
@@ -382,15 +410,16 @@ impl Transfers {
         &mut self,
         id: TransferId,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
         on_answer: impl FnOnce(&mut Job, &JobContext<'_>) -> Result<Step, Failure>,
     ) -> Result<(), Failure> {
-        let bytes_max = self.bytes_max(id, turn);
+        let bytes_max = self.bytes_max(id, turn, pacing);
         let Some(transfer) = self.running.get_mut(&id) else { return Ok(()) };
         if !transfer.is_current(id, turn) {
             return Err(Failure::OtherRecord);
         }
         let head = transfer.head(id, turn);
-        let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
+        let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
         let Some(job) = &mut transfer.job else {
             return Err(Failure::Malformed("an answer that was not asked for"));
         };
@@ -401,7 +430,7 @@ impl Transfers {
             for (is_peers, key) in unknown {
                 request_rebuild(key, if is_peers { id.peer } else { turn.own() }, turn);
             }
-            self.execute(id, step, turn);
+            self.execute(id, step, turn, pacing);
             return Ok(());
         }
         for (_, key) in unknown.into_iter().filter(|(is_peers, _)| *is_peers) {
@@ -411,22 +440,22 @@ impl Transfers {
             }
             request_rebuild(key, id.peer, turn);
         }
-        self.execute(id, step, turn);
+        self.execute(id, step, turn, pacing);
         Ok(())
     }
 
-    fn execute(&mut self, id: TransferId, step: Step, turn: &mut Turn<'_>) {
+    fn execute(&mut self, id: TransferId, step: Step, turn: &mut Turn<'_>, pacing: &mut Pacing) {
         match step {
             Step::Storage(request) => self.ask_storage(id, request, turn),
             Step::Peer { message, is_paced } => {
                 let now = turn.instant();
-                let ready = if is_paced { self.ready_at(id, turn) } else { now };
+                let ready = if is_paced { self.ready_at(id, turn, pacing) } else { now };
                 if let PeerMessage::Push(push) = &message {
                     self.charge(push.rows.iter().map(bytes_of_row).sum());
                 }
-                self.send_at(id, message, ready, turn);
+                self.send_at(id, message, ready, turn, pacing);
             }
-            Step::Done(result) => self.begin_large_sets(id, result, turn),
+            Step::Done(result) => self.begin_large_sets(id, result, turn, pacing),
         }
     }
 
@@ -465,12 +494,18 @@ impl Transfers {
     }
 
     /// Counts the rows of an answer.
-    fn note_received(&mut self, id: TransferId, bytes: usize, turn: &mut Turn<'_>) {
+    fn note_received(
+        &mut self,
+        id: TransferId,
+        bytes: usize,
+        turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
+    ) {
         self.charge(bytes);
-        turn.charge_distance(id.peer, bytes);
+        pacing.charge_distance(id.peer, bytes, turn);
         let is_copy = self.running.get(&id).is_some_and(|it| it.purpose.is_copy());
         if is_copy {
-            turn.shared.counters.copied_bytes += bytes as u64;
+            turn.observer.counters.copied_bytes += bytes as u64;
             self.copied.add(bytes as u64, turn.instant());
         }
     }
@@ -480,7 +515,7 @@ impl Transfer {
     /// Whether the virtual node still has the configuration number of the transfer. If the transfer copies data to
     /// this node, the virtual node must also still move to this node.
     fn is_current(&self, id: TransferId, turn: &Turn<'_>) -> bool {
-        let Some(record) = turn.shared.consensus.current() else { return false };
+        let Some(record) = turn.cluster.consensus.current() else { return false };
         let is_wanted = match self.purpose {
             Purpose::Fill | Purpose::Complete => record.is_moving_to(turn.own(), id.vnode),
             Purpose::GiveUp => true,
@@ -496,7 +531,7 @@ impl Transfer {
     /// and the data of all living owners must be merged: that holds if the peer is the only one, for removals of
     /// datacenters, and for moves without a living source.
     fn is_damage_accepted(&self, id: TransferId, turn: &Turn<'_>) -> bool {
-        let Some(record) = turn.shared.consensus.current() else { return false };
+        let Some(record) = turn.cluster.consensus.current() else { return false };
         let is_single = record.replica_count(id.vnode, id.placement) == 1;
         let merges_all = || match self.purpose {
             Purpose::Close => true,
@@ -508,13 +543,13 @@ impl Transfer {
         };
         let is_final = is_single
             || record.primaries(id.vnode, id.placement).any(|owner| record.is_dead(owner));
-        turn.shared.continuity.accepted_losses().has(record, id.vnode) && is_final && merges_all()
+        turn.cluster.continuity.accepted_losses().has(record, id.vnode) && is_final && merges_all()
     }
 
     /// The common fields of a request to the peer.
     fn head(&self, id: TransferId, turn: &Turn<'_>) -> RepairHead {
         RepairHead {
-            epoch: turn.shared.consensus.epoch(),
+            epoch: turn.cluster.consensus.epoch(),
             placement: id.placement,
             time: turn.time(),
             deadline_ms: u32::try_from(STEP_MS).unwrap_or(u32::MAX),

@@ -9,6 +9,7 @@ use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::Hint;
 
+use crate::cluster::Cluster;
 use crate::repair::hints::{DropReason, HintQueue};
 use crate::turn::Turn;
 
@@ -35,103 +36,97 @@ pub(super) enum Relay {
     Waits,
 }
 
-impl Turn<'_> {
-    pub(super) fn is_member(&self, node: NodeId) -> bool {
-        self.shared.consensus.members().any(|member| member == node)
-    }
+pub(super) fn is_of_dropped_table(key: &StoredKey, cluster: &Cluster) -> bool {
+    let record = cluster.consensus.current();
+    record.is_some_and(|record| record.is_dropped(key.table()))
+        && !is_planted(PlantedBug::RefuseDroppedRows)
+}
 
-    pub(super) fn is_of_dropped_table(&self, key: &StoredKey) -> bool {
-        let record = self.shared.consensus.current();
-        record.is_some_and(|record| record.is_dropped(key.table()))
-            && !is_planted(PlantedBug::RefuseDroppedRows)
+/// How much longer a hint with this time is kept, in milliseconds. Stand-ins never expire.
+pub(super) fn hint_age_left_ms(kind: HintKind, time: HybridTime, turn: &Turn<'_>) -> u64 {
+    if kind == HintKind::StandIn {
+        return u64::MAX;
     }
+    let age_ms = turn.time().wall().0.saturating_sub(time.wall().0);
+    (turn.cluster.config.hint_age_ms_max + 1).saturating_sub(age_ms)
+}
 
-    /// How much longer a hint with this time is kept, in milliseconds. Stand-ins never expire.
-    pub(super) fn hint_age_left_ms(&self, kind: HintKind, time: HybridTime) -> u64 {
-        if kind == HintKind::StandIn {
-            return u64::MAX;
-        }
-        let age_ms = self.time().wall().0.saturating_sub(time.wall().0);
-        (self.shared.config.hint_age_ms_max + 1).saturating_sub(age_ms)
+/// Whether hints may have to be read although their target is down: stand-ins may have to be relayed, and a node
+/// that has left all rows drops its references.
+pub(super) fn is_read_without_target((kind, target): HintQueue, cluster: &Cluster) -> bool {
+    let Some(record) = cluster.consensus.current() else { return false };
+    let Some(layout) = &record.layout else { return false };
+    let leaves = layout.is_leaving(cluster.own());
+    match kind {
+        HintKind::Reference => leaves && record.owned_vnodes(cluster.own()) == 0,
+        HintKind::StandIn => leaves || layout.is_leaving(target),
     }
+}
 
-    /// Whether hints may have to be read although their target is down: stand-ins may have to be relayed, and a node
-    /// that has left all rows drops its references.
-    pub(super) fn is_read_without_target(&self, (kind, target): HintQueue) -> bool {
-        let Some(record) = self.shared.consensus.current() else { return false };
-        let Some(layout) = &record.layout else { return false };
-        let leaves = layout.is_leaving(self.own());
-        match kind {
-            HintKind::Reference => leaves && record.owned_vnodes(self.own()) == 0,
-            HintKind::StandIn => leaves || layout.is_leaving(target),
-        }
+/// The next step of the relay of a stand-in. `done` are the nodes that have its data.
+pub(super) fn next_relay(hint: &Hint, done: &[NodeId], cluster: &Cluster) -> Relay {
+    let Some(record) = cluster.consensus.current() else { return Relay::Waits };
+    let Some(table) = record.table_by_id(hint.key.table()) else { return Relay::Waits };
+    let placement = table.placement();
+    let vnode = record.vnodes.vnode_of(hint.key.token());
+    let owners: Vec<NodeId> = record.primaries(vnode, placement).collect();
+    // A local level may ask a datacenter that has no replicas any more, and a number may exceed those that are left.
+    let quorum = record.quorum(table.options.write_level, placement, &owners, cluster.near());
+    let quorum = quorum.unwrap_or_else(|_| Quorum::majority_of(owners.len()));
+    // What a member gets that was declared dead is lost with it.
+    let living = owners.iter().copied().filter(|owner| !record.is_dead(*owner));
+    if quorum.is_met(living.clone().filter(|owner| done.contains(owner))) {
+        return Relay::Enough;
     }
-
-    /// The next step of the relay of a stand-in. `done` are the nodes that have its data.
-    pub(super) fn relay(&self, hint: &Hint, done: &[NodeId]) -> Relay {
-        let Some(record) = self.shared.consensus.current() else { return Relay::Waits };
-        let Some(table) = record.table_by_id(hint.key.table()) else { return Relay::Waits };
-        let placement = table.placement();
-        let vnode = record.vnodes.vnode_of(hint.key.token());
-        let owners: Vec<NodeId> = record.primaries(vnode, placement).collect();
-        // A local level may ask a datacenter that has no replicas any more, and a number may exceed those that are left.
-        let quorum = record.quorum(table.options.write_level, placement, &owners, self.near());
-        let quorum = quorum.unwrap_or_else(|_| Quorum::majority_of(owners.len()));
-        // What a member gets that was declared dead is lost with it.
-        let living = owners.iter().copied().filter(|owner| !record.is_dead(*owner));
-        if quorum.is_met(living.clone().filter(|owner| done.contains(owner))) {
-            return Relay::Enough;
-        }
-        let is_up = |owner: &NodeId| *owner == self.own() || self.shared.liveness.is_up(*owner);
-        match living.filter(|owner| !done.contains(owner)).find(is_up) {
-            Some(to) => Relay::Next { placement, to },
-            None => Relay::Waits,
-        }
+    let is_up = |owner: &NodeId| *owner == cluster.own() || cluster.liveness.is_up(*owner);
+    match living.filter(|owner| !done.contains(owner)).find(is_up) {
+        Some(to) => Relay::Next { placement, to },
+        None => Relay::Waits,
     }
+}
 
-    /// Whether a stand-in is relayed, and not delivered to its target.
-    fn is_relayed(&self, record: &ClusterRecord, hint: &Hint, is_right: bool) -> bool {
-        let Some(layout) = &record.layout else { return false };
-        !is_right || (layout.is_leaving(self.own()) && !self.shared.liveness.is_up(hint.target))
+/// Whether a stand-in is relayed, and not delivered to its target.
+fn is_relayed(record: &ClusterRecord, hint: &Hint, is_right: bool, cluster: &Cluster) -> bool {
+    let Some(layout) = &record.layout else { return false };
+    !is_right || (layout.is_leaving(cluster.own()) && !cluster.liveness.is_up(hint.target))
+}
+
+pub(super) fn judge(hint: &Hint, turn: &Turn<'_>) -> Judgement {
+    if hint_age_left_ms(hint.kind, hint.time, turn) == 0 {
+        return Judgement::Drop(DropReason::Expired);
     }
-
-    pub(super) fn judge(&self, hint: &Hint) -> Judgement {
-        if self.hint_age_left_ms(hint.kind, hint.time) == 0 {
-            return Judgement::Drop(DropReason::Expired);
-        }
-        let Some(record) = self.shared.consensus.current() else { return Judgement::Keep };
-        let Some(table) = record.table_by_id(hint.key.table()) else {
-            return match record.is_dropped(hint.key.table()) {
-                true => Judgement::Drop(DropReason::TableDropped),
-                false => Judgement::Keep,
-            };
+    let Some(record) = turn.cluster.consensus.current() else { return Judgement::Keep };
+    let Some(table) = record.table_by_id(hint.key.table()) else {
+        return match record.is_dropped(hint.key.table()) {
+            true => Judgement::Drop(DropReason::TableDropped),
+            false => Judgement::Keep,
         };
-        let (vnode, placement) = (record.vnodes.vnode_of(hint.key.token()), table.placement());
-        let (own, to) = (self.own(), hint.target);
-        let is_right = to != own && record.is_primary(to, vnode, placement);
-        match hint.kind {
-            // The learner of a joint configuration is a replica too.
-            HintKind::Reference
-                if to == own
-                    || !record.is_replica(to, vnode, placement)
-                    || !record.is_replica(own, vnode, placement) =>
-            {
-                Judgement::Drop(DropReason::NotAReplica)
-            }
-            HintKind::StandIn if self.is_relayed(record, hint, is_right) => {
-                match self.relay(hint, &[]) {
-                    Relay::Next { placement, to } => Judgement::Deliver { placement, to },
-                    Relay::Enough | Relay::Waits => Judgement::Keep,
-                }
-            }
-            // A stand-in is data: it is dropped only if the record shows that its table was dropped.
-            HintKind::StandIn if !is_right => Judgement::Keep,
-            // The target is down. A delivery to it would end the pass, and with it the relays of stand-ins for seats
-            // that the target has lost.
-            HintKind::StandIn if record.layout.is_some() && !self.shared.liveness.is_up(to) => {
-                Judgement::Keep
-            }
-            HintKind::Reference | HintKind::StandIn => Judgement::Deliver { placement, to },
+    };
+    let (vnode, placement) = (record.vnodes.vnode_of(hint.key.token()), table.placement());
+    let (own, to) = (turn.own(), hint.target);
+    let is_right = to != own && record.is_primary(to, vnode, placement);
+    match hint.kind {
+        // The learner of a joint configuration is a replica too.
+        HintKind::Reference
+            if to == own
+                || !record.is_replica(to, vnode, placement)
+                || !record.is_replica(own, vnode, placement) =>
+        {
+            Judgement::Drop(DropReason::NotAReplica)
         }
+        HintKind::StandIn if is_relayed(record, hint, is_right, turn.cluster) => {
+            match next_relay(hint, &[], turn.cluster) {
+                Relay::Next { placement, to } => Judgement::Deliver { placement, to },
+                Relay::Enough | Relay::Waits => Judgement::Keep,
+            }
+        }
+        // A stand-in is data: it is dropped only if the record shows that its table was dropped.
+        HintKind::StandIn if !is_right => Judgement::Keep,
+        // The target is down. A delivery to it would end the pass, and with it the relays of stand-ins for seats
+        // that the target has lost.
+        HintKind::StandIn if record.layout.is_some() && !turn.cluster.liveness.is_up(to) => {
+            Judgement::Keep
+        }
+        HintKind::Reference | HintKind::StandIn => Judgement::Deliver { placement, to },
     }
 }

@@ -6,8 +6,8 @@ use quoit_ring::{HybridTime, NodeId, Placement};
 use quoit_storage::layout::HintKind;
 use quoit_storage::store::Hint;
 
-use super::judgement::Relay;
-use crate::repair::hints::DropReason;
+use super::judgement::{Relay, next_relay};
+use crate::repair::hints::{DropReason, Hints};
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -57,7 +57,7 @@ impl Pass {
     }
 
     /// Ends the pass early. Hints that were not delivered stay in the queue.
-    pub(super) fn fail(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn fail(&mut self, hints: &mut Hints) {
         self.has_failed = true;
         let sent = match std::mem::take(&mut self.step) {
             Step::Sent { hints, .. } | Step::Storing { hints } => hints,
@@ -65,14 +65,14 @@ impl Pass {
         };
         let left = std::mem::take(&mut self.groups);
         for hint in sent.into_iter().chain(left.into_iter().flat_map(|group| group.hints)) {
-            self.leave(&hint, turn);
+            self.leave(&hint, hints);
         }
     }
 
     /// Leaves a hint in its queue for a later pass.
-    pub(super) fn leave(&mut self, hint: &Hint, turn: &mut Turn<'_>) {
+    pub(super) fn leave(&mut self, hint: &Hint, hints: &mut Hints) {
         self.relayed.remove(hint);
-        turn.shared.hints.keep(hint);
+        hints.keep(hint);
         self.keep(hint);
     }
 
@@ -82,14 +82,15 @@ impl Pass {
         to: NodeId,
         answers: impl Iterator<Item = (Hint, bool)>,
         turn: &mut Turn<'_>,
+        hints: &mut Hints,
     ) {
         for (hint, is_merged) in answers {
             if !is_merged {
-                self.leave(&hint, turn);
+                self.leave(&hint, hints);
             } else if to == hint.target {
                 self.on_delivered(hint, turn);
             } else {
-                self.on_relayed(hint, to, turn);
+                self.on_relayed(hint, to, turn, hints);
             }
         }
     }
@@ -97,25 +98,28 @@ impl Pass {
     fn on_delivered(&mut self, hint: Hint, turn: &mut Turn<'_>) {
         // A stand-in is counted once it was deleted here: until then a new write may keep it in the queue.
         let is_reference = hint.kind == HintKind::Reference;
-        turn.shared.counters.hints.delivered += u64::from(is_reference);
+        turn.observer.counters.hints.delivered += u64::from(is_reference);
         self.relayed.remove(&hint);
         self.delivered.push(hint);
     }
 
     /// An owner has the data of a stand-in for another node. Continues with the next owner, unless enough have it.
-    fn on_relayed(&mut self, hint: Hint, to: NodeId, turn: &mut Turn<'_>) {
+    fn on_relayed(&mut self, hint: Hint, to: NodeId, turn: &mut Turn<'_>, hints: &mut Hints) {
         let done = self.relayed.entry(hint.clone()).or_default();
         done.push(to);
-        match turn.relay(&hint, done) {
+        match next_relay(&hint, done, turn.cluster) {
             Relay::Enough => self.on_delivered(hint, turn),
-            Relay::Waits => self.leave(&hint, turn),
+            Relay::Waits => self.leave(&hint, hints),
             Relay::Next { placement, to } => {
                 let is_same = |group: &&mut Group| (group.placement, group.to) == (placement, to);
                 match self.groups.iter_mut().find(is_same) {
                     Some(group) => group.hints.push_back(hint),
                     None => {
-                        let hints = VecDeque::from([hint]);
-                        self.groups.push_back(Group { placement, to, hints });
+                        self.groups.push_back(Group {
+                            placement,
+                            to,
+                            hints: VecDeque::from([hint]),
+                        });
                     }
                 }
             }
@@ -124,14 +128,13 @@ impl Pass {
 
     /// Skips those of the next hints whose keys are being written at this moment. Returns whether any of them is
     /// left.
-    pub(super) fn skip_changing(&mut self, turn: &Turn<'_>) -> bool {
-        let Some(Group { hints, .. }) = self.groups.front_mut() else { return false };
+    pub(super) fn skip_changing(&mut self, hints: &Hints) -> bool {
+        let Some(Group { hints: batch, .. }) = self.groups.front_mut() else { return false };
         let relayed = &self.relayed;
-        let is_busy =
-            |hint: &Hint| !relayed.contains_key(hint) && !turn.shared.hints.may_read(hint);
-        let busy: Vec<Hint> = hints.iter().filter(|hint| is_busy(hint)).cloned().collect();
-        hints.retain(|hint| !is_busy(hint));
-        let is_any = !hints.is_empty();
+        let is_busy = |hint: &Hint| !relayed.contains_key(hint) && !hints.may_read(hint);
+        let busy: Vec<Hint> = batch.iter().filter(|hint| is_busy(hint)).cloned().collect();
+        batch.retain(|hint| !is_busy(hint));
+        let is_any = !batch.is_empty();
         if !is_any {
             self.groups.pop_front();
         }
@@ -139,10 +142,16 @@ impl Pass {
         is_any
     }
 
-    pub(super) fn drop_hint(&mut self, reason: DropReason, hint: Hint, turn: &mut Turn<'_>) {
+    pub(super) fn drop_hint(
+        &mut self,
+        reason: DropReason,
+        hint: Hint,
+        turn: &mut Turn<'_>,
+        hints: &mut Hints,
+    ) {
         match hint.kind {
-            HintKind::Reference => turn.shared.counters.hints.drop_for(reason, 1),
-            HintKind::StandIn => turn.shared.hints.note_drop_reason(&hint, reason),
+            HintKind::Reference => turn.observer.counters.hints.drop_for(reason, 1),
+            HintKind::StandIn => hints.note_drop_reason(&hint, reason),
         }
         self.dropped.push(hint);
     }

@@ -6,7 +6,7 @@ use quoit_ring::{
 use quoit_storage::planted::{PlantedBug, check_finds};
 
 use super::*;
-use crate::membership::bench::member;
+use crate::turn::bench::member;
 
 const OWN: NodeId = NodeId(1);
 

@@ -1,6 +1,6 @@
 //! Deletes the data of virtual nodes that this node has handed over to other members.
 //!
-//! [`Shared::to_delete`](crate::turn::Shared::to_delete) has these virtual nodes. A step of the scrub takes time, and
+//! [`LeftoverVnodes::to_delete`] has these virtual nodes. A step of the scrub takes time, and
 //! meanwhile a new record may give a virtual node back to this node. So the record is checked again before keys are
 //! deleted. The storage worker keeps the order of its requests: keys that this node copies later are merged after the
 //! deletion.
@@ -13,6 +13,7 @@ use quoit_storage::digest::first_token;
 use quoit_storage::layout::StoredKey;
 
 use crate::event::{CoreTask, StorageRequest};
+use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::turn::Turn;
 
 /// Whether a node has a seat in a virtual node, or is to get one.
@@ -23,14 +24,18 @@ pub(super) fn stored_by(record: &ClusterRecord, node: NodeId) -> impl Fn(VnodeIn
 }
 
 /// Deletes entries that the scrub has found in these virtual nodes.
-pub(super) fn delete(entries: Vec<(StoredKey, Option<Placement>)>, turn: &mut Turn<'_>) {
+pub(super) fn delete(
+    entries: Vec<(StoredKey, Option<Placement>)>,
+    turn: &mut Turn<'_>,
+    leftover_vnodes: &LeftoverVnodes,
+) {
     if entries.is_empty() {
         return;
     }
-    let Some(record) = turn.shared.consensus.current() else { return };
-    let keys = deletable(entries, &turn.shared.to_delete, record, turn.own());
+    let Some(record) = turn.cluster.consensus.current() else { return };
+    let keys = deletable(entries, &leftover_vnodes.to_delete, record, turn.own());
     if !keys.is_empty() {
-        turn.ask_storage_for_core(CoreTask::FireAndForget, StorageRequest::Forget { keys });
+        turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, StorageRequest::Forget { keys });
     }
 }
 
@@ -56,13 +61,17 @@ fn deletable(
 
 /// Whether all of these leaves are in virtual nodes that this node has handed over. Keys that damage hides there need
 /// no repair.
-pub(super) fn has_all(leaves: &Range<usize>, turn: &Turn<'_>) -> bool {
-    let to_delete = &turn.shared.to_delete;
+pub(super) fn has_all(
+    leaves: &Range<usize>,
+    turn: &Turn<'_>,
+    leftover_vnodes: &LeftoverVnodes,
+) -> bool {
+    let to_delete = &leftover_vnodes.to_delete;
     let is_in = |record: &ClusterRecord| {
         let mut vnodes = leaves.clone().map(|leaf| record.vnodes.vnode_of(first_token(leaf)));
         vnodes.all(|vnode| to_delete.contains(&vnode))
     };
-    !to_delete.is_empty() && turn.shared.consensus.current().is_some_and(is_in)
+    !to_delete.is_empty() && turn.cluster.consensus.current().is_some_and(is_in)
 }
 
 #[cfg(test)]
@@ -72,7 +81,7 @@ mod tests {
     use quoit_storage::version::{Actor, Dot};
 
     use super::*;
-    use crate::membership::bench::member;
+    use crate::turn::bench::member;
 
     /// Four members, and eight virtual nodes with three owners each.
     fn record() -> ClusterRecord {

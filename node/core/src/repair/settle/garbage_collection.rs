@@ -11,6 +11,7 @@ use quoit_storage::store::{Change, Collectible, Mutation, MutationOutcome};
 
 use super::{Request, Settling};
 use crate::event::StorageRequest;
+use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -86,7 +87,7 @@ impl Settling {
     pub(super) fn collect(&mut self, turn: &mut Turn<'_>) {
         let now = turn.instant();
         if !self.collection.has_begun
-            && let Some(record) = turn.shared.consensus.current()
+            && let Some(record) = turn.cluster.consensus.current()
         {
             self.collection.has_begun = true;
             let (own, most) = (turn.own(), record.replication_max().unwrap_or(1));
@@ -107,11 +108,18 @@ impl Settling {
         self.collection.is_under_way = true;
         let number = self.number(Request::Collectible);
         let request = StorageRequest::Collectible { vnode, from, keys_max: KEYS_MAX };
-        turn.ask_storage_settling(number, request);
+        turn.outbox.ask_storage_settling(number, request);
     }
 
-    pub(super) fn on_collectible(&mut self, found: Collectible, turn: &mut Turn<'_>) {
-        let Some(record) = turn.shared.consensus.current() else { return self.fail_step(turn) };
+    pub(super) fn on_collectible(
+        &mut self,
+        found: Collectible,
+        turn: &mut Turn<'_>,
+        pacing: &Pacing,
+    ) {
+        let Some(record) = turn.cluster.consensus.current() else {
+            return self.fail_step(turn, pacing);
+        };
         let Collectible { keys, next, hides_keys } = found;
         if hides_keys {
             self.collection.retry_later(turn.now.instant);
@@ -125,10 +133,10 @@ impl Settling {
         let mutations: Vec<Mutation> = keys.into_iter().map(mutation).collect();
         self.collection.next = next;
         if mutations.is_empty() {
-            return self.end_step(turn);
+            return self.end_step(turn, pacing);
         }
         let number = self.number(Request::Collect);
-        turn.ask_storage_settling(
+        turn.outbox.ask_storage_settling(
             number,
             StorageRequest::ApplyMany { mutations, is_synced: false },
         );
@@ -136,24 +144,29 @@ impl Settling {
 
     /// A step has failed, because the disk is full or the storage worker is busy. The virtual node is collected again
     /// later.
-    pub(super) fn fail_step(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn fail_step(&mut self, turn: &mut Turn<'_>, pacing: &Pacing) {
         self.collection.retry_later(turn.instant());
         self.collection.next = None;
-        self.end_step(turn);
+        self.end_step(turn, pacing);
     }
 
-    pub(super) fn on_collected(&mut self, outcomes: &[MutationOutcome], turn: &mut Turn<'_>) {
+    pub(super) fn on_collected(
+        &mut self,
+        outcomes: &[MutationOutcome],
+        turn: &mut Turn<'_>,
+        pacing: &Pacing,
+    ) {
         let is_refused =
             |outcome: &&MutationOutcome| matches!(outcome, MutationOutcome::Refused(_));
         let refused = outcomes.iter().filter(is_refused).count();
-        turn.shared.counters.collected += (outcomes.len() - refused) as u64;
+        turn.observer.counters.collected += (outcomes.len() - refused) as u64;
         if refused > 0 {
             self.collection.retry_later(turn.instant());
         }
-        self.end_step(turn);
+        self.end_step(turn, pacing);
     }
 
-    pub(super) fn end_step(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn end_step(&mut self, turn: &mut Turn<'_>, pacing: &Pacing) {
         let now = turn.instant();
         let collection = &mut self.collection;
         collection.is_under_way = false;
@@ -161,8 +174,8 @@ impl Settling {
             (Some((vnode, _)), Some(next)) => Some((vnode, next)),
             (_, _) => None,
         };
-        let share = &turn.shared.share;
-        let pause = match turn.shared.foreground.is_busy(now) {
+        let share = &pacing.share;
+        let pause = match pacing.foreground.is_busy(now) {
             true if share.is_measured() => {
                 share.ready_at(Work::GarbageCollection, now).ms_since(now)
             }

@@ -5,9 +5,12 @@ use quoit_ring::{HybridTime, NodeId};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::{Request, Settling};
+use crate::coordinator::expiry;
 use crate::event::{Effect, StorageRequest};
 use crate::messages::peer::Refusal;
+use crate::repair::hints::Hints;
 use crate::repair::messages::{AskPromise, Promised};
+use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -18,7 +21,13 @@ const ANSWER_MS_MAX: u64 = 600_000;
 
 impl Settling {
     /// Asks the nodes that have not promised yet. Once all have, asks for the hand-over of stand-ins.
-    pub(super) fn ask_promises(&mut self, oldest_dot: Option<HybridTime>, turn: &mut Turn<'_>) {
+    pub(super) fn ask_promises(
+        &mut self,
+        oldest_dot: Option<HybridTime>,
+        turn: &mut Turn<'_>,
+        hints: &Hints,
+        leftover_vnodes: &LeftoverVnodes,
+    ) {
         let now = turn.instant();
         let own = turn.own();
         let Some(round) = &mut self.round else { return };
@@ -39,17 +48,17 @@ impl Settling {
         });
         for node in missing {
             if node == own && is_clear {
-                if self.is_clear(own, until, turn) {
+                if self.is_clear(own, until, turn, hints, leftover_vnodes) {
                     self.note_promise(own, until, is_clear, now);
                 }
             } else if node == own {
                 // A refusal is temporary: this node asks itself again after the pause.
                 let _ = self.promise(until, None, oldest_dot, turn);
-            } else if turn.shared.liveness.is_up(node) {
+            } else if turn.cluster.liveness.is_up(node) {
                 let request =
                     self.number(Request::PeerPromise { until, node, is_clear, asked: now });
                 let message = AskPromise { epoch, time: turn.time(), until, is_clear }.into();
-                turn.effects.push(Effect::ToPeer { to: node, request, message });
+                turn.outbox.push(Effect::ToPeer { to: node, request, message });
             }
         }
     }
@@ -57,13 +66,19 @@ impl Settling {
     /// Whether this node has handed over all stand-ins that it held when this leader first asked about `until`, and
     /// what it still holds as a former owner. Later stand-ins do not matter: with a dot at or before `until`, they
     /// belong to writes that were never acknowledged.
-    fn is_clear(&mut self, leader: NodeId, until: HybridTime, turn: &Turn<'_>) -> bool {
+    fn is_clear(
+        &mut self,
+        leader: NodeId,
+        until: HybridTime,
+        turn: &Turn<'_>,
+        hints: &Hints,
+        leftover_vnodes: &LeftoverVnodes,
+    ) -> bool {
         let since = self.clear_since.entry(leader).or_insert((until, turn.time()));
         if since.0 != until {
             *since = (until, turn.time());
         }
-        !turn.shared.has_leftovers
-            && turn.shared.hints.oldest_stand_in().is_none_or(|oldest| oldest > since.1)
+        !leftover_vnodes.has_any && hints.oldest_stand_in().is_none_or(|oldest| oldest > since.1)
     }
 
     /// A node has promised, or has handed over its stand-ins.
@@ -89,9 +104,9 @@ impl Settling {
         if !may_promise(until, oldest_dot, turn) {
             return Err(Refusal::Overloaded);
         }
-        turn.shared.clock.observe(until);
+        turn.outbox.clock.observe(until);
         let number = self.number(Request::Promise { until, to });
-        turn.ask_storage_settling(number, StorageRequest::Barrier);
+        turn.outbox.ask_storage_settling(number, StorageRequest::Barrier);
         Ok(())
     }
 
@@ -100,33 +115,35 @@ impl Settling {
     /// follow. It is asked again, and follows the same version by then.)
     pub(crate) fn on_ask_promise(
         &mut self,
-        from: NodeId,
-        request: u64,
+        (from, request): (NodeId, u64),
         ask: &AskPromise,
         oldest_dot: Option<HybridTime>,
         turn: &mut Turn<'_>,
+        hints: &Hints,
+        leftover_vnodes: &LeftoverVnodes,
     ) {
         let is_served = match is_planted(PlantedBug::SettleAgainEachEpoch) {
-            true => turn.shared.consensus.epoch() == ask.epoch,
-            false => turn.shared.consensus.current().is_some(),
+            true => turn.cluster.consensus.epoch() == ask.epoch,
+            false => turn.cluster.consensus.current().is_some(),
         };
         let answer = match is_served {
-            _ if !turn.shared.continuity.is_confirmed() => Err(Refusal::Recovering),
+            _ if !turn.cluster.continuity.is_confirmed() => Err(Refusal::Recovering),
             true if ask.is_clear => {
                 // A node that is behind may hold data of a virtual node whose seat it has lost, and not know it yet.
-                let record = turn.shared.consensus.current().filter(|it| it.layout.is_some());
+                let record = turn.cluster.consensus.current().filter(|it| it.layout.is_some());
                 let is_behind = record.is_some_and(|record| record.epoch < ask.epoch);
-                let is_clear = self.is_clear(from, ask.until, turn) && !is_behind;
+                let is_clear =
+                    self.is_clear(from, ask.until, turn, hints, leftover_vnodes) && !is_behind;
                 let result = if is_clear { Ok(()) } else { Err(Refusal::Overloaded) };
                 let message = Promised { time: turn.time(), result }.into();
-                return turn.effects.push(Effect::ToPeer { to: from, request, message });
+                return turn.outbox.push(Effect::ToPeer { to: from, request, message });
             }
             true => self.promise(ask.until, Some((from, request)), oldest_dot, turn),
             false => Err(Refusal::WrongConfiguration),
         };
         if let Err(refusal) = answer {
             let message = Promised { time: turn.time(), result: Err(refusal) }.into();
-            turn.effects.push(Effect::ToPeer { to: from, request, message });
+            turn.outbox.push(Effect::ToPeer { to: from, request, message });
         }
     }
 
@@ -173,7 +190,7 @@ impl Settling {
         let promised = self.promised.entry(node).or_default();
         *promised = until.max(*promised);
         let message = Promised { time: turn.time(), result: Ok(()) }.into();
-        turn.effects.push(Effect::ToPeer { to: node, request, message });
+        turn.outbox.push(Effect::ToPeer { to: node, request, message });
     }
 }
 
@@ -185,10 +202,10 @@ pub(super) fn may_promise(
     oldest_dot: Option<HybridTime>,
     turn: &Turn<'_>,
 ) -> bool {
-    let clock = &turn.shared.clock;
+    let clock = &turn.outbox.clock;
     until < clock.read(turn.now.wall)
-        && until <= turn.shared.time_bound(turn.now)
-        && until <= turn.shared.corrected_time(turn.now)
+        && until <= turn.cluster.time_bound(turn.now)
+        && until <= expiry::corrected_time(turn)
         && oldest_dot.is_none_or(|dot| dot > until)
         && clock.lease() > until
 }

@@ -14,10 +14,15 @@ use quoit_storage::store::{Change, Mutation};
 use quoit_storage::version::{Actor, Content, Dot, OutOfLineValue, SiblingSet, Version};
 
 use super::super::*;
+use crate::coordinator::expiry::ValueExpiry;
+use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
 use crate::event::{ConnectionId, Effect, StorageRequest, Tag};
-use crate::membership::bench::{self, Bench, OWN};
 use crate::messages::peer::{PeerMessage, Refusal, out_of_line_values, wire_values};
 use crate::replica::ReplicaAnswer;
+use crate::shard::register_keys::LentToRound;
+use crate::time::Instant;
+use crate::turn::Turn;
+use crate::turn::bench::{self, Bench, OWN};
 
 /// The replicas of the key beside [`OWN`].
 pub(super) const B: NodeId = NodeId(1);
@@ -113,9 +118,9 @@ impl Coordinator {
     pub(super) fn new(record: ClusterRecord) -> Self {
         let mut bench = Bench::new(record);
         let wall_ms = 1_700_000_000_000;
-        bench.shared.corrected = CorrectedClock::new(1_700_000_000_000);
-        bench.shared.clock.extend(HybridTime::at(WallTime(wall_ms)).plus_ms(60_000));
-        let continuity = &mut bench.shared.continuity;
+        bench.cluster.clocks.corrected = CorrectedClock::new(1_700_000_000_000);
+        bench.clock.extend(HybridTime::at(WallTime(wall_ms)).plus_ms(60_000));
+        let continuity = &mut bench.cluster.continuity;
         for node in 1..=3 {
             continuity.on_ping(NodeId(node), None, None, Instant(0));
         }
@@ -158,7 +163,9 @@ impl Coordinator {
         let stored_key = StoredKey::new(TOKEN, TableId(1), b"k", b"").expect("short");
         let id = OperationId::new(5);
         let parts = RegisterParts { id, routing, key, stored_key, requests: requests.into() };
-        let begun = self.bench.call(|_, _, turn| RegisterOperation::begin(parts, turn));
+        let begun = self
+            .bench
+            .call(|state, turn| RegisterOperation::begin(parts, turn, &mut state.for_round()));
         self.operation = Some(*begun.0);
         self.after(begun.1);
     }
@@ -166,10 +173,10 @@ impl Coordinator {
     /// Takes a step of the operation.
     pub(super) fn step(
         &mut self,
-        step: impl FnOnce(&mut RegisterOperation, &mut Turn<'_>) -> Progress,
+        step: impl FnOnce(&mut RegisterOperation, &mut Turn<'_>, &mut LentToRound<'_>) -> Progress,
     ) {
         let Some(operation) = &mut self.operation else { return };
-        let progress = self.bench.call(|_, _, turn| step(operation, turn));
+        let progress = self.bench.call(|state, turn| step(operation, turn, &mut state.for_round()));
         self.after(progress);
     }
 
@@ -177,7 +184,7 @@ impl Coordinator {
         if progress == Progress::Done {
             self.operation = None;
         }
-        assert!(self.bench.shared.own_refusals.is_empty(), "the own replica has refused");
+        assert!(self.bench.pending.own_refusals.is_empty(), "the own replica has refused");
         for effect in std::mem::take(&mut self.bench.effects) {
             match effect {
                 Effect::ToPeer { to, request, message: PeerMessage::PromiseKey(promise) } => {
@@ -225,7 +232,7 @@ impl Coordinator {
     /// An answer arrives at the coordinator.
     pub(super) fn answer(&mut self, node: NodeId, request: u64, answer: ReplicaAnswer) {
         let (_, slot) = OperationId::of_request(request);
-        self.step(|operation, turn| operation.on_answer(node, slot, answer, turn));
+        self.step(|operation, turn, lent| operation.on_answer(node, slot, answer, turn, lent));
     }
 
     /// All messages to each of these replicas arrive, one replica after the other, and are answered.

@@ -4,6 +4,7 @@ use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, VnodeIndex};
 
 use super::Progress;
 use crate::repair::anti_entropy::transfer::{Ended, JobResult, TransferId, Transfers};
+use crate::shard::raised_floors::RaisedFloors;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -58,12 +59,17 @@ impl Progress {
     }
 
     /// Whether another pass, or the next part of the present one, is due.
-    pub(in super::super) fn is_fill_due(&self, record: &ClusterRecord, turn: &Turn<'_>) -> bool {
+    pub(in super::super) fn is_fill_due(
+        &self,
+        record: &ClusterRecord,
+        turn: &Turn<'_>,
+        floors: &RaisedFloors,
+    ) -> bool {
         // A copy is repeated only once the move may enter. Otherwise, large plans would repeat all copies again and again
         // while other moves of the same virtual nodes come first.
         let is_outdated = self.is_outdated(turn.instant()) && self.is_next(record);
         let is_done = self.is_ready(record) && !is_outdated;
-        !self.running.is_joint && (self.is_filling() || !is_done) && self.may_go_on(turn)
+        !self.running.is_joint && (self.is_filling() || !is_done) && self.may_go_on(turn, floors)
     }
 
     /// Virtual nodes with a lower rank are filled first. Those that have had many passes in vain come last.
@@ -118,9 +124,9 @@ impl Progress {
         transfers: &Transfers,
         turn: &Turn<'_>,
     ) -> Option<NodeId> {
-        let liveness = &turn.shared.liveness;
+        let liveness = &turn.cluster.liveness;
         let owners = record.primaries(self.running.vnode, placement);
-        let living: Vec<NodeId> = owners.filter(|node| turn.shared.is_alive(*node)).collect();
+        let living: Vec<NodeId> = owners.filter(|node| turn.cluster.is_alive(*node)).collect();
         let present = self.pass.as_ref().and_then(|pass| pass.peer);
         if let Some(peer) = present.filter(|peer| living.contains(peer)) {
             return Some(peer);
@@ -129,8 +135,8 @@ impl Progress {
             return Some(source).filter(|source| living.contains(source));
         }
         let load = |node: &NodeId| {
-            let is_far = turn.shared.is_far(*node);
-            let penalty = liveness.penalty(*node, turn.instant());
+            let is_far = turn.cluster.is_far(*node);
+            let penalty = turn.outbox.silences().near_penalty(*node, turn.instant(), liveness);
             (self.failed == Some(*node), is_far, transfers.count_with(*node), penalty)
         };
         living.into_iter().min_by_key(load)

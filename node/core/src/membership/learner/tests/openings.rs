@@ -96,13 +96,13 @@ fn a_pass_copies_all_that_one_owner_holds_before_it_turns_to_another() {
     }
     let mut node = Node::new(record);
     // The pass begins with n2, which lacks the placement 128.
-    node.bench.shared.liveness.on_disconnected(NodeId(1));
+    node.bench.cluster.liveness.on_disconnected(NodeId(1));
     for (placement, peer) in [(3, 2), (129, 2), (128, 1)] {
         node.advance();
-        node.bench.shared.liveness.on_connected(NodeId(1), PEER_VERSION);
+        node.bench.cluster.liveness.on_connected(NodeId(1), PEER_VERSION);
         let id = TransferId { vnode: VNODE, placement: placement.into(), peer: NodeId(peer) };
-        assert!(node.bench.transfers.has(id), "{id:?}");
-        node.bench.transfers.on_loss();
+        assert!(node.bench.state.transfers.has(id), "{id:?}");
+        node.bench.state.transfers.on_loss();
         let (purpose, configuration) = (Purpose::Fill, BEFORE);
         let ended = Ended { id, purpose, configuration, result: Ok(WHOLE), bytes: 5 };
         node.learner.on_ended(&ended, node.bench.now());

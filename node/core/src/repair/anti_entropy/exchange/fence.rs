@@ -23,7 +23,7 @@ impl Exchange {
         context: &mut ExchangeContext<'_>,
         turn: &Turn<'_>,
     ) -> Result<(), Failure> {
-        let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
+        let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
         if record.epoch == self.epoch {
             return Ok(());
         }

@@ -8,7 +8,7 @@ use crate::event::{Effect, StorageRequest};
 use crate::messages::peer::{PeerMessage, Refusal, RepairHead};
 use crate::repair::anti_entropy::job::Failure;
 use crate::repair::anti_entropy::pending_request::PendingRequest;
-use crate::repair::anti_entropy::{ExchangeContext, STEP_MS};
+use crate::repair::anti_entropy::{ExchangeContext, STEP_MS, ask_storage_step};
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -60,7 +60,7 @@ impl Exchange {
         turn: &mut Turn<'_>,
     ) {
         let number = context.number(requester);
-        turn.ask_storage_step(number, request);
+        ask_storage_step(number, request, turn);
         if let Some(pending) = self.pending_of(requester) {
             pending.on_storage_asked(turn.instant());
         }
@@ -81,7 +81,7 @@ impl Exchange {
         if let Some(pending) = self.pending_of(requester) {
             pending.on_sent(message.clone(), 0, turn.instant());
         }
-        turn.effects.push(Effect::ToPeer { to: self.peer, request, message });
+        turn.outbox.push(Effect::ToPeer { to: self.peer, request, message });
     }
 
     /// Holds a job's message until the rate limit allows it.

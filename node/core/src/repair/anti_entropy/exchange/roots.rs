@@ -34,7 +34,7 @@ impl Exchange {
     /// chunks of at most [`ROOTS_MAX`].
     pub(super) fn begin_placement(&mut self, turn: &Turn<'_>) {
         let (Some(record), Some(placement)) =
-            (turn.shared.consensus.current(), self.placements.front())
+            (turn.cluster.consensus.current(), self.placements.front())
         else {
             return;
         };
@@ -106,7 +106,7 @@ impl Exchange {
         context: &mut ExchangeContext<'_>,
         turn: &Turn<'_>,
     ) -> Result<(), Failure> {
-        let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
+        let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
         let Some((first, count)) = self.comparing.take() else {
             return Err(Failure::Malformed("an answer that was not asked for"));
         };

@@ -22,6 +22,7 @@ use crate::messages::peer::{
 use crate::repair::anti_entropy::job::{Failure, JobResult};
 use crate::repair::anti_entropy::serve::{is_merged, mutation_of};
 use crate::repair::anti_entropy::{ROW_BYTES_MAX, STEP_MS};
+use crate::shard::pacing::Pacing;
 use crate::turn::Turn;
 
 /// Maximum number of sets that a transfer copies after its job. The next transfer copies the others.
@@ -50,6 +51,7 @@ impl Transfers {
         id: TransferId,
         mut result: JobResult,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) {
         let Some(transfer) = self.running.get_mut(&id) else { return };
         let mut left = std::mem::take(&mut transfer.large_keys);
@@ -59,10 +61,10 @@ impl Transfers {
         result.is_scattered &= has_all;
         let (received, to_send) = (Vec::new(), VecDeque::new());
         transfer.large_sets = Some(LargeSets { result, left, received, to_send });
-        self.copy_next_set(id, turn);
+        self.copy_next_set(id, turn, pacing);
     }
 
-    fn copy_next_set(&mut self, id: TransferId, turn: &mut Turn<'_>) {
+    fn copy_next_set(&mut self, id: TransferId, turn: &mut Turn<'_>, pacing: &mut Pacing) {
         let Some(Transfer { purpose, large_sets: Some(sets), .. }) = self.running.get_mut(&id)
         else {
             return;
@@ -78,19 +80,25 @@ impl Transfers {
             let request = StorageRequest::Gather { stand_in_for: None, keys, bytes_max };
             self.ask_storage(id, request, turn);
         } else {
-            self.read_set(id, &key, None, turn);
+            self.read_set(id, &key, None, turn, pacing);
         }
     }
 
     /// The first set was copied, or cannot be copied now.
-    fn end_set(&mut self, id: TransferId, is_copied: bool, turn: &mut Turn<'_>) {
+    fn end_set(
+        &mut self,
+        id: TransferId,
+        is_copied: bool,
+        turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
+    ) {
         let running = self.running.get_mut(&id);
         if let Some(sets) = running.and_then(|transfer| transfer.large_sets.as_mut()) {
             sets.left.pop_front();
             sets.result.is_gathered &= is_copied;
             sets.result.is_scattered &= is_copied;
         }
-        self.copy_next_set(id, turn);
+        self.copy_next_set(id, turn, pacing);
     }
 
     /// Asks the peer for a set, with the out-of-line values after a dot as far as one message has room for them.
@@ -100,6 +108,7 @@ impl Transfers {
         key: &StoredKey,
         after: Option<(HybridTime, u64)>,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) {
         let Some(transfer) = self.running.get(&id) else { return };
         let message = PeerRead {
@@ -109,8 +118,8 @@ impl Transfers {
             takes_floor: true,
             after,
         };
-        let ready = self.ready_at(id, turn);
-        self.send_at(id, message.into(), ready, turn);
+        let ready = self.ready_at(id, turn, pacing);
+        self.send_at(id, message.into(), ready, turn, pacing);
     }
 
     /// Handles an answer of the storage worker.
@@ -119,6 +128,7 @@ impl Transfers {
         id: TransferId,
         answer: StorageAnswer,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) -> Result<(), Failure> {
         match answer {
             StorageAnswer::AppliedMany(outcomes) => {
@@ -129,12 +139,12 @@ impl Transfers {
                     is_merged(outcome)
                         || (is_fill && matches!(outcome, MutationOutcome::Blocked(_)))
                 };
-                self.end_set(id, outcomes.iter().all(is_copied), turn);
+                self.end_set(id, outcomes.iter().all(is_copied), turn, pacing);
             }
             StorageAnswer::Gathered(_, rows, _) => match rows.into_iter().next() {
-                Some(row) => self.send_set(id, row, turn),
+                Some(row) => self.send_set(id, row, turn, pacing),
                 // Nothing is left of the key.
-                None => self.end_set(id, true, turn),
+                None => self.end_set(id, true, turn, pacing),
             },
             _ => {
                 let reason = "the storage worker is overloaded";
@@ -150,19 +160,20 @@ impl Transfers {
         id: TransferId,
         message: PeerMessage,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) -> Result<(), Failure> {
         match message {
             PeerMessage::ReadAnswer(ReadAnswer { found: Ok((set, values)), floor, .. }) => {
                 let bytes = values.iter().map(|(.., bytes)| bytes.len()).sum::<usize>();
-                self.note_received(id, set.len() + bytes, turn);
-                self.on_part(id, (set, values), floor.unwrap_or_default(), turn)
+                self.note_received(id, set.len() + bytes, turn, pacing);
+                self.on_part(id, (set, values), floor.unwrap_or_default(), turn, pacing)
             }
             // The peer refuses a set as older if it knows that the set was replaced or deleted.
             PeerMessage::MergeAnswer(MergeAnswer {
                 merged: Ok(()) | Err(Refusal::Older(_)),
                 ..
             }) => {
-                self.send_next_part(id, turn);
+                self.send_next_part(id, turn, pacing);
                 Ok(())
             }
             PeerMessage::ReadAnswer(ReadAnswer { found: Err(refusal), .. })
@@ -173,7 +184,7 @@ impl Transfers {
                 _ => {
                     let is_given_up = refusal == Refusal::Unreadable
                         && self.running.get(&id).is_some_and(|it| it.is_damage_accepted(id, turn));
-                    self.end_set(id, is_given_up, turn);
+                    self.end_set(id, is_given_up, turn, pacing);
                     Ok(())
                 }
             },
@@ -188,8 +199,9 @@ impl Transfers {
         (set, values): (Bytes, Vec<WireValue>),
         floor: HybridTime,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) -> Result<(), Failure> {
-        let record = turn.shared.consensus.current().ok_or(Failure::OtherRecord)?;
+        let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
         let Some(Transfer { own_floor, large_sets: Some(sets), .. }) = self.running.get_mut(&id)
         else {
             return Ok(());
@@ -206,9 +218,9 @@ impl Transfers {
             let bytes = sets.received.iter().map(|(.., bytes)| bytes.len()).sum::<usize>();
             if has_more && bytes <= SET_BYTES_MAX {
                 let after = dots().take_while(|dot| *dot < missing).last();
-                self.read_set(id, &key, after, turn);
+                self.read_set(id, &key, after, turn, pacing);
             } else {
-                self.end_set(id, false, turn);
+                self.end_set(id, false, turn, pacing);
             }
             return Ok(());
         }
@@ -221,13 +233,13 @@ impl Transfers {
                 let request = StorageRequest::ApplyMany { mutations, is_synced: false };
                 self.ask_storage(id, request, turn);
             }
-            None => self.end_set(id, false, turn),
+            None => self.end_set(id, false, turn, pacing),
         }
         Ok(())
     }
 
     /// Sends a set of this node to the peer: first its values, then the set itself.
-    fn send_set(&mut self, id: TransferId, row: Row, turn: &mut Turn<'_>) {
+    fn send_set(&mut self, id: TransferId, row: Row, turn: &mut Turn<'_>, pacing: &mut Pacing) {
         let Some(transfer) = self.running.get_mut(&id) else { return };
         let head = transfer.replica_head(id, &row.key, turn);
         let key = Key { partition: row.key.partition(), sort: row.key.sort() };
@@ -257,19 +269,19 @@ impl Transfers {
         if let Some(sets) = &mut transfer.large_sets {
             sets.to_send = to_send;
         }
-        self.send_next_part(id, turn);
+        self.send_next_part(id, turn, pacing);
     }
 
     /// Sends the next message with the first set. After the last one, the peer has the set.
-    fn send_next_part(&mut self, id: TransferId, turn: &mut Turn<'_>) {
+    fn send_next_part(&mut self, id: TransferId, turn: &mut Turn<'_>, pacing: &mut Pacing) {
         let running = self.running.get_mut(&id);
         let sets = running.and_then(|transfer| transfer.large_sets.as_mut());
         let Some(message) = sets.and_then(|sets| sets.to_send.pop_front()) else {
-            return self.end_set(id, true, turn);
+            return self.end_set(id, true, turn, pacing);
         };
-        let ready = self.ready_at(id, turn);
+        let ready = self.ready_at(id, turn, pacing);
         self.charge(message.values.iter().map(|(.., bytes)| bytes.len()).sum());
-        self.send_at(id, message.into(), ready, turn);
+        self.send_at(id, message.into(), ready, turn, pacing);
     }
 }
 

@@ -10,6 +10,7 @@ use crate::messages::peer::{PeerMessage, Refusal};
 use crate::repair::anti_entropy::job::Failure;
 use crate::repair::anti_entropy::pending_request::{PendingRequest, bytes_of_rows};
 use crate::repair::anti_entropy::{BUSY_ROW_BYTES_MAX, ROW_BYTES_MAX, STEP_MS, TokenBucket};
+use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -26,22 +27,27 @@ impl Transfers {
     }
 
     /// Sends the messages that had to wait, and ends the transfers without an answer in time.
-    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>, pacing: &mut Pacing) {
         for id in self.running.keys().copied().collect::<Vec<_>>() {
-            let result = self.resume(id, turn);
+            let result = self.resume(id, turn, pacing);
             self.end_if_failed(id, result, turn);
         }
     }
 
-    fn resume(&mut self, id: TransferId, turn: &mut Turn<'_>) -> Result<(), Failure> {
+    fn resume(
+        &mut self,
+        id: TransferId,
+        turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
+    ) -> Result<(), Failure> {
         let Some(transfer) = self.running.get_mut(&id) else { return Ok(()) };
         if transfer.pending.is_late(turn.instant()) {
             return Err(Failure::Refused("it did not answer in time".to_owned()));
         }
         let Some((message, held_until)) = transfer.pending.take_held() else { return Ok(()) };
         // Other transfers share the token bucket, and may have emptied it since this message was held.
-        let ready = self.ready_at(id, turn).max(held_until);
-        self.send_or_hold(id, message, ready, turn);
+        let ready = self.ready_at(id, turn, pacing).max(held_until);
+        self.send_or_hold(id, message, ready, turn, pacing);
         Ok(())
     }
 
@@ -72,7 +78,7 @@ impl Transfers {
         turn: &mut Turn<'_>,
     ) {
         let (number, now) = (self.number(turn), turn.instant());
-        turn.ask_storage(Tag::Transfer(number), request, now.plus_ms(STEP_MS));
+        turn.outbox.ask_storage(Tag::Transfer(number), request, now.plus_ms(STEP_MS));
         if let Some(transfer) = self.running.get_mut(&id) {
             transfer.request = Some(number);
             transfer.pending.on_storage_asked(now);
@@ -86,12 +92,13 @@ impl Transfers {
         message: PeerMessage,
         ready: Instant,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) {
         if let Some(transfer) = self.running.get_mut(&id) {
             // The peer has served the message before, so earlier refusals say nothing about this one.
             transfer.pending = PendingRequest::default();
         }
-        self.send_or_hold(id, message, ready, turn);
+        self.send_or_hold(id, message, ready, turn, pacing);
     }
 
     fn send_or_hold(
@@ -100,6 +107,7 @@ impl Transfers {
         message: PeerMessage,
         ready: Instant,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) {
         let (request, now) = (self.number(turn), turn.instant());
         let Some(transfer) = self.running.get_mut(&id) else { return };
@@ -116,22 +124,27 @@ impl Transfers {
         };
         transfer.request = Some(request);
         transfer.pending.on_sent(message.clone(), answer_bytes, now);
-        turn.charge_distance(id.peer, bytes_of_rows(&message));
-        turn.effects.push(Effect::ToPeer { to: id.peer, request, message });
+        pacing.charge_distance(id.peer, bytes_of_rows(&message), turn);
+        turn.outbox.push(Effect::ToPeer { to: id.peer, request, message });
     }
 
     /// When the next part of a transfer may be sent or asked for.
-    pub(super) fn ready_at(&mut self, id: TransferId, turn: &mut Turn<'_>) -> Instant {
+    pub(super) fn ready_at(
+        &mut self,
+        id: TransferId,
+        turn: &Turn<'_>,
+        pacing: &mut Pacing,
+    ) -> Instant {
         let now = turn.instant();
         let purpose = self.running.get(&id).map(|transfer| transfer.purpose);
         if purpose.is_some_and(Purpose::is_urgent) {
             return now;
         }
-        let is_busy = self.is_busy(id.peer, turn);
-        let config = &turn.shared.config;
+        let is_busy = self.is_busy(id.peer, turn, pacing);
+        let config = &turn.cluster.config;
         let bucket = self.bucket.get_or_insert_with(|| TokenBucket::of_copies(config, now));
-        let ready = bucket.ready_at(is_busy, now).max(turn.shared.share.ready_at(Work::Moves, now));
-        ready.max(turn.distance_ready_at(id.peer))
+        let ready = bucket.ready_at(is_busy, now).max(pacing.share.ready_at(Work::Moves, now));
+        ready.max(pacing.distance_ready_at(id.peer, turn))
     }
 
     pub(super) fn charge(&mut self, bytes: usize) {
@@ -141,16 +154,16 @@ impl Transfers {
     }
 
     /// Whether clients are active at this node or at the peer.
-    fn is_busy(&self, peer: NodeId, turn: &Turn<'_>) -> bool {
+    fn is_busy(&self, peer: NodeId, turn: &Turn<'_>, pacing: &Pacing) -> bool {
         let now = turn.instant();
         self.busy_until.get(&peer).is_some_and(|until| *until > now)
-            || turn.shared.foreground.is_busy(now)
+            || pacing.foreground.is_busy(now)
     }
 
     /// About how many bytes of rows a message may have. Merging them must not delay the writes of clients.
-    pub(super) fn bytes_max(&self, id: TransferId, turn: &Turn<'_>) -> usize {
+    pub(super) fn bytes_max(&self, id: TransferId, turn: &Turn<'_>, pacing: &Pacing) -> usize {
         let purpose = self.running.get(&id).map(|transfer| transfer.purpose);
-        match (self.is_busy(id.peer, turn), purpose) {
+        match (self.is_busy(id.peer, turn, pacing), purpose) {
             (false, _) => ROW_BYTES_MAX,
             (true, Some(purpose)) if purpose.is_urgent() => URGENT_ROW_BYTES_MAX,
             (true, _) => BUSY_ROW_BYTES_MAX,

@@ -7,8 +7,8 @@ use quoit_storage::version::{Actor, Dot, OutOfLineValue};
 use super::requests::RESEND_MS;
 use super::*;
 use crate::event::{Effect, Tag};
-use crate::membership::bench::{Bench, WHOLE, move_of, record};
 use crate::messages::peer::MergeAnswer;
+use crate::turn::bench::{Bench, WHOLE, move_of, record};
 
 const OWNER: NodeId = NodeId(3);
 const ID: TransferId =
@@ -21,14 +21,14 @@ fn comparing(purpose: Purpose) -> (Bench, u64) {
     let mut record = record(1, vec![move_of(0, 2, true)]);
     record.configurations = vec![NUMBER];
     let mut bench = Bench::new(record);
-    bench.call(|_, transfers, turn| transfers.begin(ID, purpose, NUMBER, turn));
+    bench.call(|state, turn| state.transfers.begin(ID, purpose, NUMBER, turn));
     let asked = std::mem::take(&mut bench.effects);
     let [Effect::ToStorage { tag: Tag::Transfer(number), .. }] = asked[..] else {
         panic!("{asked:?}")
     };
     let root = Root { floor: HybridTime::ZERO, hash: 5, is_trusted: false };
     let answer = StorageAnswer::Roots(vec![root]);
-    bench.call(|_, transfers, turn| transfers.on_storage(number, answer, turn));
+    bench.call(|state, turn| state.transfers.on_storage(number, answer, turn, &mut state.pacing));
     let sent = bench.sent();
     let [(OWNER, request, PeerMessage::CompareRoots(message))] = &sent[..] else {
         panic!("{sent:?}")
@@ -40,7 +40,9 @@ fn comparing(purpose: Purpose) -> (Bench, u64) {
 
 fn answer(bench: &mut Bench, request: u64, result: Result<DifferingRoots, Refusal>) {
     let message = RootsCompared { time: HybridTime::ZERO, result }.into();
-    bench.call(|_, transfers, turn| transfers.on_peer(OWNER, request, message, turn));
+    bench.call(|state, turn| {
+        state.transfers.on_peer(OWNER, request, message, turn, &mut state.pacing)
+    });
 }
 
 fn differing(differ: &[(u32, HybridTime)], distrusted: &[u32]) -> DifferingRoots {
@@ -50,13 +52,16 @@ fn differing(differ: &[(u32, HybridTime)], distrusted: &[u32]) -> DifferingRoots
 #[test]
 fn equal_roots_need_no_transfer_of_data() {
     let (mut bench, request) = comparing(Purpose::Complete);
-    assert!(bench.transfers.awaits(OWNER, request) && !bench.transfers.awaits(NodeId(1), request));
+    assert!(
+        bench.state.transfers.awaits(OWNER, request)
+            && !bench.state.transfers.awaits(NodeId(1), request)
+    );
     answer(&mut bench, request, Ok(differing(&[], &[])));
-    let ended = bench.transfers.take_ended();
+    let ended = bench.state.transfers.take_ended();
     assert_eq!((ended.len(), ended[0].id, ended[0].configuration), (1, ID, NUMBER));
     let result = ended[0].result.as_ref().expect("it has not failed");
     assert!(result.is_gathered && result.is_trusted && result.catches_up_to.is_none());
-    assert_eq!(bench.transfers.take_merged().len(), 1);
+    assert_eq!(bench.state.transfers.take_merged().len(), 1);
 }
 
 #[test]
@@ -64,10 +69,10 @@ fn nothing_is_copied_from_an_owner_that_is_being_refilled() {
     let (mut bench, request) = comparing(Purpose::Fill);
     answer(&mut bench, request, Ok(differing(&[(0, FLOOR)], &[0])));
     assert_eq!(bench.asked(), []);
-    let ended = bench.transfers.take_ended();
+    let ended = bench.state.transfers.take_ended();
     let result = ended[0].result.as_ref().expect("it has not failed");
     assert!(!result.is_gathered && !result.is_trusted);
-    assert!(bench.transfers.take_merged().is_empty());
+    assert!(bench.state.transfers.take_merged().is_empty());
 }
 
 #[test]
@@ -77,9 +82,9 @@ fn a_transfer_ends_if_the_configuration_number_changes() {
     assert_eq!(bench.asked().len(), 1, "the trees are compared");
     let mut next = bench.record().clone();
     next.configurations[0].0 += 1;
-    bench.shared.consensus = Bench::new(next).shared.consensus;
-    bench.call(|_, transfers, turn| transfers.follow_record(turn));
-    let ended = bench.transfers.take_ended();
+    bench.cluster.consensus = Bench::new(next).cluster.consensus;
+    bench.call(|state, turn| state.transfers.follow_record(turn));
+    let ended = bench.state.transfers.take_ended();
     assert_eq!((ended.len(), &ended[0].result), (1, &Err(Failure::OtherRecord)));
 }
 
@@ -89,9 +94,9 @@ fn a_copy_ends_if_its_move_is_cancelled() {
         let (mut bench, _) = comparing(purpose);
         // The configuration number stays the same.
         let cancelled = ClusterRecord { layout: Some(Layout::default()), ..bench.record().clone() };
-        bench.shared.consensus = Bench::new(cancelled).shared.consensus;
-        bench.call(|_, transfers, turn| transfers.follow_record(turn));
-        assert_eq!(bench.transfers.take_ended().len(), ended, "{purpose:?}");
+        bench.cluster.consensus = Bench::new(cancelled).cluster.consensus;
+        bench.call(|state, turn| state.transfers.follow_record(turn));
+        assert_eq!(bench.state.transfers.take_ended().len(), ended, "{purpose:?}");
     }
 }
 
@@ -102,14 +107,14 @@ fn a_message_is_sent_again_after_a_temporary_refusal() {
         answer(&mut bench, request, Err(refusal));
         assert_eq!(bench.sent(), []);
         bench.at_ms += RESEND_MS;
-        assert_eq!(bench.transfers.next_deadline(), Some(bench.now()));
-        bench.call(|_, transfers, turn| transfers.on_deadline(turn));
+        assert_eq!(bench.state.transfers.next_deadline(), Some(bench.now()));
+        bench.call(|state, turn| state.transfers.on_deadline(turn, &mut state.pacing));
         let sent = bench.sent();
         assert!(matches!(sent[..], [(OWNER, _, PeerMessage::CompareRoots(_))]), "{sent:?}");
     }
     let (mut bench, request) = comparing(Purpose::Complete);
     answer(&mut bench, request, Err(Refusal::Recovering));
-    assert!(bench.transfers.take_ended()[0].result.is_err());
+    assert!(bench.state.transfers.take_ended()[0].result.is_err());
 }
 
 /// The peer answers the part of a set that it was sent last.
@@ -118,7 +123,9 @@ fn answer_part(bench: &mut Bench, merged: Result<(), Refusal>) {
     let [(OWNER, request, PeerMessage::Merge(_))] = &sent[..] else { panic!("{sent:?}") };
     let (request, time) = (*request, HybridTime::ZERO);
     let message = MergeAnswer { time, merged }.into();
-    bench.call(|_, transfers, turn| transfers.on_peer(OWNER, request, message, turn));
+    bench.call(|state, turn| {
+        state.transfers.on_peer(OWNER, request, message, turn, &mut state.pacing)
+    });
 }
 
 fn large_key() -> StoredKey {
@@ -128,9 +135,9 @@ fn large_key() -> StoredKey {
 /// A node whose transfer has copied everything but the set of [`large_key`], and begins with that.
 fn copying_large_set(purpose: Purpose) -> Bench {
     let (mut bench, _) = comparing(purpose);
-    let transfer = bench.transfers.running.get_mut(&ID).expect("it has begun");
+    let transfer = bench.state.transfers.running.get_mut(&ID).expect("it has begun");
     transfer.large_keys.push_back(large_key());
-    bench.call(|_, transfers, turn| transfers.begin_large_sets(ID, WHOLE, turn));
+    bench.call(|state, turn| state.transfers.begin_large_sets(ID, WHOLE, turn, &mut state.pacing));
     bench
 }
 
@@ -145,7 +152,7 @@ fn sending_large_set(value: Bytes) -> Bench {
     let values = vec![OutOfLineValue { dot, bytes: value }];
     let row = Row { key: large_key(), set: Bytes::from_static(b"set"), values };
     let answer = StorageAnswer::Gathered(1, vec![row], true);
-    bench.call(|_, transfers, turn| transfers.on_storage(number, answer, turn));
+    bench.call(|state, turn| state.transfers.on_storage(number, answer, turn, &mut state.pacing));
     bench
 }
 
@@ -156,11 +163,11 @@ fn each_part_of_a_large_set_may_be_refused_for_a_while_because_records_differ() 
     for merged in [Err(Refusal::WrongConfiguration), Ok(()), Err(Refusal::WrongConfiguration)] {
         answer_part(&mut bench, merged);
         bench.at_ms += STEP_MS - RESEND_MS;
-        bench.call(|_, transfers, turn| transfers.on_deadline(turn));
+        bench.call(|state, turn| state.transfers.on_deadline(turn, &mut state.pacing));
     }
-    assert_eq!(bench.transfers.take_ended(), []);
+    assert_eq!(bench.state.transfers.take_ended(), []);
     answer_part(&mut bench, Ok(()));
-    let ended = bench.transfers.take_ended();
+    let ended = bench.state.transfers.take_ended();
     assert!(matches!(ended[..], [Ended { result: Ok(_), .. }]), "{ended:?}");
 }
 
@@ -171,8 +178,8 @@ fn a_large_value_has_time_to_reach_the_peer_over_a_slow_link() {
     let due_ms = STEP_MS + 32_000;
     for (at_ms, ended) in [(due_ms - 1, 0), (due_ms, 1)] {
         bench.at_ms = at_ms;
-        bench.call(|_, transfers, turn| transfers.on_deadline(turn));
-        assert_eq!(bench.transfers.take_ended().len(), ended);
+        bench.call(|state, turn| state.transfers.on_deadline(turn, &mut state.pacing));
+        assert_eq!(bench.state.transfers.take_ended().len(), ended);
     }
 }
 
@@ -182,7 +189,7 @@ fn a_fill_waits_for_a_large_set_over_a_slow_link() {
         let mut bench = copying_large_set(purpose);
         // At 128 KiB/s, 8 MiB take 64 s.
         bench.at_ms = 64_000;
-        bench.call(|_, transfers, turn| transfers.on_deadline(turn));
-        assert_eq!(bench.transfers.take_ended().len(), ended, "{purpose:?}");
+        bench.call(|state, turn| state.transfers.on_deadline(turn, &mut state.pacing));
+        assert_eq!(bench.state.transfers.take_ended().len(), ended, "{purpose:?}");
     }
 }

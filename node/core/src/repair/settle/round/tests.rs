@@ -2,7 +2,7 @@ use quoit_ring::layout::{Layout, Move};
 use quoit_ring::{ClusterId, Member, RingKey, Table, TableOptions, VnodeCount, assignment};
 
 use super::*;
-use crate::membership::bench::member;
+use crate::turn::bench::member;
 
 const OWN: NodeId = NodeId(1);
 const UNTIL: HybridTime = HybridTime(7);

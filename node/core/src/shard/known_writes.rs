@@ -11,7 +11,7 @@ use crate::coordinator::operation::OperationId;
 
 /// The id under which a write is remembered: a hash of the write, keyed with the client's write id. So a different
 /// write with the same write id, from a session that drew the same random numbers, is not taken for a repetition.
-pub(super) fn id_of(write: &Write) -> Option<WriteId> {
+pub(crate) fn id_of(write: &Write) -> Option<WriteId> {
     let id = write.write_id?;
     let mut hasher = SipHasher13::new_with_keys(id.0, id.1);
     let mut add = |bytes: &[u8]| {
@@ -38,7 +38,7 @@ pub(super) fn id_of(write: &Write) -> Option<WriteId> {
 
 /// State of a write with a write id.
 #[derive(Debug, Clone)]
-pub(super) enum KnownWrite {
+pub(crate) enum KnownWrite {
     /// The write is in progress.
     Running(OperationId),
     /// The write was acknowledged with this result. A write that failed is not remembered, so a repetition of it is
@@ -50,7 +50,7 @@ pub(super) enum KnownWrite {
 ///
 /// Write ids are random, so each search for one reads memory that is in no cache. For this reason the map with write
 /// ids is small, and every change searches it once.
-pub(super) struct KnownWrites {
+pub(crate) struct KnownWrites {
     /// The number of each write: its key in `writes`.
     numbers: BTreeMap<WriteId, u64>,
     /// Oldest first.
@@ -61,18 +61,18 @@ pub(super) struct KnownWrites {
 
 impl KnownWrites {
     /// `writes_max` is the maximum number of remembered writes.
-    pub(super) fn new(writes_max: usize) -> Self {
+    pub(crate) fn new(writes_max: usize) -> Self {
         Self { numbers: BTreeMap::new(), writes: BTreeMap::new(), next_number: 0, writes_max }
     }
 
     /// State of a write; `None` if it is unknown or forgotten.
-    pub(super) fn get(&self, id: WriteId) -> Option<&KnownWrite> {
+    pub(crate) fn get(&self, id: WriteId) -> Option<&KnownWrite> {
         let number = self.numbers.get(&id)?;
         self.writes.get(number).map(|(_, known)| known)
     }
 
     /// Sets the state of a write. The write becomes the newest one.
-    pub(super) fn remember(&mut self, id: WriteId, known: KnownWrite) {
+    pub(crate) fn remember(&mut self, id: WriteId, known: KnownWrite) {
         if let Some(former) = self.numbers.insert(id, self.next_number) {
             self.writes.remove(&former);
         }
@@ -86,7 +86,7 @@ impl KnownWrites {
     }
 
     /// Forgets a write.
-    pub(super) fn forget(&mut self, id: WriteId) {
+    pub(crate) fn forget(&mut self, id: WriteId) {
         if let Some(number) = self.numbers.remove(&id) {
             self.writes.remove(&number);
         }

@@ -16,16 +16,16 @@ const WAITING_MAX: usize = 64;
 
 /// A request for a key of a `register` table.
 #[derive(Debug)]
-pub(super) struct KeyRequest {
-    pub(super) routing: Routing,
-    pub(super) key: Key,
-    pub(super) stored_key: StoredKey,
-    pub(super) request: RegisterRequest,
+pub(crate) struct KeyRequest {
+    pub(crate) routing: Routing,
+    pub(crate) key: Key,
+    pub(crate) stored_key: StoredKey,
+    pub(crate) request: RegisterRequest,
 }
 
 impl KeyRequest {
     /// Whether the node itself rebuilds the key, and no client waits.
-    pub(super) fn is_rebuild(&self) -> bool {
+    pub(crate) fn is_rebuild(&self) -> bool {
         matches!(self.request.task, RegisterTask::Rebuild)
     }
 }
@@ -41,16 +41,16 @@ struct KeyQueue {
 
 /// A round that has ended.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct EndedRound {
+pub(crate) struct EndedRound {
     /// Number of rebuilds among its requests.
-    pub(super) rebuilds: usize,
+    pub(crate) rebuilds: usize,
     /// Whether requests wait for the key. The caller must then call [`KeyQueues::begin`].
-    pub(super) has_waiting: bool,
+    pub(crate) has_waiting: bool,
 }
 
 /// The waiting requests of all keys.
 #[derive(Debug, Default)]
-pub(super) struct KeyQueues {
+pub(crate) struct KeyQueues {
     keys: BTreeMap<StoredKey, KeyQueue>,
     /// The key of each waiting request, by the request's deadline and number.
     deadlines: BTreeMap<(Instant, u64), StoredKey>,
@@ -59,24 +59,24 @@ pub(super) struct KeyQueues {
 
 impl KeyQueues {
     /// Number of waiting requests.
-    pub(super) fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.deadlines.len()
     }
 
     /// Whether the maximum number of requests waits for a key.
-    pub(super) fn is_full(&self, key: &StoredKey) -> bool {
+    pub(crate) fn is_full(&self, key: &StoredKey) -> bool {
         self.keys.get(key).is_some_and(|queue| queue.waiting.len() >= WAITING_MAX)
     }
 
     /// Whether a rebuild of a key waits.
-    pub(super) fn has_rebuild(&self, key: &StoredKey) -> bool {
+    pub(crate) fn has_rebuild(&self, key: &StoredKey) -> bool {
         let queue = self.keys.get(key);
         queue.is_some_and(|queue| queue.waiting.iter().any(|(_, asked)| asked.is_rebuild()))
     }
 
     /// Adds a request. Returns whether no round for its key is in progress. The caller must then call
     /// [`KeyQueues::begin`].
-    pub(super) fn add(&mut self, asked: KeyRequest) -> bool {
+    pub(crate) fn add(&mut self, asked: KeyRequest) -> bool {
         let (number, key) = (self.next, asked.stored_key.clone());
         self.next += 1;
         self.deadlines.insert((asked.request.deadline, number), key.clone());
@@ -87,14 +87,14 @@ impl KeyQueues {
 
     /// Notes that a round begins for one request that has not waited. Returns `false`, and changes nothing, if a round
     /// for its key is in progress.
-    pub(super) fn begin_alone(&mut self, asked: &KeyRequest) -> bool {
+    pub(crate) fn begin_alone(&mut self, asked: &KeyRequest) -> bool {
         let Entry::Vacant(entry) = self.keys.entry(asked.stored_key.clone()) else { return false };
         entry.insert(KeyQueue { rebuilds: usize::from(asked.is_rebuild()), ..KeyQueue::default() });
         true
     }
 
     /// Takes the requests that the next round of a key carries out, when the last one has ended. `None` if none wait.
-    pub(super) fn begin(&mut self, key: &StoredKey) -> Option<Vec<KeyRequest>> {
+    pub(crate) fn begin(&mut self, key: &StoredKey) -> Option<Vec<KeyRequest>> {
         let Entry::Occupied(entry) = self.keys.entry(key.clone()) else { return None };
         if entry.get().waiting.is_empty() {
             entry.remove();
@@ -112,7 +112,7 @@ impl KeyQueues {
     }
 
     /// Notes that the round of a key has ended.
-    pub(super) fn end(&mut self, key: &StoredKey) -> EndedRound {
+    pub(crate) fn end(&mut self, key: &StoredKey) -> EndedRound {
         let Some((key, queue)) = self.keys.remove_entry(key) else { return EndedRound::default() };
         let ended = EndedRound { rebuilds: queue.rebuilds, has_waiting: !queue.waiting.is_empty() };
         if ended.has_waiting {
@@ -122,12 +122,12 @@ impl KeyQueues {
     }
 
     /// Earliest deadline of the waiting requests.
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first_key_value().map(|((at, _), _)| *at)
     }
 
     /// Takes the waiting requests whose deadline has passed.
-    pub(super) fn take_late(&mut self, now: Instant) -> Vec<KeyRequest> {
+    pub(crate) fn take_late(&mut self, now: Instant) -> Vec<KeyRequest> {
         let mut late = Vec::new();
         while let Some(first) = self.deadlines.first_entry()
             && first.key().0 <= now

@@ -3,23 +3,32 @@
 
 use quoit_ring::layout::{Layout, Move};
 use quoit_ring::{
-    ClusterId, ClusterRecord, CorrectedClock, HybridTime, Member, NodeId, RingKey, Table, TableId,
+    ClusterId, ClusterRecord, HybridClock, HybridTime, Member, NodeId, RingKey, Table, TableId,
     TableOptions, VnodeCount, VnodeIndex, WallTime, Zone, assignment,
 };
 use quoit_storage::store::{CountedHints, Distrust};
 
+use super::Turn;
+use super::outbox::{Outbox, Pending};
 use crate::cluster::continuity::Continuity;
 use crate::cluster::record::{RecordConsensus, RecordState, Vote};
+use crate::cluster::wall_clocks::WallClocks;
+use crate::cluster::{ClientRequestId, Cluster};
 use crate::config::CoreConfig;
 use crate::event::{Effect, Effects, StorageRequest};
 use crate::messages::handshake::{Genesis, PEER_VERSION};
 use crate::messages::peer::PeerMessage;
+use crate::observer::Observer;
 use crate::random::Random;
 use crate::repair::anti_entropy::transfer::{JobResult, Transfers};
 use crate::repair::hints::Hints;
 use crate::repair::recovery::Recovery;
+use crate::shard::dots::Dots;
+use crate::shard::leftover_vnodes::LeftoverVnodes;
+use crate::shard::pacing::Pacing;
+use crate::shard::raised_floors::RaisedFloors;
+use crate::shard::register_keys::{LentToRound, RegisterKeys};
 use crate::time::{Instant, Now};
-use crate::turn::{ClientRequestId, Shared, Turn};
 
 /// The node under test. In [`record`], it has no seat.
 pub(crate) const OWN: NodeId = NodeId(4);
@@ -33,13 +42,34 @@ pub(crate) const WHOLE: JobResult = JobResult {
     catches_up_to: None,
 };
 
-/// The state that the parts of [`Membership`](super::Membership) work with.
+/// Everything that a [`Turn`] borrows, and the state that tests lend beside it.
 pub(crate) struct Bench {
-    pub(crate) shared: Shared,
-    pub(crate) recovery: Recovery,
-    pub(crate) transfers: Transfers,
+    pub(crate) cluster: Cluster,
+    pub(crate) observer: Observer,
+    pub(crate) clock: HybridClock,
+    pub(crate) pending: Pending,
+    pub(crate) state: BenchState,
     pub(crate) effects: Effects,
     pub(crate) at_ms: u64,
+}
+
+/// The state that tests lend to the code under test.
+pub(crate) struct BenchState {
+    pub(crate) recovery: Recovery,
+    pub(crate) transfers: Transfers,
+    pub(crate) dots: Dots,
+    pub(crate) hints: Hints,
+    pub(crate) register_keys: RegisterKeys,
+    pub(crate) floors: RaisedFloors,
+    pub(crate) pacing: Pacing,
+    pub(crate) leftover_vnodes: LeftoverVnodes,
+}
+
+impl BenchState {
+    pub(crate) fn for_round(&mut self) -> LentToRound<'_> {
+        let Self { dots, hints, register_keys, .. } = self;
+        LentToRound { dots, hints, register_keys }
+    }
 }
 
 /// A member in a rack of its own.
@@ -92,18 +122,33 @@ impl Bench {
     pub(crate) fn new(record: ClusterRecord) -> Self {
         let mut recovery = Recovery::default();
         recovery.begin(record.vnodes.all().map(|vnode| (vnode, Distrust::All)));
-        let mut shared = Shared::new(
+        let mut cluster = Cluster::new(
             CoreConfig::new(OWN, genesis(record.vnodes.get()), 1),
             consensus(record),
             Continuity::new(OWN, 1, 1, None, 0, Instant(0)),
-            Random::new(2),
-            HybridTime::ZERO,
-            CorrectedClock::new(0),
-            Hints::new(CountedHints::default(), 3),
+            WallClocks::new(0, false),
+            Instant(0),
         );
-        (1..=3).for_each(|id| shared.liveness.on_connected(NodeId(id), PEER_VERSION));
-        let (transfers, effects) = (Transfers::default(), Effects::new());
-        Self { shared, recovery, transfers, effects, at_ms: 0 }
+        (1..=3).for_each(|id| cluster.liveness.on_connected(NodeId(id), PEER_VERSION));
+        let state = BenchState {
+            recovery,
+            transfers: Transfers::default(),
+            dots: Dots::new(Random::new(2)),
+            hints: Hints::new(CountedHints::default(), 3),
+            register_keys: RegisterKeys::default(),
+            floors: RaisedFloors::default(),
+            pacing: Pacing::new(&cluster.config),
+            leftover_vnodes: LeftoverVnodes::default(),
+        };
+        Self {
+            cluster,
+            observer: Observer::new(OWN),
+            clock: HybridClock::recover(HybridTime::ZERO),
+            pending: Pending::default(),
+            state,
+            effects: Effects::new(),
+            at_ms: 0,
+        }
     }
 
     pub(crate) fn now(&self) -> Instant {
@@ -112,29 +157,27 @@ impl Bench {
 
     /// Another record is in force. Transfers under earlier configuration numbers have ended.
     pub(crate) fn follow(&mut self, record: ClusterRecord) {
-        self.shared.consensus = consensus(record);
-        self.transfers.on_loss();
+        self.cluster.consensus = consensus(record);
+        self.state.transfers.on_loss();
     }
 
     pub(crate) fn record(&self) -> &ClusterRecord {
-        self.shared.consensus.current().expect("it has a record")
+        self.cluster.consensus.current().expect("it has a record")
     }
 
     /// An operator accepts the loss for all moves to this node.
     pub(crate) fn accept_loss(&mut self) {
         let (record, now) = (self.record().clone(), self.now());
-        self.shared.continuity.accept_loss(&record, None, now);
+        self.cluster.continuity.accept_loss(&record, None, now);
     }
 
-    /// Calls a part of the membership.
-    pub(crate) fn call<T>(
-        &mut self,
-        part: impl FnOnce(&mut Recovery, &mut Transfers, &mut Turn<'_>) -> T,
-    ) -> T {
+    /// Calls the code under test with a turn.
+    pub(crate) fn call<T>(&mut self, part: impl FnOnce(&mut BenchState, &mut Turn<'_>) -> T) -> T {
         let wall = WallTime(1_700_000_000_000 + self.at_ms);
         let now = Now { instant: self.now(), wall };
-        let mut turn = Turn { now, shared: &mut self.shared, effects: &mut self.effects };
-        part(&mut self.recovery, &mut self.transfers, &mut turn)
+        let outbox = Outbox::new(&mut self.clock, &mut self.pending, &mut self.effects);
+        let mut turn = Turn { now, cluster: &self.cluster, observer: &mut self.observer, outbox };
+        part(&mut self.state, &mut turn)
     }
 
     /// Returns the requests to the storage worker since the last call. Messages to peers are forgotten.

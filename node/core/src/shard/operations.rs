@@ -5,6 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use quoit_ring::{HybridTime, NodeId, VnodeIndex};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
+use super::dots::Dots;
+use super::hedge_delay::HedgeDelays;
+use super::raised_floors::RaisedFloors;
+use super::register_keys::{LentToRound, RegisterKeys};
 use crate::coordinator::forward::ForwardOperation;
 use crate::coordinator::operation::{OperationId, Progress, Routing};
 use crate::coordinator::read::ReadOperation;
@@ -12,12 +16,13 @@ use crate::coordinator::register::RegisterOperation;
 use crate::coordinator::scan::ScanOperation;
 use crate::coordinator::write::WriteOperation;
 use crate::event::Fence;
+use crate::repair::hints::Hints;
 use crate::replica::ReplicaAnswer;
 use crate::time::Instant;
 use crate::turn::Turn;
 
 /// A coordinated request.
-pub(super) enum Operation {
+pub(crate) enum Operation {
     Write(Box<WriteOperation>),
     Read(Box<ReadOperation>),
     Scan(Box<ScanOperation>),
@@ -38,7 +43,7 @@ impl Operation {
     }
 
     /// The routing of the operation's requests to replicas; `None` for a forwarded request, which has none.
-    pub(super) fn routing(&self) -> Option<Routing> {
+    pub(crate) fn routing(&self) -> Option<Routing> {
         match self {
             Self::Write(write) => Some(write.routing()),
             Self::Read(read) => Some(read.routing()),
@@ -50,7 +55,7 @@ impl Operation {
 
     /// What this node's own replica compares with the record again before its answer to the operation counts; `None`
     /// for a forwarded request, which asks no replica.
-    pub(super) fn fence(&self) -> Option<Fence> {
+    pub(crate) fn fence(&self) -> Option<Fence> {
         match self {
             Self::Register(round) => Some(round.fence()),
             other => other.routing().map(|routing| routing.fence()),
@@ -58,7 +63,7 @@ impl Operation {
     }
 
     /// The configuration of the operation's virtual node has changed. Rounds get each new record beforehand.
-    pub(super) fn on_new_configuration(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(crate) fn on_new_configuration(&mut self, turn: &mut Turn<'_>) -> Progress {
         match self {
             Self::Write(write) => write.on_new_configuration(turn),
             Self::Read(read) => read.on_new_configuration(turn),
@@ -67,34 +72,44 @@ impl Operation {
         }
     }
 
-    pub(super) fn on_answer(
+    pub(crate) fn on_answer(
         &mut self,
         from: NodeId,
         slot: u16,
         answer: ReplicaAnswer,
         turn: &mut Turn<'_>,
+        lent: Lent<'_>,
     ) -> Progress {
         match self {
-            Self::Write(write) => write.on_answer(from, slot, answer, turn),
-            Self::Read(read) => read.on_answer(from, slot, answer, turn),
+            Self::Write(write) => write.on_answer(from, slot, answer, turn, lent.dots, lent.hints),
+            Self::Read(read) => {
+                read.on_answer(from, slot, answer, turn, lent.hedge_delays, lent.floors)
+            }
             Self::Scan(scan) => scan.on_answer(from, slot, answer, turn),
-            Self::Register(round) => round.on_answer(from, slot, answer, turn),
+            Self::Register(round) => {
+                round.on_answer(from, slot, answer, turn, &mut lent.for_round())
+            }
             Self::Forward(_) => Progress::Continue,
         }
     }
 
-    pub(super) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) -> Progress {
+    pub(crate) fn on_peer_lost(
+        &mut self,
+        node: NodeId,
+        turn: &mut Turn<'_>,
+        lent: Lent<'_>,
+    ) -> Progress {
         match self {
             Self::Write(write) => write.on_peer_lost(node, turn),
-            Self::Read(read) => read.on_peer_lost(node, turn),
+            Self::Read(read) => read.on_peer_lost(node, turn, lent.floors),
             Self::Scan(scan) => scan.on_peer_lost(node, turn),
-            Self::Register(round) => round.on_peer_lost(node, turn),
+            Self::Register(round) => round.on_peer_lost(node, turn, &mut lent.for_round()),
             Self::Forward(forward) => forward.on_peer_lost(node, turn),
         }
     }
 
     /// Whether the operation has to wait until the lease of hybrid time is longer.
-    pub(super) fn waits_for_lease(&self) -> bool {
+    pub(crate) fn waits_for_lease(&self) -> bool {
         match self {
             Self::Write(write) => write.waits_for_lease(),
             Self::Register(round) => round.waits_for_lease(),
@@ -103,27 +118,43 @@ impl Operation {
     }
 
     /// The lease of hybrid time is longer now.
-    pub(super) fn on_lease(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(crate) fn on_lease(&mut self, turn: &mut Turn<'_>, lent: Lent<'_>) -> Progress {
         match self {
-            Self::Write(write) => write.on_lease(turn),
-            Self::Register(round) => round.on_lease(turn),
+            Self::Write(write) => write.on_lease(turn, lent.dots, lent.hints),
+            Self::Register(round) => round.on_lease(turn, &mut lent.for_round()),
             Self::Read(_) | Self::Scan(_) | Self::Forward(_) => Progress::Continue,
         }
     }
 
-    pub(super) fn on_deadline(&mut self, turn: &mut Turn<'_>) -> Progress {
+    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>, lent: Lent<'_>) -> Progress {
         match self {
             Self::Write(write) => write.on_deadline(turn),
-            Self::Read(read) => read.on_deadline(turn),
+            Self::Read(read) => read.on_deadline(turn, lent.floors),
             Self::Scan(scan) => scan.on_deadline(turn),
-            Self::Register(round) => round.on_deadline(turn),
+            Self::Register(round) => round.on_deadline(turn, &mut lent.for_round()),
             Self::Forward(forward) => forward.on_deadline(turn),
         }
     }
 }
 
+/// The parts of the shard that an operation of any kind may need. [`Operation`] passes on to each coordinator only its
+/// own parts.
+pub(crate) struct Lent<'a> {
+    pub(crate) dots: &'a mut Dots,
+    pub(crate) hints: &'a mut Hints,
+    pub(crate) register_keys: &'a mut RegisterKeys,
+    pub(crate) hedge_delays: &'a mut HedgeDelays,
+    pub(crate) floors: &'a RaisedFloors,
+}
+
+impl<'a> Lent<'a> {
+    pub(crate) fn for_round(self) -> LentToRound<'a> {
+        LentToRound { dots: self.dots, hints: self.hints, register_keys: self.register_keys }
+    }
+}
+
 /// The operations in progress.
-pub(super) struct Operations {
+pub(crate) struct Operations {
     /// Each operation with its next deadline, which is also its place in `deadlines`.
     running: BTreeMap<OperationId, (Operation, Instant)>,
     deadlines: BTreeSet<(Instant, OperationId)>,
@@ -133,45 +164,45 @@ pub(super) struct Operations {
 impl Operations {
     /// Ids begin at `first`. It must be random, because a peer may still answer a request of the previous process,
     /// and no operation of this process may take that answer for its own.
-    pub(super) fn new(first: u64) -> Self {
+    pub(crate) fn new(first: u64) -> Self {
         Self { running: BTreeMap::new(), deadlines: BTreeSet::new(), next: first }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.running.len()
     }
 
-    pub(super) fn new_id(&mut self) -> OperationId {
+    pub(crate) fn new_id(&mut self) -> OperationId {
         let id = OperationId::new(self.next);
         self.next += 1;
         id
     }
 
     /// Ids of the operations in progress, oldest first.
-    pub(super) fn ids(&self) -> Vec<OperationId> {
+    pub(crate) fn ids(&self) -> Vec<OperationId> {
         self.running.keys().copied().collect()
     }
 
-    pub(super) fn get_mut(&mut self, id: OperationId) -> Option<&mut Operation> {
+    pub(crate) fn get_mut(&mut self, id: OperationId) -> Option<&mut Operation> {
         self.running.get_mut(&id).map(|(operation, _)| operation)
     }
 
-    pub(super) fn keep(&mut self, id: OperationId, operation: Operation) {
+    pub(crate) fn keep(&mut self, id: OperationId, operation: Operation) {
         let deadline = operation.next_deadline();
         self.deadlines.insert((deadline, id));
         self.running.insert(id, (operation, deadline));
     }
 
     /// Runs one step of an operation. Returns the operation if this was its last step.
-    pub(super) fn step(
+    pub(crate) fn step(
         &mut self,
         id: OperationId,
-        turn: &mut Turn<'_>,
-        step: impl FnOnce(&mut Operation, &mut Turn<'_>) -> Progress,
+        step: impl FnOnce(&mut Operation) -> Progress,
     ) -> Option<Operation> {
         let (operation, deadline) = self.running.get_mut(&id)?;
-        let progress = step(operation, turn);
+        let progress = step(operation);
         let (before, after) = (*deadline, operation.next_deadline());
+        // Most steps keep the deadline, and need no change of the index.
         if progress == Progress::Continue && before == after {
             return None;
         }
@@ -187,7 +218,7 @@ impl Operations {
     }
 
     /// Time of the oldest dot that a write or a round in progress has created. Settled time must stay below it.
-    pub(super) fn oldest_dot(&self) -> Option<HybridTime> {
+    pub(crate) fn oldest_dot(&self) -> Option<HybridTime> {
         let dots = self.running.values().filter_map(|(operation, _)| match operation {
             Operation::Write(write) => write.dot_time(),
             Operation::Register(round) if !is_planted(PlantedBug::SettleOverBallots) => {
@@ -202,7 +233,7 @@ impl Operations {
     }
 
     /// Whether this node coordinates a write or a round in a virtual node with this property.
-    pub(super) fn is_writing(&self, is_meant: impl Fn(VnodeIndex) -> bool) -> bool {
+    pub(crate) fn is_writing(&self, is_meant: impl Fn(VnodeIndex) -> bool) -> bool {
         self.running.values().any(|(operation, _)| match operation {
             Operation::Write(write) => is_meant(write.routing().vnode),
             Operation::Register(round) => is_meant(round.routing().vnode),
@@ -211,17 +242,17 @@ impl Operations {
     }
 
     /// Whether this node waits for the answer to a request that it has forwarded.
-    pub(super) fn is_forwarding(&self) -> bool {
+    pub(crate) fn is_forwarding(&self) -> bool {
         self.running.values().any(|(operation, _)| matches!(operation, Operation::Forward(_)))
     }
 
     /// Earliest deadline of any operation.
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
     /// The operation with the earliest deadline, if that is not after `now`.
-    pub(super) fn due(&self, now: Instant) -> Option<OperationId> {
+    pub(crate) fn due(&self, now: Instant) -> Option<OperationId> {
         self.deadlines.first().filter(|(at, _)| *at <= now).map(|(_, id)| *id)
     }
 }

@@ -1,0 +1,50 @@
+//! How this node's wall clock compares with those of its peers. `NodeCore::check_clock` updates the result from the
+//! readings in [`super::liveness`].
+
+use quoit_ring::{CorrectedClock, HybridTime};
+
+use crate::time::Now;
+
+/// A peer's clock counts as ahead of this node's only beyond this difference, in milliseconds. Readings are rounded.
+const ROUNDING_MS: u64 = 2;
+/// How much further than its reading a peer's clock may be ahead, in milliseconds: pings take time to arrive.
+const PING_DELAY_MS: u64 = 25;
+/// The result of the last comparison of wall clocks.
+pub(crate) struct WallClocks {
+    /// The wall clock, corrected by the clocks of the peers. It decides when values expire.
+    pub(crate) corrected: CorrectedClock,
+    /// Correction from this node's wall clock to the median of its peers, in ms; 0 while the difference is within
+    /// `clock_offset_ms_max`.
+    pub(crate) correction_ms: i64,
+    /// Why this node coordinates neither writes nor reads of values that expire, as text for people: its clock is
+    /// wrong. `None` if it coordinates them.
+    pub(crate) problem: Option<String>,
+    /// The fastest known wall clock minus this node's monotonic clock, in ms.
+    pub(crate) fastest_ahead_ms: i64,
+    /// Wall clock minus monotonic clock when the wall clock was last compared with the peers'.
+    pub(crate) checked_ahead_ms: i64,
+    /// Whether the wall clock was far beyond the last lease at the start. Either the node was down for long, or the
+    /// clock is wrong.
+    pub(crate) has_started_late: bool,
+}
+
+impl WallClocks {
+    /// The state before the first comparison. `ahead_ms` is this node's wall clock minus its monotonic clock.
+    pub(crate) fn new(ahead_ms: i64, has_started_late: bool) -> Self {
+        Self {
+            corrected: CorrectedClock::new(ahead_ms),
+            correction_ms: 0,
+            problem: None,
+            fastest_ahead_ms: i64::MIN,
+            checked_ahead_ms: ahead_ms,
+            has_started_late,
+        }
+    }
+
+    /// The latest time that the wall clock of any node may show.
+    pub(crate) fn fastest(&self, now: Now) -> HybridTime {
+        let ahead_ms = self.fastest_ahead_ms.saturating_sub(now.wall_ahead_ms());
+        let ahead_ms = u64::try_from(ahead_ms).ok().filter(|it| *it > ROUNDING_MS);
+        HybridTime::at(now.wall).plus_ms(ahead_ms.map_or(0, |it| it + PING_DELAY_MS))
+    }
+}

@@ -1,0 +1,45 @@
+//! The limits that all background work has in common, so that repair and moves leave room for clients.
+
+use quoit_ring::NodeId;
+
+use super::foreground::Foreground;
+use super::share::Share;
+use crate::config::CoreConfig;
+use crate::repair::anti_entropy::TokenBucket;
+use crate::time::Instant;
+use crate::turn::Turn;
+
+/// Decides how fast background work may go.
+pub(crate) struct Pacing {
+    pub(crate) foreground: Foreground,
+    /// The time that background work may take while clients are active.
+    pub(crate) share: Share,
+    /// Limits the repair traffic with other datacenters.
+    distance_bucket: TokenBucket,
+}
+
+impl Pacing {
+    pub(crate) fn new(config: &CoreConfig) -> Self {
+        Self {
+            foreground: Foreground::default(),
+            share: Share::new(config.foreground_wait_ms),
+            distance_bucket: TokenBucket::of_distance(config),
+        }
+    }
+
+    /// When a transfer to or from a peer may begin by the limit between datacenters; at once if the peer is in this one.
+    pub(crate) fn distance_ready_at(&mut self, peer: NodeId, turn: &Turn<'_>) -> Instant {
+        let now = turn.instant();
+        match turn.cluster.is_far(peer) {
+            true => self.distance_bucket.ready_at(false, now),
+            false => now,
+        }
+    }
+
+    /// Subtracts the size of a transfer to or from a peer from the limit between datacenters.
+    pub(crate) fn charge_distance(&mut self, peer: NodeId, bytes: usize, turn: &Turn<'_>) {
+        if turn.cluster.is_far(peer) {
+            self.distance_bucket.charge(bytes);
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Where requests and answers leave a step: as effects for the driver, or as messages to this node itself, which are
+//! delivered at the end of the event.
+//!
+//! The outbox notes each request in [`Pending`] at the moment at which it is sent. Coordinators, repair and moves cannot
+//! change these notes in any other way.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use quoit_protocol::{ClientResponse, Get, Key};
+use quoit_ring::{HybridClock, NodeId, VnodeIndex};
+
+use super::in_flight::InFlight;
+use super::overload_backoff::OverloadBackoff;
+use super::rebuilds::{Rebuild, Rebuilds};
+use super::relays::Relays;
+use super::silences::Silences;
+use super::storage_queue::StorageQueue;
+use crate::coordinator::operation::Routing;
+use crate::event::{CoreTask, Effect, Effects, StorageRequest, Tag};
+use crate::replica::{ReplicaAnswer, ReplicaRequest};
+use crate::time::Instant;
+
+/// The way out for requests and answers, during one turn.
+pub(crate) struct Outbox<'a> {
+    /// The hybrid clock, whose time all requests and answers carry.
+    pub(crate) clock: &'a mut HybridClock,
+    pub(super) pending: &'a mut Pending,
+    effects: &'a mut Effects,
+}
+
+/// What is unanswered or undelivered. The outbox notes what leaves, and the handlers in [`crate::node`] what arrives.
+#[derive(Default)]
+pub(crate) struct Pending {
+    // With clients.
+    pub(crate) in_flight: InFlight,
+    pub(crate) overload_backoff: OverloadBackoff,
+
+    // With peers.
+    pub(crate) silences: Silences,
+    pub(crate) relays: Relays,
+
+    // With the storage worker.
+    pub(crate) storage: StorageQueue,
+    /// Virtual nodes whose actors must create no more dots (see [`Outbox::before_merge`]).
+    retired_actors: BTreeSet<VnodeIndex>,
+
+    // With this node itself, until the end of the event.
+    /// Requests that this node's own replica has refused without asking the storage worker: request id and answer.
+    pub(crate) own_refusals: VecDeque<(u64, ReplicaAnswer)>,
+    pub(crate) rebuilds: Rebuilds,
+    /// Reads of single keys that scans need, with the numbers of their requests.
+    pub(crate) scan_reads: VecDeque<(u64, Get)>,
+    /// Answers of the reads that scans have begun for single keys, with the numbers of their requests.
+    pub(crate) scan_answers: VecDeque<(u64, ClientResponse)>,
+}
+
+impl<'a> Outbox<'a> {
+    pub(crate) fn new(
+        clock: &'a mut HybridClock,
+        pending: &'a mut Pending,
+        effects: &'a mut Effects,
+    ) -> Self {
+        Self { clock, pending, effects }
+    }
+
+    /// Emits an effect of which the outbox keeps no note. Storage requests have functions of their own.
+    pub(crate) fn push(&mut self, effect: Effect) {
+        self.effects.push(effect);
+    }
+
+    /// Sends a request to the storage worker, which drops it after `until`. For a request that may store a stand-in, use
+    /// [`Turn::ask_storage_with_hints`](super::Turn::ask_storage_with_hints).
+    pub(crate) fn ask_storage(&mut self, tag: Tag, request: StorageRequest, until: Instant) {
+        let is_stand_in = matches!(request, StorageRequest::FallbackWrite { .. });
+        assert!(!is_stand_in, "the hints know of every stand-in before it is stored");
+        self.send_to_storage(tag, request, Some(until));
+    }
+
+    /// Sends a request of the core itself to the storage worker. It has no deadline.
+    pub(crate) fn ask_storage_for_core(&mut self, task: CoreTask, request: StorageRequest) {
+        self.send_to_storage(Tag::Core(task), request, None);
+    }
+
+    /// Sends a request of settled time to the storage worker. It has no deadline.
+    pub(crate) fn ask_storage_settling(&mut self, number: u64, request: StorageRequest) {
+        self.send_to_storage(Tag::Settling(number), request, None);
+    }
+
+    pub(super) fn send_to_storage(
+        &mut self,
+        tag: Tag,
+        request: StorageRequest,
+        until: Option<Instant>,
+    ) {
+        self.pending.storage.on_asked(tag, &request);
+        self.effects.push(Effect::ToStorage { tag, request, until });
+    }
+
+    /// Must be called before a merge request reaches this node's storage worker. If the merge is a rebuild, this
+    /// node has lost data of the key, perhaps also dots that it created itself. So the actor of the virtual node is
+    /// retired (see [`crate::shard::actors`]).
+    pub(crate) fn before_merge(&mut self, message: &ReplicaRequest) {
+        if let ReplicaRequest::Merge(merge) = message
+            && merge.rebuild
+        {
+            self.pending.retired_actors.insert(merge.head.vnode);
+        }
+    }
+
+    /// Whether the actor of a virtual node was retired since the last call. Only for
+    /// [`Dots::draw`](crate::shard::dots::Dots::draw), which then replaces the actor.
+    pub(crate) fn take_retired_actor(&mut self, vnode: VnodeIndex) -> bool {
+        self.pending.retired_actors.remove(&vnode)
+    }
+
+    /// Requests the rebuild of a key at a replica that has lost it or a part of it. This node reads the key from
+    /// the other replicas at the end of the event.
+    pub(crate) fn request_rebuild(&mut self, routing: Routing, key: Key, node: NodeId) {
+        // The rebuild is no part of the client's request. Without the trace id, requests for one key are also equal.
+        let routing = Routing { trace: None, ..routing };
+        self.pending.rebuilds.request(Rebuild { routing, key, node });
+    }
+
+    /// Requests the read of a single key for a scan. The read begins at the end of the event.
+    pub(crate) fn read_for_scan(&mut self, request: u64, get: Get) {
+        self.pending.scan_reads.push_back((request, get));
+    }
+
+    /// Whether this node's disk has completed no write for several seconds.
+    pub(crate) fn is_disk_hanging(&self) -> bool {
+        self.pending.storage.disk_watch.hangs()
+    }
+
+    /// The peers that owe an answer.
+    pub(crate) fn silences(&self) -> &Silences {
+        &self.pending.silences
+    }
+}
