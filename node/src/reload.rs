@@ -34,7 +34,7 @@ const REASON_CHARACTERS_MAX: usize = 500;
 
 /// The settings that a reload applies. `value_bytes_max` is applied only up to the `set_bytes_max` of the last start,
 /// because the store keeps that limit.
-const RELOADED: [&str; 22] = [
+pub(crate) const RELOADED: [&str; 22] = [
     "tls.authority",
     "tls.certificate",
     "tls.key",

@@ -1,6 +1,7 @@
 mod caches;
 mod contacts;
 mod polling;
+mod reference;
 
 use quoit_protocol::Limits;
 use quoit_protocol::rights::{Grant, Role};
