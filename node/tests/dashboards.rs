@@ -1,6 +1,6 @@
-//! The dashboard and the alert rules use only series that a node exports.
+//! The dashboard and the alert rules use only series that a node exports, and the manual lists all of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
@@ -128,7 +128,8 @@ fn text() -> String {
     );
     metrics.set_status(&status());
     metrics.set_layout(Some(&layout()));
-    metrics.set_certificates(vec![("node", UNIX_EPOCH)]);
+    metrics
+        .set_certificates(["node", "authority", "https"].map(|name| (name, UNIX_EPOCH)).to_vec());
     metrics.set_transport(&TransportStats {
         round_trips: vec![(NodeId(2), Duration::from_micros(150))],
         ..TransportStats::default()
@@ -209,6 +210,51 @@ fn dashboard_and_alerts_use_only_exported_series() {
 fn a_series_that_is_not_exported_is_found() {
     let planted = named("sum(rate(quoit_request_total[5m]))");
     assert_eq!(planted.difference(&exported()).count(), 1);
+}
+
+#[test]
+fn the_manual_has_every_metric() {
+    const HEAD: &str = "| metric | type | labels | meaning |\n|---|---|---|---|\n";
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md");
+    let page = fs::read_to_string(path).expect("the page exists");
+    let (before, rest) = page.split_once(HEAD).expect("the page has the table");
+    let (written, after) = rest.split_at(rest.find("\n\n").map_or(rest.len(), |end| end + 1));
+    let rows: BTreeSet<String> = text().split("# HELP ").skip(1).map(row_of).collect();
+    let rows = String::from_iter(rows);
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        fs::write(path, [before, HEAD, &rows, after].concat()).expect("the page is writable");
+    } else {
+        assert!(written == rows, "{path} is outdated: run this test with UPDATE_DOCS=1");
+    }
+}
+
+/// The manual's row for a metric, from its lines in `/metrics` after `# HELP`.
+fn row_of(metric: &str) -> String {
+    let mut lines = metric.lines();
+    let (name, help) = lines.next().and_then(|line| line.split_once(' ')).expect("a help text");
+    let (_, kind) = lines.next().and_then(|line| line.rsplit_once(' ')).expect("a type");
+    let mut labels = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for pairs in lines.filter_map(|line| line.split(['{', '}']).nth(1)) {
+        for (label, value) in pairs.split(',').filter_map(|pair| pair.split_once('=')) {
+            labels.entry(label).or_default().insert(value.trim_matches('"'));
+        }
+    }
+    let labels = labels.into_iter().filter_map(|(label, values)| match label {
+        // Every histogram has this label for its buckets.
+        "le" => None,
+        // The values of these labels differ between clusters.
+        "commit" | "datacenter" | "member" | "peer" | "target" | "version" => {
+            Some(format!("`{label}`"))
+        }
+        _ => Some(format!("`{label}`: {}", Vec::from_iter(values).join(", "))),
+    });
+    let ending = match kind {
+        "counter" => "_total",
+        "info" => "_info",
+        _ => "",
+    };
+    let (labels, help) = (Vec::from_iter(labels).join("; "), help.trim_end_matches('.'));
+    format!("| `{name}{ending}` | {kind} | {labels} | {help} |\n")
 }
 
 #[test]

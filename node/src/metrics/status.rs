@@ -127,7 +127,7 @@ impl CounterMetric {
             Self::RoundAttempts,
             "register_attempts",
             "",
-            "Attempts of these rounds; many more than rounds if several nodes coordinate one key",
+            "Attempts of rounds in register tables; many more than rounds if several nodes coordinate one key",
         ),
     ];
 }
