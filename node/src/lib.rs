@@ -12,6 +12,7 @@ pub mod bearer;
 pub mod ca;
 mod callers;
 pub mod clock;
+pub mod command_groups;
 pub mod config;
 pub mod credentials;
 pub mod decoding;

@@ -23,6 +23,7 @@ use quoit_cli::{
 };
 use quoit_client::{ClientBuilder, with_sources};
 use quoit_node::ca::{self, CaCommand, CaError};
+use quoit_node::command_groups;
 use quoit_node::config::{Config, HttpSettings, environment};
 use quoit_node::credentials::check_credentials;
 use quoit_node::manual::Shell;
@@ -48,6 +49,7 @@ const UP_DIRECTORY: &str = "quoit-data";
 /// A leaderless, replicated key-value store.
 #[derive(Debug, Parser)]
 #[command(name = "quoit", version = VERSION, max_term_width = 100)]
+#[command(help_template = command_groups::help_template::<Command>())]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -509,6 +511,25 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn each_command_is_in_one_group_of_the_help() {
+        let program = Arguments::command();
+        let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut commands: Vec<_> = visible.map(clap::Command::get_name).collect();
+        let mut grouped = command_groups::GROUPS.map(|(_, names)| names).concat();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(commands, grouped, "see GROUPS in command_groups.rs");
+    }
+
+    #[test]
+    fn the_help_shows_groups_aliases_and_options() {
+        let help = Arguments::try_parse_from(["quoit", "help"]).unwrap_err().to_string();
+        for part in ["Run nodes:\n  up ", "Start a cluster", "[alias: set]", "--client <DIR>"] {
+            assert!(help.contains(part), "{part}\n{help}");
+        }
     }
 
     #[test]
