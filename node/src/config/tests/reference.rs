@@ -18,7 +18,7 @@ const UNKNOWN: &str = "qqq";
 /// The values of a setting whose entries are sections, such as `[[cluster.members]]`.
 const ENTRIES: &str = "entries, see below";
 /// Defaults that depend on other settings, or that `quoit serve --check` does not print.
-const DEFAULTS_IN_WORDS: [(&str, &str); 12] = [
+const DEFAULTS_IN_WORDS: &[(&str, &str)] = &[
     ("node.listen", "the node's address in `cluster.members`"),
     ("node.advertise", "as `listen`"),
     ("node.distance_ms", "`0`"),
@@ -27,6 +27,7 @@ const DEFAULTS_IN_WORDS: [(&str, &str); 12] = [
     ("cluster.contacts", "none"),
     ("cluster.replication", "3, or the number of members if that is less"),
     ("access.default_role", "`\"none\"`; `\"admin\"` if only this host reaches the cluster"),
+    ("access.secret_file", "`cluster.secret` beside the node's key"),
     ("audit.file", "`audit.jsonl` in the data directory"),
     ("http.listen", "loopback, 100 above the node's port"),
     ("http.page", "`true` on loopback, or with `data`"),
