@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoit_core::event::{Effects, Event};
+use quoit_core::event::{Effect, Effects, Event};
 use quoit_core::{NodeCore, Now};
 use quoit_gossip::{Gossip, GossipEvent};
 use quoit_quic::Distance;
@@ -290,6 +290,14 @@ impl EventLoop {
                         self.core.note_wait(waited_us, now);
                     }
                     self.callers.begin(connection, request, &message, at);
+                    if let Some(failure) = self.recorded_rules.put_off(&message) {
+                        effects.push(Effect::ToClient {
+                            connection,
+                            request,
+                            message: failure.into(),
+                        });
+                        continue;
+                    }
                     Event::Client { connection, request, message, rights }
                 }
                 Inbound::PeerConnected { node, version } => {

@@ -395,6 +395,17 @@ fn round(directory: &Path) -> Result<(), String> {
 }
 
 #[test]
+fn a_node_can_require_a_token_before_the_cluster_has_one() {
+    let mut cluster = Cluster::start();
+    let path = cluster.node(1).join("quoit.toml");
+    let text = fs::read_to_string(&path).expect("up made it");
+    fs::write(&path, text.replace("data = true\n", "data = true\nrequire_token = true\n"))
+        .expect("ours");
+    cluster.reload_node(1);
+    assert_eq!([1, 2].map(|node| cluster.http_of(node, "GET", "/v1/tables", "", "").0), [401, 200]);
+}
+
+#[test]
 fn a_refused_reload_shows_in_the_status_until_one_succeeds() {
     let mut cluster = Cluster::start();
     let path = cluster.node(2).join("quoit.toml");
@@ -486,6 +497,19 @@ fn a_node_joins_only_with_the_roles_and_revocations_of_the_members() {
     add_list(config.clone());
     assert_eq!(try_to_join(), None);
     assert!(is_staged());
+
+    // One member gets a further rule between the staging and the plan.
+    let path = cluster.node(2).join("quoit.toml");
+    fs::write(
+        &path,
+        fs::read_to_string(&path).expect("up made it") + &role.replace("reports", "audit"),
+    )
+    .expect("ours");
+    cluster.does("data/client", &format!("reload --config {}", path.display()));
+    cluster.does("data/client", "apply --yes");
+    until(|| !is_staged(), &|| "the plan has begun".into());
+    let text = try_to_join().expect("it lacks the new rule");
+    assert!(text.contains("other roles ([access]) than n2"), "{text}");
 }
 
 #[test]

@@ -41,7 +41,7 @@ enum Action {
         /// Limit the role to this table (may be repeated).
         #[arg(long, value_name = "NAME")]
         table: Vec<String>,
-        /// Keep the roles of earlier grants.
+        /// Keep the roles of earlier grants. Those in certificates and configurations are replaced all the same.
         #[arg(long)]
         add: bool,
     },
@@ -84,12 +84,17 @@ fn parse_granted(text: &str) -> Result<Role, String> {
     }
 }
 
-/// Changes the access rules, and waits until all members enforce the change.
+/// Changes the access rules, and waits until all members enforce the change. `distrusted` members, whose
+/// certificates the change revokes, are not asked.
 ///
 /// # Errors
 /// [`CommandError::Unknown`] names the members that may still use the old rules.
-pub async fn change_access(client: &Client, change: AccessChange) -> Result<(), CommandError> {
-    Rules::ask(client).await?.change(client, change).await?.conclude()
+pub async fn change_access(
+    client: &Client,
+    change: AccessChange,
+    distrusted: &[NodeId],
+) -> Result<(), CommandError> {
+    Rules::ask(client, distrusted).await?.change(client, change).await?.conclude()
 }
 
 pub(crate) async fn run(
@@ -97,7 +102,7 @@ pub(crate) async fn run(
     arguments: &AccessArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let present = Rules::ask(client).await?;
+    let present = Rules::ask(client, &[]).await?;
     let change = match &arguments.action {
         Action::List => return list::show(&present, output),
         Action::Grant { name, role, table, add } => {

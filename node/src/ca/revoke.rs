@@ -6,11 +6,12 @@ use std::time::SystemTime;
 
 use clap::Args;
 use quoit_cli::{CommandError, ConnectionOptions, change_access, note, say};
+use quoit_ring::NodeId;
 use quoit_ring::access::{Access, AccessChange, Revocation, Role};
 
 use super::CaError;
 use super::asking::{connect, parse_address};
-use crate::authority::{Authority, REVOKED, parse_serial};
+use crate::authority::{Authority, REVOKED, Subject, parse_serial};
 
 /// Revoke certificates.
 ///
@@ -30,7 +31,8 @@ pub struct RevokeArguments {
     /// The address of a member (may be repeated) [default: the contact points of --client].
     #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     contact: Vec<SocketAddr>,
-    /// Fail unless all members refuse the certificates. Otherwise the command only warns.
+    /// Fail unless all members refuse the certificates. Otherwise the command only warns, and only writes the list
+    /// if a file is the certificate of a node.
     #[arg(long)]
     strict: bool,
     /// Only write the list, and leave the cluster alone.
@@ -43,11 +45,14 @@ pub(super) fn revoke(
     options: &ConnectionOptions,
 ) -> Result<(), CaError> {
     let authority = Authority::open(&arguments.dir)?;
-    let (mut revoked, mut told) = (Vec::new(), Vec::new());
+    let (mut revoked, mut nodes, mut told) = (Vec::new(), Vec::new(), Vec::new());
     for path in &arguments.certificates {
         let (subject, revocation) = authority.revocation_of(path)?;
         told.push(format!("revoked {}: {subject}", path.display()));
         revoked.push(revocation);
+        if let Subject::Node(node) = subject {
+            nodes.push(node);
+        }
     }
     for text in &arguments.serial {
         revoked.push(authority.revocation(parse_serial(text)?));
@@ -65,8 +70,15 @@ pub(super) fn revoke(
         note(&format!("{list}; {by_hand}"));
         return Ok(());
     }
+    // Scripts revoke the certificates of running nodes first, and reload the nodes with new ones later.
+    if !nodes.is_empty() && !arguments.strict {
+        note(&format!(
+            "{list}; nothing is in force yet, because that would cut off a node: add --strict, or {by_hand}"
+        ));
+        return Ok(());
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let recording = record(revoked, &arguments.contact, &authority, options);
+    let recording = record(revoked, &nodes, &arguments.contact, &authority, options);
     let Err(error) = runtime.map_err(CaError::Runtime)?.block_on(recording) else {
         note(&list);
         return Ok(());
@@ -83,14 +95,17 @@ pub(super) fn revoke(
 
 async fn record(
     revoked: Vec<Revocation>,
+    nodes: &[NodeId],
     contacts: &[SocketAddr],
     authority: &Authority,
     options: &ConnectionOptions,
 ) -> Result<(), CommandError> {
-    // The certificate of --client may be the one that is revoked.
-    let client = connect(contacts, authority, ("revoke", Role::Admin), options).await?;
+    // The certificate of --client may be the one that is revoked. A fixed name could have a lesser role in the record.
+    let name = format!("revoke-{}", std::process::id());
+    let client = connect(contacts, authority, (&name, Role::Admin), options).await?;
     let result =
-        change_access(&client, AccessChange::Add(Access { revoked, ..Access::default() })).await;
+        change_access(&client, AccessChange::Add(Access { revoked, ..Access::default() }), nodes)
+            .await;
     client.close().await;
     result
 }

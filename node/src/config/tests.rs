@@ -342,9 +342,8 @@ fn data_for_other_hosts_needs_https_and_authentication() {
          whoever reaches it has the data: set http.certificate and http.key, and \
          http.require_token, http.client_authority or http.token_file, or listen on 127.0.0.1",
     );
-    for who in ["token_file", "client_authority"] {
-        let http =
-            format!("[http]\nlisten = \"0.0.0.0:80\"\ndata = true\n{guarded}{who} = \"c\"\n");
+    for who in ["token_file = 'c'", "client_authority = 'c'", "require_token = true"] {
+        let http = format!("[http]\nlisten = \"0.0.0.0:80\"\ndata = true\n{guarded}{who}\n");
         parse(&format!("{}{http}", minimal())).unwrap();
     }
     for listen in ["127.0.0.1:80", "[::1]:80"] {

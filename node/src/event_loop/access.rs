@@ -7,10 +7,13 @@ use quoit_core::operation::not_done;
 use quoit_protocol::access::{AccessAnswer, FileQuestion};
 use quoit_protocol::{ClientResponse, Failure, FailureCode};
 use quoit_ring::ClusterRecord;
-use quoit_ring::access::{Access, AccessError, Revocation};
+use quoit_ring::access::{Access, Revocation};
 
 use super::EventLoop;
 use crate::file_rules::Fingerprints;
+
+/// Maximum number of revocations in an answer. More might not fit into a message.
+const TOLD_REVOKED_MAX: usize = 32_768;
 
 impl EventLoop {
     /// Enforces the rules of the core's record. A request that arrives after this call is judged by them.
@@ -46,6 +49,11 @@ impl EventLoop {
         let (node, files) = (self.node, Arc::clone(&self.file_rules.borrow()));
         let invalid = |reason: String| not_done(FailureCode::Invalid, reason);
         let (rules, token) = match question {
+            FileQuestion::Rules if files.written.revoked.len() > TOLD_REVOKED_MAX => {
+                return Err(invalid(format!(
+                    "[tls] revoked of {node} has more than {TOLD_REVOKED_MAX} entries"
+                )));
+            }
             FileQuestion::Rules => (files.written.clone(), None),
             FileQuestion::NewToken(name) => {
                 let secret = files.secret.as_ref().ok_or_else(|| invalid(format!(
@@ -57,13 +65,6 @@ impl EventLoop {
                 (Access { tokens: vec![token], ..Access::default() }, Some(text))
             }
         };
-        // The limits of the record also keep the answer within the size of a message.
-        rules.check().map_err(|error| match error {
-            AccessError::TooMany(count) => invalid(format!(
-                "the files of {node} have {count} rules, more than the cluster record holds"
-            )),
-            error => invalid(error.to_string()),
-        })?;
         Ok(Box::new(AccessAnswer { node, epoch: self.core.epoch(), rules, token }).into())
     }
 }

@@ -16,7 +16,7 @@ use super::access::{Access, Remote, TokenError};
 use super::problem::{Kind, Problem};
 use super::tls::{self, Accepting, HttpsError};
 use crate::config::{AccessRules, HttpSettings};
-use crate::recorded_rules::RecordedRules;
+use crate::recorded_rules::{RULES_UNKNOWN, RecordedRules};
 use crate::transport::{TlsError, TlsMaterial, revocation_lists};
 
 /// Tokens or certificates that cannot be used. Nothing was started.
@@ -117,8 +117,7 @@ impl Authentication {
             }
         }
         let Some(recorded) = self.recorded.get() else {
-            let detail = "this node is starting, and does not know the cluster's access rules yet: ask another node";
-            return Err(Problem::new(Kind::Unavailable, detail).closing());
+            return Err(Problem::new(Kind::Unavailable, RULES_UNKNOWN).closing());
         };
         if caller
             .remote

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quoit_client::{Client, ClientBuilder, with_sources};
 use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::{Change, Rejected, Staged, apply};
@@ -27,7 +28,7 @@ use crate::transport::TlsMaterial;
 
 /// Time between two questions to the cluster.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a member may take to report its roles and revocations, before the next one is asked.
+/// How long a member may take to report its roles and revocations.
 const RULES_PATIENCE: Duration = Duration::from_secs(2);
 /// The status of a node whose join is staged.
 pub const WAITS_TO_JOIN: &str = "waits to join: run quoit plan, then quoit apply";
@@ -182,7 +183,10 @@ impl Candidate {
             return Err(no_answer("a contact belongs to another cluster"));
         }
         let step = next_step(&record, &self.own, is_first).map_err(Problem::Rejected)?;
-        if step == Step::Stage || step == Step::Wait && is_first {
+        // The files of the members may change between the staging and the plan. A member that has lost its disk is not
+        // held up, because its replicas are needed.
+        let is_new_member = step == Step::Start && record.owned_vnodes(self.own.id) == 0;
+        if step == Step::Stage || step == Step::Wait && is_first || is_new_member {
             self.check_rules(client, &record).await?;
         }
         if step == Step::Stage {
@@ -193,20 +197,24 @@ impl Candidate {
         Ok((step, record))
     }
 
-    /// Checks that some member has the roles and revocations of this node. Then the node serves no client that the cluster
+    /// Checks that the owners have the roles and revocations of this node. Then the node serves no client that the cluster
     /// refuses so far. Members of older versions do not report theirs.
     async fn check_rules(&self, client: &Client, record: &ClusterRecord) -> Result<(), Problem> {
         let own = self.rules.fingerprints(record.access());
         let (mut differing, mut has_answer) = (None, false);
-        for member in record.members.iter().map(|member| member.id) {
-            let Ok(Ok(status)) = timeout(RULES_PATIENCE, client.status(member)).await else {
-                continue;
-            };
+        let owners = record
+            .members
+            .iter()
+            .map(|member| member.id)
+            .filter(|node| record.owned_vnodes(*node) > 0 && !record.is_dead(*node));
+        let answers =
+            join_all(owners.map(|node| timeout(RULES_PATIENCE, client.status(node)))).await;
+        for status in answers.into_iter().flatten().flatten() {
             has_answer = true;
-            match Fingerprints::reported(&status).map(|rules| own.difference(rules)) {
-                Some(None) => return Ok(()),
-                Some(Some(what)) => differing = Some(JoinClusterError::OtherRules { member, what }),
-                None => {}
+            // A member that is starting may not know yet which of its rules the record replaces.
+            let reported = Fingerprints::reported(&status).filter(|_| status.state != "starting");
+            if let Some(what) = reported.and_then(|rules| own.difference(rules)) {
+                differing = Some(JoinClusterError::OtherRules { member: status.node, what });
             }
         }
         match differing {

@@ -132,9 +132,12 @@ fn a_change_holds_on_open_connections_in_all_datacenters_when_its_command_ends()
     assert!((1..=3).flat_map(|node| cluster.audit(node)).any(is_audited));
 
     // Nobody talks to a node whose certificate is revoked, until it has a new one.
-    cluster.does(ADMIN, &cluster.revocation("data/n3/node.pem"));
+    cluster.fails(ADMIN, &cluster.revocation("data/n1/node.pem"), 0, "add --strict");
+    cluster.does(ADMIN, &(cluster.revocation("data/n1/node.pem") + " --strict"));
     cluster.fails(ADMIN, "get carts one --r all --timeout-ms 1000", 3, "replicas");
-    assert_eq!(cluster.http("GET", KEY, "", "").0, 200);
+    assert_eq!(cluster.http_of(2, "GET", KEY, "", "").0, 200);
+    // The others still decide, although the member that is asked first is cut off.
+    cluster.fails(ADMIN, "access deny shop", 4, "decided, but n1 may");
 }
 
 #[test]
@@ -163,6 +166,16 @@ fn a_node_that_was_away_or_has_lost_its_disk_gets_the_rules_before_it_serves() {
         assert_eq!([old, new].map(|token| cluster.first_verdict(3, "PUT", token)), [401, 403]);
         cluster.refuses_thief(3);
     }
+
+    // Alone, a node cannot find out what it has missed.
+    (1..=2).for_each(|number| cluster.kill(number));
+    let _node = cluster.serve(3);
+    cluster.until_done("status");
+    cluster.fails(ADMIN, "access default admin", 3, "does not know the cluster's access rules");
+    assert_eq!(cluster.http_of(3, "GET", KEY, new, "").0, 503);
+    cluster.fails(ADMIN, "recover --lost n1,n2 --yes", 0, "latest revocations");
+    assert_eq!([old, new].map(|token| cluster.first_verdict(3, "PUT", token)), [401, 403]);
+    cluster.refuses_thief(3);
 }
 
 #[test]

@@ -1,11 +1,10 @@
 //! `quoit access import`: finds the rules in the files of the nodes that the cluster record lacks.
 
 use quoit_client::Client;
-use quoit_protocol::access::{AccessAction, FileQuestion};
 use quoit_ring::NodeId;
 use quoit_ring::access::Access;
 
-use super::members::{Rules, ask_each};
+use super::members::{Rules, files_of};
 use crate::failure::CommandError;
 use crate::output::note;
 use crate::render::count_of;
@@ -17,11 +16,10 @@ pub(super) async fn missing(
     node: Option<NodeId>,
 ) -> Result<Access, CommandError> {
     let nodes = node.map_or_else(|| present.members(), |node| vec![node]);
-    let mut files = Vec::new();
-    for answer in ask_each(client, &nodes, &AccessAction::FromFiles(FileQuestion::Rules)).await {
-        let answer = answer.map_err(|error| error.prefixed("nothing was imported"))?;
-        files.push((answer.node, answer.rules.without(&present.access)));
-    }
+    let files =
+        files_of(client, &nodes).await.map_err(|error| error.prefixed("nothing was imported"))?;
+    let files: Vec<_> =
+        files.iter().map(|it| (it.node, it.rules.without(&present.access))).collect();
     let rules = united(&files)?;
     note(&format!(
         "importing {}the roles of {}, {} and {}",
@@ -33,7 +31,8 @@ pub(super) async fn missing(
     Ok(rules)
 }
 
-/// All rules of all files. A rule that only some files have is taken; rules that contradict each other are refused.
+/// All rules of all files. A role or a revocation that only some files have is taken. Rules that contradict each other
+/// are refused, and so is a token that only some files have: it may be left over from one that was deleted.
 fn united(files: &[(NodeId, Access)]) -> Result<Access, CommandError> {
     let mut all = Access::default();
     for (node, rules) in files {
@@ -44,7 +43,10 @@ fn united(files: &[(NodeId, Access)]) -> Result<Access, CommandError> {
             .map(|_| "the default role".to_owned());
         let client = rules.clients.iter().find(|(name, grants)| all.clients[*name] != **grants);
         let client = client.map(|(name, _)| format!("the roles of {name}"));
-        let token = rules.tokens.iter().find(|token| !all.tokens.contains(token));
+        let token = rules
+            .tokens
+            .iter()
+            .find(|token| files.iter().any(|(_, other)| !other.tokens.contains(token)));
         let token = token.map(|token| format!("a token of {}", token.name));
         if let Some(what) = default.or(client).or(token) {
             return Err(CommandError::BadInput(format!(
@@ -57,13 +59,21 @@ fn united(files: &[(NodeId, Access)]) -> Result<Access, CommandError> {
 
 #[cfg(test)]
 mod tests {
-    use quoit_ring::access::{Grant, Role};
+    use quoit_ring::access::{AccessToken, Grant, Role};
 
     use super::*;
 
     fn files(node: u64, name: &str, role: Role) -> (NodeId, Access) {
         let clients = [(name.to_owned(), vec![Grant { role, tables: Vec::new() }])].into();
         (NodeId(node), Access { clients, ..Access::default() })
+    }
+
+    #[test]
+    fn a_token_that_only_one_member_has_is_not_spread() {
+        let token = AccessToken { name: "shop".into(), hash: [1; 32], salt: None, grants: None };
+        let with = (NodeId(1), Access { tokens: vec![token], ..Access::default() });
+        assert_eq!(united(&[with.clone(), with.clone()]).unwrap().tokens.len(), 1);
+        assert!(united(&[with, (NodeId(2), Access::default())]).is_err());
     }
 
     #[test]

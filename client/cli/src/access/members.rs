@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoit_client::{Client, MembersError};
-use quoit_protocol::access::{AccessAction, AccessAnswer};
+use quoit_protocol::FailureCode;
+use quoit_protocol::access::{AccessAction, AccessAnswer, FileQuestion};
 use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::{ClusterRecord, Epoch, NodeId};
 use tokio::time::{sleep, timeout};
@@ -20,6 +21,8 @@ use crate::status::STATUS_PATIENCE;
 const SPREAD_PATIENCE: Duration = Duration::from_secs(5);
 /// Pause between two questions to a member that does not enforce a change yet.
 const ASK_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum number of times that a change is sent again because changes of others came first.
+const CONFLICTS_MAX: usize = 100;
 
 /// The newest access rules that a member has reported.
 pub(super) struct Rules {
@@ -29,11 +32,14 @@ pub(super) struct Rules {
     pub(super) enforcing: Vec<NodeId>,
     /// The members that have older rules, or have not answered.
     pub(super) behind: Vec<NodeId>,
+    /// The members that are never asked.
+    distrusted: Vec<NodeId>,
 }
 
 impl Rules {
-    pub(super) async fn ask(client: &Client) -> Result<Self, CommandError> {
-        let nodes = living_members(client).await?;
+    pub(super) async fn ask(client: &Client, distrusted: &[NodeId]) -> Result<Self, CommandError> {
+        let record = client.members(None).await?.record.map_or_else(|| client.record(), Into::into);
+        let nodes = to_ask(&record, distrusted);
         let (mut answers, mut errors) = (Vec::new(), Vec::new());
         for answer in ask_each(client, &nodes, &AccessAction::Show).await {
             match answer {
@@ -47,14 +53,19 @@ impl Rules {
             // A refusal says more than a missing answer.
             let error =
                 errors.into_iter().min_by_key(|error| matches!(error, CommandError::NotDone(_)));
-            return Err(
-                error.unwrap_or_else(|| CommandError::NotDone("no member is alive".to_owned()))
-            );
+            return Err(error
+                .unwrap_or_else(|| CommandError::NotDone("no member is left to ask".to_owned())));
         };
         let enforcing = answers.iter().filter(|answer| answer.rules == newest.rules);
         let enforcing: Vec<NodeId> = enforcing.map(|answer| answer.node).collect();
         let behind = nodes.into_iter().filter(|node| !enforcing.contains(node)).collect();
-        Ok(Self { access: newest.rules.clone(), epoch: newest.epoch, enforcing, behind })
+        Ok(Self {
+            access: newest.rules.clone(),
+            epoch: newest.epoch,
+            enforcing,
+            behind,
+            distrusted: distrusted.to_vec(),
+        })
     }
 
     /// All members that are not declared dead, ascending.
@@ -83,12 +94,18 @@ impl Rules {
         if let Some(record) =
             client.members(Some(node)).await.ok().and_then(|members| members.record)
         {
-            nodes = living(&record);
+            nodes = to_ask(&record, &self.distrusted);
         }
         let waits = nodes
             .iter()
             .map(|node| timeout(SPREAD_PATIENCE, wait_for(client, *node, epoch, is_locked_out)));
-        let mut changed = Self { access: rules, epoch, enforcing: Vec::new(), behind: Vec::new() };
+        let mut changed = Self {
+            access: rules,
+            epoch,
+            enforcing: Vec::new(),
+            behind: Vec::new(),
+            distrusted: self.distrusted.clone(),
+        };
         for (node, waited) in nodes.iter().zip(join_all(waits).await) {
             match waited {
                 Ok(()) => changed.enforcing.push(*node),
@@ -104,17 +121,33 @@ impl Rules {
         change: AccessChange,
     ) -> Result<AccessAnswer, CommandError> {
         let action = AccessAction::Change(Box::new(change));
-        let mut nodes = self.enforcing.iter().peekable();
-        loop {
-            let node = nodes.next().expect("the member that has reported the rules enforces them");
-            return match client.access(*node, action.clone()).await {
-                Err(error) if is_for_another(&error) && nodes.peek().is_some() => continue,
-                Err(MembersError::Unknown { trail }) => Err(CommandError::Unknown(format!(
-                    "it is not known whether the rules were changed ({trail}); the command can be repeated"
-                ))),
-                answer => Ok(answer?),
-            };
+        let (mut unknown, mut refusal) = (None, None);
+        for node in &self.enforcing {
+            let mut answer = client.access(*node, action.clone()).await;
+            for _ in 0..CONFLICTS_MAX {
+                let Err(MembersError::Refused { code: FailureCode::Conflict, .. }) = answer else {
+                    break;
+                };
+                answer = client.access(*node, action.clone()).await;
+            }
+            match answer {
+                Ok(answer) => return Ok(answer),
+                // This member may be cut off from a majority that works. To make a change twice does no harm.
+                Err(MembersError::Unknown { trail }) => unknown = Some(trail),
+                Err(error) if is_for_another(&error) => refusal = Some(error),
+                Err(error) => {
+                    refusal = Some(error);
+                    break;
+                }
+            }
         }
+        Err(match unknown {
+            Some(trail) => CommandError::Unknown(format!(
+                "it is not known whether the rules were changed ({trail}): see `{} access list`",
+                command::client()
+            )),
+            None => refusal.expect("the member that has reported the rules enforces them").into(),
+        })
     }
 
     /// Says where a change is in force. Fails unless that is everywhere.
@@ -132,14 +165,10 @@ impl Rules {
     }
 }
 
-/// Members that were declared dead never answer again.
-async fn living_members(client: &Client) -> Result<Vec<NodeId>, CommandError> {
-    let record = client.members(None).await?.record.map_or_else(|| client.record(), Into::into);
-    Ok(living(&record))
-}
-
-fn living(record: &ClusterRecord) -> Vec<NodeId> {
-    record.members.iter().map(|member| member.id).filter(|node| !record.is_dead(*node)).collect()
+/// The members but the distrusted ones, and those that were declared dead.
+fn to_ask(record: &ClusterRecord, distrusted: &[NodeId]) -> Vec<NodeId> {
+    let members = record.members.iter().map(|member| member.id);
+    members.filter(|node| !record.is_dead(*node) && !distrusted.contains(node)).collect()
 }
 
 /// Asks these members at the same time. The answers have the order of `nodes`.
@@ -155,6 +184,17 @@ pub(super) async fn ask_each(
         }
     };
     join_all(nodes.iter().copied().map(ask)).await
+}
+
+/// The rules in the files of these members. Fails unless all of them answer.
+pub(super) async fn files_of(
+    client: &Client,
+    nodes: &[NodeId],
+) -> Result<Vec<AccessAnswer>, CommandError> {
+    ask_each(client, nodes, &AccessAction::FromFiles(FileQuestion::Rules))
+        .await
+        .into_iter()
+        .collect()
 }
 
 /// Returns when a member enforces the record of `epoch`. If that record takes the role from this client, the member shows

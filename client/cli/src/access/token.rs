@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use quoit_client::Client;
-use quoit_protocol::access::{AccessAction, AccessAnswer, FileQuestion};
+use quoit_protocol::access::{AccessAction, FileQuestion};
 use quoit_ring::NodeId;
 use quoit_ring::access::{AccessChange, AccessToken, Grant, Role};
 
-use super::members::{Rules, ask_each};
+use super::members::{Rules, ask_each, files_of};
 use super::{absent, list, note_missing_tables, parse_granted};
 use crate::command;
 use crate::failure::CommandError;
@@ -52,7 +52,7 @@ pub(crate) async fn run(
     arguments: &TokenArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let present = Rules::ask(client).await?;
+    let present = Rules::ask(client, &[]).await?;
     match &arguments.action {
         Action::Create { name, role, table } => {
             note_missing_tables(client, table);
@@ -74,7 +74,7 @@ async fn create(
 ) -> Result<(), CommandError> {
     // A token that was asked to be read-only must not get the greater role of its name.
     if grant.is_some() {
-        let files = files_of(client, &present.enforcing).await;
+        let files = files_of(client, &present.enforcing).await?;
         let mut all = [&present.access].into_iter().chain(files.iter().map(|it| &it.rules));
         if let Some(granted) = all.find_map(|rules| rules.clients.get(name)) {
             return Err(CommandError::BadInput(format!(
@@ -85,7 +85,9 @@ async fn create(
         }
     }
     let question = AccessAction::FromFiles(FileQuestion::NewToken(name.to_owned()));
-    let mut drawn = client.access(present.enforcing[0], question).await?;
+    // Any member with the secret will do.
+    let answers = ask_each(client, &present.enforcing, &question).await;
+    let mut drawn = answers.into_iter().reduce(Result::or).expect("a member enforces the rules")?;
     let (Some(text), [token]) = (drawn.token, &mut drawn.rules.tokens[..]) else {
         return Err(CommandError::NotDone(format!("{} has answered without a token", drawn.node)));
     };
@@ -127,7 +129,8 @@ async fn delete(
     let meant = present.access.tokens.iter().filter(|token| is_meant(token));
     let hashes: BTreeSet<_> = meant.map(|token| token.hash).collect();
     if hashes.is_empty() {
-        return Err(absent(&format!("such token of {name:?}")));
+        return Err(absent(&format!("such token of {name:?}"))
+            .advised("a token in http.token_file is deleted there"));
     }
     let changed = present.change(client, AccessChange::DeleteTokens(hashes.clone())).await?;
     if output.is_json() {
@@ -135,7 +138,9 @@ async fn delete(
     }
     note(&format!("deleted {} of {name}", count_of(hashes.len() as u64, "token")));
     // An imported token stays valid wherever its line is.
-    let mut files = files_of(client, &changed.enforcing).await;
+    let mut files = files_of(client, &changed.enforcing).await.map_err(|error| {
+        CommandError::Unknown(format!("a file of tokens may still have one of {name}: {error}"))
+    })?;
     files.retain(|it| {
         it.rules.tokens.iter().any(|token| is_meant(token) || hashes.contains(&token.hash))
     });
@@ -147,10 +152,4 @@ async fn delete(
         "{name} still has a token in http.token_file of {}: delete its line there, and reload",
         list_text(&nodes)
     )))
-}
-
-/// The rules in the files of those of these members that answer.
-async fn files_of(client: &Client, nodes: &[NodeId]) -> Vec<AccessAnswer> {
-    let answers = ask_each(client, nodes, &AccessAction::FromFiles(FileQuestion::Rules)).await;
-    answers.into_iter().flatten().collect()
 }

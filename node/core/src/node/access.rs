@@ -26,6 +26,10 @@ impl NodeCore {
         self.record().is_some_and(|record| record.extension.is_some())
     }
 
+    fn access(&self) -> &Access {
+        self.record().map_or(Access::NONE, ClusterRecord::access)
+    }
+
     pub(super) fn on_ask_access(
         &mut self,
         from: ClientRequestId,
@@ -40,7 +44,7 @@ impl NodeCore {
                 return effects.push(Effect::AccessFiles { connection, request, question });
             }
             AccessAction::Change(change) => {
-                OperatorChange::of_access(*change, self.corrected_wall(now))
+                OperatorChange::of_access(change, self.corrected_wall(now), self.access())
             }
         };
         if let Some(failure) = self.extension_refusal() {
@@ -96,7 +100,7 @@ impl NodeCore {
     }
 
     fn tell_access(&self, (connection, request): ClientRequestId, effects: &mut Effects) {
-        let rules = self.record().map_or(Access::NONE, ClusterRecord::access).clone();
+        let rules = self.access().clone();
         let answer = AccessAnswer {
             node: self.cluster.config.node,
             epoch: self.epoch(),

@@ -79,3 +79,15 @@ fn a_recovery_that_drops_the_rules_is_refused() {
     let effects = bench.client(ChangeMembers { change, deadline_ms: 500 });
     assert!(refusal(&effects).contains("lacks the cluster's access rules"));
 }
+
+#[test]
+fn a_change_that_was_allowed_by_outdated_rules_is_not_proposed_under_the_new_ones() {
+    let (mut bench, record) = bench_with_rules();
+    assert!(proposes(&change(&mut bench)));
+    let stricter =
+        record.with_access(&AccessChange::SetDefault(None), WallTime(0)).expect("a valid change");
+    let mut effects = follow(&mut bench, &stricter);
+    assert!(!proposes(&effects));
+    effects.retain(|effect| matches!(effect, Effect::ToClient { .. }));
+    assert!(refusal(&effects).contains("changed meanwhile"));
+}

@@ -20,6 +20,7 @@ pub enum ChangeResult {
         may_be_done: bool,
     },
     /// The table that was to be created may have been created and dropped meanwhile. It was not created again.
+    /// Or the access rules are no longer those under which a change of them was requested.
     Overtaken {
         /// Whether this change may have created the table.
         may_be_done: bool,
@@ -54,7 +55,11 @@ impl ChangeResult {
                 );
                 Failure { unknown: true, ..not_done(FailureCode::Unavailable, reason) }
             }
-            Self::UnknownTable | Self::Replaced { .. } | Self::Overtaken { .. } => {
+            Self::Overtaken { .. } => not_done(
+                FailureCode::Conflict,
+                "the access rules have changed meanwhile: try again",
+            ),
+            Self::UnknownTable | Self::Replaced { .. } => {
                 unreachable!("the change refers to no table")
             }
         })

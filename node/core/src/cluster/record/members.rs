@@ -7,7 +7,7 @@
 
 use std::cmp::Ordering;
 
-use quoit_ring::access::AccessChange;
+use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::layout::{Change, Rejected, apply};
 use quoit_ring::{ClusterRecord, Epoch, WallTime};
 use quoit_storage::planted::{PlantedBug, is_planted};
@@ -40,8 +40,13 @@ pub(crate) struct OperatorChange {
 #[derive(Debug)]
 enum Subject {
     Members(Change),
-    /// The time is that of the request, so that all proposals for one version have the same content.
-    Access(AccessChange, WallTime),
+    Access {
+        change: Box<AccessChange>,
+        /// The time of the request, so that all proposals for one version have the same content.
+        now: WallTime,
+        /// The rules by which the operator was allowed to ask.
+        judged_by: Box<Access>,
+    },
 }
 
 impl OperatorChange {
@@ -49,15 +54,16 @@ impl OperatorChange {
         Self { subject: Subject::Members(change), proposed: None }
     }
 
-    pub(crate) fn of_access(change: AccessChange, now: WallTime) -> Self {
-        Self { subject: Subject::Access(change, now), proposed: None }
+    pub(crate) fn of_access(change: Box<AccessChange>, now: WallTime, rules: &Access) -> Self {
+        let judged_by = Box::new(rules.clone());
+        Self { subject: Subject::Access { change, now, judged_by }, proposed: None }
     }
 
     /// The report for the operator who waits.
     pub(super) fn end<O>(&self, origin: O, result: ChangeResult) -> RecordEvent<O> {
         match self.subject {
             Subject::Members(_) => RecordEvent::MembersChange(origin, result),
-            Subject::Access(..) => RecordEvent::AccessChange(origin, result),
+            Subject::Access { .. } => RecordEvent::AccessChange(origin, result),
         }
     }
 
@@ -86,7 +92,7 @@ impl OperatorChange {
                 matches!(change_members(record, change), Err(Rejected::NothingToDo))
             }
             // The record may have been outdated before the request came: then equal rules prove nothing.
-            Subject::Access(..) => false,
+            Subject::Access { .. } => false,
         }
     }
 
@@ -105,7 +111,12 @@ impl OperatorChange {
                     rejected => ChangeResult::Invalid(rejected.to_string()),
                 })
             }
-            Subject::Access(change, now) => record
+            // A node that was behind may have accepted the request of an operator who was locked out meanwhile. The
+            // operator must ask again: otherwise the change could undo that for good.
+            Subject::Access { judged_by, .. } if **judged_by != *record.access() => {
+                Err(ChangeResult::Overtaken { may_be_done: false })
+            }
+            Subject::Access { change, now, .. } => record
                 .with_access(change, *now)
                 .map_err(|error| ChangeResult::Invalid(error.to_string())),
         }
