@@ -177,7 +177,9 @@ def capture_top(page: Page, client: list[str], seconds: int) -> None:
             words = html.escape("".join(cell.data for cell in run))
             text += f'<span style="{style}">{words}</span>'
         text += "\n"
-    page.set_content(f'<pre style="width:fit-content;margin:0;padding:12px">{text}</pre>')
+    page.set_content(
+        f'<pre style="width:fit-content;margin:0;padding:12px">{text}</pre>'
+    )
     save(page.locator("pre").screenshot(), "top.png")
 
 
