@@ -17,7 +17,7 @@ pub(crate) mod relays;
 pub(crate) mod silences;
 pub(crate) mod storage_queue;
 
-use quoit_protocol::{ClientResponse, Failure, StageKind, Traced};
+use quoit_protocol::{ClientResponse, Failure, FailureCode, StageKind, Traced};
 use quoit_ring::{HybridTime, NodeId};
 
 use self::disk_watch::DISK_HANGS;
@@ -154,6 +154,10 @@ impl Turn<'_> {
             ClientResponse::Written(written) => written.time = time,
             ClientResponse::Changed(changed) => changed.time = time,
             ClientResponse::Page(page) => page.time = time,
+            // The coordinator of a forwarded request has named the time that it accepts.
+            ClientResponse::Failure(Failure {
+                code: FailureCode::TimeAhead, time: named, ..
+            }) if *named > HybridTime::ZERO => {}
             ClientResponse::Failure(failure) => failure.time = time,
             ClientResponse::Welcome(_)
             | ClientResponse::Record(_)

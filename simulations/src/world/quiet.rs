@@ -27,6 +27,8 @@ const ADDITIONS: (u64, u64) = (6, 500_000);
 const IDLE_US: u64 = 300_000;
 /// Lead that hybrid time gets before the checks that need one, in milliseconds. A restart causes up to a lease.
 const JUMP_MS: u64 = 4_000;
+/// A lead over the slowest clock that only a wrong clock can cause, in milliseconds: nearly the bound up to which nodes adopt times.
+const WRONG_LEAD_MS: u64 = 290_000;
 
 impl World {
     /// Runs the quiet period.
@@ -81,7 +83,15 @@ impl World {
             return;
         }
         self.attempt(2, key, Action::PutIfAbsent);
-        let is_done = self.attempt(1, key, Action::PutIf);
+        let mut is_done = self.attempt(1, key, Action::PutIf);
+        // A replica that has restarted with a wrong clock refuses all ballots up to its lease. Nodes do not adopt so late
+        // a time from messages, so the fault lasts until a round has written the value again. Users are promised that
+        // the context of a new read fits then.
+        let wall_ms = |node: usize| self.machines[node].now(self.time_us).wall.0;
+        let slowest_ms = self.running_nodes().into_iter().map(wall_ms).min().unwrap_or(0);
+        if !is_done && wall_ms(0) + self.lead_ms > slowest_ms + WRONG_LEAD_MS {
+            is_done = self.attempt(1, key, Action::Get) && self.attempt(1, key, Action::PutIf);
+        }
         progress::check(&mut self.checks.progress, is_done, || {
             format!("the context of {key:?} is refused, although nobody has written the key")
         });

@@ -11,7 +11,7 @@ use super::replicas::present_routing;
 use super::values::{adopt_context_time, content_of, open_context};
 use super::{RoutedWrite, adopt_client_time, rebuild_head, route_write};
 use crate::cluster::Cluster;
-use crate::coordinator::expiry::ValueExpiry;
+use crate::coordinator::expiry::{ValueExpiry, corrected_time};
 use crate::coordinator::operation::{Origin, Routing, not_done};
 use crate::coordinator::register::{Action, Condition, NewValue, RegisterRequest, RegisterTask};
 use crate::messages::handshake::LAYOUT_SINCE;
@@ -95,7 +95,24 @@ pub(crate) fn forwarded_head(
 ) -> Head {
     let Routing { table, vnode, configuration, trace, .. } = routing;
     let deadline_ms = u32::try_from(deadline.ms_since(turn.instant())).unwrap_or(u32::MAX);
-    Head { table, vnode, configuration, time: turn.time(), deadline_ms, level, trace }
+    Head { table, vnode, configuration, time: forwarded_time(turn), deadline_ms, level, trace }
+}
+
+/// This node's hybrid time, unless a wrong clock has left it so far ahead that a coordinator might refuse it. The client
+/// could do nothing about that refusal.
+fn forwarded_time(turn: &Turn<'_>) -> HybridTime {
+    let (corrected, bound_ms) =
+        (corrected_time(turn).wall(), turn.cluster.config.clock_offset_ms_max);
+    // Each node judges by its own clock. One whose clock is beyond the bound coordinates nothing.
+    let walls = turn
+        .cluster
+        .liveness
+        .offsets_ms(turn.now)
+        .map(|it| turn.now.wall.0.saturating_add_signed(it));
+    let slowest =
+        walls.filter(|wall| wall.abs_diff(corrected.0) <= bound_ms).fold(corrected.0, u64::min);
+    let is_accepted = turn.time().wall().0 < slowest.saturating_add(bound_ms);
+    if is_accepted { turn.time() } else { HybridTime::at(corrected) }
 }
 
 /// The failure of a change in a table with another policy.

@@ -3,7 +3,7 @@
 use quoit_core::peer::{Forward, PeerMessage};
 use quoit_core::{Effect, Event};
 use quoit_protocol::{Expiry, FailureCode, WriteId};
-use quoit_ring::{ConflictPolicy, NodeId, TableId};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableId};
 
 use crate::world::{Put, World, client_asks, options, put};
 
@@ -25,6 +25,28 @@ fn a_node_that_is_no_primary_forwards_a_write_to_one() {
         assert_eq!(world.read(outside, table, "k"), ["v"]);
         assert!(world.stored(outside, table, "k").expect("readable").is_empty());
         world.end();
+    }
+}
+
+#[test]
+fn a_node_whose_hybrid_time_is_far_ahead_forwards_writes() {
+    for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings, ConflictPolicy::Register] {
+        let (mut world, table, outside, _) = world(1, policy);
+        // Alone, the node takes a lease by its wrong clock. Its next start continues above that lease.
+        world.isolate(outside);
+        for skew_ms in [3_600_000, 0] {
+            world.crash(outside, false);
+            world.skew(outside, skew_ms);
+            world.start(outside);
+            world.run_ms(35_000);
+        }
+        world.recover_all();
+        world.run_ms(3_000);
+        let mut write = world.write(outside, table, put("k", "v"));
+        write.head.time = HybridTime::ZERO;
+        let request = world.send(outside, write);
+        let written = world.written(request).expect("the primaries have the right time");
+        assert!(written.time > written.dot.1.plus_ms(3_000_000), "{written:?}");
     }
 }
 

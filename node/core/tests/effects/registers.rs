@@ -198,6 +198,17 @@ fn a_client_gets_the_time_at_which_the_coordinator_has_answered() {
 }
 
 #[test]
+fn a_client_whose_time_the_coordinator_refuses_gets_the_time_of_the_coordinator() {
+    let mut bench = Bench::new(ConflictPolicy::Register);
+    let write = write_of(&bench, 2);
+    let asked = sent(&ask(&mut bench, 8, write));
+    let [(2, request, PeerMessage::Forward(_))] = &asked[..] else { panic!("{asked:?}") };
+    let failure = Failure { time: HybridTime(77), ..not_done(FailureCode::TimeAhead, "too late") };
+    let effects = bench.peer(2, *request, Box::new(Forwarded { result: Err(failure.clone()) }));
+    assert_eq!(answers(&effects), [(8, failure.into())]);
+}
+
+#[test]
 fn requests_that_come_during_a_round_of_their_key_share_the_next_one() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 1);
