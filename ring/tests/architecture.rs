@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 15] = [
+const ARROWS: [(&str, &str, &[&str]); 16] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -37,7 +37,8 @@ const ARROWS: [(&str, &str, &[&str]); 15] = [
             "quoit-sandbox",
         ],
     ),
-    ("quoit-cli", "client/cli", &["quoit-ring", "quoit-protocol", "quoit-client"]),
+    ("quoit-admin", "client/admin", &["quoit-ring", "quoit-protocol", "quoit-client"]),
+    ("quoit-cli", "client/cli", &["quoit-ring", "quoit-protocol", "quoit-client", "quoit-admin"]),
     ("quoit-sandbox", "client/sandbox", &["quoit-ring", "quoit-client", "quoit-node"]),
     ("quoit-core", "node/core", &["quoit-ring", "quoit-storage", "quoit-protocol"]),
     (
@@ -53,6 +54,7 @@ const ARROWS: [(&str, &str, &[&str]); 15] = [
             "quoit-quic",
             "quoit-session",
             "quoit-client",
+            "quoit-admin",
             "quoit-cli",
             "quoit-core",
         ],
@@ -332,7 +334,7 @@ fn only_the_code_that_creates_tables_reads_their_replication() {
     const CREATING: [&str; 3] = [
         "node/core/src/cluster/record/changes.rs",
         "client/cli/src/tables.rs",
-        "client/cli/src/sample.rs",
+        "client/admin/src/sample.rs",
     ];
     for folder in ["node", "storage", "client", "jepsen", "simulations"] {
         for path in rust_files(&top().join(folder)) {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use quoit_admin::advise_for;
 use quoit_client::{Client, ClientBuilder, Key, Level, Table};
 
-use crate::advice::advise_for;
 use crate::command;
 use crate::failure::CommandError;
 

@@ -7,17 +7,18 @@ use std::ffi::OsString;
 
 use bytes::Bytes;
 use clap::Args;
+use quoit_admin::{ChangeDone, KeyChange, put_bytes, siblings_json};
 use quoit_client::{
     ChangeId, Client, ConditionError, Context, Key, KeyAction, KeyCondition, Reading, Table,
-    TraceId, Written,
+    TraceId,
 };
 use serde_json::{Map, Value as Json};
 
 use crate::arguments::{KeyArguments, to_bytes};
 use crate::duration::TimeToLive;
 use crate::failure::CommandError;
-use crate::items::{report_written, siblings_json, written_json};
-use crate::output::{Output, put_bytes};
+use crate::items::{report_written, written_json};
+use crate::output::Output;
 use crate::trace::{self, TraceArguments};
 
 /// Maximum length of a key or a value in a message, in characters.
@@ -80,47 +81,6 @@ impl ConditionArguments {
             .or_else(of_context)
             .or_else(|| self.repeats.map(|_| KeyCondition::Any))?;
         Some(KeyChange { condition, action, repeats: self.repeats })
-    }
-}
-
-/// A change of one key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyChange {
-    /// What the key must hold.
-    pub condition: KeyCondition,
-    /// What to do if the condition is true.
-    pub action: KeyAction,
-    /// The id of an earlier change, whose outcome was unknown and which this one repeats.
-    pub repeats: Option<ChangeId>,
-}
-
-/// The result of a change that is done.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChangeDone {
-    /// The write that has made the change.
-    pub written: Written,
-    /// The sum, after an addition. `None` after other changes, and if an earlier attempt has added the number and
-    /// others have replaced the sum since.
-    pub sum: Option<i64>,
-}
-
-impl KeyChange {
-    /// Makes the change. [`Table::change`] says what the table promises.
-    ///
-    /// # Errors
-    /// [`ConditionError::NotMet`], if the condition is false. [`ConditionError::Unknown`] has the id with which the
-    /// change can be repeated.
-    pub async fn make(self, table: &Table, key: &Key) -> Result<ChangeDone, ConditionError> {
-        let Self { condition, action, repeats } = self;
-        let is_addition = action.adds();
-        let table = match repeats {
-            Some(id) => table.clone().repeating(id),
-            None => table.clone(),
-        };
-        let changed = table.change(key, condition, action).await?;
-        let held = changed.value.filter(|_| is_addition);
-        let sum = held.and_then(|value| std::str::from_utf8(&value.bytes).ok()?.parse().ok());
-        Ok(ChangeDone { written: changed.written, sum })
     }
 }
 
@@ -266,11 +226,11 @@ fn shown(bytes: &[u8], what: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample::reading;
     use quoit_client::{ReadError, WriteError};
     use serde_json::json;
 
     use super::*;
-    use crate::sample::reading;
 
     #[test]
     fn a_false_condition_shows_what_the_key_holds() {

@@ -5,12 +5,12 @@ use std::error::Error;
 use std::io;
 use std::process::ExitCode;
 
+use quoit_admin::certificate_advice;
 use quoit_client::{
     CERTIFICATE_REFUSED, ChangeId, ConditionError, ConnectError, DatacenterError, FailureCode,
     ReadError, TableChangeError, TableError, Trail, WriteError, with_sources,
 };
 
-use crate::advice::certificate_advice;
 use crate::command;
 
 /// Why a command failed. The variant determines the exit code.

@@ -2,15 +2,19 @@
 //! delivered.
 
 use clap::Args;
+use quoit_admin::{
+    ClusterView, bytes_text, count_text, hint_json, hint_kind_text, hint_seconds_left, list_text,
+    uptime_text,
+};
 use quoit_client::Client;
-use quoit_protocol::status::{HintStatus, NodeStatus};
+use quoit_protocol::status::NodeStatus;
 use serde_json::{Value, json};
 
 use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
-use crate::render::{Grid, bytes_text, count_text, list_text, uptime_text};
-use crate::status::{AnswerTimeout, ClusterView};
+use crate::render::Grid;
+use crate::status::AnswerTimeout;
 
 /// Show how many writes wait for nodes that missed them, and how fast they are delivered.
 #[derive(Debug, Args)]
@@ -38,18 +42,6 @@ pub(crate) async fn show(
     output.text(&render(&view))
 }
 
-/// Returns `data` if the hints contain the writes themselves, or `reference` if they name only the keys,
-/// because the node that stores the hints is a replica of these keys itself.
-fn kind_text(hints: &HintStatus) -> &'static str {
-    if hints.is_data { "data" } else { "reference" }
-}
-
-/// Returns the seconds until all these hints are delivered, at the current rate. `None` if none are being
-/// delivered.
-fn left_seconds(hints: &HintStatus) -> Option<u64> {
-    (hints.per_second > 0).then(|| hints.number.div_ceil(hints.per_second))
-}
-
 fn render(view: &ClusterView) -> String {
     let mut grid = Grid::new(
         &["FOR", "KEPT BY", "AS", "KEYS", "BYTES", "OLDEST", "KEYS/S", "LEFT"],
@@ -62,12 +54,12 @@ fn render(view: &ClusterView) -> String {
             grid.row([
                 hints.target.to_string(),
                 holder.to_string(),
-                kind_text(hints).to_owned(),
+                hint_kind_text(hints).to_owned(),
                 count_text(hints.number),
                 bytes_text(hints.bytes),
                 uptime_text(hints.oldest_ms),
                 count_text(hints.per_second),
-                left_seconds(hints)
+                hint_seconds_left(hints)
                     .map_or_else(|| "-".to_owned(), |seconds| uptime_text(seconds * 1_000)),
             ]);
         }
@@ -97,19 +89,6 @@ fn dropped(status: &NodeStatus) -> u64 {
     counters(status).filter(|(name, _)| is_drop(name)).map(|(_, count)| count).sum()
 }
 
-/// Returns the hints that one node stores for another, as JSON.
-pub(crate) fn hint_json(hints: &HintStatus) -> Value {
-    json!({
-        "for": hints.target.to_string(),
-        "as": kind_text(hints),
-        "keys": hints.number,
-        "bytes": hints.bytes,
-        "oldest_ms": hints.oldest_ms,
-        "keys_per_second": hints.per_second,
-        "seconds_left": left_seconds(hints),
-    })
-}
-
 fn hints_json(view: &ClusterView) -> Value {
     let nodes = view.answers.iter().map(|(holder, status)| {
         let hints = status.hints.iter().map(hint_json);
@@ -125,10 +104,11 @@ fn hints_json(view: &ClusterView) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample;
+    use quoit_protocol::status::HintStatus;
     use quoit_ring::NodeId;
 
     use super::*;
-    use crate::sample;
 
     fn view(hints: Vec<HintStatus>) -> ClusterView {
         let mut status = sample::status(1, &[]);

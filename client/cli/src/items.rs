@@ -6,9 +6,10 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
+use quoit_admin::{count_of, key_json, put_bytes, siblings_json};
 use quoit_client::{
     ChangeId, Client, ConflictPolicy, Context, Item, Key, KeyAction, Reading, ScanRange, Table,
-    TraceId, Value, Written,
+    TraceId, Written,
 };
 use serde_json::{Map, Value as Json};
 
@@ -17,9 +18,8 @@ use crate::change::{self, ConditionArguments};
 use crate::command;
 use crate::duration::TimeToLive;
 use crate::failure::CommandError;
-use crate::output::{Output, note, put_bytes};
+use crate::output::{Output, note};
 use crate::partition;
-use crate::render::count_of;
 use crate::trace::{self, TraceArguments};
 
 /// Write a value.
@@ -339,30 +339,6 @@ fn reading_json(key: &Key, reading: &Reading) -> Map<String, Json> {
     object
 }
 
-/// Returns a key as JSON. An empty sort key is left out.
-pub fn key_json(key: &Key) -> Map<String, Json> {
-    let mut object = Map::new();
-    put_bytes(&mut object, "key", &key.partition);
-    if !key.sort.is_empty() {
-        put_bytes(&mut object, "sort", &key.sort);
-    }
-    object
-}
-
-/// Returns values as JSON, with the times at which they were written and expire, in milliseconds since 1970.
-pub fn siblings_json(siblings: &[Value]) -> Json {
-    let values = siblings.iter().map(|value| {
-        let mut object = Map::new();
-        put_bytes(&mut object, "value", &value.bytes);
-        object.insert("written_ms".into(), value.written.wall().0.into());
-        if let Some(expires) = value.expires {
-            object.insert("expires_ms".into(), expires.wall().0.into());
-        }
-        Json::from(object)
-    });
-    values.collect()
-}
-
 /// Returns an item as JSON, in the form that `scan` and `export` write.
 pub(crate) fn item_json(item: &Item) -> Json {
     let mut object = key_json(&item.key);
@@ -411,10 +387,10 @@ pub(crate) async fn scan(
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample::{reading, value};
     use serde_json::json;
 
     use super::*;
-    use crate::sample::{reading, value};
 
     #[test]
     fn a_reading_shows_its_value_or_all_siblings() {

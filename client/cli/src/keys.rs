@@ -6,9 +6,10 @@ use clap::Args;
 use quoit_client::{Client, Key};
 use serde_json::Value as Json;
 
+use quoit_admin::key_json;
+
 use crate::arguments::{ReadLevelArguments, to_bytes};
 use crate::failure::CommandError;
-use crate::items::key_json;
 use crate::output::Output;
 
 /// List the keys of a table.

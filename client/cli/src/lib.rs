@@ -20,12 +20,10 @@
 //! restore the file.
 
 mod access;
-mod advice;
 mod arguments;
 mod bench;
 mod change;
 mod clock;
-pub mod command;
 mod duration;
 mod export;
 mod failure;
@@ -38,18 +36,13 @@ mod keys;
 pub mod members;
 mod order;
 mod output;
-mod overview;
 mod partition;
-mod problem;
 mod progress;
 mod render;
 mod repair;
 mod restoration;
 mod ring;
-#[cfg(test)]
-mod sample;
 mod scrub;
-mod shortage;
 mod snapshot;
 mod status;
 mod tables;
@@ -61,11 +54,16 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
+// For commands in other packages.
+pub use quoit_admin::{
+    Shortage, advise_for, bytes_text, command, count_of, count_text, shortages, shortages_among,
+    uptime_text,
+};
+
 pub use access::{AccessArguments, TokenArguments, change_access};
-pub use advice::advise_for;
 pub use arguments::{ConnectionOptions, KeyArguments, LevelArguments, ReadLevelArguments};
 pub use bench::{ArrivalKind, BenchArguments, Distribution, Workload};
-pub use change::{AddArguments, ChangeDone, KeyChange};
+pub use change::AddArguments;
 pub use duration::{ParseTimeToLiveError, TimeToLive};
 pub use export::{ExportArguments, ExportFormat};
 pub use failure::CommandError;
@@ -75,27 +73,23 @@ pub use import::{
     Column, ColumnError, Delimiter, Format, ImportArguments, OnError, ParseDelimiterError,
 };
 pub use interrupt::{is_signal_ignored, remove_when_interrupted};
-pub use items::{
-    DeleteArguments, GetArguments, PutArguments, ScanArguments, key_json, siblings_json,
-};
+pub use items::{DeleteArguments, GetArguments, PutArguments, ScanArguments};
 pub use keys::KeysArguments;
 pub use members::{
-    AlterArguments, ApplyArguments, CancelArguments, JoinArguments, KnownChanges, LeaveArguments,
-    PlanArguments, RecoverArguments, RemoveArguments, ReplaceArguments,
+    AlterArguments, ApplyArguments, CancelArguments, JoinArguments, LeaveArguments, PlanArguments,
+    RecoverArguments, RemoveArguments, ReplaceArguments,
 };
 pub use order::Order;
-pub use output::{Output, note, put_bytes, say, say_words, write_out};
-pub use overview::ClusterOverview;
+pub use output::{Output, note, say, say_words, write_out};
 pub use progress::{Progress, rate};
-pub use render::{NodeRow, bytes_text, count_of, count_text, node_rows, render_nodes_table};
+pub use render::{NodeRow, node_rows, render_nodes_table};
 pub use repair::RepairArguments;
 pub use restoration::{COUNTERS_GO_BACK, INEXACT_EXPIRY, Restoration, StoredValue};
-pub use ring::{RingArguments, holder_json};
+pub use ring::RingArguments;
 pub use scrub::ScrubArguments;
-pub use shortage::{Shortage, shortages, shortages_among};
 pub use snapshot::SnapshotArguments;
 pub use status::StatusArguments;
-pub use tables::{TablesArguments, answered_share, datacenters_json, replicas_of};
+pub use tables::TablesArguments;
 pub use top::TopArguments;
 pub use trace::TraceArguments;
 

@@ -3,9 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::failure::CommandError;
 use crate::terminal::{self, wrapped};
@@ -132,14 +130,6 @@ pub fn write_out(bytes: &[u8]) -> Result<(), CommandError> {
     }
 }
 
-/// Adds bytes to a JSON object: valid UTF-8 as text under `name`, anything else in base64 under `name_base64`.
-pub fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => object.insert(name.to_owned(), text.into()),
-        Err(_) => object.insert(format!("{name}_base64"), STANDARD.encode(bytes).into()),
-    };
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -152,13 +142,5 @@ mod tests {
         assert!(matches!(output.of_change().failure(full()), CommandError::Unknown(_)));
         let closed = output.of_change().failure(io::ErrorKind::BrokenPipe.into());
         assert_eq!(closed, CommandError::OutputClosed);
-    }
-
-    #[test]
-    fn bytes_that_are_not_utf_8_are_written_in_base64() {
-        let mut object = Map::new();
-        put_bytes(&mut object, "value", "é".as_bytes());
-        put_bytes(&mut object, "key", b"\xff\x00");
-        assert_eq!(Value::Object(object).to_string(), r#"{"key_base64":"/wA=","value":"é"}"#);
     }
 }

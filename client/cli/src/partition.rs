@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quoit_admin::count_of;
 use quoit_client::{ScanRange, Table};
 use serde_json::json;
 
@@ -10,7 +11,6 @@ use crate::arguments::KeyArguments;
 use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
-use crate::render::count_of;
 
 /// Timeout of the search for items that stay. The deletion is done, so the search must not hold the command up.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -4,9 +4,9 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use quoit_admin::{bytes_text, count_of, count_text};
 
 use crate::output::note;
-use crate::render::{bytes_text, count_of, count_text};
 use crate::terminal;
 
 /// How often a line is printed if standard error is not a terminal.

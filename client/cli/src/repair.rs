@@ -150,9 +150,9 @@ fn recovery_json(status: &NodeStatus) -> Value {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use quoit_admin::sample;
 
     use super::*;
-    use crate::sample;
 
     #[derive(Debug, Parser)]
     struct Line {

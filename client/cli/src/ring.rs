@@ -5,15 +5,14 @@ mod holders;
 use std::ffi::OsString;
 
 use clap::Args;
+use quoit_admin::{share_json, shares};
 use quoit_client::Client;
-use quoit_ring::{ClusterRecord, Member, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
 use serde_json::{Value, json};
 
 use crate::failure::CommandError;
 use crate::output::Output;
 use crate::render::Grid;
-
-pub use holders::holder_json;
 
 /// Show how much of the ring each node owns, or which nodes hold a key.
 #[derive(Debug, Args)]
@@ -44,41 +43,6 @@ pub(crate) async fn show(
         return output.json(&ring_json(&record, arguments.vnodes));
     }
     output.text(&render(&record, arguments.vnodes))
-}
-
-/// A node's share of the ring.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Share {
-    node: NodeId,
-    /// Number of virtual nodes of which the node is the first owner.
-    pub(crate) first: usize,
-    /// Number of virtual nodes of which the node is another owner.
-    pub(crate) other: usize,
-    /// Percentage of all pairs of a virtual node and one of its owners.
-    pub(crate) percent: f64,
-}
-
-/// Returns the share of each member, in the order of the record.
-pub(crate) fn shares(record: &ClusterRecord) -> Vec<Share> {
-    let pairs: usize = record.owners.iter().map(Vec::len).sum();
-    let mut counts = vec![(0, 0); record.members.len()];
-    for owners in &record.owners {
-        for (rank, &owner) in owners.iter().enumerate() {
-            let (first, other) = &mut counts[usize::from(owner)];
-            *if rank == 0 { first } else { other } += 1;
-        }
-    }
-    record
-        .members
-        .iter()
-        .zip(counts)
-        .map(|(member, (first, other))| Share {
-            node: member.id,
-            first,
-            other,
-            percent: 100.0 * (first + other) as f64 / pairs.max(1) as f64,
-        })
-        .collect()
 }
 
 /// Returns the owners of a virtual node, in order.
@@ -129,20 +93,6 @@ fn render(record: &ClusterRecord, with_vnodes: bool) -> String {
     text
 }
 
-/// Returns a member and its share of the ring as JSON.
-pub(crate) fn share_json(member: &Member, share: &Share) -> Value {
-    json!({
-        "node": member.id.to_string(),
-        "address": member.address.to_string(),
-        "datacenter": member.zone.datacenter,
-        "rack": member.zone.rack,
-        "capacity": member.capacity,
-        "vnodes_first": share.first,
-        "vnodes_other": share.other,
-        "share_percent": share.percent,
-    })
-}
-
 fn ring_json(record: &ClusterRecord, with_vnodes: bool) -> Value {
     let nodes: Vec<_> = record
         .members
@@ -173,8 +123,9 @@ fn ring_json(record: &ClusterRecord, with_vnodes: bool) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample;
+
     use super::*;
-    use crate::sample;
 
     #[test]
     fn the_ring_is_golden() {

@@ -1,6 +1,7 @@
 //! `quoit scrub`: shows the progress of the scrub on each node, and the damage that it found.
 
 use clap::{Args, Subcommand};
+use quoit_admin::{ClusterView, bytes_text, count_text, list_text, uptime_text};
 use quoit_client::Client;
 use quoit_protocol::status::ScrubStatus;
 use serde_json::{Value, json};
@@ -8,8 +9,8 @@ use serde_json::{Value, json};
 use crate::clock;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
-use crate::render::{Grid, bytes_text, count_text, list_text, uptime_text};
-use crate::status::{AnswerTimeout, ClusterView};
+use crate::render::Grid;
+use crate::status::AnswerTimeout;
 
 /// Show scrub progress and the damage found.
 #[derive(Debug, Args)]
@@ -121,10 +122,10 @@ fn scrub_json(view: &ClusterView) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample;
     use quoit_ring::NodeId;
 
     use super::*;
-    use crate::sample;
 
     #[test]
     fn the_table_of_progress_and_damage_is_golden() {

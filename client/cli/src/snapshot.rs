@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
+use quoit_admin::{bytes_text, count_of, count_text, list_text, shortages, uptime_text};
 use quoit_client::{Client, FailureCode, StatusError, new_trace_id};
 use quoit_protocol::snapshot::{NodeSnapshots, SnapshotAction, SnapshotInfo, SnapshotState};
 use quoit_ring::NodeId;
@@ -20,8 +21,7 @@ use crate::clock;
 use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
-use crate::render::{Grid, bytes_text, count_of, count_text, list_text, uptime_text};
-use crate::shortage::shortages;
+use crate::render::Grid;
 
 /// Timeout of a node's answer. It does not limit how long a snapshot may take, because nodes answer before
 /// their snapshots are complete.

@@ -4,31 +4,18 @@
 //! how the other members see it. That distinguishes a node that is down from a network failure that affects
 //! only this host.
 
-mod cluster_view;
-mod datacenters;
-mod file_rules;
-mod placement;
-mod problems;
-mod waits;
 mod watch;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use quoit_admin::{ClusterView, KnownChanges, bytes_text, uptime_text};
 use quoit_client::Client;
 use quoit_protocol::status::NodeStatus;
-use quoit_ring::NodeId;
-use serde_json::{Value, json};
 
 use crate::failure::CommandError;
-use crate::members::KnownChanges;
 use crate::output::Output;
-use crate::render::{Grid, bytes_text, uptime_text};
-
-pub(crate) use cluster_view::{ClusterView, STATUS_PATIENCE};
-pub(crate) use placement::{rack_json, rack_text};
-pub(crate) use problems::tables_text;
+use crate::render::Grid;
 
 /// Show the state of every node, and problems with what to do about them.
 #[derive(Debug, Args)]
@@ -91,125 +78,66 @@ pub(crate) async fn show(
     }
     let mut changes = KnownChanges::default();
     let view = arguments.timeout.ask_members_and_changes(client, &mut changes).await?;
-    if output.is_json() { output.json(&view.json()) } else { output.text(&view.render()) }
+    if output.is_json() { output.json(&view.json()) } else { output.text(&render(&view)) }
 }
 
-impl ClusterView {
-    pub(crate) fn render(&self) -> String {
-        let mut text = String::new();
-        let problems = self.problems();
-        if problems.is_empty() {
-            text.push_str("no problems\n");
-        }
-        for problem in problems {
-            text.push_str(&problem.render());
-        }
+/// Returns the problems, the changes of members, and the table of nodes.
+fn render(view: &ClusterView) -> String {
+    let mut text = String::new();
+    let problems = view.problems();
+    if problems.is_empty() {
+        text.push_str("no problems\n");
+    }
+    for problem in problems {
+        text.push_str(&problem.render());
+    }
+    text.push('\n');
+    if let Some(explanation) = view.shared_datacenters() {
+        text.push_str(&format!("{explanation}\n\n"));
+    }
+    let changes = view.changes.render();
+    if !changes.is_empty() {
+        text.push_str(&changes);
         text.push('\n');
-        if let Some(explanation) = self.shared_datacenters() {
-            text.push_str(&format!("{explanation}\n\n"));
-        }
-        let changes = self.changes.render();
-        if !changes.is_empty() {
-            text.push_str(&changes);
-            text.push('\n');
-        }
-        let headings = [
-            "NODE", "ADDRESS", "ZONE", "VNODES", "STATE", "RECORD", "UPTIME", "DISK", "MEMORY",
-            "FREE", "VERSION",
-        ];
-        let mut grid = Grid::new(&headings, &[3, 5, 6, 7, 8, 9]).expendable(&[5, 3, 8, 2, 6, 10]);
-        for member in &self.record.members {
-            let status = self.answers.get(&member.id);
-            let figure =
-                |figure: fn(&NodeStatus) -> String| status.map_or_else(|| "-".to_owned(), figure);
-            grid.row([
-                member.id.to_string(),
-                member.address.to_string(),
-                member.zone.to_string(),
-                self.record.owned_vnodes(member.id).to_string(),
-                self.state(member.id),
-                figure(|status| status.epoch.to_string()),
-                figure(|status| uptime_text(status.uptime_ms)),
-                figure(|status| bytes_text(status.storage.disk_bytes)),
-                figure(|status| bytes_text(status.storage.memory_bytes)),
-                figure(|status| {
-                    status.disk_free_bytes().map_or_else(|| "-".to_owned(), bytes_text)
-                }),
-                figure(|status| status.version.clone()),
-            ]);
-        }
-        text.push_str(&grid.render());
-        text
     }
-
-    pub(crate) fn json(&self) -> Value {
-        let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>();
-        let nodes = self.record.members.iter().map(|member| {
-            let opinion = self.opinion(member.id);
-            let status = self.answers.get(&member.id);
-            json!({
-                "node": member.id.to_string(),
-                "address": member.address.to_string(),
-                "datacenter": member.zone.datacenter,
-                "rack": member.zone.rack,
-                "vnodes_owned": self.record.owned_vnodes(member.id),
-                "state": self.state(member.id),
-                "up": status.is_some(),
-                "silence": self.silent.get(&member.id),
-                "seen_up_by": names(&opinion.up),
-                "seen_down_by": names(&opinion.down),
-                "epoch": status.map(|status| status.epoch.0),
-                "boot_count": status.map(|status| status.boot_count),
-                "incarnation": status.map(|status| status.incarnation),
-                "replica_vnodes": status.map(|status| status.replica_vnodes),
-                "recovering_vnodes": status.map(|status| status.recovering_vnodes),
-                "uptime_ms": status.map(|status| status.uptime_ms),
-                "version": status.map(|status| &status.version),
-                "disk_bytes": status.map(|status| status.storage.disk_bytes),
-                "disk_free_bytes": status.and_then(NodeStatus::disk_free_bytes),
-                "memory_bytes": status.map(|status| status.storage.memory_bytes),
-                "log_sequence": status.map(|status| status.storage.log_sequence),
-                "unreadable": status.map(|status| status.storage.unreadable),
-                "clock_offsets_ms": status.map(|status| status.members.iter()
-                    .map(|member| (member.node.to_string(), member.clock_offset_ms))
-                    .collect::<BTreeMap<_, _>>()),
-                "counters": status.map(|status| status.counters.iter().cloned()
-                    .collect::<BTreeMap<_, _>>()),
-            })
-        });
-        let problems = self.problems();
-        json!({
-            "cluster": self.record.cluster.to_string(),
-            "epoch": self.record.epoch.0,
-            "problems": problems.iter().map(|problem| problem.what.as_str()).collect::<Vec<_>>(),
-            "remedies": problems.iter().map(|problem| problem.remedy.as_deref()).collect::<Vec<_>>(),
-            "nodes": nodes.collect::<Vec<_>>(),
-            "changes": self.changes_json(),
-            "racks": self.racks_json(),
-        })
+    let headings = [
+        "NODE", "ADDRESS", "ZONE", "VNODES", "STATE", "RECORD", "UPTIME", "DISK", "MEMORY", "FREE",
+        "VERSION",
+    ];
+    let mut grid = Grid::new(&headings, &[3, 5, 6, 7, 8, 9]).expendable(&[5, 3, 8, 2, 6, 10]);
+    for member in &view.record.members {
+        let status = view.answers.get(&member.id);
+        let figure =
+            |figure: fn(&NodeStatus) -> String| status.map_or_else(|| "-".to_owned(), figure);
+        grid.row([
+            member.id.to_string(),
+            member.address.to_string(),
+            member.zone.to_string(),
+            view.record.owned_vnodes(member.id).to_string(),
+            view.state(member.id),
+            figure(|status| status.epoch.to_string()),
+            figure(|status| uptime_text(status.uptime_ms)),
+            figure(|status| bytes_text(status.storage.disk_bytes)),
+            figure(|status| bytes_text(status.storage.memory_bytes)),
+            figure(|status| status.disk_free_bytes().map_or_else(|| "-".to_owned(), bytes_text)),
+            figure(|status| status.version.clone()),
+        ]);
     }
+    text.push_str(&grid.render());
+    text
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::members::Changes;
-    use crate::sample;
+    use quoit_admin::sample::{self, view};
 
-    pub(super) fn view(answers: Vec<NodeStatus>, silent: &[u64]) -> ClusterView {
-        ClusterView {
-            record: sample::record().into(),
-            answers: answers.into_iter().map(|status| (status.node, status)).collect(),
-            silent: silent.iter().map(|&id| (NodeId(id), "no answer within 9 ms".into())).collect(),
-            changes: Changes::default(),
-        }
-    }
+    use super::*;
 
     #[test]
     fn a_healthy_cluster_has_no_problems() {
         let view = view((1..=3).map(|id| sample::status(id, &[])).collect(), &[]);
         assert_eq!(
-            view.render(),
+            render(&view),
             "no problems\n\
              \n\
              NODE  ADDRESS         ZONE         VNODES  STATE    RECORD  UPTIME     DISK  MEMORY  FREE  VERSION\n\
@@ -222,7 +150,7 @@ mod tests {
     #[test]
     fn a_dead_node_is_a_problem_and_the_view_of_the_others_is_shown() {
         let view = view(vec![sample::status(1, &[2]), sample::status(3, &[2])], &[2]);
-        let text = view.render();
+        let text = render(&view);
         let problem = "PROBLEM  n2 is down: no answer within 9 ms, and n1 and n3 cannot reach it\n         \
                        -> if it has stopped, its log says why; start it again, with `systemctl start quoit@2` \
                        on its host or with the command that `quoit up` printed; it then receives what it \
@@ -238,6 +166,15 @@ mod tests {
         let json = view.json();
         assert_eq!(json["nodes"][1]["up"], false);
         assert_eq!(json["nodes"][1]["seen_down_by"], serde_json::json!(["n1", "n3"]));
+    }
+
+    #[test]
+    fn the_status_says_that_datacenters_count_as_one() {
+        let mut record = sample::record();
+        record.members[2].zone.datacenter = "dc2".to_owned();
+        let healthy = view((1..=3).map(|id| sample::status(id, &[])).collect(), &[]);
+        let text = render(&ClusterView { record: record.into(), ..healthy });
+        assert!(text.contains("The datacenters dc2 and local count as one: "), "{text}");
     }
 
     #[derive(Debug, clap::Parser)]

@@ -2,20 +2,19 @@
 
 mod replicas;
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
+use quoit_admin::{
+    ClusterView, answered_share, bytes_text, count_text, datacenters_json, list_text, replicas_of,
+};
 use quoit_client::{Client, ConflictPolicy, DefaultTtl, Level, TableAlteration, TableOptions};
-use quoit_protocol::status::NodeStatus;
-use quoit_ring::{ClusterRecord, NodeId, Table};
-use serde_json::{Map, Value, json};
+use quoit_ring::Table;
+use serde_json::{Value, json};
 
 use crate::command;
 use crate::duration::{ParseTimeToLiveError, TimeToLive, compact};
 use crate::failure::CommandError;
 use crate::output::{Output, confirm, note};
-use crate::render::{Grid, bytes_text, count_text, list_text};
-use crate::status::ClusterView;
+use crate::render::Grid;
 use replicas::{Replicas, ReplicasParser};
 
 /// Default N of a new table in a cluster that has enough members.
@@ -287,36 +286,6 @@ fn footnote(view: &ClusterView) -> String {
     text
 }
 
-/// Returns the share of all replicas whose nodes have answered, from 0 to 1.
-///
-/// The sum of a table's keys over these nodes, divided by this share and by N, is an estimate for the table. Without
-/// the share, a table would seem to shrink when a node is down.
-pub fn answered_share(record: &ClusterRecord, answers: &BTreeMap<NodeId, NodeStatus>) -> f64 {
-    let answered: Vec<bool> =
-        record.members.iter().map(|member| answers.contains_key(&member.id)).collect();
-    let owners = || record.owners.iter().flatten();
-    let there = owners().filter(|owner| answered[usize::from(**owner)]).count();
-    there as f64 / owners().count().max(1) as f64
-}
-
-/// Number of replicas of a table's keys, on average: virtual nodes differ while a datacenter is added or removed.
-pub fn replicas_of(record: &ClusterRecord, table: &Table) -> f64 {
-    if !record.is_separate() {
-        return f64::from(table.replicas_max().max(1));
-    }
-    let replicas = |vnode| record.replica_count(vnode, table.placement());
-    let sum: usize = record.vnodes.all().map(replicas).sum();
-    (sum as f64 / f64::from(record.vnodes.get())).max(1.0)
-}
-
-/// Returns the number of replicas in each datacenter, as JSON; `None` unless datacenters count separately.
-pub fn datacenters_json(table: &Table) -> Option<Value> {
-    let numbers =
-        table.datacenters.iter().map(|(name, replicas)| (name.clone(), (*replicas).into()));
-    let numbers: Map<String, Value> = numbers.collect();
-    (!numbers.is_empty()).then_some(Value::Object(numbers))
-}
-
 /// Estimated content of a table.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Estimate {
@@ -399,8 +368,12 @@ fn table_json(table: &Table) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use quoit_admin::sample;
+    use quoit_ring::NodeId;
+
     use super::*;
-    use crate::sample;
 
     fn view(answering: &[u64]) -> ClusterView {
         let (mut answers, mut silent) = (BTreeMap::new(), BTreeMap::new());

@@ -1,11 +1,12 @@
 //! `--trace`: shows how long each stage of a request took.
 
 use clap::Args;
+use quoit_admin::count_of;
 use quoit_client::{Profile, Service, Table, TraceId, new_trace_id};
 use serde_json::{Map, Value as Json, json};
 
 use crate::output::note;
-use crate::render::{Grid, count_of};
+use crate::render::Grid;
 
 /// The option that traces a request.
 #[derive(Debug, Clone, Copy, Default, Args)]

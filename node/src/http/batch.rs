@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream};
 use hyper::Request;
 use hyper::body::{Body as _, Frame, Incoming};
-use quoit_cli::{ChangeDone, KeyChange};
+use quoit_admin::{ChangeDone, KeyChange};
 use quoit_client::{ConditionError, ConflictPolicy, Key, Table, Written};
 use quoit_protocol::rights::Need;
 use serde_json::{Value as Json, json};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
-use quoit_cli::{ChangeDone, KeyChange};
+use quoit_admin::{ChangeDone, KeyChange};
 use quoit_client::{ChangeId, ConditionError, Key, KeyAction, KeyCondition, Level, Reading};
 
 use super::gateway::Target;

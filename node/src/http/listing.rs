@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream};
 use hyper::Request;
 use hyper::body::{Frame, Incoming};
-use quoit_cli::key_json;
+use quoit_admin::key_json;
 use quoit_client::{Key, Pages};
 use serde_json::{Value, json};
 use tokio::time::Instant;

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use quoit_cli::{datacenters_json, holder_json, put_bytes};
+use quoit_admin::{datacenters_json, holder_json, put_bytes};
 use quoit_ring::{ClusterRecord, Table};
 use serde_json::{Map, Value};
 use tokio::time::Instant;

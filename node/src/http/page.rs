@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use quoit_cli::{ClusterOverview, KnownChanges};
+use quoit_admin::{ClusterOverview, KnownChanges};
 use quoit_protocol::rights::Need;
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::{ClusterRecord, NodeId};

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{BufMut, Bytes, BytesMut};
 use hyper::header::{CACHE_CONTROL, HeaderName, HeaderValue, VARY};
 use hyper::{HeaderMap, StatusCode};
-use quoit_cli::{put_bytes, siblings_json};
+use quoit_admin::{put_bytes, siblings_json};
 use quoit_client::{Item, Reading, Value};
 use serde_json::{Map, Value as Json, json};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
-use quoit_cli::datacenters_json;
+use quoit_admin::datacenters_json;
 use quoit_client::{
     ClusterRecord, ConflictPolicy, DefaultTtl, Level, TableAlteration, TableChangeError,
     TableOptions,

@@ -1,5 +1,6 @@
 //! `quoit access import`: finds the rules in the files of the nodes that the cluster record lacks.
 
+use quoit_admin::count_of;
 use quoit_client::Client;
 use quoit_ring::NodeId;
 use quoit_ring::access::Access;
@@ -7,7 +8,6 @@ use quoit_ring::access::Access;
 use super::members::{Rules, files_of};
 use crate::failure::CommandError;
 use crate::output::note;
-use crate::render::count_of;
 
 /// The rules to add: those in the files of `node`, or of all members.
 pub(super) async fn missing(

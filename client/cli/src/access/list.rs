@@ -1,5 +1,6 @@
 //! Shows access rules, as tables or as JSON.
 
+use quoit_admin::list_text;
 use quoit_ring::NodeId;
 use quoit_ring::access::{Access, AccessToken, Grant, Hex, Revocation, Role};
 use serde_json::{Value, json};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use super::members::Rules;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
-use crate::render::{Grid, list_text};
+use crate::render::Grid;
 
 pub(super) fn show(rules: &Rules, output: Output) -> Result<(), CommandError> {
     if output.is_json() {

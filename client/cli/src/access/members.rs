@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quoit_admin::{STATUS_PATIENCE, list_text};
 use quoit_client::{Client, MembersError};
 use quoit_protocol::FailureCode;
 use quoit_protocol::access::{AccessAction, AccessAnswer, FileQuestion};
@@ -14,8 +15,6 @@ use crate::command;
 use crate::failure::CommandError;
 use crate::members::is_for_another;
 use crate::output::note;
-use crate::render::list_text;
-use crate::status::STATUS_PATIENCE;
 
 /// How long a command waits until a member enforces a change.
 const SPREAD_PATIENCE: Duration = Duration::from_secs(5);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
+use quoit_admin::{count_of, list_text};
 use quoit_client::Client;
 use quoit_protocol::access::{AccessAction, FileQuestion};
 use quoit_ring::NodeId;
@@ -13,7 +14,6 @@ use super::{absent, list, note_missing_tables, parse_granted};
 use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
-use crate::render::{count_of, list_text};
 
 /// Create and delete access tokens for HTTP, on all nodes.
 ///

@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 
 use super::document::{Document, RunDocument};
 use super::report::latency_text;
+use crate::count_text;
 use crate::failure::CommandError;
 use crate::output::Output;
-use crate::render::{Grid, count_text};
+use crate::render::Grid;
 
 /// Compare results of several runs: ratios of throughput and of response times.
 ///

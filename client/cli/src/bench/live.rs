@@ -9,8 +9,9 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::measured::Tally;
 use super::plan::Limit;
+use crate::count_text;
 use crate::output::note;
-use crate::render::{count_text, uptime_text};
+use crate::uptime_text;
 
 /// Period over which the current rate is computed, in milliseconds.
 const RECENT_MS: u64 = 1_000;

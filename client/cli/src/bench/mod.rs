@@ -69,9 +69,9 @@ use quoit_client::{Client, Table, TableError, TableOptions, Value};
 
 use crate::arguments::ConnectionOptions;
 use crate::command;
+use crate::count_text;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
-use crate::render::count_text;
 use crate::tables::default_options;
 
 pub use arguments::BenchArguments;

@@ -6,7 +6,8 @@ use super::document::ResultsDocument;
 use super::parameters::Parameters;
 use super::results::{OpenResults, Results, Summary};
 use super::shares::Shares;
-use crate::render::{Grid, count_text};
+use crate::count_text;
+use crate::render::Grid;
 
 /// Returns settings and results as one JSON object.
 pub(super) fn json(parameters: &Parameters, results: &Results) -> Value {

@@ -3,19 +3,19 @@
 
 use std::path::Path;
 
+use quoit_admin::{count_of, names_text};
+
 use super::arguments::{Format, ImportArguments};
-use super::binary;
 use super::columns::{ColumnError, KeyFinder, columns_of_lines, count_fields, without_line_end};
 use super::delimiter::{Delimiter, FirstLines, delimiter_name, named_for_excel};
-use super::exported;
 use super::json::{JsonLines, is_json, needs_conversion};
 use super::malformed::Malformed;
 use super::reader::{Content, Reader, is_blank};
 use super::records::RecordCutter;
 use super::source::{self, Input, Text};
+use super::{binary, exported};
 use crate::command;
 use crate::failure::CommandError;
-use crate::render::{count_of, names_text};
 
 /// Maximum length of a record, in bytes. Longer ones are malformed, whatever the limits of the cluster are.
 const RECORD_BYTES_MAX: usize = 16 << 20;

@@ -1,5 +1,6 @@
 //! Prints the results of an import.
 
+use quoit_admin::{bytes_text, count_of, count_text};
 use serde_json::{Value, json};
 
 use super::arguments::{ImportArguments, OnError};
@@ -10,7 +11,6 @@ use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
 use crate::progress::rate;
-use crate::render::{bytes_text, count_of, count_text};
 use crate::restoration::INEXACT_EXPIRY;
 
 /// The results of an import.

@@ -5,9 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
+use quoit_admin::count_text;
 use serde_json::{Value, json};
-
-use crate::render::count_text;
 
 /// Maximum number of keys that are remembered to find repeated keys. They take about 40 MB.
 const KEYS_REMEMBERED_MAX: usize = 3_500_000;

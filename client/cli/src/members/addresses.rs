@@ -1,10 +1,10 @@
 //! Checks the addresses of new members. A node with a wrong address can ask to join nevertheless, because it opens the
 //! connections to the members itself.
 
+use quoit_admin::Proposal;
 use quoit_ring::layout::Staged;
 use quoit_ring::{ClusterRecord, Member, NodeId};
 
-use super::plan::Proposal;
 use crate::command;
 use crate::failure::CommandError;
 
@@ -35,10 +35,10 @@ fn check_joining(staged: &[Staged], started: &ClusterRecord) -> Result<(), Comma
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample;
     use quoit_ring::layout::Layout;
 
     use super::*;
-    use crate::sample;
 
     /// Checks a plan in which n4 joins with the address of n2, and the members in `leaving` leave.
     fn checked(leaving: Vec<NodeId>) -> Result<(), CommandError> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quoit_admin::STATUS_PATIENCE;
 use quoit_client::{Client, MembersError};
 use quoit_protocol::FailureCode;
 use quoit_protocol::members::{Members, MembersChange};
@@ -11,7 +12,6 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::command;
 use crate::failure::CommandError;
-use crate::status::STATUS_PATIENCE;
 
 /// The answers of the members that have answered in time.
 #[derive(Debug, Default)]
@@ -144,11 +144,11 @@ pub(crate) fn is_for_another(error: &MembersError) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample;
     use quoit_protocol::members::{AcceptedRecord, CopyingStatus};
     use quoit_ring::Epoch;
 
     use super::*;
-    use crate::sample;
 
     /// A member that follows version 7, and has perhaps accepted a later one.
     fn answer(node: u64, accepted: Option<u64>) -> (NodeId, Members) {

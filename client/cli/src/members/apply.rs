@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quoit_admin::{
+    Changes, ClusterView, Disks, KnownChanges, Learner, Problem, Proposal, STATUS_PATIENCE,
+    count_text, list_text, uptime_text,
+};
 use quoit_client::Client;
 use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::{Plan, Rejected, Staged};
@@ -12,16 +16,10 @@ use serde_json::json;
 
 use super::addresses::check_addresses;
 use super::answers::Present;
-use super::changes::{Changes, KnownChanges, Learner};
-use super::disks::Disks;
-use super::plan::Proposal;
 use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, confirm, note};
-use crate::problem::Problem;
 use crate::progress::Lines;
-use crate::render::{count_text, list_text, uptime_text};
-use crate::status::{ClusterView, STATUS_PATIENCE};
 
 /// The word that the user types to confirm that data is given up.
 const CONFIRMATION: &str = "remove";
@@ -333,10 +331,10 @@ fn check_moves(record: &ClusterRecord, plan: &Plan) -> Result<(), CommandError> 
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample;
     use quoit_ring::layout::{Change, apply, rows_after};
 
     use super::*;
-    use crate::sample;
 
     /// The proposal that member 2 leaves and member 4 joins.
     fn proposal() -> Proposal {

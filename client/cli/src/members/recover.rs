@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use futures_util::future::{join, join_all};
+use quoit_admin::{ClusterView, STATUS_PATIENCE, list_text, tables_at_risk, tables_text};
 use quoit_client::{Client, MembersError};
 use quoit_protocol::members::{Members, MembersChange};
 use quoit_ring::layout::{recover as recovered_record, recover_accepted};
@@ -21,9 +22,6 @@ use super::answers::Answers;
 use crate::command;
 use crate::failure::{CommandError, one_line};
 use crate::output::{Output, confirm, note};
-use crate::render::list_text;
-use crate::shortage::tables_at_risk;
-use crate::status::{ClusterView, STATUS_PATIENCE, tables_text};
 
 /// The word that the user types to confirm the recovery.
 const CONFIRMATION: &str = "recover";
@@ -252,10 +250,10 @@ impl Outcome {
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample;
     use quoit_protocol::members::{AcceptedRecord, CopyingStatus};
 
     use super::*;
-    use crate::sample;
 
     fn of_version(epoch: u64) -> ClusterRecord {
         ClusterRecord { epoch: Epoch(epoch), ..sample::record() }

@@ -2,17 +2,16 @@
 //! cancel`, which discards them.
 
 use clap::Args;
+use quoit_admin::{Changes, list_text, staged_in, staged_text};
 use quoit_client::Client;
 use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::Staged;
 use quoit_ring::{ClusterRecord, Member, NodeId, Zone};
 
 use super::answers::{Answers, Present};
-use super::changes::{Changes, staged_in, staged_text};
 use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
-use crate::render::list_text;
 
 /// Check that a new node is waiting to join, or change its capacity or zone first.
 ///
@@ -306,10 +305,10 @@ fn staged_note(staged: &[Staged], removed: &[NodeId]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample;
     use quoit_ring::layout::{Change, apply};
 
     use super::*;
-    use crate::sample;
 
     fn zone(rack: &str) -> Zone {
         Zone { datacenter: "local".to_owned(), rack: rack.to_owned() }

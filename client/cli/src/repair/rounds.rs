@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
+use quoit_admin::{bytes_text, count_of, count_text, datacenters_json, list_text, uptime_text};
 use quoit_client::{Client, StatusError};
 use quoit_protocol::AskRepair;
 use quoit_protocol::status::{ExchangeStatus, NodeStatus, RepairStatus, VnodeRepair};
@@ -15,8 +16,7 @@ use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
 use crate::progress::Steps;
-use crate::render::{Grid, bytes_text, count_of, count_text, list_text, uptime_text};
-use crate::tables::datacenters_json;
+use crate::render::Grid;
 
 /// Pause between two requests for the progress of a round.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -374,11 +374,11 @@ impl Round {
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample;
     use quoit_protocol::status::RunningExchange;
     use quoit_ring::{VnodeIndex, WallTime};
 
     use super::*;
-    use crate::sample;
 
     fn at(seconds: u64) -> HybridTime {
         HybridTime::at(WallTime(1_000_000 + 1_000 * seconds))

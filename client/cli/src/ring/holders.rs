@@ -4,16 +4,15 @@
 
 use std::ffi::OsStr;
 
+use quoit_admin::{ClusterView, datacenters_json, holder_json, put_bytes};
 use quoit_client::Client;
-use quoit_ring::{ClusterRecord, Member, NodeId, Preference, Table, Token, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, Preference, Table, Token, VnodeIndex};
 use serde_json::{Map, Value, json};
 
 use crate::arguments::to_bytes;
 use crate::failure::CommandError;
-use crate::output::{Output, note, put_bytes};
+use crate::output::{Output, note};
 use crate::render::Grid;
-use crate::status::ClusterView;
-use crate::tables::datacenters_json;
 
 pub(super) async fn show(
     client: &Client,
@@ -146,20 +145,11 @@ fn node_json(record: &ClusterRecord, node: NodeId, states: Option<&ClusterView>)
     shown
 }
 
-/// A node that holds a key, as `quoit ring KEY --json` and the HTTP API show it.
-pub fn holder_json(member: &Member) -> Value {
-    json!({
-        "node": member.id.to_string(),
-        "address": member.address.to_string(),
-        "datacenter": member.zone.datacenter,
-        "rack": member.zone.rack,
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample;
+
     use super::*;
-    use crate::sample;
 
     /// Nodes 2 and 3 answer, and see node 1 as down.
     fn view() -> ClusterView {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use quoit_admin::list_text;
 use quoit_client::Client;
 use quoit_protocol::snapshot::Origin;
 use quoit_ring::NodeId;
@@ -10,7 +11,6 @@ use serde_json::{Value, json};
 
 use super::{ANSWER_TIMEOUT, members};
 use crate::command;
-use crate::render::list_text;
 
 /// What is wrong with each snapshot that is not whole, by name.
 #[derive(Debug, Default)]

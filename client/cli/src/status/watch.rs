@@ -3,12 +3,12 @@
 use std::pin::pin;
 use std::time::{Duration, SystemTime};
 
+use quoit_admin::KnownChanges;
 use quoit_client::Client;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::AnswerTimeout;
+use super::{AnswerTimeout, render};
 use crate::failure::CommandError;
-use crate::members::KnownChanges;
 use crate::output::Output;
 
 /// The allowed values of `--watch`, in seconds.
@@ -53,7 +53,7 @@ pub(super) async fn run(
             output.json(&view.json())?;
         } else {
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-            output.redraw(&format!("{}\n\n{}\n", heading(every, now), view.render()))?;
+            output.redraw(&format!("{}\n\n{}\n", heading(every, now), render(&view)))?;
         }
     }
 }

@@ -1,9 +1,8 @@
 //! The tables of `quoit top`, for the terminal and for plain text.
 
+use quoit_admin::{ClusterOverview, bytes_text, count_text, uptime_text};
 use quoit_protocol::activity::{OperationActivity, ShownKey};
 
-use crate::overview::ClusterOverview;
-use crate::render::{bytes_text, count_text, uptime_text};
 use crate::terminal::{shortened, text_width};
 
 /// Maximum width of a key, in columns.

@@ -1,7 +1,8 @@
 //! Writes an overview as plain text: all panes, one below the other.
 
+use quoit_admin::ClusterOverview;
+
 use super::panes::{Pane, Rows};
-use crate::overview::ClusterOverview;
 use crate::render::Grid;
 
 pub(super) fn render(overview: &ClusterOverview) -> String {
@@ -34,8 +35,9 @@ fn grid(rows: &Rows) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::sample::overview;
+
     use super::*;
-    use crate::sample::overview;
 
     #[test]
     fn an_overview_is_golden() {

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use quoit_admin::{ClusterOverview, KnownChanges, count_text};
 use quoit_client::Client;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -16,9 +17,6 @@ use super::keyboard::{self, Press};
 use super::panes::{Pane, Rows, time_text};
 use super::sorting::Sorting;
 use crate::failure::CommandError;
-use crate::members::KnownChanges;
-use crate::overview::ClusterOverview;
-use crate::render::count_text;
 use crate::terminal::{GAP, fitting_columns, padded, text_width, wrapped};
 
 /// Maximum number of overviews whose request rates are drawn.
@@ -356,14 +354,14 @@ fn table(rows: &Rows, sorted: Option<(usize, bool)>, width: u16) -> Table<'stati
 
 #[cfg(test)]
 mod tests {
+    use quoit_admin::Changes;
+    use quoit_admin::sample::{self, overview};
     use quoit_ring::layout::Layout;
     use quoit_ring::{ClusterRecord, NodeId};
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
     use super::*;
-    use crate::members::Changes;
-    use crate::sample::{self, overview};
 
     fn drawn(screen: &mut Screen) -> String {
         drawn_on(screen, 120, 30)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use quoit_cli::KeyChange;
+use quoit_admin::KeyChange;
 use quoit_client::{ChangeId, Context, Key, KeyAction, KeyCondition};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value as Json, json};

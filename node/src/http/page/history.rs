@@ -57,7 +57,7 @@ struct Member {
 }
 
 impl History {
-    /// Adds an overview that was taken at `now`, as [`quoit_cli::ClusterOverview::json`] has it.
+    /// Adds an overview that was taken at `now`, as [`quoit_admin::ClusterOverview::json`] has it.
     pub(super) fn note(&mut self, now: Instant, overview: &Value) {
         let is_old = |at: Instant| now.saturating_duration_since(at) >= KEPT;
         while self.points.front().is_some_and(|point| is_old(point.ended)) {

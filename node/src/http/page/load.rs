@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quoit_cli::{answered_share, replicas_of};
+use quoit_admin::{answered_share, replicas_of};
 use quoit_protocol::status::{NodeStatus, RING_PARTS, ring_part_counter, table_counter};
 use quoit_ring::{ClusterRecord, NodeId, Table};
 use serde_json::{Value, json};

@@ -14,9 +14,9 @@ use quoit_ring::{ClusterRecord, NodeId};
 use serde_json::{Map, Value, json};
 
 use crate::hints;
+use crate::json::put_bytes;
 use crate::members::KnownChanges;
-use crate::output::put_bytes;
-use crate::ring::{Share, share_json, shares};
+use crate::shares::{Share, share_json, shares};
 use crate::status::ClusterView;
 
 /// Maximum number of hot keys, of large sibling sets and of slow keys that are shown for the whole cluster.
@@ -24,35 +24,48 @@ const KEYS_MAX: usize = 20;
 
 /// The state and activity of the whole cluster at one moment.
 pub struct ClusterOverview {
-    pub(crate) view: ClusterView,
-    pub(crate) operations: Vec<OperationActivity>,
-    pub(crate) hot_keys: Vec<HotKeyRow>,
-    pub(crate) large_sets: Vec<LargeSetRow>,
-    pub(crate) slow_keys: Vec<SlowKeyRow>,
+    /// The answers from which the other fields are computed.
+    pub view: ClusterView,
+    /// The rates and response times of each kind of request.
+    pub operations: Vec<OperationActivity>,
+    /// The hot keys, the most requested one first.
+    pub hot_keys: Vec<HotKeyRow>,
+    /// The large sibling sets, the largest one first.
+    pub large_sets: Vec<LargeSetRow>,
+    /// The slow requests, the slowest one first.
+    pub slow_keys: Vec<SlowKeyRow>,
 }
 
 /// A key that is requested often, with its rates over all nodes.
-pub(crate) struct HotKeyRow {
-    pub(crate) key: ShownKey,
-    pub(crate) per_second: u64,
-    pub(crate) writes_per_second: u64,
+pub struct HotKeyRow {
+    /// The key, with its table and virtual node.
+    pub key: ShownKey,
+    /// Number of reads and writes in a second.
+    pub per_second: u64,
+    /// Number of writes in a second.
+    pub writes_per_second: u64,
     /// The nodes that coordinate the requests.
-    pub(crate) nodes: Vec<NodeId>,
+    pub nodes: Vec<NodeId>,
 }
 
 /// A key with many siblings.
-pub(crate) struct LargeSetRow {
-    pub(crate) key: ShownKey,
-    pub(crate) siblings: u32,
-    pub(crate) bytes: u64,
-    pub(crate) age_ms: u64,
+pub struct LargeSetRow {
+    /// The key, with its table and virtual node.
+    pub key: ShownKey,
+    /// Number of concurrent values.
+    pub siblings: u32,
+    /// Size of the sibling set.
+    pub bytes: u64,
+    /// Time since a node has seen the sibling set.
+    pub age_ms: u64,
 }
 
 /// A slow request, and its key.
-pub(crate) struct SlowKeyRow {
-    pub(crate) slow: SlowKey,
+pub struct SlowKeyRow {
+    /// The request, as its coordinator reports it.
+    pub slow: SlowKey,
     /// The node that coordinated the request.
-    pub(crate) node: NodeId,
+    pub node: NodeId,
 }
 
 impl ClusterOverview {
@@ -207,12 +220,12 @@ impl ClusterOverview {
 
     /// Returns a node's measurements of its requests, connections, memory and disk. `None` if the node did not
     /// answer.
-    pub(crate) fn measured(&self, node: NodeId) -> Option<&quoit_protocol::activity::Measured> {
+    pub fn measured(&self, node: NodeId) -> Option<&quoit_protocol::activity::Measured> {
         Some(&self.view.answers.get(&node)?.activity.as_ref()?.measured)
     }
 
     /// Returns the name of the key's table, or the table's number if the record does not contain the table.
-    pub(crate) fn table_name(&self, key: &ShownKey) -> String {
+    pub fn table_name(&self, key: &ShownKey) -> String {
         let table = self.record().table_by_id(key.table);
         table.map_or_else(|| format!("table {}", key.table.0), |table| table.name.clone())
     }
@@ -268,7 +281,7 @@ impl ClusterOverview {
 
 impl SlowKeyRow {
     /// Returns `read` or `write`.
-    pub(crate) fn operation(&self) -> &'static str {
+    pub fn operation(&self) -> &'static str {
         if self.slow.is_write { "write" } else { "read" }
     }
 }

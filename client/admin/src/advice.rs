@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use quoit_ring::NodeId;
 
 use crate::command;
-use crate::render::names_text;
+use crate::text::names_text;
 
 /// The directory of the `quoit up` that created the cluster; empty if systemd runs the nodes.
 static UP_DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
@@ -21,7 +21,7 @@ pub fn advise_for(directory: &Path) {
 }
 
 /// Returns advice for a client whose certificate was refused.
-pub(crate) fn certificate_advice() -> String {
+pub fn certificate_advice() -> String {
     format!(
         "have the cluster's authority issue a new certificate for this client, with `{quoit} ca issue`",
         quoit = command::program()

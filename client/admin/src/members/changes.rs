@@ -16,8 +16,8 @@ use super::datacenters::{Removal, removals, removals_text};
 use super::disks::Disks;
 use crate::command;
 use crate::problem::Problem;
-use crate::render::{bytes_text, count_text, list_text, uptime_text};
 use crate::status::ClusterView;
+use crate::text::{bytes_text, count_text, list_text, uptime_text};
 
 /// Time in which [`CopyingStatus::recent_bytes`] were copied, in seconds.
 const RECENT_SECONDS: u64 = 10;
@@ -29,9 +29,9 @@ const SOURCES_LISTED_MAX: usize = 3;
 
 /// The changes of members that are staged or in progress. Empty if there are none.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Changes {
+pub struct Changes {
     /// Version of the cluster record that has these changes.
-    pub(super) epoch: Epoch,
+    pub epoch: Epoch,
     staged: Vec<Staged>,
     /// Members that have joined with the running plan.
     joining: Vec<NodeId>,
@@ -49,19 +49,20 @@ pub(crate) struct Changes {
 
 /// A member that still has to copy data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Learner {
-    pub(crate) node: NodeId,
+pub struct Learner {
+    /// The member that gets the data.
+    pub node: NodeId,
     /// Number of virtual nodes that are to move to this member.
-    pub(crate) moves_left: u64,
+    pub moves_left: u64,
     /// Number of bytes that the member has copied since it was started; 0 if it has not answered.
-    pub(crate) copied_bytes: u64,
+    pub copied_bytes: u64,
     /// Recent rate of copying.
-    pub(crate) bytes_per_second: u64,
+    pub bytes_per_second: u64,
 }
 
 impl Changes {
     /// Returns the changes in a record that has its layout. Clients of data get the record without it.
-    pub(crate) fn of(record: &ClusterRecord) -> Self {
+    pub fn of(record: &ClusterRecord) -> Self {
         let Some(layout) = &record.layout else {
             return Self { epoch: record.epoch, ..Self::default() };
         };
@@ -80,7 +81,7 @@ impl Changes {
 
     /// Asks any node for the changes, and the learners for their progress. `None` if no node answers within
     /// `patience`, or if all nodes run a version without changes of members.
-    pub(super) async fn ask(client: &Client, patience: Duration) -> Option<Self> {
+    pub async fn ask(client: &Client, patience: Duration) -> Option<Self> {
         let deadline = Instant::now() + patience;
         let mut changes = Self::fetch(client, deadline).await?;
         changes.ask_learners(client, deadline, |_| false).await;
@@ -113,12 +114,12 @@ impl Changes {
     }
 
     /// The learners whose progress is unknown.
-    pub(super) fn silent_learners(&self) -> BTreeSet<NodeId> {
+    pub fn silent_learners(&self) -> BTreeSet<NodeId> {
         self.learners_except(|node| self.copying.contains_key(&node))
     }
 
     /// Takes the progress of each learner that has not answered from `earlier`, so that it does not fall back to 0.
-    pub(super) fn with_progress_of(mut self, earlier: &Self) -> Self {
+    pub fn with_progress_of(mut self, earlier: &Self) -> Self {
         for (node, copying) in &earlier.copying {
             self.copying.entry(*node).or_insert(*copying);
         }
@@ -132,12 +133,12 @@ impl Changes {
     }
 
     /// Whether no move is left.
-    pub(crate) fn are_over(&self) -> bool {
+    pub fn are_over(&self) -> bool {
         self.moves.is_empty() && self.removals.is_empty()
     }
 
     /// Number of moves that are left, those that remove datacenters included.
-    pub(super) fn moves_left(&self) -> usize {
+    pub fn moves_left(&self) -> usize {
         self.moves.len() + self.removals.len()
     }
 
@@ -153,7 +154,7 @@ impl Changes {
     }
 
     /// The members that still have to copy data, ascending by id.
-    pub(crate) fn learners(&self) -> Vec<Learner> {
+    pub fn learners(&self) -> Vec<Learner> {
         let mut moves_left = BTreeMap::<NodeId, u64>::new();
         for it in &self.moves {
             *moves_left.entry(it.learner).or_default() += 1;
@@ -179,7 +180,7 @@ impl Changes {
 
     /// Describes the members whose virtual nodes a learner gets: `n1 and n2`, or their number if there are many. Empty if
     /// all its seats are new.
-    pub(crate) fn sources_text(&self, learner: NodeId) -> String {
+    pub fn sources_text(&self, learner: NodeId) -> String {
         match self.sources_of(learner) {
             sources if sources.is_empty() => String::new(),
             sources if sources.len() <= SOURCES_LISTED_MAX => list_text(&sources),
@@ -220,7 +221,7 @@ impl Changes {
     }
 
     /// Returns a line for the staged changes, one for the plan, and one for each learner. Empty without changes.
-    pub(crate) fn render(&self) -> String {
+    pub fn render(&self) -> String {
         let mut text = String::new();
         if !self.staged.is_empty() {
             let (staged, quoit) = (staged_text(&self.staged), command::client());
@@ -253,11 +254,12 @@ impl Changes {
     }
 
     /// Returns a line about the removals of datacenters that are left; empty if there are none.
-    pub(super) fn removals_text(&self) -> String {
+    pub fn removals_text(&self) -> String {
         removals_text(&self.removals)
     }
 
-    pub(crate) fn json(&self) -> Value {
+    /// Returns the staged changes and the progress of the plan as JSON.
+    pub fn json(&self) -> Value {
         let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>();
         let learners = self.learners().into_iter().map(|learner| {
             json!({
@@ -280,7 +282,7 @@ impl Changes {
     }
 
     /// Returns the problem that moves wait for members that are down, if there are such moves.
-    pub(crate) fn problem(&self, is_down: impl Fn(NodeId) -> bool) -> Option<Problem> {
+    pub fn problem(&self, is_down: impl Fn(NodeId) -> bool) -> Option<Problem> {
         let needed = self.moves.iter().flat_map(|it| it.source.into_iter().chain([it.learner]));
         let owners = self.removals.iter().flat_map(|it| it.owners.iter().copied());
         let mut down: BTreeSet<NodeId> = needed.chain(owners).collect();
@@ -321,7 +323,7 @@ pub struct KnownChanges(Changes);
 
 impl KnownChanges {
     /// Adds the present changes of members to a view.
-    pub(crate) async fn add_to(
+    pub async fn add_to(
         &mut self,
         view: ClusterView,
         client: &Client,
@@ -351,14 +353,14 @@ impl KnownChanges {
 
 impl Learner {
     /// Says how much the member has copied, and how fast.
-    pub(super) fn copied_text(&self) -> String {
+    pub fn copied_text(&self) -> String {
         let (copied, rate) = (bytes_text(self.copied_bytes), bytes_text(self.bytes_per_second));
         format!("{copied} copied, {rate}/s")
     }
 }
 
 /// Returns the staged changes of a record.
-pub(super) fn staged_in(record: &ClusterRecord) -> &[Staged] {
+pub fn staged_in(record: &ClusterRecord) -> &[Staged] {
     match &record.layout {
         Some(layout) => &layout.staged,
         None => &[],
@@ -366,7 +368,7 @@ pub(super) fn staged_in(record: &ClusterRecord) -> &[Staged] {
 }
 
 /// Describes staged changes: `n4 and n5 join, n2 leaves`.
-pub(super) fn staged_text(staged: &[Staged]) -> String {
+pub fn staged_text(staged: &[Staged]) -> String {
     let (mut joining, mut leaving) = (Vec::new(), Vec::new());
     let (mut removed, mut altered) = (Vec::new(), Vec::new());
     for change in staged {
@@ -414,133 +416,4 @@ pub(super) fn staged_json(change: &Staged) -> Value {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-    use std::future::ready;
-
-    use futures_util::FutureExt;
-    use quoit_ring::{ConfigurationNumber, VnodeIndex};
-
-    use super::*;
-
-    fn changes() -> Changes {
-        let learner = |vnode, source, learner| RunningMove {
-            vnode: VnodeIndex(vnode),
-            seat: 0,
-            rank: 0,
-            source: Some(NodeId(source)),
-            learner: NodeId(learner),
-            is_joint: false,
-            configuration: ConfigurationNumber(1),
-        };
-        let copying =
-            CopyingStatus { bytes: 3 << 30, recent_bytes: 20 << 20, ..CopyingStatus::default() };
-        Changes {
-            epoch: Epoch(7),
-            staged: vec![Staged::Leave(NodeId(1))],
-            joining: vec![NodeId(4), NodeId(5)],
-            leaving: vec![NodeId(2)],
-            dead: vec![NodeId(3)],
-            moves: vec![learner(0, 2, 4), learner(1, 3, 4), learner(2, 2, 5)],
-            removals: Vec::new(),
-            copying: [(NodeId(4), copying)].into(),
-            disks: Disks::default(),
-        }
-    }
-
-    #[test]
-    fn a_running_plan_is_golden() {
-        assert_eq!(
-            changes().render(),
-            "staged: n1 leaves; `quoit plan` shows what follows\n\
-             running plan: n4 and n5 join, n2 leaves, n3 is removed; moves left: 3\n  \
-               moves from n2 and n3 to n4: 2 left, 3.0 GiB copied, 2.0 MiB/s\n  \
-               moves from n2 to n5: 1 left, 0 B copied, 0 B/s\n"
-        );
-        assert_eq!(Changes::default().render(), "");
-        let json = changes().json();
-        assert_eq!((&json["moves_left"], &json["removed"][0]), (&3.into(), &"n3".into()));
-        assert_eq!(json["learners"][0]["bytes_per_second"], 2 << 20);
-        assert_eq!(json["learners"][0]["from"], json!(["n2", "n3"]));
-        assert_eq!(json["staged"][0]["change"], "leave");
-    }
-
-    #[test]
-    fn the_time_left_is_that_of_the_slowest_learner_and_unknown_while_one_copies_nothing() {
-        let disks = |bytes| Disks { mean_vnode_bytes: Some(bytes), ..Disks::default() };
-        let mut changes = Changes { disks: disks(300 << 20), ..changes() };
-        assert_eq!(changes.seconds_left(), None);
-        let copying = CopyingStatus { recent_bytes: 10 << 20, ..CopyingStatus::default() };
-        changes.copying.insert(NodeId(5), copying);
-        // n4 gets 600 MiB at 2 MiB/s, and n5 gets 300 MiB at 1 MiB/s.
-        assert_eq!(changes.json()["seconds_left_estimate"], 300);
-        let text = changes.render();
-        assert!(text.contains("n3 is removed; moves left: 3; time left: about 5m0s\n"), "{text}");
-        changes.disks = disks(20 << 20);
-        assert_eq!(changes.seconds_left(), None, "the moves take longer than the copies");
-    }
-
-    #[test]
-    fn many_sources_are_counted() {
-        let from = |sources: u64| {
-            let it = changes().moves[0];
-            let moves =
-                (1..=sources).map(|id| RunningMove { source: Some(NodeId(id)), ..it }).collect();
-            Changes { moves, ..Changes::default() }.sources_text(it.learner)
-        };
-        assert_eq!([from(3), from(4)], ["n1, n2 and n3", "4 members"]);
-    }
-
-    #[test]
-    fn a_learner_that_does_not_answer_in_time_keeps_its_progress() {
-        let earlier = changes();
-        let silent = Changes { copying: BTreeMap::new(), ..changes() };
-        assert_eq!(silent.learners()[0].copied_bytes, 0);
-        assert_eq!(silent.silent_learners(), BTreeSet::from([NodeId(4), NodeId(5)]));
-        assert_eq!(changes().silent_learners(), BTreeSet::from([NodeId(5)]));
-        assert_eq!(silent.with_progress_of(&earlier).learners()[0].copied_bytes, 3 << 30);
-    }
-
-    #[test]
-    fn a_learner_that_did_not_report_its_status_is_not_waited_for_again() {
-        let all = changes().learners_except(|_| false);
-        assert_eq!(all, BTreeSet::from([NodeId(4), NodeId(5)]));
-        let some = changes().learners_except(|node| node == NodeId(5));
-        assert_eq!(some, BTreeSet::from([NodeId(4)]));
-    }
-
-    #[test]
-    fn the_record_is_fetched_only_if_its_epoch_has_changed() {
-        let (mut known, fetched) = (KnownChanges::default(), Cell::new(0));
-        let mut refresh = |newest: u64| {
-            let fetch = || {
-                fetched.set(fetched.get() + 1);
-                ready(Some(Changes { epoch: Epoch(newest), ..Changes::default() }))
-            };
-            known.update(Epoch(newest), fetch).now_or_never().expect("nothing waits");
-            fetched.get()
-        };
-        assert_eq!([7, 7, 7, 8, 8].map(&mut refresh), [1, 1, 1, 2, 2]);
-    }
-
-    #[test]
-    fn moves_are_counted_for_each_part_of_the_ring() {
-        let parts = |vnodes| changes().moves_by_part(VnodeCount::new(vnodes).unwrap());
-        assert_eq!(parts(1_024)[..2], [3, 0]);
-        assert_eq!(parts(64)[..4], [1, 1, 1, 0]);
-        // Each of 4 virtual nodes covers 16 parts, and counts in the first of them.
-        assert_eq!((parts(4)[0], parts(4)[16], parts(4)[32]), (1, 1, 1));
-        assert!(changes().is_known() && !Changes::default().is_known());
-    }
-
-    #[test]
-    fn a_member_that_moves_wait_for_is_named_unless_it_was_declared_dead() {
-        let problem = changes().problem(|node| node == NodeId(5)).unwrap();
-        assert_eq!(problem.what, "n5 is down, and 1 move waits for it");
-        let remedy = problem.remedy.as_deref();
-        assert_eq!(remedy, Some("start n5. If it never comes back, run `quoit remove n5`"));
-        let problem = changes().problem(|node| node != NodeId(4)).unwrap();
-        assert_eq!(problem.what, "n2 and n5 are down, and 2 moves wait for them");
-        assert_eq!(changes().problem(|node| node == NodeId(3)), None);
-    }
-}
+mod tests;

@@ -7,7 +7,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quoit_admin::{bytes_text, count_of, count_text};
 use quoit_client::{Client, ConflictPolicy, Item, Value};
+use sorter::{Line, Sorter};
 
 use crate::arguments::{ConnectionOptions, ReadLevelArguments};
 use crate::command;
@@ -16,9 +18,6 @@ use crate::items::item_json;
 use crate::order::Order;
 use crate::output::{Output, note};
 use crate::progress::{Progress, rate};
-use crate::render::{bytes_text, count_of, count_text};
-
-use sorter::{Line, Sorter};
 use writer::{ExportWriter, is_pipe_or_device, is_standard_output};
 
 /// Write all values of a table, one per line.

@@ -12,20 +12,21 @@ use tokio::time::{Instant, timeout_at};
 use crate::members::Changes;
 
 /// How long a member may take to answer.
-pub(crate) const STATUS_PATIENCE: Duration = Duration::from_millis(1_500);
+pub const STATUS_PATIENCE: Duration = Duration::from_millis(1_500);
 /// How long a member may take to answer if the other members cannot reach it. This is not 0, because the member may
 /// have been started a moment ago.
 const UNREACHABLE_PATIENCE: Duration = Duration::from_millis(200);
 
 /// The cluster record, and the status of each member that answered.
-pub(crate) struct ClusterView {
-    pub(crate) record: std::sync::Arc<ClusterRecord>,
+pub struct ClusterView {
+    /// The cluster record that the client had when it asked.
+    pub record: std::sync::Arc<ClusterRecord>,
     /// The status of each member that answered.
-    pub(crate) answers: BTreeMap<NodeId, NodeStatus>,
+    pub answers: BTreeMap<NodeId, NodeStatus>,
     /// The reason why each other member did not answer.
-    pub(crate) silent: BTreeMap<NodeId, String>,
+    pub silent: BTreeMap<NodeId, String>,
     /// The changes of members. Empty unless [`KnownChanges`](crate::members::KnownChanges) has added them.
-    pub(crate) changes: Changes,
+    pub changes: Changes,
 }
 
 /// The other members that see a member as up, and those that see it as down.
@@ -44,13 +45,13 @@ pub(super) struct Outage<'a> {
 impl ClusterView {
     /// Asks all members for their status at the same time. Also returns an error text if this client's role
     /// does not allow the request.
-    pub(crate) async fn ask(client: &Client, patience: Duration) -> (Self, Option<String>) {
+    pub async fn ask(client: &Client, patience: Duration) -> (Self, Option<String>) {
         Self::ask_with(client, patience, patience, |node| client.status(node)).await
     }
 
     /// Like [`Self::ask`], but hardly waits for members that the others cannot reach: for commands that can do without
     /// their answers.
-    pub(crate) async fn ask_reachable(client: &Client) -> (Self, Option<String>) {
+    pub async fn ask_reachable(client: &Client) -> (Self, Option<String>) {
         Self::ask_with(client, STATUS_PATIENCE, UNREACHABLE_PATIENCE, |node| client.status(node))
             .await
     }
@@ -134,7 +135,7 @@ impl ClusterView {
     }
 
     /// Whether a member answers neither this client nor, as far as is known, any other member.
-    pub(crate) fn is_down(&self, id: NodeId) -> bool {
+    pub fn is_down(&self, id: NodeId) -> bool {
         !self.answers.contains_key(&id) && self.opinion(id).up.is_empty()
     }
 
@@ -153,7 +154,7 @@ impl ClusterView {
 
     /// Returns a member's state in one or two words. A member that does not answer is `down` only if no other
     /// member can reach it.
-    pub(crate) fn state(&self, id: NodeId) -> String {
+    pub fn state(&self, id: NodeId) -> String {
         if let Some(status) = self.answers.get(&id) {
             return status.state.clone();
         }
@@ -174,9 +175,8 @@ fn silence_text(member: &Member, error: &StatusError) -> String {
 mod tests {
     use quoit_client::{Trail, TrailEntry};
 
-    use super::super::tests::view;
     use super::*;
-    use crate::sample::{self, status};
+    use crate::sample::{self, status, view};
 
     #[test]
     fn members_that_cannot_be_reached_for_the_same_reason_have_the_same_text() {

@@ -95,7 +95,7 @@ pub(crate) fn counted_level(options: &TableOptions, level: Level) -> Level {
 }
 
 /// Returns the names of the tables that may lack acknowledged writes if these nodes are missing.
-pub(crate) fn tables_at_risk(record: &ClusterRecord, missing: &[NodeId]) -> Vec<String> {
+pub fn tables_at_risk(record: &ClusterRecord, missing: &[NodeId]) -> Vec<String> {
     let shortages = shortages(record, |node, _, _| !missing.contains(&node));
     shortages.into_iter().map(|shortage| shortage.table).collect()
 }

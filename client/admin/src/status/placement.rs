@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::ClusterView;
 use crate::command;
 use crate::problem::Problem;
-use crate::render::count_of;
+use crate::text::count_of;
 
 impl ClusterView {
     /// Returns the problems that last while all members are up, until an operator changes members or tables.
@@ -75,7 +75,7 @@ mod tests {
     use crate::sample;
 
     fn view(record: ClusterRecord) -> ClusterView {
-        ClusterView { record: record.into(), ..crate::status::tests::view(Vec::new(), &[]) }
+        ClusterView { record: record.into(), ..sample::view(Vec::new(), &[]) }
     }
 
     #[test]

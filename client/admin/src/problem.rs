@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 
 /// A problem that `quoit status` and `quoit top` report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Problem {
+pub struct Problem {
     /// The nodes that have this problem. Empty if the problem concerns the whole cluster.
-    pub(crate) nodes: Vec<NodeId>,
+    pub nodes: Vec<NodeId>,
     /// Description of the problem.
-    pub(crate) what: String,
+    pub what: String,
     /// Advice on what to do. `None` if the description says it, or if there is nothing to do.
-    pub(crate) remedy: Option<String>,
+    pub remedy: Option<String>,
 }
 
 impl Problem {
@@ -28,7 +28,7 @@ impl Problem {
     }
 
     /// Returns the text for a terminal: the description, and the advice on the next line.
-    pub(crate) fn render(&self) -> String {
+    pub fn render(&self) -> String {
         let remedy = self
             .remedy
             .as_ref()

@@ -8,7 +8,7 @@ use quoit_ring::NodeId;
 use super::ClusterView;
 use crate::command;
 use crate::problem::Problem;
-use crate::render::list_text;
+use crate::text::list_text;
 
 /// For each kind of rules: the entry in a node's status, what the rules are called, and their setting.
 const KINDS: [(&str, &str, &str); 2] = [
@@ -53,7 +53,7 @@ mod tests {
             status.counters.extend(fingerprint.map(|it| (REVOKED_FINGERPRINT.to_owned(), it)));
             status
         });
-        let view = crate::status::tests::view(answers.collect(), &[]);
+        let view = sample::view(answers.collect(), &[]);
         view.problems().into_iter().map(|problem| problem.what).collect()
     }
 

@@ -14,19 +14,19 @@ use crate::status::{ClusterView, STATUS_PATIENCE};
 
 /// What the members have reported about their disks.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Disks {
+pub struct Disks {
     /// Mean size of the virtual nodes of each member that has any.
-    pub(super) vnode_bytes: BTreeMap<NodeId, u64>,
+    pub(crate) vnode_bytes: BTreeMap<NodeId, u64>,
     /// Mean size of all these virtual nodes.
-    pub(super) mean_vnode_bytes: Option<u64>,
-    pub(super) free_bytes: BTreeMap<NodeId, u64>,
+    pub(crate) mean_vnode_bytes: Option<u64>,
+    pub(crate) free_bytes: BTreeMap<NodeId, u64>,
     /// The names of the snapshots of each member that has answered.
-    pub(super) snapshots: BTreeMap<NodeId, Vec<String>>,
+    pub(crate) snapshots: BTreeMap<NodeId, Vec<String>>,
 }
 
 /// Maximum rates at which a member copies the data that it is to get, in bytes per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct CopyRates {
+pub struct CopyRates {
     /// The rate while no clients are active.
     pub(super) idle: u64,
     /// The rate while clients are active.
@@ -35,7 +35,7 @@ pub(super) struct CopyRates {
 
 impl Disks {
     /// Asks all members at the same time. Nodes that are still to join are no members, and cannot be asked.
-    pub(super) async fn ask(client: &Client) -> Self {
+    pub async fn ask(client: &Client) -> Self {
         let (view, _) = ClusterView::ask_reachable(client).await;
         let listed = view.answers.keys().map(|&node| async move {
             let answer = client.snapshots(node, SnapshotAction::List);
@@ -80,7 +80,7 @@ impl Disks {
 impl CopyRates {
     /// The lowest rates of these members; `None` if none has reported any. A node that is still to join cannot be
     /// asked, but usually has the same settings.
-    pub(super) fn lowest(members: &BTreeMap<NodeId, Members>) -> Option<Self> {
+    pub fn lowest(members: &BTreeMap<NodeId, Members>) -> Option<Self> {
         let copying = || members.values().map(|members| members.copying);
         let idle = copying().map(|copying| copying.bytes_per_second_max).filter(|rate| *rate > 0);
         let busy =

@@ -4,11 +4,11 @@ use quoit_ring::ClusterRecord;
 use quoit_ring::layout::{RackCount, after_moves};
 use serde_json::Value;
 
-use crate::render::count_of;
 use crate::status::{rack_json, rack_text};
+use crate::text::count_of;
 
 /// The racks of the replicas before and after a plan.
-pub(super) struct RackChanges {
+pub struct RackChanges {
     before: Vec<RackCount>,
     after: Vec<RackCount>,
     /// Number of virtual nodes in which a rack may have more replicas during the plan than before and after it.
@@ -17,7 +17,7 @@ pub(super) struct RackChanges {
 
 impl RackChanges {
     /// `present` is the cluster record before the start of the plan, and `started` the one right after.
-    pub(super) fn of(present: &ClusterRecord, started: &ClusterRecord) -> Self {
+    pub fn of(present: &ClusterRecord, started: &ClusterRecord) -> Self {
         Self {
             before: present.rack_counts(),
             after: after_moves(started).rack_counts(),
@@ -37,7 +37,7 @@ impl RackChanges {
 
     /// Returns a line for each N whose replicas share racks after the plan; empty if there is nothing to say. In a single
     /// rack, that goes without saying.
-    pub(super) fn render(&self) -> String {
+    pub fn render(&self) -> String {
         let is_uneven = |counts: &[RackCount]| counts.iter().any(|count| count.uneven > 0);
         let shared =
             self.after.iter().filter(|it| it.uneven > 0 || (it.majority > 0 && it.racks > 1));
@@ -59,7 +59,7 @@ impl RackChanges {
     }
 
     /// The counts after the plan.
-    pub(super) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         self.after.iter().map(rack_json).collect()
     }
 }

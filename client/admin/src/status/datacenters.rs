@@ -6,7 +6,7 @@ use super::ClusterView;
 use super::cluster_view::Outage;
 use crate::command;
 use crate::problem::Problem;
-use crate::render::{list_text, names_text};
+use crate::text::{list_text, names_text};
 
 /// The levels that are shown as possible or impossible while a datacenter cannot be reached.
 const LEVELS: [Level; 6] =
@@ -71,7 +71,7 @@ impl ClusterView {
     }
 
     /// Returns the explanation that several datacenters count as one.
-    pub(super) fn shared_datacenters(&self) -> Option<String> {
+    pub fn shared_datacenters(&self) -> Option<String> {
         let names = self.record.datacenters();
         // Without a table, a client does not know whether datacenters count separately.
         let is_known = !self.record.tables.is_empty();
@@ -140,7 +140,7 @@ mod tests {
         let mut record = sample::record();
         record.members[2].zone.datacenter = "dc2".to_owned();
         view.record = record.into();
-        let text = view.render();
+        let text = view.shared_datacenters().expect("there are two datacenters");
         assert!(text.contains("The datacenters dc2 and local count as one: "), "{text}");
         view.record = sample::record().into();
         assert_eq!(view.shared_datacenters(), None);

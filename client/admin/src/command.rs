@@ -48,7 +48,7 @@ pub fn serve(config: &Path) -> String {
 }
 
 /// Returns a text as one word of a shell command, in quotes if necessary.
-pub(crate) fn word(text: &str) -> Cow<'_, str> {
+pub fn word(text: &str) -> Cow<'_, str> {
     let is_plain = |letter: char| letter.is_alphanumeric() || PLAIN.contains(letter);
     if !text.is_empty() && text.chars().all(is_plain) {
         return text.into();
@@ -58,7 +58,7 @@ pub(crate) fn word(text: &str) -> Cow<'_, str> {
 
 /// Returns an option with its value. If the value begins with a hyphen, as names of tables can, `=` joins the two,
 /// so that the value is not taken for another option.
-pub(crate) fn option(name: &str, value: &str) -> String {
+pub fn option(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };
     format!("{name}{separator}{}", word(value))
 }

@@ -11,11 +11,11 @@ use serde_json::Value;
 use super::ClusterView;
 use crate::command;
 use crate::problem::Problem;
-use crate::render::list_text;
+use crate::text::list_text;
 
 impl ClusterView {
     /// Returns the problems that keep the running plan from going on, each with its remedy.
-    pub(crate) fn plan_waits(&self) -> Vec<Problem> {
+    pub fn plan_waits(&self) -> Vec<Problem> {
         let mut reported: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
         for (node, status) in &self.answers {
             // A node that does not serve fully cannot carry out its moves, for example because its disk has failed.
@@ -57,10 +57,9 @@ mod tests {
     use quoit_ring::Member;
     use quoit_ring::layout::{Change, Staged, apply, plan};
 
-    use super::super::tests::view;
     use super::*;
     use crate::members::Changes;
-    use crate::sample;
+    use crate::sample::{self, view};
 
     /// The changes of a plan with which n4 joins, and n2 leaves or is removed.
     fn replacement(going: fn(NodeId) -> Staged) -> Changes {

@@ -8,9 +8,6 @@
 mod addresses;
 mod answers;
 mod apply;
-mod changes;
-mod datacenters;
-mod disks;
 mod plan;
 mod recover;
 mod stage;
@@ -18,7 +15,6 @@ mod stage;
 use quoit_client::MembersError;
 
 pub use self::apply::{ApplyArguments, start_plan};
-pub use self::changes::KnownChanges;
 pub use self::plan::PlanArguments;
 pub use self::recover::RecoverArguments;
 pub use self::stage::{
@@ -28,7 +24,6 @@ pub use self::stage::{
 
 pub(crate) use self::answers::is_for_another;
 pub(crate) use self::apply::apply;
-pub(crate) use self::changes::Changes;
 pub(crate) use self::plan::show as plan;
 pub(crate) use self::recover::recover;
 pub(crate) use self::stage::{alter, cancel, join, leave, remove, replace};

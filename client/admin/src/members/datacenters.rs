@@ -6,8 +6,8 @@ use quoit_ring::layout::after_moves;
 use quoit_ring::{ClusterRecord, ConflictPolicy, Level, NodeId, TableOptions, VnodeIndex};
 
 use crate::command;
-use crate::render::{count_of, names_text};
 use crate::status::tables_text;
+use crate::text::{count_of, names_text};
 
 /// What a plan changes for whole datacenters. Empty if they do not count separately.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

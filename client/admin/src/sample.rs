@@ -1,4 +1,4 @@
-//! A small example cluster for tests of rendered output.
+//! A small example cluster for the tests of this package, and of packages that show its results.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,16 +7,18 @@ use bytes::Bytes;
 use quoit_client::{Context, Reading, Service, Trail, Value};
 use quoit_protocol::activity::{Activity, HotKey, LargeSet, Measured, OperationActivity, ShownKey};
 use quoit_protocol::status::{MemberStatus, NodeStatus, StorageStatus, TableStatus};
+use quoit_ring::layout::{Change, Staged, apply};
 use quoit_ring::{
     ClusterId, ClusterRecord, ConfigurationNumber, ConflictPolicy, Epoch, HybridTime, Level,
     Member, NodeId, RingKey, Table, TableId, TableOptions, VnodeCount, VnodeIndex, WallTime, Zone,
 };
 
+use crate::members::Disks;
 use crate::overview::ClusterOverview;
 use crate::status::ClusterView;
 
 /// Returns a record with three members, four virtual nodes and two tables.
-pub(crate) fn record() -> ClusterRecord {
+pub fn record() -> ClusterRecord {
     let member = |id: u16| Member {
         id: NodeId(u64::from(id)),
         address: SocketAddr::from(([127, 0, 0, 1], 7_400 + id)),
@@ -51,7 +53,7 @@ pub(crate) fn record() -> ClusterRecord {
 
 /// Returns a record as clients get it, with n1 to n3 in dc1 and n4 to n6 in dc2, which count separately. The first table
 /// has three replicas of each key in both, the second one has three and two.
-pub(crate) fn separate_record() -> ClusterRecord {
+pub fn separate_record() -> ClusterRecord {
     let mut record = record();
     let model = record.members[0].clone();
     let member = |id: u16| Member {
@@ -78,8 +80,29 @@ pub(crate) fn separate_record() -> ClusterRecord {
     record
 }
 
+/// Returns [`record`] with these staged changes, which must be possible.
+pub fn staged(changes: Vec<Staged>) -> ClusterRecord {
+    apply(&record(), &Change::Stage(changes)).expect("possible changes")
+}
+
+/// Returns the change with which a node joins [`record`], in a rack of its own.
+pub fn join_of(id: u16) -> Staged {
+    Staged::Join(Member {
+        id: NodeId(u64::from(id)),
+        address: SocketAddr::from(([127, 0, 0, 1], 7_400 + id)),
+        zone: Zone { datacenter: "local".into(), rack: format!("rack{id}") },
+        capacity: 1,
+    })
+}
+
+/// Returns disks on which members 1 to 3 have 100 bytes in each virtual node, and 3 GiB of free disk.
+pub fn disks() -> Disks {
+    let of_all = |bytes: u64| (1..=3).map(|id| (NodeId(id), bytes)).collect();
+    Disks { vnode_bytes: of_all(100), free_bytes: of_all(3 << 30), ..Disks::default() }
+}
+
 /// Returns the status of a node without problems. The node sees the nodes in `down` as down.
-pub(crate) fn status(id: u64, down: &[u64]) -> NodeStatus {
+pub fn status(id: u64, down: &[u64]) -> NodeStatus {
     let member = |member: u64| MemberStatus {
         node: NodeId(member),
         up: !down.contains(&member),
@@ -117,8 +140,18 @@ pub(crate) fn status(id: u64, down: &[u64]) -> NodeStatus {
     }
 }
 
+/// Returns a view of [`record`] with these answers, in which the nodes in `silent` have not answered.
+pub fn view(answers: Vec<NodeStatus>, silent: &[u64]) -> ClusterView {
+    ClusterView {
+        record: record().into(),
+        answers: answers.into_iter().map(|status| (status.node, status)).collect(),
+        silent: silent.iter().map(|&id| (NodeId(id), "no answer within 9 ms".into())).collect(),
+        changes: Default::default(),
+    }
+}
+
 /// Returns an overview of two nodes that answer and one that is down.
-pub(crate) fn overview() -> ClusterOverview {
+pub fn overview() -> ClusterOverview {
     let key = ShownKey::new(TableId(2), VnodeIndex(3), b"alice", b"");
     let operation = |name: &str, per_second| OperationActivity {
         name: name.into(),
@@ -152,13 +185,13 @@ pub(crate) fn overview() -> ClusterOverview {
 }
 
 /// Returns a value that was written a second after the beginning of 1970.
-pub(crate) fn value(bytes: &'static [u8]) -> Value {
+pub fn value(bytes: &'static [u8]) -> Value {
     let written = HybridTime::at(WallTime(1_000));
     Value { bytes: Bytes::from_static(bytes), expires: None, written }
 }
 
 /// Returns a reading of a key with these values, and with the context `ab`.
-pub(crate) fn reading(values: &[&'static [u8]]) -> Reading {
+pub fn reading(values: &[&'static [u8]]) -> Reading {
     Reading {
         siblings: values.iter().copied().map(value).collect(),
         context: Context::from_bytes(vec![0xab]),

@@ -14,12 +14,11 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
+use quoit_admin::{ClusterOverview, KnownChanges};
 use quoit_client::Client;
 
 use crate::failure::CommandError;
-use crate::members::KnownChanges;
 use crate::output::Output;
-use crate::overview::ClusterOverview;
 
 /// Show what the cluster is doing: rates, response times, hot keys, large sibling sets, repair.
 ///

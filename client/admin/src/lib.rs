@@ -1,0 +1,42 @@
+//! The status of a cluster, plans for changes of members, and the JSON forms of both.
+//!
+//! The commands of `quoit` and the HTTP API share this package, so they report the same facts in the same words. It
+//! reaches a cluster only through [`quoit_client`]. It parses no command line and prints nothing: callers get data, texts
+//! and JSON.
+//!
+//! | type | contents |
+//! |---|---|
+//! | [`ClusterView`] | the status of each member, and each [`Problem`] with advice |
+//! | [`ClusterOverview`] | rates, response times and hot keys of the whole cluster |
+//! | [`Proposal`] | a plan that was computed, and not started yet |
+//! | [`Changes`] | the staged changes of members, and the progress of the running plan |
+//! | [`KeyChange`] | a write that depends on what a key holds |
+
+mod advice;
+pub mod command;
+mod hints;
+mod json;
+mod key_change;
+mod members;
+mod overview;
+mod problem;
+pub mod sample;
+mod shares;
+mod shortage;
+mod status;
+mod text;
+
+pub use advice::{advise_for, certificate_advice};
+pub use hints::{hint_json, hint_kind_text, hint_seconds_left};
+pub use json::{datacenters_json, holder_json, key_json, put_bytes, siblings_json};
+pub use key_change::{ChangeDone, KeyChange};
+pub use members::{
+    Changes, CopyRates, Disks, KnownChanges, Learner, PlanRow, Proposal, RackChanges, staged_in,
+    staged_text,
+};
+pub use overview::{ClusterOverview, HotKeyRow, LargeSetRow, SlowKeyRow};
+pub use problem::Problem;
+pub use shares::{Share, answered_share, replicas_of, share_json, shares};
+pub use shortage::{Shortage, shortages, shortages_among, tables_at_risk};
+pub use status::{ClusterView, STATUS_PATIENCE, tables_text};
+pub use text::{bytes_text, count_of, count_text, list_text, names_text, uptime_text};

@@ -1,0 +1,12 @@
+//! Changes of members: the plan that staged changes lead to, and the progress of a running plan.
+//!
+//! [`quoit_ring::layout`] explains moves and their terms.
+
+mod changes;
+mod datacenters;
+mod disks;
+mod plan;
+
+pub use self::changes::{Changes, KnownChanges, Learner, staged_in, staged_text};
+pub use self::disks::{CopyRates, Disks};
+pub use self::plan::{PlanRow, Proposal, RackChanges};
