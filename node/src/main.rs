@@ -17,9 +17,10 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use quoit_bench::BenchArguments;
 use quoit_cli::{
-    ClientCommand, CommandError, ConnectionOptions, advise_for, command, count_of, node_rows, note,
-    render_nodes_table, say, say_words, write_out,
+    ClusterCommand, CommandError, ConnectionOptions, DataCommand, advise_for, command, count_of,
+    node_rows, note, render_nodes_table, say, say_words, write_out,
 };
 use quoit_client::{ClientBuilder, with_sources};
 use quoit_node::ca::{self, CaCommand, CaError};
@@ -66,7 +67,10 @@ enum Command {
     #[command(subcommand)]
     Ca(CaCommand),
     #[command(flatten)]
-    Client(ClientCommand),
+    Data(DataCommand),
+    Bench(Box<BenchArguments>),
+    #[command(flatten)]
+    Cluster(ClusterCommand),
     Restore(RestoreArguments),
     /// Print shell completions; use them with `source <(quoit completions bash)`.
     Completions {
@@ -167,7 +171,9 @@ fn main() -> ExitCode {
     set_modes_of_new_files(&arguments.command);
     suggest_this_program(&arguments.command);
     let result = match arguments.command {
-        Command::Client(command) => return quoit_cli::run(&command, &arguments.connection),
+        Command::Data(command) => return quoit_cli::run(command.execute(&arguments.connection)),
+        Command::Bench(options) => return quoit_bench::run(&options, &arguments.connection),
+        Command::Cluster(command) => return quoit_cli::run(command.execute(&arguments.connection)),
         Command::Restore(options) => {
             return quoit_node::restore::run(&options, &arguments.connection);
         }
@@ -204,7 +210,9 @@ fn set_modes_of_new_files(command: &Command) {
         Command::Up(_)
         | Command::Serve(_)
         | Command::Reload(_)
-        | Command::Client(_)
+        | Command::Data(_)
+        | Command::Bench(_)
+        | Command::Cluster(_)
         | Command::Restore(_) => Mode::RWXG | Mode::RWXO,
     };
     rustix::process::umask(withheld);

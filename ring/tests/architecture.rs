@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 16] = [
+const ARROWS: [(&str, &str, &[&str]); 17] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -39,6 +39,7 @@ const ARROWS: [(&str, &str, &[&str]); 16] = [
     ),
     ("quoit-admin", "client/admin", &["quoit-ring", "quoit-protocol", "quoit-client"]),
     ("quoit-cli", "client/cli", &["quoit-ring", "quoit-protocol", "quoit-client", "quoit-admin"]),
+    ("quoit-bench", "client/bench", &["quoit-ring", "quoit-client", "quoit-cli"]),
     ("quoit-sandbox", "client/sandbox", &["quoit-ring", "quoit-client", "quoit-node"]),
     ("quoit-core", "node/core", &["quoit-ring", "quoit-storage", "quoit-protocol"]),
     (
@@ -56,6 +57,7 @@ const ARROWS: [(&str, &str, &[&str]); 16] = [
             "quoit-client",
             "quoit-admin",
             "quoit-cli",
+            "quoit-bench",
             "quoit-core",
         ],
     ),

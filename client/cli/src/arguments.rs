@@ -185,7 +185,8 @@ pub struct LevelArguments {
 }
 
 impl LevelArguments {
-    pub(crate) fn apply(self, mut table: Table) -> Table {
+    /// Returns the table with the levels of the command line. Levels that it does not name stay as they are.
+    pub fn apply(self, mut table: Table) -> Table {
         if let Some(level) = self.write.or(self.level) {
             table = table.with_write_level(level);
         }
@@ -196,7 +197,7 @@ impl LevelArguments {
     }
 
     /// Returns the write level and the read level of the command line, for reports.
-    pub(crate) fn asked(self) -> (Option<Level>, Option<Level>) {
+    pub fn asked(self) -> (Option<Level>, Option<Level>) {
         (self.write.or(self.level), self.read.or(self.level))
     }
 }

@@ -37,7 +37,7 @@ use crate::failure::CommandError;
 use crate::output::{Output, note};
 use crate::progress::Progress;
 use crate::restoration::{COUNTERS_GO_BACK, Restoration};
-use crate::tables::{default_options, options_text};
+use crate::tables::{default_table_options, options_text};
 
 pub use arguments::{Format, ImportArguments, OnError};
 pub use columns::{Column, ColumnError};
@@ -110,7 +110,7 @@ async fn open_table(
     let name = &arguments.table;
     match client.table(name).await {
         Err(TableError::Unknown { .. }) if arguments.create => {
-            let options = default_options(client.record().members.len());
+            let options = default_table_options(client.record().members.len());
             let policy = arguments.policy.unwrap_or(options.policy);
             client.create_table(name, TableOptions { policy, ..options }).await?;
             let table = client.table(name).await?;

@@ -1,8 +1,8 @@
 //! The commands of the `quoit` program that speak to a cluster as a client.
 //!
-//! The program flattens [`ClientCommand`] into its own subcommands and [`ConnectionOptions`] into its options,
-//! and passes both to [`run`]. Results go to standard output, messages for people to standard error. The exit
-//! code says how the command ended:
+//! The program flattens [`DataCommand`] and [`ClusterCommand`] into its own subcommands and [`ConnectionOptions`] into
+//! its options, and passes the future of a command's `execute` to [`run`]. Results go to standard output, messages for
+//! people to standard error. The exit code says how the command ended:
 //!
 //! | code | meaning |
 //! |---|---|
@@ -21,7 +21,6 @@
 
 mod access;
 mod arguments;
-mod bench;
 mod change;
 mod clock;
 mod duration;
@@ -62,7 +61,6 @@ pub use quoit_admin::{
 
 pub use access::{AccessArguments, TokenArguments, change_access};
 pub use arguments::{ConnectionOptions, KeyArguments, LevelArguments, ReadLevelArguments};
-pub use bench::{ArrivalKind, BenchArguments, Distribution, Workload};
 pub use change::AddArguments;
 pub use duration::{ParseTimeToLiveError, TimeToLive};
 pub use export::{ExportArguments, ExportFormat};
@@ -82,22 +80,22 @@ pub use members::{
 pub use order::Order;
 pub use output::{Output, note, say, say_words, write_out};
 pub use progress::{Progress, rate};
-pub use render::{NodeRow, node_rows, render_nodes_table};
+pub use render::{Grid, NodeRow, node_rows, render_nodes_table};
 pub use repair::RepairArguments;
 pub use restoration::{COUNTERS_GO_BACK, INEXACT_EXPIRY, Restoration, StoredValue};
 pub use ring::RingArguments;
 pub use scrub::ScrubArguments;
 pub use snapshot::SnapshotArguments;
 pub use status::StatusArguments;
-pub use tables::TablesArguments;
+pub use tables::{TablesArguments, default_table_options};
 pub use top::TopArguments;
 pub use trace::TraceArguments;
 
-/// A command that connects to a cluster as a client.
+/// A command about tables and their items.
 #[derive(Debug, Subcommand)]
 #[expect(missing_docs, reason = "each variant is documented by its arguments")]
 // The aliases are the names of these commands in redis-cli, etcdctl, kubectl and nodetool.
-pub enum ClientCommand {
+pub enum DataCommand {
     #[command(visible_alias = "set")]
     Put(PutArguments),
     Get(GetArguments),
@@ -111,7 +109,47 @@ pub enum ClientCommand {
     Tables(TablesArguments),
     Import(ImportArguments),
     Export(ExportArguments),
-    Bench(Box<BenchArguments>),
+}
+
+impl DataCommand {
+    /// Connects to the cluster, and runs the command inside the current runtime.
+    ///
+    /// # Errors
+    /// [`CommandError`], whose variants say whether the request was carried out.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime with I/O and time enabled.
+    pub async fn execute(&self, options: &ConnectionOptions) -> Result<(), CommandError> {
+        let output = Output::new(options.json);
+        let of_change = output.of_change();
+        let repeats = match self {
+            Self::Put(arguments) => arguments.repeats(),
+            Self::Delete(arguments) => arguments.repeats(),
+            Self::Add(arguments) => arguments.repeats,
+            _ => None,
+        };
+        let connected = options.connect().await;
+        let client = connected.map_err(|error| change::not_sent(error, repeats, of_change))?;
+        let result = match self {
+            Self::Put(arguments) => items::put(&client, arguments, of_change).await,
+            Self::Get(arguments) => items::get(&client, arguments, output).await,
+            Self::Delete(arguments) => items::delete(&client, arguments, of_change).await,
+            Self::Add(arguments) => change::add(&client, arguments, of_change).await,
+            Self::Scan(arguments) => items::scan(&client, arguments, output).await,
+            Self::Keys(arguments) => keys::list(&client, arguments, output).await,
+            Self::Tables(arguments) => tables::run(&client, arguments, output).await,
+            Self::Import(arguments) => import::run(&client, arguments, options, of_change).await,
+            Self::Export(arguments) => export::run(&client, arguments, options, output).await,
+        };
+        client.close().await;
+        result
+    }
+}
+
+/// A command that shows or changes the cluster: its nodes, members and access rules.
+#[derive(Debug, Subcommand)]
+#[expect(missing_docs, reason = "each variant is documented by its arguments")]
+pub enum ClusterCommand {
     #[command(visible_alias = "nodes", alias = "members")]
     Status(StatusArguments),
     Top(TopArguments),
@@ -135,22 +173,47 @@ pub enum ClientCommand {
     Token(TokenArguments),
 }
 
-impl ClientCommand {
-    /// Returns the number of runtime threads for this command. One is best for everything except a large
-    /// benchmark: the client shares the machine with nodes, and waking another thread costs more than the
-    /// thread gains.
-    fn threads(&self) -> usize {
-        match self {
-            Self::Bench(arguments) => arguments.threads(),
-            _ => 1,
-        }
+impl ClusterCommand {
+    /// Connects to the cluster, and runs the command inside the current runtime.
+    ///
+    /// # Errors
+    /// [`CommandError`], whose variants say whether the request was carried out.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime with I/O and time enabled.
+    pub async fn execute(&self, options: &ConnectionOptions) -> Result<(), CommandError> {
+        let output = Output::new(options.json);
+        let of_change = output.of_change();
+        let client = options.connect().await?;
+        let result = match self {
+            Self::Status(arguments) => status::show(&client, arguments, output).await,
+            Self::Top(arguments) => top::run(&client, arguments, output).await,
+            Self::Ring(arguments) => ring::show(&client, arguments, output).await,
+            Self::Hints(arguments) => hints::show(&client, arguments, output).await,
+            Self::Scrub(arguments) => scrub::run(&client, arguments, output).await,
+            Self::Repair(arguments) => repair::run(&client, arguments, output).await,
+            Self::Snapshot(arguments) => snapshot::run(&client, arguments, output).await,
+            Self::Join(arguments) => members::join(&client, arguments, of_change).await,
+            Self::Leave(arguments) => members::leave(&client, arguments, of_change).await,
+            Self::Replace(arguments) => members::replace(&client, arguments, of_change).await,
+            Self::Alter(arguments) => members::alter(&client, arguments, of_change).await,
+            Self::Remove(arguments) => members::remove(&client, arguments, of_change).await,
+            Self::Plan(arguments) => members::plan(&client, arguments, output).await,
+            Self::Apply(arguments) => members::apply(&client, arguments, of_change).await,
+            Self::Cancel(arguments) => members::cancel(&client, arguments, of_change).await,
+            Self::Access(arguments) => access::run(&client, arguments, output).await,
+            Self::Token(arguments) => access::run_token(&client, arguments, output).await,
+            Self::Recover(arguments) => members::recover(&client, arguments, of_change).await,
+        };
+        client.close().await;
+        result
     }
 }
 
-/// Runs a command on a new runtime, prints its error to standard error, and returns the exit code. Inside a
-/// runtime, call [`execute`] instead.
-pub fn run(command: &ClientCommand, options: &ConnectionOptions) -> ExitCode {
-    run_to_end(command.threads(), execute(command, options))
+/// Like [`run_to_end`], with one thread. That is best for every command of this package: the client shares the machine
+/// with nodes, and waking another thread costs more than the thread gains.
+pub fn run(command: impl Future<Output = Result<(), CommandError>>) -> ExitCode {
+    run_to_end(1, command)
 }
 
 /// Runs a command's future on a new runtime with `threads` threads, prints its error to standard error, and
@@ -180,68 +243,6 @@ pub fn run_to_end(
             error.exit_code()
         }
     }
-}
-
-/// Runs a command inside the current runtime.
-///
-/// # Errors
-/// [`CommandError`], whose variants say whether the request was carried out.
-///
-/// # Panics
-/// Outside a tokio runtime with I/O and time enabled.
-pub async fn execute(
-    command: &ClientCommand,
-    options: &ConnectionOptions,
-) -> Result<(), CommandError> {
-    let output = Output::new(options.json);
-    if let ClientCommand::Bench(arguments) = command
-        && let Some(comparison) = arguments.comparison()
-    {
-        return bench::compare(comparison, output);
-    }
-    let of_change = output.of_change();
-    let repeats = match command {
-        ClientCommand::Put(arguments) => arguments.repeats(),
-        ClientCommand::Delete(arguments) => arguments.repeats(),
-        ClientCommand::Add(arguments) => arguments.repeats,
-        _ => None,
-    };
-    let connected = options.connect().await;
-    let client = connected.map_err(|error| change::not_sent(error, repeats, of_change))?;
-    let result = match command {
-        ClientCommand::Put(arguments) => items::put(&client, arguments, of_change).await,
-        ClientCommand::Get(arguments) => items::get(&client, arguments, output).await,
-        ClientCommand::Delete(arguments) => items::delete(&client, arguments, of_change).await,
-        ClientCommand::Add(arguments) => change::add(&client, arguments, of_change).await,
-        ClientCommand::Scan(arguments) => items::scan(&client, arguments, output).await,
-        ClientCommand::Keys(arguments) => keys::list(&client, arguments, output).await,
-        ClientCommand::Tables(arguments) => tables::run(&client, arguments, output).await,
-        ClientCommand::Import(arguments) => {
-            import::run(&client, arguments, options, of_change).await
-        }
-        ClientCommand::Export(arguments) => export::run(&client, arguments, options, output).await,
-        ClientCommand::Bench(arguments) => bench::run(&client, arguments, options, output).await,
-        ClientCommand::Status(arguments) => status::show(&client, arguments, output).await,
-        ClientCommand::Top(arguments) => top::run(&client, arguments, output).await,
-        ClientCommand::Ring(arguments) => ring::show(&client, arguments, output).await,
-        ClientCommand::Hints(arguments) => hints::show(&client, arguments, output).await,
-        ClientCommand::Scrub(arguments) => scrub::run(&client, arguments, output).await,
-        ClientCommand::Repair(arguments) => repair::run(&client, arguments, output).await,
-        ClientCommand::Snapshot(arguments) => snapshot::run(&client, arguments, output).await,
-        ClientCommand::Join(arguments) => members::join(&client, arguments, of_change).await,
-        ClientCommand::Leave(arguments) => members::leave(&client, arguments, of_change).await,
-        ClientCommand::Replace(arguments) => members::replace(&client, arguments, of_change).await,
-        ClientCommand::Alter(arguments) => members::alter(&client, arguments, of_change).await,
-        ClientCommand::Remove(arguments) => members::remove(&client, arguments, of_change).await,
-        ClientCommand::Plan(arguments) => members::plan(&client, arguments, output).await,
-        ClientCommand::Apply(arguments) => members::apply(&client, arguments, of_change).await,
-        ClientCommand::Cancel(arguments) => members::cancel(&client, arguments, of_change).await,
-        ClientCommand::Access(arguments) => access::run(&client, arguments, output).await,
-        ClientCommand::Token(arguments) => access::run_token(&client, arguments, output).await,
-        ClientCommand::Recover(arguments) => members::recover(&client, arguments, of_change).await,
-    };
-    client.close().await;
-    result
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ pub fn render_nodes_table(rows: &[NodeRow]) -> String {
 
 /// A table without borders. The columns are as wide as their content, and the headings are in capitals. On a
 /// terminal, columns that do not fit are left out.
-pub(crate) struct Grid {
+pub struct Grid {
     headings: Vec<String>,
     numeric: Vec<usize>,
     expendable: Vec<usize>,
@@ -64,7 +64,7 @@ pub(crate) struct Grid {
 
 impl Grid {
     /// Creates a table with these headings. The columns in `numeric` are aligned to the right.
-    pub(crate) fn new(headings: &[&str], numeric: &[usize]) -> Self {
+    pub fn new(headings: &[&str], numeric: &[usize]) -> Self {
         Self {
             headings: headings.iter().map(|heading| (*heading).to_owned()).collect(),
             numeric: numeric.to_vec(),
@@ -75,18 +75,18 @@ impl Grid {
 
     /// Sets the columns that a narrow terminal does without, the least important one first. If they are not
     /// enough, the last columns are left out too.
-    pub(crate) fn expendable(self, columns: &[usize]) -> Self {
+    pub fn expendable(self, columns: &[usize]) -> Self {
         Self { expendable: columns.to_vec(), ..self }
     }
 
     /// Adds a row. It must have as many cells as there are headings.
-    pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
+    pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         self.rows.push(cells.into_iter().collect());
     }
 
     /// Returns the table's lines. `comfy_table` puts a blank before each cell and pads the last one; those
     /// blanks are removed at both ends of a line.
-    pub(crate) fn render(&self) -> String {
+    pub fn render(&self) -> String {
         self.render_within(terminal::output_width())
     }
 

@@ -142,7 +142,7 @@ pub(crate) async fn run(
 }
 
 /// Returns the options of a table that `import` or `bench` creates by itself.
-pub(crate) fn default_options(members: usize) -> TableOptions {
+pub fn default_table_options(members: usize) -> TableOptions {
     let replication = u8::try_from(members.clamp(1, REPLICATION_DEFAULT)).expect("at most three");
     TableOptions { replication, ..TableOptions::default() }
 }
@@ -152,7 +152,7 @@ async fn create(
     arguments: &CreateArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let defaults = default_options(client.record().members.len());
+    let defaults = default_table_options(client.record().members.len());
     let options = TableOptions {
         replication: match arguments.replicas {
             Some(Replicas::Same(replication)) => replication,
@@ -487,7 +487,7 @@ mod tests {
 
     #[test]
     fn a_small_cluster_gets_tables_that_it_can_hold() {
-        assert_eq!(default_options(1).replication, 1);
-        assert_eq!(default_options(9).replication, 3);
+        assert_eq!(default_table_options(1).replication, 1);
+        assert_eq!(default_table_options(9).replication, 3);
     }
 }

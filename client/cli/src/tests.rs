@@ -24,7 +24,9 @@ enum ProgramCommand {
     /// Runs a node.
     Serve,
     #[command(flatten)]
-    Client(ClientCommand),
+    Data(DataCommand),
+    #[command(flatten)]
+    Cluster(ClusterCommand),
 }
 
 fn parse(line: &str) -> Result<Program, clap::Error> {
@@ -80,14 +82,6 @@ fn valid_lines_parse() {
         "quoit import --table t --key name --trim --encoding latin1 people.csv",
         "quoit export t",
         "quoit export --table t --format jsonl --output out --order key --memory-mib 64",
-        "quoit bench --workload a --distribution zipfian --keys 10 --value-bytes 1 --seconds 2",
-        "quoit bench --workload put --operations 100 --load --seed 7 --w 1 --threads 2",
-        "quoit bench --workload e --rate 500 --arrivals uniform --backlog 10 --partition-items 50",
-        "quoit bench --workload d --processes 2 --repeat 3 --warm-up 0 --output results --value-size 9",
-        "quoit bench --workload add --keys 1 --in-flight 64",
-        "quoit bench --workload cas --value-bytes 100",
-        "quoit bench --workload update --keys 1 --in-flight 64",
-        "quoit bench compare a.json b.json c.json --json",
         "quoit status --json",
         "quoit get t k --r local-quorum --datacenter dc1",
         "quoit --datacenter dc1 put t k v",
@@ -166,16 +160,6 @@ fn wrong_lines_are_refused_with_a_reason() {
         ("quoit import --table t --key 1 --delimiter ;; file", "cannot delimit columns"),
         ("quoit import --table t --key 1 --restore file", "cannot be used with"),
         ("quoit import --table t --key 1 --encoding klingon file", "iconv"),
-        ("quoit bench --workload a --in-flight 0", "0 is not in 1.."),
-        ("quoit bench", "--workload"),
-        ("quoit bench --workload gett", "a similar value exists: 'get'"),
-        ("quoit bench --workload a --rate 0", "0 is not in 1.."),
-        ("quoit bench --workload a --rate 99999999999", "is not in 1..=10000000"),
-        ("quoit bench --workload a --rate 5 --operations 9", "cannot be used with"),
-        ("quoit bench --workload a --backlog 5", "--rate"),
-        ("quoit bench --workload a --keys 0", "0 is not in 1.."),
-        ("quoit bench --workload a compare a.json b.json", "cannot be used with"),
-        ("quoit bench compare a.json", "OTHER.json"),
         ("quoit status --timeout-ms 0", "0 is not in 1.."),
         ("quoit ring --table t", "required"),
         ("quoit ring k --vnodes", "cannot be used with"),
@@ -202,7 +186,6 @@ fn every_command_says_what_it_does() {
         ("tables", "List, create, alter and drop tables"),
         ("import", "Import a CSV or JSON Lines file"),
         ("export", "Write all values of a table"),
-        ("bench", "Measure throughput"),
         ("status", "Show the state of every node"),
         ("ring", "Show how much of the ring each node owns"),
         ("join", "Check that a new node is waiting to join"),
@@ -227,9 +210,9 @@ fn every_command_says_what_it_does() {
 #[test]
 fn a_missing_directory_is_bad_input_that_names_the_file() {
     let program = parse("quoit --client no/such/directory status").expect("a good line");
-    let ProgramCommand::Client(command) = &program.command else { panic!("a client's command") };
+    let ProgramCommand::Cluster(command) = &program.command else { panic!("a client's command") };
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let error = runtime.block_on(execute(command, &program.connection)).expect_err("it is missing");
+    let error = runtime.block_on(command.execute(&program.connection)).expect_err("it is missing");
     assert!(matches!(error, CommandError::BadInput(_)));
     let text = error.to_string();
     let begins = "no cluster is known here, for no/such/directory/client.toml does not exist; start \

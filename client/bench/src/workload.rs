@@ -8,8 +8,8 @@
 use quoit_client::ConflictPolicy;
 use serde::{Deserialize, Serialize};
 
-use super::keys::Distribution;
-use super::random::Random;
+use crate::keys::Distribution;
+use crate::random::Random;
 
 /// The mix of operations in a benchmark. `a` to `f` are YCSB's core workloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// All kinds, in the order of reports.
-    pub(super) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Get,
         Self::Put,
         Self::Insert,
@@ -74,7 +74,7 @@ impl Kind {
     ];
 
     /// Returns the name for reports and files.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Get => "get",
             Self::Put => "put",
@@ -89,7 +89,7 @@ impl Kind {
 
 impl Workload {
     /// Returns the value of `--workload` that selects this workload.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Put => "put",
             Self::Get => "get",
@@ -122,7 +122,7 @@ impl Workload {
     }
 
     /// Draws the kind of the next operation.
-    pub(super) fn draw(self, random: &mut Random) -> Kind {
+    pub(crate) fn draw(self, random: &mut Random) -> Kind {
         let mut remaining = random.below(100);
         for (kind, share) in self.shares() {
             if remaining < *share {
@@ -134,7 +134,7 @@ impl Workload {
     }
 
     /// Returns the default of `--distribution`.
-    pub(super) fn default_distribution(self) -> Distribution {
+    pub(crate) fn default_distribution(self) -> Distribution {
         match self {
             Self::Put | Self::Get | Self::Add | Self::Cas | Self::Update => Distribution::Uniform,
             Self::A | Self::B | Self::C | Self::E | Self::F => Distribution::Zipfian,
@@ -144,7 +144,7 @@ impl Workload {
 
     /// Returns the default of `--table`. Workloads share a table only if they use the same form of keys and the
     /// same conflict policy.
-    pub(super) fn default_table(self) -> &'static str {
+    pub(crate) fn default_table(self) -> &'static str {
         match self {
             Self::E => "bench-scans",
             Self::F => "bench-siblings",
@@ -155,17 +155,17 @@ impl Workload {
     }
 
     /// Whether all keys must exist before the measurement.
-    pub(super) fn needs_keys(self) -> bool {
+    pub(crate) fn needs_keys(self) -> bool {
         !matches!(self, Self::Put | Self::Add)
     }
 
     /// Whether the workload scans, so that many items must share a partition key.
-    pub(super) fn scans(self) -> bool {
+    pub(crate) fn scans(self) -> bool {
         self == Self::E
     }
 
     /// Returns the conflict policy of a table that is created for this workload.
-    pub(super) fn default_policy(self) -> ConflictPolicy {
+    pub(crate) fn default_policy(self) -> ConflictPolicy {
         match self {
             Self::Add | Self::Cas | Self::Update => ConflictPolicy::Register,
             Self::F => ConflictPolicy::Siblings,
@@ -176,7 +176,7 @@ impl Workload {
     }
 
     /// Whether a table with this policy supports the workload. Updates could be lost in a `latest` table.
-    pub(super) fn supports(self, policy: ConflictPolicy) -> bool {
+    pub(crate) fn supports(self, policy: ConflictPolicy) -> bool {
         match self {
             Self::Add | Self::Cas | Self::Update => policy == ConflictPolicy::Register,
             Self::F => policy != ConflictPolicy::Latest,

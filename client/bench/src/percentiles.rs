@@ -12,7 +12,7 @@ const TICKS_PER_HALF_DISTANCE: u32 = 5;
 const MICROSECONDS_PER_UNIT: f64 = 1_000.0;
 
 /// Returns the percentile output of a histogram of microseconds.
-pub(super) fn percentile_output(latencies: &Histogram<u64>) -> String {
+pub(crate) fn percentile_output(latencies: &Histogram<u64>) -> String {
     let mut text = format!(
         "{:>12} {:>14} {:>10} {:>14}\n\n",
         "Value", "Percentile", "TotalCount", "1/(1-Percentile)"
@@ -56,7 +56,7 @@ fn sub_buckets(digits: u8) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::measured::histogram;
+    use crate::measured::histogram;
 
     #[test]
     fn the_output_is_golden() {

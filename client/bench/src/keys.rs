@@ -16,8 +16,8 @@ use bytes::Bytes;
 use quoit_client::Key;
 use serde::{Deserialize, Serialize};
 
-use super::random::Random;
-use super::zipfian::Zipfian;
+use crate::random::Random;
+use crate::zipfian::Zipfian;
 
 /// How keys are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
@@ -47,22 +47,22 @@ const SCRAMBLED_RANKS: u64 = 10_000_000_000;
 
 /// The keys of a run, as one process sees them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeySpace {
+pub(crate) struct KeySpace {
     /// Number of keys that were loaded, at least one. They have the numbers below this one.
-    pub(super) loaded: u64,
+    pub(crate) loaded: u64,
     /// How keys are chosen for operations.
-    pub(super) distribution: Distribution,
+    pub(crate) distribution: Distribution,
     /// Number of this process, from 0.
-    pub(super) worker: u64,
+    pub(crate) worker: u64,
     /// Number of processes that insert keys at the same time.
-    pub(super) workers: u64,
+    pub(crate) workers: u64,
     /// How a record's number becomes its key.
-    pub(super) layout: Layout,
+    pub(crate) layout: Layout,
 }
 
 /// How the number of a record becomes its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Layout {
+pub(crate) enum Layout {
     /// Each record has a partition key of its own, and no sort key.
     Plain,
     /// Consecutive records go to different partitions, in turn, so that inserts reach all partitions.
@@ -74,7 +74,7 @@ pub(super) enum Layout {
 
 impl Layout {
     /// Returns the key of a record. All keys have the same length.
-    pub(super) fn key(self, number: u64) -> Key {
+    pub(crate) fn key(self, number: u64) -> Key {
         match self {
             Self::Plain => Key { partition: text(format!("key{number:012}")), sort: Bytes::new() },
             Self::Partitions { count } => Key {
@@ -91,7 +91,7 @@ fn text(text: String) -> Bytes {
 
 /// Chooses existing keys, and creates new ones for inserts.
 #[derive(Debug)]
-pub(super) struct Keys {
+pub(crate) struct Keys {
     space: KeySpace,
     chooser: Chooser,
     inserts: Mutex<Inserts>,
@@ -108,10 +108,10 @@ enum Chooser {
 /// A record that is being inserted. Pass it to [`Keys::end_insert`] when the insert has ended, even if it
 /// failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Insert {
+pub(crate) struct Insert {
     ordinal: u64,
     /// The record's number.
-    pub(super) number: u64,
+    pub(crate) number: u64,
 }
 
 /// The inserts of this process. Each has an ordinal, counted from 0.
@@ -127,7 +127,7 @@ struct Inserts {
 
 impl Keys {
     /// Prepares to choose keys. Summing the zipfian weights may take some milliseconds.
-    pub(super) fn new(space: KeySpace) -> Self {
+    pub(crate) fn new(space: KeySpace) -> Self {
         assert!(space.loaded > 0 && space.workers > 0, "there is a key to choose");
         let chooser = match space.distribution {
             Distribution::Uniform => Chooser::Uniform,
@@ -138,7 +138,7 @@ impl Keys {
     }
 
     /// Chooses an existing record, and returns its number.
-    pub(super) fn choose(&self, random: &mut Random) -> u64 {
+    pub(crate) fn choose(&self, random: &mut Random) -> u64 {
         let loaded = self.space.loaded;
         match &self.chooser {
             Chooser::Uniform => random.below(loaded),
@@ -161,7 +161,7 @@ impl Keys {
     }
 
     /// Starts to insert a new record.
-    pub(super) fn begin_insert(&self) -> Insert {
+    pub(crate) fn begin_insert(&self) -> Insert {
         let mut inserts = self.inserts();
         let ordinal = inserts.begun;
         inserts.begun += 1;
@@ -170,7 +170,7 @@ impl Keys {
 
     /// Ends an insert. As in YCSB, the record counts as existing then, even if the insert failed. [`Keys::choose`] may
     /// return it once all earlier inserts have ended too.
-    pub(super) fn end_insert(&self, insert: Insert) {
+    pub(crate) fn end_insert(&self, insert: Insert) {
         let mut inserts = self.inserts();
         inserts.ended_beyond.insert(insert.ordinal);
         loop {
@@ -183,7 +183,7 @@ impl Keys {
     }
 
     /// Returns the key of a record.
-    pub(super) fn key(&self, number: u64) -> Key {
+    pub(crate) fn key(&self, number: u64) -> Key {
         self.space.layout.key(number)
     }
 

@@ -1,20 +1,19 @@
 //! Writes the files of `--output DIR`: `result.json`, and for each run the percentiles by kind of operation
 //! (`.hgrm`), the intervals (`.hlog`) and plots. If there are several runs, each has a folder.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
+use quoit_cli::CommandError;
 
-use super::document::Document;
-use super::measured::histogram;
-use super::percentiles::percentile_output;
-use super::plots;
-use super::results::Results;
-use crate::failure::CommandError;
+use crate::document::Document;
+use crate::measured::histogram;
+use crate::percentiles::percentile_output;
+use crate::plots;
+use crate::results::Results;
 
 const RESULT: &str = "result.json";
 /// Name of the result until it is complete. Then the file is renamed, so `result.json` is never incomplete.
@@ -24,14 +23,14 @@ const MAX_VALUE_DIVISOR: f64 = 1_000.0;
 
 /// The directory of the results.
 #[derive(Debug)]
-pub(super) struct Files {
+pub(crate) struct Files {
     directory: PathBuf,
     has_folders: bool,
 }
 
 impl Files {
     /// Creates the directory, and checks that it can be written, before anything is measured.
-    pub(super) fn prepare(directory: &Path, runs: u16) -> Result<Self, CommandError> {
+    pub(crate) fn prepare(directory: &Path, runs: u16) -> Result<Self, CommandError> {
         let result = directory.join(RESULT);
         if result.exists() {
             return Err(CommandError::BadInput(format!(
@@ -46,7 +45,7 @@ impl Files {
     }
 
     /// Writes the results of one run, as logs and plots.
-    pub(super) fn write_run(
+    pub(crate) fn write_run(
         &self,
         run: u16,
         results: &Results,
@@ -73,7 +72,7 @@ impl Files {
     }
 
     /// Writes `result.json`, and returns its path.
-    pub(super) fn write_result(&self, document: &Document) -> Result<PathBuf, CommandError> {
+    pub(crate) fn write_result(&self, document: &Document) -> Result<PathBuf, CommandError> {
         let partial = self.directory.join(RESULT_PARTIAL);
         let path = self.directory.join(RESULT);
         let text = serde_json::to_string_pretty(document)
@@ -122,8 +121,8 @@ mod tests {
     use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 
     use super::*;
-    use crate::bench::document::tests::document;
-    use crate::bench::results::tests::measured;
+    use crate::document::tests::document;
+    use crate::results::tests::measured;
 
     #[test]
     fn each_run_has_its_files_and_earlier_results_are_not_overwritten() {

@@ -43,6 +43,7 @@ mod arguments;
 mod arrivals;
 mod compare;
 mod document;
+mod error_kinds;
 mod files;
 mod keys;
 mod live;
@@ -63,23 +64,19 @@ mod worker;
 mod workload;
 mod zipfian;
 
+use std::process::ExitCode;
 use std::time::SystemTime;
 
+use quoit_cli::{
+    CommandError, ConnectionOptions, Output, command, count_text, default_table_options, note,
+    run_to_end,
+};
 use quoit_client::{Client, Table, TableError, TableOptions, Value};
-
-use crate::arguments::ConnectionOptions;
-use crate::command;
-use crate::count_text;
-use crate::failure::CommandError;
-use crate::output::{Output, note};
-use crate::tables::default_options;
 
 pub use arguments::BenchArguments;
 pub use arrivals::ArrivalKind;
 pub use keys::Distribution;
 pub use workload::Workload;
-
-pub(crate) use compare::run as compare;
 
 use arguments::BenchAction;
 use document::{Document, Environment, RunDocument};
@@ -95,7 +92,27 @@ use stopper::Stopper;
 /// Number of keys that are read to check whether the table is loaded.
 const PROBES: u64 = 16;
 
-pub(crate) async fn run(
+/// Runs `quoit bench` on a new runtime, prints its error to standard error, and returns the exit code, which has the
+/// same meaning as for the commands of [`quoit_cli`]. Must not be called inside a runtime.
+pub fn run(arguments: &BenchArguments, options: &ConnectionOptions) -> ExitCode {
+    run_to_end(arguments.threads(), execute(arguments, options))
+}
+
+async fn execute(
+    arguments: &BenchArguments,
+    options: &ConnectionOptions,
+) -> Result<(), CommandError> {
+    let output = Output::new(options.json);
+    if let Some(comparison) = arguments.comparison() {
+        return compare::run(comparison, output);
+    }
+    let client = options.connect().await?;
+    let result = benchmark(&client, arguments, options, output).await;
+    client.close().await;
+    result
+}
+
+async fn benchmark(
     client: &Client,
     arguments: &BenchArguments,
     options: &ConnectionOptions,
@@ -208,7 +225,7 @@ async fn open_table(client: &Client, parameters: &Parameters) -> Result<Table, C
     let workload = parameters.workload;
     let table = match client.table(name).await {
         Err(TableError::Unknown { .. }) => {
-            let defaults = default_options(client.record().members.len());
+            let defaults = default_table_options(client.record().members.len());
             let options = TableOptions { policy: workload.default_policy(), ..defaults };
             note(&format!("making the table {name} with N={}", options.replication));
             client.create_table(name, options).await?;

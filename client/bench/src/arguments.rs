@@ -3,14 +3,13 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use quoit_cli::{CommandError, LevelArguments};
 
-use super::arrivals::ArrivalKind;
-use super::compare::CompareArguments;
-use super::keys::Distribution;
-use super::parameters::{Parameters, SECONDS_DEFAULT};
-use super::workload::Workload;
-use crate::arguments::LevelArguments;
-use crate::failure::CommandError;
+use crate::arrivals::ArrivalKind;
+use crate::compare::CompareArguments;
+use crate::keys::Distribution;
+use crate::parameters::{Parameters, SECONDS_DEFAULT};
+use crate::workload::Workload;
 
 /// Default of `--warm-up`, in seconds.
 const WARM_UP_DEFAULT: u64 = 2;
@@ -25,7 +24,7 @@ const INTERVALS_DEFAULT_MAX: u64 = 1_000;
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct BenchArguments {
     #[command(subcommand)]
-    pub(super) action: Option<BenchAction>,
+    pub(crate) action: Option<BenchAction>,
     /// The workload; a to f are YCSB's core workloads.
     #[arg(long, required = true)]
     workload: Option<Workload>,
@@ -155,14 +154,14 @@ pub struct BenchArguments {
     interval_ms: Option<u64>,
     /// Write result.json, HdrHistogram logs and plots into this directory.
     #[arg(long, value_name = "DIR")]
-    pub(super) output: Option<PathBuf>,
+    pub(crate) output: Option<PathBuf>,
     #[command(flatten)]
     levels: LevelArguments,
 }
 
 /// Subcommands of `quoit bench`.
 #[derive(Debug, Subcommand)]
-pub(super) enum BenchAction {
+pub(crate) enum BenchAction {
     Compare(CompareArguments),
     /// One of several measuring processes. Reads its plan from standard input.
     #[command(hide = true)]
@@ -192,16 +191,16 @@ impl BenchArguments {
     }
 
     /// Whether to write all keys first, even if they exist.
-    pub(super) fn must_load(&self) -> bool {
+    pub(crate) fn must_load(&self) -> bool {
         self.load
     }
 
-    pub(super) fn levels(&self) -> LevelArguments {
+    pub(crate) fn levels(&self) -> LevelArguments {
         self.levels
     }
 
     /// Returns all settings, with defaults for those that the command line leaves out.
-    pub(super) fn parameters(&self) -> Result<Parameters, CommandError> {
+    pub(crate) fn parameters(&self) -> Result<Parameters, CommandError> {
         let workload = self.workload.ok_or_else(|| {
             CommandError::BadInput("--workload says what is to be measured".to_owned())
         })?;
@@ -236,5 +235,76 @@ impl BenchArguments {
         };
         parameters.check()?;
         Ok(parameters)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{CommandFactory, Parser};
+    use quoit_cli::ConnectionOptions;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    #[command(name = "quoit")]
+    struct Program {
+        #[command(flatten)]
+        connection: ConnectionOptions,
+        #[command(subcommand)]
+        command: ProgramCommand,
+    }
+
+    #[derive(Debug, Subcommand)]
+    enum ProgramCommand {
+        Bench(BenchArguments),
+    }
+
+    fn parse(line: &str) -> Result<Program, clap::Error> {
+        Program::try_parse_from(line.split_whitespace())
+    }
+
+    #[test]
+    fn valid_lines_parse() {
+        for line in [
+            "quoit bench --workload a --distribution zipfian --keys 10 --value-bytes 1 --seconds 2",
+            "quoit bench --workload put --operations 100 --load --seed 7 --w 1 --threads 2",
+            "quoit bench --workload e --rate 500 --arrivals uniform --backlog 10 --partition-items 50",
+            "quoit bench --workload d --processes 2 --repeat 3 --warm-up 0 --output results --value-size 9",
+            "quoit bench --workload add --keys 1 --in-flight 64",
+            "quoit bench --workload cas --value-bytes 100",
+            "quoit bench --workload update --keys 1 --in-flight 64",
+            "quoit bench compare a.json b.json c.json --json",
+        ] {
+            if let Err(error) = parse(line) {
+                panic!("{line}: {error}");
+            }
+        }
+    }
+
+    #[test]
+    fn wrong_lines_are_refused_with_a_reason() {
+        for (line, reason) in [
+            ("quoit bench --workload a --in-flight 0", "0 is not in 1.."),
+            ("quoit bench", "--workload"),
+            ("quoit bench --workload gett", "a similar value exists: 'get'"),
+            ("quoit bench --workload a --rate 0", "0 is not in 1.."),
+            ("quoit bench --workload a --rate 99999999999", "is not in 1..=10000000"),
+            ("quoit bench --workload a --rate 5 --operations 9", "cannot be used with"),
+            ("quoit bench --workload a --backlog 5", "--rate"),
+            ("quoit bench --workload a --keys 0", "0 is not in 1.."),
+            ("quoit bench --workload a compare a.json b.json", "cannot be used with"),
+            ("quoit bench compare a.json", "OTHER.json"),
+        ] {
+            let error = parse(line).expect_err(line).to_string();
+            assert!(error.contains(reason), "{line}: {error}");
+        }
+    }
+
+    #[test]
+    fn the_command_says_what_it_does() {
+        let program = Program::command();
+        let command = program.find_subcommand("bench").expect("it is a subcommand");
+        let about = command.get_about().expect("it says what it does").to_string();
+        assert!(about.starts_with("Measure throughput"), "{about}");
     }
 }

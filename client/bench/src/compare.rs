@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
+use quoit_cli::{CommandError, Grid, Output, count_text};
 use serde_json::{Value, json};
 
-use super::document::{Document, RunDocument};
-use super::report::latency_text;
-use crate::count_text;
-use crate::failure::CommandError;
-use crate::output::Output;
-use crate::render::Grid;
+use crate::document::{Document, RunDocument};
+use crate::report::latency_text;
 
 /// Compare results of several runs: ratios of throughput and of response times.
 ///
@@ -226,8 +223,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::bench::document::tests::document;
-    use crate::bench::workload::Workload;
+    use crate::document::tests::document;
+    use crate::workload::Workload;
 
     /// Returns a result whose runs had these throughputs of `get`.
     fn with_throughputs(throughputs: &[f64]) -> Document {

@@ -7,30 +7,29 @@
 use std::io::BufRead;
 use std::pin::pin;
 
+use quoit_cli::{CommandError, Output};
 use quoit_client::{Client, Level, Table};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use super::measured::{Measured, Tally};
-use super::plan::Plan;
-use super::slots::Run;
-use super::stopper::Stopper;
-use crate::failure::CommandError;
-use crate::output::Output;
+use crate::measured::{Measured, Tally};
+use crate::plan::Plan;
+use crate::slots::Run;
+use crate::stopper::Stopper;
 
 /// The job of a worker.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Job {
-    pub(super) table: String,
-    pub(super) w: Option<String>,
-    pub(super) r: Option<String>,
-    pub(super) idempotent: bool,
-    pub(super) plan: Plan,
+pub(crate) struct Job {
+    pub(crate) table: String,
+    pub(crate) w: Option<String>,
+    pub(crate) r: Option<String>,
+    pub(crate) idempotent: bool,
+    pub(crate) plan: Plan,
 }
 
 /// A message from the parent process to a worker.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum ToWorker {
+pub(crate) enum ToWorker {
     Prepare(Box<Job>),
     Start,
     /// Start no more operations, and send the measurements.
@@ -39,14 +38,14 @@ pub(super) enum ToWorker {
 
 /// A message from a worker to its parent process.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum FromWorker {
+pub(crate) enum FromWorker {
     Ready,
     Progress(Tally),
     Measured(Box<Measured>),
 }
 
 /// Runs one job.
-pub(super) async fn run(client: &Client, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(client: &Client, output: Output) -> Result<(), CommandError> {
     let mut input = read_input();
     let mut next = async || input.recv().await.unwrap_or_else(|| Err(orphaned()));
     let ToWorker::Prepare(job) = next().await? else {

@@ -5,7 +5,7 @@ use std::error::Error;
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::prelude::*;
 
-use super::results::{Interval, IntervalKind, Results};
+use crate::results::{Interval, IntervalKind, Results};
 
 const SIZE: (u32, u32) = (1_000, 500);
 const FONT: (&str, u32) = ("sans-serif", 16);
@@ -25,13 +25,13 @@ type Line = (&'static str, Vec<(f64, f64)>);
 /// Error for a plot that cannot be drawn. Nothing was written.
 #[derive(Debug, thiserror::Error)]
 #[error("the plot {title:?} cannot be drawn: {reason}")]
-pub(super) struct PlotError {
+pub(crate) struct PlotError {
     title: String,
     reason: String,
 }
 
 /// Draws the operations per second of each kind.
-pub(super) fn throughput(results: &Results, title: &str) -> Result<String, PlotError> {
+pub(crate) fn throughput(results: &Results, title: &str) -> Result<String, PlotError> {
     let series = whole_intervals(results);
     let line = |name: &'static str| {
         // An interval without operations is a stall, and appears as zero.
@@ -48,7 +48,7 @@ pub(super) fn throughput(results: &Results, title: &str) -> Result<String, PlotE
 }
 
 /// Draws percentiles of all operations together.
-pub(super) fn latency(results: &Results, title: &str) -> Result<String, PlotError> {
+pub(crate) fn latency(results: &Results, title: &str) -> Result<String, PlotError> {
     type Take = fn(&IntervalKind) -> u64;
     let takes: [(&str, Take); 5] = [
         ("p50", |kind| kind.summary.p50_us),
@@ -145,7 +145,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::results::tests::measured;
+    use crate::results::tests::measured;
 
     #[test]
     fn plots_have_a_line_for_each_kind_and_percentile() {

@@ -6,16 +6,15 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use quoit_cli::{CommandError, ConnectionOptions};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
 
-use super::measured::{Measured, Tally};
-use super::parameters::Parameters;
-use super::stopper::Stopper;
-use super::worker::{FromWorker, Job, ToWorker};
-use crate::arguments::ConnectionOptions;
-use crate::failure::CommandError;
+use crate::measured::{Measured, Tally};
+use crate::parameters::Parameters;
+use crate::stopper::Stopper;
+use crate::worker::{FromWorker, Job, ToWorker};
 
 /// Maximum length of a worker's message, in bytes. The longest message contains the series of a whole run.
 const LINE_BYTES_MAX: u64 = 256 << 20;
@@ -32,7 +31,7 @@ struct Worker {
 }
 
 /// Runs one repetition in `parameters.processes` processes, and returns the measurements of each.
-pub(super) async fn measure(
+pub(crate) async fn measure(
     parameters: &Parameters,
     options: &ConnectionOptions,
     repetition: u16,

@@ -7,18 +7,18 @@ const EXIT_INTERRUPTED: i32 = 130;
 
 /// Tells a run to start no more operations. All clones of a stopper stop the same run.
 #[derive(Debug, Clone)]
-pub(super) struct Stopper {
+pub(crate) struct Stopper {
     is_stopped: watch::Sender<bool>,
 }
 
 impl Stopper {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { is_stopped: watch::Sender::new(false) }
     }
 
     /// Returns a stopper that stops the run at Ctrl-C. A second Ctrl-C ends the program immediately, because
     /// operations in flight may take long.
-    pub(super) fn on_interrupt() -> Self {
+    pub(crate) fn on_interrupt() -> Self {
         let stopper = Self::new();
         let to_stop = stopper.clone();
         tokio::spawn(async move {
@@ -33,16 +33,16 @@ impl Stopper {
         stopper
     }
 
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.is_stopped.send_replace(true);
     }
 
-    pub(super) fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         *self.is_stopped.borrow()
     }
 
     /// Returns once the run is stopped.
-    pub(super) async fn stopped(&self) {
+    pub(crate) async fn stopped(&self) {
         let waited = self.is_stopped.subscribe().wait_for(|is_stopped| *is_stopped).await.is_ok();
         assert!(waited, "this stopper is a sender, so the channel is open");
     }

@@ -1,23 +1,22 @@
 //! Formats the results of a benchmark, as text and as JSON.
 
+use quoit_cli::{Grid, count_text};
 use serde_json::{Value, json};
 
-use super::document::ResultsDocument;
-use super::parameters::Parameters;
-use super::results::{OpenResults, Results, Summary};
-use super::shares::Shares;
-use crate::count_text;
-use crate::render::Grid;
+use crate::document::ResultsDocument;
+use crate::parameters::Parameters;
+use crate::results::{OpenResults, Results, Summary};
+use crate::shares::Shares;
 
 /// Returns settings and results as one JSON object.
-pub(super) fn json(parameters: &Parameters, results: &Results) -> Value {
+pub(crate) fn json(parameters: &Parameters, results: &Results) -> Value {
     let mut report = json!(parameters);
     report["results"] = json!(ResultsDocument::new(results));
     report
 }
 
 /// Returns a table of the kinds of operations, and the errors.
-pub(super) fn render(results: &Results) -> String {
+pub(crate) fn render(results: &Results) -> String {
     let headings = ["", "DONE", "PER SECOND", "mean", "p50", "p95", "p99", "p99.9", "max"];
     let mut grid = Grid::new(&headings, &[1, 2, 3, 4, 5, 6, 7, 8]).expendable(&[5, 3, 7]);
     for kind in &results.kinds {
@@ -98,7 +97,7 @@ fn per_second(done: u64, seconds: f64) -> u64 {
 }
 
 /// Formats a latency in microseconds; from 10 ms on in milliseconds, and from 10 s on in seconds.
-pub(super) fn latency_text(microseconds: u64) -> String {
+pub(crate) fn latency_text(microseconds: u64) -> String {
     match microseconds {
         0..10_000 => format!("{microseconds} us"),
         10_000..10_000_000 => format!("{:.1} ms", microseconds as f64 / 1e3),
@@ -109,8 +108,8 @@ pub(super) fn latency_text(microseconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::parameters::tests::parameters;
-    use crate::bench::results::tests::measured;
+    use crate::parameters::tests::parameters;
+    use crate::results::tests::measured;
 
     #[test]
     fn the_text_is_golden() {

@@ -4,88 +4,88 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
-use super::measured::{Measured, PackedHistogram, UnpackError, histogram};
-use super::shares::Shares;
-use super::workload::Kind;
+use crate::measured::{Measured, PackedHistogram, UnpackError, histogram};
+use crate::shares::Shares;
+use crate::workload::Kind;
 
 /// Name of the entry that combines all kinds of operations.
-pub(super) const ALL: &str = "all";
+pub(crate) const ALL: &str = "all";
 
 /// The results of a run. Latencies are in microseconds.
 #[derive(Debug)]
-pub(super) struct Results {
+pub(crate) struct Results {
     /// Time from the end of the warm-up to the end of the last operation.
-    pub(super) seconds: f64,
+    pub(crate) seconds: f64,
     /// The kinds of operations that occurred, in a fixed order. If there are several, a last entry combines
     /// them.
-    pub(super) kinds: Vec<KindResults>,
-    pub(super) absent: u64,
-    pub(super) items: u64,
-    pub(super) rounds_more: u64,
-    pub(super) open: Option<OpenResults>,
+    pub(crate) kinds: Vec<KindResults>,
+    pub(crate) absent: u64,
+    pub(crate) items: u64,
+    pub(crate) rounds_more: u64,
+    pub(crate) open: Option<OpenResults>,
     /// Set in a closed loop. In an open loop, the slots take operations from a common backlog, so they are no clients.
-    pub(super) clients: Option<Shares>,
-    pub(super) interval_ms: u64,
-    pub(super) series: Vec<Interval>,
+    pub(crate) clients: Option<Shares>,
+    pub(crate) interval_ms: u64,
+    pub(crate) series: Vec<Interval>,
 }
 
 /// The results of one kind of operation.
 #[derive(Debug)]
-pub(super) struct KindResults {
-    pub(super) name: &'static str,
-    pub(super) latencies: Histogram<u64>,
+pub(crate) struct KindResults {
+    pub(crate) name: &'static str,
+    pub(crate) latencies: Histogram<u64>,
     /// Number of operations that were certainly not done, by reason.
-    pub(super) failed: BTreeMap<String, u64>,
+    pub(crate) failed: BTreeMap<String, u64>,
     /// Number of operations whose outcome is unknown, by reason.
-    pub(super) unknown: BTreeMap<String, u64>,
+    pub(crate) unknown: BTreeMap<String, u64>,
 }
 
 /// Additional results of an open loop.
 #[derive(Debug)]
-pub(super) struct OpenResults {
+pub(crate) struct OpenResults {
     /// Time from the intended start of each operation to its actual start.
-    pub(super) waited: Histogram<u64>,
+    pub(crate) waited: Histogram<u64>,
     /// Number of operations that were not started because the backlog was full.
-    pub(super) refused: u64,
+    pub(crate) refused: u64,
     /// Number of operations that were not started because the time was over.
-    pub(super) left: u64,
+    pub(crate) left: u64,
 }
 
 /// The results of one interval.
 #[derive(Debug)]
-pub(super) struct Interval {
+pub(crate) struct Interval {
     /// When the interval began, in seconds after the warm-up.
-    pub(super) begins_s: f64,
+    pub(crate) begins_s: f64,
     /// Length of the interval. The last interval may be shorter than the others.
-    pub(super) seconds: f64,
+    pub(crate) seconds: f64,
     /// The kinds of operations that occurred in the interval, ordered as in [`Results::kinds`].
-    pub(super) kinds: Vec<IntervalKind>,
-    pub(super) errors: u64,
+    pub(crate) kinds: Vec<IntervalKind>,
+    pub(crate) errors: u64,
 }
 
 /// The results of one kind of operation in an interval.
 #[derive(Debug)]
-pub(super) struct IntervalKind {
-    pub(super) name: &'static str,
-    pub(super) summary: Summary,
+pub(crate) struct IntervalKind {
+    pub(crate) name: &'static str,
+    pub(crate) summary: Summary,
     /// Histogram in its compact encoding. A series of decoded histograms would take too much memory.
-    pub(super) latencies: PackedHistogram,
+    pub(crate) latencies: PackedHistogram,
 }
 
 /// Number of operations, and their latencies.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Summary {
-    pub(super) done: u64,
-    pub(super) mean_us: f64,
-    pub(super) p50_us: u64,
-    pub(super) p95_us: u64,
-    pub(super) p99_us: u64,
-    pub(super) p999_us: u64,
-    pub(super) max_us: u64,
+pub(crate) struct Summary {
+    pub(crate) done: u64,
+    pub(crate) mean_us: f64,
+    pub(crate) p50_us: u64,
+    pub(crate) p95_us: u64,
+    pub(crate) p99_us: u64,
+    pub(crate) p999_us: u64,
+    pub(crate) max_us: u64,
 }
 
 impl Summary {
-    pub(super) fn new(latencies: &Histogram<u64>) -> Self {
+    pub(crate) fn new(latencies: &Histogram<u64>) -> Self {
         Self {
             done: latencies.len(),
             mean_us: latencies.mean(),
@@ -100,7 +100,7 @@ impl Summary {
 
 impl Results {
     /// Adds up the measurements of all processes.
-    pub(super) fn new(
+    pub(crate) fn new(
         parts: &[Measured],
         interval_ms: u64,
         is_open: bool,
@@ -134,7 +134,7 @@ impl Results {
 
     /// Returns the number of operations that failed or whose outcome is unknown, by reason, for all kinds
     /// together.
-    pub(super) fn errors(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn errors(&self) -> BTreeMap<String, u64> {
         let mut errors = BTreeMap::new();
         for kind in self.kinds.iter().filter(|kind| kind.name != ALL) {
             for (reason, count) in kind.failed.iter().chain(&kind.unknown) {
@@ -225,15 +225,15 @@ impl IntervalKind {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
-    use crate::bench::measured::{OperationCounts, OperationResult, Recorder, Times};
+    use crate::measured::{OperationCounts, OperationResult, Recorder, Times};
 
     const MS: u64 = 1_000_000;
 
     /// Returns measurements over 2 s: a thousand gets that took 1 to 1,000 us, a put of 20 ms, and errors. Two slots
     /// have done 700 and 301 of these.
-    pub(in crate::bench) fn measured() -> Measured {
+    pub(crate) fn measured() -> Measured {
         let mut recorder = Recorder::new(0, 1_000 * MS);
         let absent = |absent| {
             OperationResult::Done(OperationCounts { absent, ..OperationCounts::default() })

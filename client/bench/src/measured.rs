@@ -11,32 +11,32 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Deserializer, Serializer, V2Serializer};
 use serde::{Deserialize, Serialize};
 
-use super::workload::Kind;
+use crate::workload::Kind;
 
 /// Maximum latency that the histograms distinguish, in microseconds: a minute. Longer ones count as this one.
 const LATENCY_US_MAX: u64 = 60_000_000;
 /// Number of significant digits of latencies in the histograms.
 const DIGITS: u8 = 3;
 /// Maximum number of intervals in a series. The last one includes everything later.
-pub(super) const INTERVALS_MAX: usize = 2_000;
+pub(crate) const INTERVALS_MAX: usize = 2_000;
 
 /// Returns an empty histogram for latencies in microseconds.
-pub(super) fn histogram() -> Histogram<u64> {
+pub(crate) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS).expect("the bounds are in range")
 }
 
 /// A histogram in HdrHistogram's V2 encoding, in base64.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct PackedHistogram(String);
+pub(crate) struct PackedHistogram(String);
 
 /// Error for a histogram from another process that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a histogram is not what this program writes")]
-pub(super) struct UnpackError;
+pub(crate) struct UnpackError;
 
 impl PackedHistogram {
-    pub(super) fn new(histogram: &Histogram<u64>) -> Self {
+    pub(crate) fn new(histogram: &Histogram<u64>) -> Self {
         let mut bytes = Vec::new();
         V2Serializer::new()
             .serialize(histogram, &mut bytes)
@@ -45,7 +45,7 @@ impl PackedHistogram {
     }
 
     /// Adds this histogram to `sum`.
-    pub(super) fn add_to(&self, sum: &mut Histogram<u64>) -> Result<(), UnpackError> {
+    pub(crate) fn add_to(&self, sum: &mut Histogram<u64>) -> Result<(), UnpackError> {
         let bytes = STANDARD.decode(&self.0).map_err(|_| UnpackError)?;
         let histogram: Histogram<u64> =
             Deserializer::new().deserialize(&mut bytes.as_slice()).map_err(|_| UnpackError)?;
@@ -55,7 +55,7 @@ impl PackedHistogram {
 
 /// The result of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum OperationResult {
+pub(crate) enum OperationResult {
     /// The operation was done.
     Done(OperationCounts),
     /// The operation was certainly not done, or returned no answer. Contains the reason.
@@ -66,77 +66,77 @@ pub(super) enum OperationResult {
 
 /// The counts that an operation adds to the results, beside its latency.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct OperationCounts {
+pub(crate) struct OperationCounts {
     /// Number of reads that found no value. These reads count as done.
-    pub(super) absent: u64,
+    pub(crate) absent: u64,
     /// Number of items that a scan returned.
-    pub(super) items: u64,
+    pub(crate) items: u64,
     /// Number of times that an update was repeated because another writer had changed the key.
-    pub(super) rounds_more: u64,
+    pub(crate) rounds_more: u64,
 }
 
 /// The times of an operation: when it was due, when it started and when it ended, in nanoseconds since the
 /// start of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Times {
-    pub(super) intended_ns: u64,
-    pub(super) started_ns: u64,
-    pub(super) ended_ns: u64,
+pub(crate) struct Times {
+    pub(crate) intended_ns: u64,
+    pub(crate) started_ns: u64,
+    pub(crate) ended_ns: u64,
 }
 
 /// The counts of a run that is still in progress.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Tally {
+pub(crate) struct Tally {
     /// How long the measurement has lasted, in milliseconds; 0 during the warm-up.
-    pub(super) ms: u64,
+    pub(crate) ms: u64,
     /// Number of operations that were done.
-    pub(super) done: u64,
+    pub(crate) done: u64,
     /// Number of operations that failed or whose outcome is unknown.
-    pub(super) errors: u64,
+    pub(crate) errors: u64,
 }
 
 /// The measurements of one process. Latencies are in microseconds, and only of operations that were done.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Measured {
+pub(crate) struct Measured {
     /// Time from the end of the warm-up to the end of the last operation.
-    pub(super) seconds: f64,
-    pub(super) kinds: BTreeMap<Kind, MeasuredKind>,
+    pub(crate) seconds: f64,
+    pub(crate) kinds: BTreeMap<Kind, MeasuredKind>,
     /// In an open loop: time from the intended start of each operation to its actual start.
-    pub(super) waited: PackedHistogram,
-    pub(super) absent: u64,
-    pub(super) items: u64,
-    pub(super) rounds_more: u64,
+    pub(crate) waited: PackedHistogram,
+    pub(crate) absent: u64,
+    pub(crate) items: u64,
+    pub(crate) rounds_more: u64,
     /// In an open loop: number of operations that were not started because the backlog was full.
-    pub(super) refused: u64,
+    pub(crate) refused: u64,
     /// In an open loop: number of operations that still waited at the end.
-    pub(super) left: u64,
+    pub(crate) left: u64,
     /// Number of operations that each slot has done.
-    pub(super) done_by_slot: Vec<u64>,
+    pub(crate) done_by_slot: Vec<u64>,
     /// Each operation belongs to the interval in which it ended.
-    pub(super) intervals: Vec<MeasuredInterval>,
+    pub(crate) intervals: Vec<MeasuredInterval>,
 }
 
 /// The measurements of one kind of operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct MeasuredKind {
-    pub(super) latencies: PackedHistogram,
+pub(crate) struct MeasuredKind {
+    pub(crate) latencies: PackedHistogram,
     /// Number of operations that were certainly not done, by reason.
-    pub(super) failed: BTreeMap<String, u64>,
+    pub(crate) failed: BTreeMap<String, u64>,
     /// Number of operations whose outcome is unknown, by reason.
-    pub(super) unknown: BTreeMap<String, u64>,
+    pub(crate) unknown: BTreeMap<String, u64>,
 }
 
 /// The measurements of one interval.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub(super) struct MeasuredInterval {
-    pub(super) kinds: BTreeMap<Kind, PackedHistogram>,
+pub(crate) struct MeasuredInterval {
+    pub(crate) kinds: BTreeMap<Kind, PackedHistogram>,
     /// Number of operations that failed or whose outcome is unknown.
-    pub(super) errors: u64,
+    pub(crate) errors: u64,
 }
 
 /// Records operations as they end.
 #[derive(Debug)]
-pub(super) struct Recorder {
+pub(crate) struct Recorder {
     measured_from_ns: u64,
     interval_ns: u64,
     kinds: BTreeMap<Kind, RecordedKind>,
@@ -169,7 +169,7 @@ impl RecordedKind {
 
 impl Recorder {
     /// Creates a recorder that ignores operations that were due before `measured_from_ns`.
-    pub(super) fn new(measured_from_ns: u64, interval_ns: u64) -> Self {
+    pub(crate) fn new(measured_from_ns: u64, interval_ns: u64) -> Self {
         assert!(interval_ns > 0, "time is cut into intervals");
         Self {
             measured_from_ns,
@@ -183,7 +183,7 @@ impl Recorder {
     }
 
     /// Records an operation that has ended. Returns whether it counts as done in the measurement.
-    pub(super) fn record(&mut self, kind: Kind, times: Times, ended: OperationResult) -> bool {
+    pub(crate) fn record(&mut self, kind: Kind, times: Times, ended: OperationResult) -> bool {
         if times.intended_ns < self.measured_from_ns {
             return false;
         }
@@ -218,7 +218,7 @@ impl Recorder {
     }
 
     /// Returns the counts so far.
-    pub(super) fn tally(&self, now_ns: u64) -> Tally {
+    pub(crate) fn tally(&self, now_ns: u64) -> Tally {
         let counts =
             self.kinds.values().flat_map(|kind| kind.failed.values().chain(kind.unknown.values()));
         Tally {
@@ -230,7 +230,7 @@ impl Recorder {
 
     /// Returns the measurements, after the last operation has ended at `ended_ns`. The recorder does not know the
     /// slots, so the caller adds `done_by_slot`.
-    pub(super) fn finish(mut self, ended_ns: u64, refused: u64, left: u64) -> Measured {
+    pub(crate) fn finish(mut self, ended_ns: u64, refused: u64, left: u64) -> Measured {
         self.pack_intervals_before(ended_ns);
         let last = self.pack_interval();
         if !last.kinds.is_empty() || last.errors > 0 {

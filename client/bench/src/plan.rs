@@ -2,27 +2,27 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::arrivals::OpenLoop;
-use super::keys::KeySpace;
-use super::workload::Workload;
+use crate::arrivals::OpenLoop;
+use crate::keys::KeySpace;
+use crate::workload::Workload;
 
 /// The plan of a run in one process.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Plan {
-    pub(super) task: Task,
-    pub(super) keys: KeySpace,
-    pub(super) value_bytes: usize,
-    pub(super) in_flight: usize,
-    pub(super) limit: Limit,
+pub(crate) struct Plan {
+    pub(crate) task: Task,
+    pub(crate) keys: KeySpace,
+    pub(crate) value_bytes: usize,
+    pub(crate) in_flight: usize,
+    pub(crate) limit: Limit,
     /// The settings of an open loop; `None` in a closed loop.
-    pub(super) open_loop: Option<OpenLoop>,
-    pub(super) interval_ms: u64,
-    pub(super) seed: u64,
+    pub(crate) open_loop: Option<OpenLoop>,
+    pub(crate) interval_ms: u64,
+    pub(crate) seed: u64,
 }
 
 /// The operations of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Task {
+pub(crate) enum Task {
     /// The operations of a workload.
     Workload(Workload),
     /// One write of each key, in order.
@@ -31,7 +31,7 @@ pub(super) enum Task {
 
 /// Determines when a run ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Limit {
+pub(crate) enum Limit {
     /// After a warm-up that is not measured, and a time that is measured, both in seconds. Operations that are
     /// in flight at the end are finished and counted.
     Seconds { warm_up: u64, measured: u64 },
@@ -41,7 +41,7 @@ pub(super) enum Limit {
 
 impl Limit {
     /// Returns when the measurement begins and ends, in nanoseconds since the start.
-    pub(super) fn bounds_ns(self) -> (u64, Option<u64>) {
+    pub(crate) fn bounds_ns(self) -> (u64, Option<u64>) {
         const SECOND: u64 = 1_000_000_000;
         match self {
             Self::Seconds { warm_up, measured } => {

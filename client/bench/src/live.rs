@@ -6,12 +6,10 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use quoit_cli::{count_text, note, uptime_text};
 
-use super::measured::Tally;
-use super::plan::Limit;
-use crate::count_text;
-use crate::output::note;
-use crate::uptime_text;
+use crate::measured::Tally;
+use crate::plan::Limit;
 
 /// Period over which the current rate is computed, in milliseconds.
 const RECENT_MS: u64 = 1_000;
@@ -23,7 +21,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(3);
 const STEPS: u64 = 1_000;
 
 /// Shows the progress of a run.
-pub(super) struct Live {
+pub(crate) struct Live {
     label: &'static str,
     progress: RunProgress,
     bar: Option<ProgressBar>,
@@ -31,7 +29,7 @@ pub(super) struct Live {
 }
 
 impl Live {
-    pub(super) fn new(label: &'static str, limit: Limit) -> Self {
+    pub(crate) fn new(label: &'static str, limit: Limit) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
             let target = ProgressDrawTarget::stderr_with_hz(10);
             let bar = ProgressBar::with_draw_target(Some(STEPS), target);
@@ -44,7 +42,7 @@ impl Live {
     }
 
     /// Shows the latest counts.
-    pub(super) fn show(&mut self, tally: Tally) {
+    pub(crate) fn show(&mut self, tally: Tally) {
         self.progress.add(tally);
         if let Some(bar) = &self.bar {
             bar.set_position(self.progress.steps());

@@ -10,10 +10,10 @@ use quoit_client::{Client, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::measured::PackedHistogram;
-use super::parameters::Parameters;
-use super::results::{Interval, KindResults, OpenResults, Results};
-use super::shares::Shares;
+use crate::measured::PackedHistogram;
+use crate::parameters::Parameters;
+use crate::results::{Interval, KindResults, OpenResults, Results};
+use crate::shares::Shares;
 
 /// Value of the field `format`, which identifies such a file.
 const FORMAT: &str = "quoit-bench";
@@ -35,19 +35,19 @@ const PERCENTILES: [(&str, f64); 6] = [
 
 /// The content of `result.json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Document {
+pub(crate) struct Document {
     format: String,
     version: u32,
     /// Version of the program that measured.
     quoit: String,
-    pub(super) parameters: Parameters,
+    pub(crate) parameters: Parameters,
     environment: Environment,
-    pub(super) runs: Vec<RunDocument>,
+    pub(crate) runs: Vec<RunDocument>,
 }
 
 /// The machine, the cluster and the table of the measurement.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Environment {
+pub(crate) struct Environment {
     cpus: usize,
     cpu: Option<String>,
     kernel: Option<String>,
@@ -62,10 +62,10 @@ pub(super) struct Environment {
 
 /// One repetition of the measurement.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct RunDocument {
+pub(crate) struct RunDocument {
     /// When the repetition started, in milliseconds since 1970.
     started_ms: u64,
-    pub(super) results: ResultsDocument,
+    pub(crate) results: ResultsDocument,
     series: Vec<IntervalDocument>,
     /// Latencies by kind of operation: histograms of microseconds in HdrHistogram's V2 encoding, in base64.
     histograms: BTreeMap<String, PackedHistogram>,
@@ -73,12 +73,12 @@ pub(super) struct RunDocument {
 
 /// The results of a repetition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct ResultsDocument {
-    pub(super) seconds: f64,
+pub(crate) struct ResultsDocument {
+    pub(crate) seconds: f64,
     /// Results by kind of operation.
-    pub(super) operations: BTreeMap<String, OperationDocument>,
+    pub(crate) operations: BTreeMap<String, OperationDocument>,
     /// Number of failed operations and of those with an unknown outcome, by reason, for all kinds together.
-    pub(super) errors: BTreeMap<String, u64>,
+    pub(crate) errors: BTreeMap<String, u64>,
     gets_absent: u64,
     items_scanned: u64,
     update_rounds_more: u64,
@@ -90,12 +90,12 @@ pub(super) struct ResultsDocument {
 
 /// The results of one kind of operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct OperationDocument {
-    pub(super) done: u64,
-    pub(super) per_second: f64,
+pub(crate) struct OperationDocument {
+    pub(crate) done: u64,
+    pub(crate) per_second: f64,
     failed: BTreeMap<String, u64>,
     unknown: BTreeMap<String, u64>,
-    pub(super) latency_us: BTreeMap<String, f64>,
+    pub(crate) latency_us: BTreeMap<String, f64>,
 }
 
 /// Additional results of an open loop: operations that were not started, and how long the others waited for
@@ -129,7 +129,7 @@ struct IntervalOperation {
 
 /// Why a file cannot be read as a result. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ReadDocumentError {
+pub(crate) enum ReadDocumentError {
     /// The file does not exist or cannot be read.
     #[error("{path} cannot be read: {source}")]
     File {
@@ -152,7 +152,7 @@ pub(super) enum ReadDocumentError {
 }
 
 impl Document {
-    pub(super) fn new(parameters: Parameters, environment: Environment) -> Self {
+    pub(crate) fn new(parameters: Parameters, environment: Environment) -> Self {
         Self {
             format: FORMAT.to_owned(),
             version: VERSION,
@@ -164,7 +164,7 @@ impl Document {
     }
 
     /// Reads a `result.json`.
-    pub(super) fn read(path: &Path) -> Result<Self, ReadDocumentError> {
+    pub(crate) fn read(path: &Path) -> Result<Self, ReadDocumentError> {
         let name = || path.display().to_string();
         let foreign =
             |reason: &str| ReadDocumentError::Foreign { path: name(), reason: reason.to_owned() };
@@ -197,7 +197,7 @@ impl Document {
 
 impl Environment {
     /// Describes this machine, the cluster and the table.
-    pub(super) fn describe(client: &Client, table: &Table) -> Self {
+    pub(crate) fn describe(client: &Client, table: &Table) -> Self {
         let options = &table.definition().options;
         Self {
             cpus: std::thread::available_parallelism().map_or(1, usize::from),
@@ -226,7 +226,7 @@ fn processor() -> Option<String> {
 }
 
 impl RunDocument {
-    pub(super) fn new(results: &Results, started: SystemTime) -> Self {
+    pub(crate) fn new(results: &Results, started: SystemTime) -> Self {
         let since = started.duration_since(UNIX_EPOCH).unwrap_or_default();
         let histograms = results.kinds.iter();
         Self {
@@ -241,7 +241,7 @@ impl RunDocument {
 }
 
 impl ResultsDocument {
-    pub(super) fn new(results: &Results) -> Self {
+    pub(crate) fn new(results: &Results) -> Self {
         let operation = |kind: &KindResults| {
             (kind.name.to_owned(), OperationDocument::new(kind, results.seconds))
         };
@@ -315,13 +315,13 @@ fn latencies(histogram: &Histogram<u64>) -> BTreeMap<String, f64> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
-    use crate::bench::parameters::tests::parameters;
-    use crate::bench::results::tests::measured;
+    use crate::parameters::tests::parameters;
+    use crate::results::tests::measured;
 
     /// Returns a result with this number of equal runs.
-    pub(in crate::bench) fn document(runs: usize) -> Document {
+    pub(crate) fn document(runs: usize) -> Document {
         let environment = Environment {
             cpus: 2,
             cpu: None,

@@ -1,7 +1,7 @@
 //! Draws zipfian ranks, as in Gray et al., "Quickly Generating Billion-Record Synthetic Databases" (1994),
 //! section 3.2, with YCSB's skew.
 
-use super::random::Random;
+use crate::random::Random;
 
 /// Skew of the distribution in YCSB.
 const THETA: f64 = 0.99;
@@ -10,7 +10,7 @@ const EXACT_TERMS: u64 = 1_000_000;
 
 /// Draws ranks. Rank k is drawn in proportion to 1 / (k + 1)^theta, so rank 0 is the most frequent.
 #[derive(Debug, Clone)]
-pub(super) struct Zipfian {
+pub(crate) struct Zipfian {
     count: u64,
     zeta: f64,
     alpha: f64,
@@ -19,7 +19,7 @@ pub(super) struct Zipfian {
 
 impl Zipfian {
     /// Creates a generator of ranks below `count`, which must be at least 1.
-    pub(super) fn new(count: u64) -> Self {
+    pub(crate) fn new(count: u64) -> Self {
         assert!(count > 0, "there is a rank to draw");
         let zeta = zeta(count);
         Self { count, zeta, alpha: 1.0 / (1.0 - THETA), eta: eta(count, zeta) }
@@ -27,7 +27,7 @@ impl Zipfian {
 
     /// Raises the limit of the ranks to `count`, if that is more. The time is proportional to the number of new
     /// ranks.
-    pub(super) fn grow(&mut self, count: u64) {
+    pub(crate) fn grow(&mut self, count: u64) {
         if count <= self.count {
             return;
         }
@@ -37,7 +37,7 @@ impl Zipfian {
     }
 
     /// Draws a rank.
-    pub(super) fn rank(&self, random: &mut Random) -> u64 {
+    pub(crate) fn rank(&self, random: &mut Random) -> u64 {
         let unit = random.unit();
         let place = unit * self.zeta;
         if place < 1.0 || self.count == 1 {

@@ -5,11 +5,11 @@ use quoit_client::{
     WriteError,
 };
 
-use super::keys::{Insert, Keys};
-use super::measured::{OperationCounts, OperationResult};
-use super::random::Random;
-use super::workload::{Kind, Workload};
-use crate::failure::{read_kind, write_kind};
+use crate::error_kinds::{read_kind, write_kind};
+use crate::keys::{Insert, Keys};
+use crate::measured::{OperationCounts, OperationResult};
+use crate::random::Random;
+use crate::workload::{Kind, Workload};
 
 /// Maximum number of items of a scan in YCSB. The numbers are uniformly distributed from 1.
 const SCAN_ITEMS_MAX: u64 = 100;
@@ -17,7 +17,7 @@ const SCAN_ITEMS_MAX: u64 = 100;
 /// An operation with its key and its value. The value is created before the operation starts, so this time is
 /// not measured.
 #[derive(Debug)]
-pub(super) struct Operation {
+pub(crate) struct Operation {
     key: Key,
     work: Work,
     insert: Option<Insert>,
@@ -35,7 +35,7 @@ enum Work {
 
 impl Operation {
     /// Draws the next operation of a workload.
-    pub(super) fn draw(
+    pub(crate) fn draw(
         workload: Workload,
         keys: &Keys,
         value_bytes: usize,
@@ -56,13 +56,13 @@ impl Operation {
     }
 
     /// Returns the operation that writes a record while keys are loaded.
-    pub(super) fn load(keys: &Keys, number: u64, value_bytes: usize, random: &mut Random) -> Self {
+    pub(crate) fn load(keys: &Keys, number: u64, value_bytes: usize, random: &mut Random) -> Self {
         let work = Work::Write { value: random.bytes(value_bytes) };
         Self { key: keys.key(number), work, insert: None }
     }
 
     /// Carries out the operation.
-    pub(super) async fn perform(self, table: &Table, keys: &Keys) -> OperationResult {
+    pub(crate) async fn perform(self, table: &Table, keys: &Keys) -> OperationResult {
         let ended = match self.work {
             Work::Get => get(table, self.key).await,
             // In a table that keeps siblings, `replace` reads the key first, so that siblings do not
@@ -165,7 +165,7 @@ fn update_result(error: &UpdateError) -> OperationResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::keys::{Distribution, KeySpace, Layout};
+    use crate::keys::{Distribution, KeySpace, Layout};
 
     #[test]
     fn scans_use_existing_keys_and_inserts_use_new_ones() {

@@ -1,13 +1,13 @@
 //! The settings of a benchmark, and the plans of its processes that follow from them.
 
+use quoit_cli::CommandError;
 use serde::{Deserialize, Serialize};
 
-use super::arrivals::{ArrivalKind, OpenLoop};
-use super::keys::{Distribution, KeySpace, Layout};
-use super::measured::INTERVALS_MAX;
-use super::plan::{Limit, Plan, Task};
-use super::workload::Workload;
-use crate::failure::CommandError;
+use crate::arrivals::{ArrivalKind, OpenLoop};
+use crate::keys::{Distribution, KeySpace, Layout};
+use crate::measured::INTERVALS_MAX;
+use crate::plan::{Limit, Plan, Task};
+use crate::workload::Workload;
 
 /// Maximum total size of the values in flight, in bytes.
 const IN_FLIGHT_BYTES_MAX: u64 = 1 << 30;
@@ -16,40 +16,40 @@ const LOAD_IN_FLIGHT: u16 = 128;
 /// Maximum total size of these writes, in bytes. More large values would overload the nodes.
 const LOAD_BYTES_MAX: u32 = 16 << 20;
 /// Default of `--seconds`.
-pub(super) const SECONDS_DEFAULT: u64 = 10;
+pub(crate) const SECONDS_DEFAULT: u64 = 10;
 
 /// All settings of a benchmark. `result.json` contains them under the names of these fields.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Parameters {
-    pub(super) workload: Workload,
-    pub(super) table: String,
-    pub(super) keys: u64,
-    pub(super) distribution: Distribution,
+pub(crate) struct Parameters {
+    pub(crate) workload: Workload,
+    pub(crate) table: String,
+    pub(crate) keys: u64,
+    pub(crate) distribution: Distribution,
     /// Set in workload e only.
-    pub(super) partition_items: Option<u64>,
-    pub(super) value_bytes: u32,
-    pub(super) in_flight: u16,
+    pub(crate) partition_items: Option<u64>,
+    pub(crate) value_bytes: u32,
+    pub(crate) in_flight: u16,
     /// Set in an open loop only, like `arrivals` and `backlog`.
-    pub(super) rate: Option<u32>,
-    pub(super) arrivals: Option<ArrivalKind>,
-    pub(super) backlog: Option<u32>,
+    pub(crate) rate: Option<u32>,
+    pub(crate) arrivals: Option<ArrivalKind>,
+    pub(crate) backlog: Option<u32>,
     /// `None` if `operations` is set.
-    pub(super) seconds: Option<u64>,
-    pub(super) warm_up: Option<u64>,
-    pub(super) operations: Option<u64>,
-    pub(super) repeat: u16,
-    pub(super) seed: u64,
-    pub(super) idempotent: bool,
-    pub(super) threads: u16,
-    pub(super) processes: u16,
-    pub(super) interval_ms: u64,
-    pub(super) w: Option<String>,
-    pub(super) r: Option<String>,
+    pub(crate) seconds: Option<u64>,
+    pub(crate) warm_up: Option<u64>,
+    pub(crate) operations: Option<u64>,
+    pub(crate) repeat: u16,
+    pub(crate) seed: u64,
+    pub(crate) idempotent: bool,
+    pub(crate) threads: u16,
+    pub(crate) processes: u16,
+    pub(crate) interval_ms: u64,
+    pub(crate) w: Option<String>,
+    pub(crate) r: Option<String>,
 }
 
 impl Parameters {
     /// Rejects settings that contradict each other, or need too much memory.
-    pub(super) fn check(&self) -> Result<(), CommandError> {
+    pub(crate) fn check(&self) -> Result<(), CommandError> {
         let bad = |text: String| Err(CommandError::BadInput(text));
         if u64::from(self.value_bytes) * u64::from(self.in_flight) > IN_FLIGHT_BYTES_MAX {
             return bad(
@@ -80,7 +80,7 @@ impl Parameters {
 
     /// Returns the plan of one process for one repetition. The processes share operations, rate and backlog
     /// equally.
-    pub(super) fn plan(&self, worker: u16, repetition: u16) -> Plan {
+    pub(crate) fn plan(&self, worker: u16, repetition: u16) -> Plan {
         let (worker, workers) = (u64::from(worker), u64::from(self.processes));
         let part = |whole: u64| whole / workers + u64::from(worker < whole % workers);
         let limit = match (self.operations, self.seconds) {
@@ -117,7 +117,7 @@ impl Parameters {
 
     /// Returns the plan that writes every key once, from this process alone. `--in-flight` is about the measurement: to
     /// load the keys one by one would take minutes.
-    pub(super) fn load_plan(&self) -> Plan {
+    pub(crate) fn load_plan(&self) -> Plan {
         let room = LOAD_BYTES_MAX / self.value_bytes.max(1);
         let many = u16::try_from(room).unwrap_or(u16::MAX).clamp(1, LOAD_IN_FLIGHT);
         let in_flight = self.in_flight.max(many);
@@ -126,7 +126,7 @@ impl Parameters {
     }
 
     /// Returns how keys are composed: with a sort key in workload e.
-    pub(super) fn layout(&self) -> Layout {
+    pub(crate) fn layout(&self) -> Layout {
         match self.partition_items {
             Some(items) => Layout::Partitions { count: self.keys.div_ceil(items) },
             None => Layout::Plain,
@@ -135,11 +135,11 @@ impl Parameters {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// Settings of workload a, closed loop.
-    pub(in crate::bench) fn parameters() -> Parameters {
+    pub(crate) fn parameters() -> Parameters {
         Parameters {
             workload: Workload::A,
             table: "bench".to_owned(),

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use quoit_client::Table;
 use tokio::sync::Semaphore;
 
-use super::arrivals::Backlog;
-use super::keys::Keys;
-use super::measured::{Measured, OperationResult, Recorder, Tally, Times};
-use super::operation::Operation;
-use super::plan::{Limit, Plan, Task};
-use super::random::Random;
-use super::stopper::Stopper;
-use super::workload::Kind;
+use crate::arrivals::Backlog;
+use crate::keys::Keys;
+use crate::measured::{Measured, OperationResult, Recorder, Tally, Times};
+use crate::operation::Operation;
+use crate::plan::{Limit, Plan, Task};
+use crate::random::Random;
+use crate::stopper::Stopper;
+use crate::workload::Kind;
 
 /// How long a slot of a closed loop pauses after an error, so that a cluster that refuses everything is not
 /// flooded with requests.
@@ -31,7 +31,7 @@ const PACER_SLEEP_MAX: Duration = Duration::from_millis(50);
 const PACER_SLEEP_WHILE_WAITING: Duration = Duration::from_micros(500);
 
 /// A run that is ready to start.
-pub(super) struct Run {
+pub(crate) struct Run {
     shared: Shared,
 }
 
@@ -78,7 +78,7 @@ impl OpenLoopState {
 
 impl Run {
     /// Prepares a run. Everything that takes time happens here, before the measurement.
-    pub(super) fn new(table: &Table, plan: Plan) -> Self {
+    pub(crate) fn new(table: &Table, plan: Plan) -> Self {
         let (measured_from_ns, ends_at_ns) = plan.limit.bounds_ns();
         let open = plan.open_loop.map(|open_loop| {
             let ends_at_ns = ends_at_ns.expect("an open loop ends by time");
@@ -102,7 +102,7 @@ impl Run {
     }
 
     /// Runs until the end of the measurement or until it is stopped, and reports the results so far at intervals.
-    pub(super) async fn measure(
+    pub(crate) async fn measure(
         self,
         stopper: &Stopper,
         progress: impl FnMut(Tally) + Send + 'static,

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::random::Random;
+use crate::random::Random;
 
 /// The random stream from which arrivals are drawn. Slots use the streams with low numbers.
 const ARRIVALS_STREAM: u64 = u64::MAX;
@@ -29,7 +29,7 @@ pub enum ArrivalKind {
 
 impl ArrivalKind {
     /// Returns the value of `--arrivals` that selects this kind.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Poisson => "poisson",
             Self::Uniform => "uniform",
@@ -39,17 +39,17 @@ impl ArrivalKind {
 
 /// The settings of an open loop in one process.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(super) struct OpenLoop {
+pub(crate) struct OpenLoop {
     /// Number of operations per second that this process starts.
-    pub(super) per_second: f64,
+    pub(crate) per_second: f64,
     /// How the starts are distributed.
-    pub(super) arrivals: ArrivalKind,
+    pub(crate) arrivals: ArrivalKind,
     /// For evenly spaced starts: when the first one is due, as a fraction of the gap. Each process has another
     /// phase, so that their starts alternate.
-    pub(super) phase: f64,
+    pub(crate) phase: f64,
     /// Maximum number of operations that wait for a slot. Operations that are due beyond this number are not
     /// started.
-    pub(super) waiting_max: usize,
+    pub(crate) waiting_max: usize,
 }
 
 /// The sequence of intended starts, in ascending order.
@@ -92,7 +92,7 @@ fn exponential(random: &mut Random) -> f64 {
 
 /// The schedule of a run, and the operations that are due but have not started.
 #[derive(Debug)]
-pub(super) struct Backlog {
+pub(crate) struct Backlog {
     arrivals: Arrivals,
     waiting: VecDeque<u64>,
     waiting_max: usize,
@@ -103,16 +103,16 @@ pub(super) struct Backlog {
 
 /// The result of advancing the schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Due {
+pub(crate) struct Due {
     /// Number of operations that were added to the backlog, where they wait for a slot.
-    pub(super) added: usize,
+    pub(crate) added: usize,
     /// When the schedule must be advanced again. `None` at the end of the schedule.
-    pub(super) next_ns: Option<u64>,
+    pub(crate) next_ns: Option<u64>,
 }
 
 impl Backlog {
     /// Creates a schedule from 0 to `ends_at_ns`. The time before `measured_from_ns` is warm-up.
-    pub(super) fn new(
+    pub(crate) fn new(
         open_loop: &OpenLoop,
         seed: u64,
         measured_from_ns: u64,
@@ -130,7 +130,7 @@ impl Backlog {
 
     /// Advances the schedule to `now_ns`: adds the operations that are due to the backlog, or refuses them if
     /// the backlog is full.
-    pub(super) fn advance(&mut self, now_ns: u64) -> Due {
+    pub(crate) fn advance(&mut self, now_ns: u64) -> Due {
         let mut added = 0;
         for _ in 0..ADDED_AT_ONCE_MAX {
             let due_ns = self.arrivals.next_ns();
@@ -154,17 +154,17 @@ impl Backlog {
     }
 
     /// Removes the operation that has waited longest, and returns its intended start.
-    pub(super) fn take(&mut self) -> Option<u64> {
+    pub(crate) fn take(&mut self) -> Option<u64> {
         self.waiting.pop_front()
     }
 
     /// Returns the number of operations that were refused because the backlog was full, without the warm-up.
-    pub(super) fn refused(&self) -> u64 {
+    pub(crate) fn refused(&self) -> u64 {
         self.refused
     }
 
     /// Returns the number of operations that still wait, without the warm-up.
-    pub(super) fn left(&self) -> u64 {
+    pub(crate) fn left(&self) -> u64 {
         self.waiting.iter().filter(|due_ns| **due_ns >= self.measured_from_ns).count() as u64
     }
 }

@@ -8,20 +8,20 @@ use serde::{Deserialize, Serialize};
 
 /// The numbers of operations that the clients of a closed loop have done.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(super) struct Shares {
+pub(crate) struct Shares {
     /// Number of clients, in all processes together.
-    pub(super) count: u64,
+    pub(crate) count: u64,
     /// Number of operations of the slowest client.
     least_done: u64,
     /// Number of operations of the fastest client.
     most_done: u64,
     /// `least_done`, divided by the mean of all clients: 1 if all have done the same number, 0 if one has done nothing.
-    pub(super) slowest_share: f64,
+    pub(crate) slowest_share: f64,
 }
 
 impl Shares {
     /// Compares the clients, given what each has done. `None` if there are no clients, or if none has done anything.
-    pub(super) fn new(done: impl Iterator<Item = u64> + Clone) -> Option<Self> {
+    pub(crate) fn new(done: impl Iterator<Item = u64> + Clone) -> Option<Self> {
         let (least_done, most_done) = (done.clone().min()?, done.clone().max()?);
         let (count, sum) = (done.clone().count() as u64, done.sum::<u64>());
         let slowest_share = least_done as f64 * count as f64 / sum as f64;
