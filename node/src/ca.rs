@@ -10,19 +10,20 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
+use quoit_certificates::authority::{
+    AUTHORITY_DAYS, Authority, AuthorityError, LEAF_DAYS, MembersError, Subject, hand_out_secret,
+    note_issued, prepare_members, put_renewed, show,
+};
+use quoit_certificates::bearer::UNNAMED;
 use quoit_cli::{CommandError, ConnectionOptions, note, say, write_out};
 use quoit_client::with_sources;
 use quoit_protocol::rights::{Grant, ParseRoleError, Role};
 use quoit_ring::{ClusterId, NodeId};
 
-use crate::authority::{
-    AUTHORITY_DAYS, Authority, AuthorityError, LEAF_DAYS, MembersError, Subject, hand_out_secret,
-    note_issued, prepare_members, put_renewed, show,
-};
-use crate::bearer::UNNAMED;
-use crate::config::{Config, ConfigError};
 pub use invite::InviteArguments;
 pub use revoke::RevokeArguments;
+
+use crate::config::{Config, ConfigError};
 
 /// The commands of `quoit ca`.
 #[derive(Debug, Subcommand)]

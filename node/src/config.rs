@@ -28,22 +28,22 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use quoit_certificates::credentials::TlsSettings;
+use quoit_certificates::roles::AccessSettings;
 use quoit_cli::command;
 use quoit_core::handshake::Genesis;
 use quoit_ring::{ClusterId, Member, NodeId, VnodeCount};
+use quoit_server::audit::AuditSettings;
+use quoit_server::clock::OFFSET_MS_LIMIT;
+use quoit_server::telemetry::TelemetrySettings;
 
-pub use access::{AccessRules, AccessSettings};
 pub use document::{Place, Problem};
 pub use http::{HTTP_CONNECTIONS_MAX, HttpSettings, HttpTlsSettings};
 pub use limits::LimitSettings;
-pub use logs::{AuditSettings, LogFormat, LogSettings};
+pub use logs::{LogFormat, LogSettings};
 pub use memory::MemoryBounds;
-pub(crate) use render::{address_list, quoted};
 pub use storage::{RepairSettings, StorageSettings};
-pub use telemetry::{Endpoint, EndpointError, TelemetrySettings};
-pub use tls::TlsSettings;
 
-use crate::clock::OFFSET_MS_LIMIT;
 use document::Document;
 use members::{http_listen, read_cluster, read_members, read_node};
 use values::{non_empty, positive};

@@ -18,6 +18,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use quoit_bench::BenchArguments;
+use quoit_certificates::credentials::check_credentials;
 use quoit_cli::{
     ClusterCommand, CommandError, ConnectionOptions, DataCommand, advise_for, command, count_of,
     node_rows, note, render_nodes_table, say, say_words, write_out,
@@ -26,7 +27,6 @@ use quoit_client::{ClientBuilder, with_sources};
 use quoit_node::ca::{self, CaCommand, CaError};
 use quoit_node::command_groups;
 use quoit_node::config::{Config, HttpSettings, environment};
-use quoit_node::credentials::check_credentials;
 use quoit_node::manual::Shell;
 use quoit_node::reload::request::{self, RequestError};
 use quoit_node::restore::RestoreArguments;
@@ -301,7 +301,7 @@ fn check(options: &ServeArguments) -> Result<(), Failure> {
         write_out(configs[0].to_toml().as_bytes()).map_err(not_done)?;
     }
     if options.begin_reload {
-        quoit_node::service_manager::begin_reload();
+        quoit_server::service_manager::begin_reload();
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The memory of this process, as the system counts it.
+//! Fits the allocator and the pages of this process to `limits.memory_mib`.
 
 use std::ffi::OsStr;
 use std::os::unix::process::CommandExt;
@@ -49,17 +49,6 @@ pub(crate) fn fit_pages_to(limit_bytes: Option<u64>) {
     }
 }
 
-/// Resident memory in bytes; `None` if the system does not report it (Linux does).
-pub(crate) fn resident_bytes() -> Option<u64> {
-    resident_in(&std::fs::read_to_string("/proc/self/status").ok()?)
-}
-
-fn resident_in(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kib: u64 = line.trim().strip_suffix(" kB")?.trim().parse().ok()?;
-    Some(kib << 10)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,12 +61,5 @@ mod tests {
         assert!(!keeps_too_much(Some(160 << 20), delay("0")));
         assert!(!keeps_too_much(Some(ROOMY_LIMIT_MIN), delay("10000")));
         assert!(!keeps_too_much(None, delay("10000")));
-    }
-
-    #[test]
-    fn the_resident_memory_is_parsed_from_the_status_of_the_process() {
-        let status = "Name:\tquoit\nVmHWM:\t   99 kB\nVmRSS:\t  1234 kB\n";
-        assert_eq!(resident_in(status), Some(1_234 << 10));
-        assert_eq!(resident_in("VmRSS:\tmuch\n"), None);
     }
 }

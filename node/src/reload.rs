@@ -13,21 +13,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{SystemTime, SystemTimeError, UNIX_EPOCH};
 
+use quoit_certificates::credentials::{CheckError, check_credentials};
+use quoit_certificates::material::TlsError;
 use quoit_client::with_sources;
+use quoit_server::audit::{AuditLog, AuditOutcome, Entry, Via};
+use quoit_server::event_loop::RequestLimits;
+use quoit_server::file_rules::{FileRules, SecretError};
+use quoit_server::metrics::Metrics;
+use quoit_server::recorded_rules::RecordedRules;
+use quoit_server::transport::Transport;
 use tokio::sync::watch;
 use toml::Table;
 
-use crate::audit::{AuditLog, AuditOutcome, Entry, Via};
-use crate::config::{Config, ConfigError, LimitSettings, environment};
-use crate::credentials::{
-    CheckError, CredentialFileError, check_credentials, expiry_times, read_credentials,
-};
-use crate::file_rules::{FileRules, SecretError};
+use crate::config::{Config, ConfigError, environment};
+use crate::credentials::{CredentialFileError, expiry_times, read_credentials};
 use crate::http::{Authentication, AuthenticationError, GatewayIdentity};
 use crate::log::LogLevel;
-use crate::metrics::Metrics;
-use crate::recorded_rules::RecordedRules;
-use crate::transport::{TlsError, Transport};
 
 /// Maximum length of a refusal's reason in the node's status, in characters. The log has the whole reason.
 const REASON_CHARACTERS_MAX: usize = 500;
@@ -110,7 +111,7 @@ pub(crate) struct Reloader {
     /// Authentication of HTTP requests.
     pub(crate) authentication: watch::Sender<Arc<Authentication>>,
     /// Passes the limits to the event loop.
-    pub(crate) limits: watch::Sender<LimitSettings>,
+    pub(crate) limits: watch::Sender<RequestLimits>,
     /// Passes the access rules of the files to the event loop.
     pub(crate) file_rules: watch::Sender<Arc<FileRules>>,
     pub(crate) recorded_rules: RecordedRules,
@@ -172,7 +173,8 @@ impl Reloader {
             &material,
             self.recorded_rules.clone(),
         )?;
-        let file_rules = FileRules::read(&new, rules, &material, authentication.tokens())?;
+        let file_rules =
+            FileRules::read(&new.access, &new.tls.key, rules, &material, authentication.tokens())?;
         self.transport.set_tls(&material)?;
         self.gateway.set(&self.running, &material);
         self.authentication.send_replace(Arc::new(authentication));
@@ -198,7 +200,7 @@ impl Reloader {
         limits.in_flight_per_client_max = new.limits.in_flight_per_client_max;
         limits.accept = new.limits.accept;
         self.transport.set_accept_limits(limits.accept);
-        self.limits.send_replace(*limits);
+        self.limits.send_replace(limits.of_requests());
         Ok(waiting)
     }
 }

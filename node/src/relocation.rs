@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoit_client::ClientBuilder;
-use quoit_protocol::{ClientResponse, SharedRecord};
-use quoit_ring::{ClusterRecord, Member, NodeId, canonical};
+use quoit_ring::{Member, NodeId, canonical};
+use quoit_server::relocation::Relocation;
 use quoit_storage::disk::Disk;
 use quoit_storage::small_file::{SmallFile, SmallFileError};
 
@@ -50,80 +50,49 @@ pub enum RelocationError {
     File(#[from] SmallFileError),
 }
 
-/// The members whose address in the cluster record must not be used, each with this address and the configured one.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Relocation(Vec<(NodeId, SocketAddr, SocketAddr)>);
-
-impl Relocation {
-    /// Checks the configuration against the members of the stored record, which are none for a new node.
-    pub(crate) async fn check(
-        config: &Config,
-        recorded: &[Member],
-        client: ClientBuilder,
-        disk: Arc<dyn Disk>,
-    ) -> Result<Self, RelocationError> {
-        let file = SmallFile::new(disk, FORMER_FILE);
-        let stored = file.load()?.and_then(|loaded| rmp_serde::from_slice(&loaded.bytes).ok());
-        let mut former: Vec<(NodeId, SocketAddr)> = stored.unwrap_or_default();
-        let is_listed = config.cluster.contacts.is_empty();
-        let present: Vec<_> = recorded.iter().map(|it| (it.id, canonical(it.address))).collect();
-        let is_named = |(id, address): &(NodeId, SocketAddr)| {
-            config.cluster.contacts.contains(address)
-                || config.cluster.members.iter().any(|it| (it.id, it.address) == (*id, *address))
-        };
-        // After the first start, the original may run again: this node stays apart from it.
-        let is_known = present.iter().all(|place| former.contains(place));
-        if !is_known && !present.iter().any(is_named) {
-            // Contacts may be outdated, so without a list only this node's own former address proves a copy.
-            let asked = present
-                .iter()
-                .filter(|(id, _)| config.cluster.members.iter().any(|member| member.id == *id));
-            let answers = join_all(asked.map(|place| answers_at(client.clone(), *place))).await;
-            if let Some((node, address)) = answers.into_iter().flatten().next() {
-                return Err(RelocationError::Copy { node, address });
-            }
-            let is_unlisted = |id: &NodeId| config.cluster.members.iter().all(|it| it.id != *id);
-            let unlisted = present.iter().map(|(id, _)| *id).find(is_unlisted);
-            // A list of one says nothing about the others: the only founder of a cluster may move alone.
-            if let Some(node) = unlisted.filter(|_| config.cluster.members.len() > 1) {
-                return Err(RelocationError::Unlisted(node));
-            }
-            if is_listed {
-                former = present;
-                file.save(&rmp_serde::to_vec(&former).expect("plain data always encodes"))?;
-            }
+/// Checks the configuration against the members of the stored record, which are none for a new node.
+pub(crate) async fn check(
+    config: &Config,
+    recorded: &[Member],
+    client: ClientBuilder,
+    disk: Arc<dyn Disk>,
+) -> Result<Relocation, RelocationError> {
+    let file = SmallFile::new(disk, FORMER_FILE);
+    let stored = file.load()?.and_then(|loaded| rmp_serde::from_slice(&loaded.bytes).ok());
+    let mut former: Vec<(NodeId, SocketAddr)> = stored.unwrap_or_default();
+    let is_listed = config.cluster.contacts.is_empty();
+    let present: Vec<_> = recorded.iter().map(|it| (it.id, canonical(it.address))).collect();
+    let is_named = |(id, address): &(NodeId, SocketAddr)| {
+        config.cluster.contacts.contains(address)
+            || config.cluster.members.iter().any(|it| (it.id, it.address) == (*id, *address))
+    };
+    // After the first start, the original may run again: this node stays apart from it.
+    let is_known = present.iter().all(|place| former.contains(place));
+    if !is_known && !present.iter().any(is_named) {
+        // Contacts may be outdated, so without a list only this node's own former address proves a copy.
+        let asked = present
+            .iter()
+            .filter(|(id, _)| config.cluster.members.iter().any(|member| member.id == *id));
+        let answers = join_all(asked.map(|place| answers_at(client.clone(), *place))).await;
+        if let Some((node, address)) = answers.into_iter().flatten().next() {
+            return Err(RelocationError::Copy { node, address });
         }
-        let moved = former.into_iter().filter_map(|(id, former)| {
-            let configured = config.cluster.members.iter().find(|member| member.id == id)?.address;
-            (configured != former).then_some((id, former, configured))
-        });
-        Ok(Self(moved.collect()))
-    }
-
-    /// The members with their configured addresses in place of former ones.
-    pub(crate) fn members(&self, members: &[Member]) -> Vec<Member> {
-        let moved = |member: &Member| {
-            let place = (member.id, canonical(member.address));
-            let found = self.0.iter().find(|(id, former, _)| (*id, *former) == place);
-            Member { address: found.map_or(member.address, |it| it.2), ..member.clone() }
-        };
-        members.iter().map(moved).collect()
-    }
-
-    /// Replaces the former addresses in a record that is sent to a client.
-    pub(crate) fn adapt(&self, response: &mut ClientResponse) {
-        let record = match response {
-            _ if self.0.is_empty() => return,
-            ClientResponse::Welcome(welcome) => &mut welcome.record,
-            ClientResponse::Record(answer) => &mut answer.record,
-            _ => return,
-        };
-        let Some(record) = record else { return };
-        let members = self.members(&record.members);
-        if members != record.members {
-            *record = SharedRecord::from(ClusterRecord { members, ..ClusterRecord::clone(record) });
+        let is_unlisted = |id: &NodeId| config.cluster.members.iter().all(|it| it.id != *id);
+        let unlisted = present.iter().map(|(id, _)| *id).find(is_unlisted);
+        // A list of one says nothing about the others: the only founder of a cluster may move alone.
+        if let Some(node) = unlisted.filter(|_| config.cluster.members.len() > 1) {
+            return Err(RelocationError::Unlisted(node));
+        }
+        if is_listed {
+            former = present;
+            file.save(&rmp_serde::to_vec(&former).expect("plain data always encodes"))?;
         }
     }
+    let moved = former.into_iter().filter_map(|(id, former)| {
+        let configured = config.cluster.members.iter().find(|member| member.id == id)?.address;
+        (configured != former).then_some((id, former, configured))
+    });
+    Ok(Relocation(moved.collect()))
 }
 
 /// Returns the member and its address if it runs there. Another member may have moved to this address.

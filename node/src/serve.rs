@@ -12,12 +12,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quoit_certificates::material::TlsMaterial;
 use quoit_core::handshake::Genesis;
 use quoit_core::record::StateError;
 use quoit_core::{CoreConfig, NodeCore};
 use quoit_gossip::{Gossip, GossipConfig, GossipError, Link};
 use quoit_quic::Distance;
 use quoit_ring::ClusterRecord;
+use quoit_server::audit::{AuditError, AuditLog};
+use quoit_server::clock::Clock;
+use quoit_server::event_loop::{self, EventLoop};
+use quoit_server::file_rules::FileRules;
+use quoit_server::health::NodeHealth;
+use quoit_server::metrics::Metrics;
+use quoit_server::recorded_rules::RecordedRules;
+use quoit_server::service_manager::ServiceManager;
+use quoit_server::snapshots::SnapshotService;
+use quoit_server::storage_worker::{self, StorageWorker};
+use quoit_server::telemetry::Telemetry;
+use quoit_server::transport::{
+    self, InboundQueue, Transport, TransportConfig, TransportError, check_material,
+};
 use quoit_storage::disk::Disk;
 use quoit_storage::small_file::SmallFileError;
 use quoit_storage::store::OpenError;
@@ -25,35 +40,23 @@ use quoit_storage_files::tables::TablesError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinError;
 
-use crate::audit::{AuditError, AuditLog};
-use crate::callers::Callers;
-use crate::clock::Clock;
+pub use crate::relocation::RelocationError;
+pub use directory::DirectoryError;
+pub use join::{JoinClusterError, WAITS_TO_JOIN};
+pub use quoit_server::file_rules::SecretError;
+
 use crate::config::Config;
 use crate::credentials::{CredentialFileError, expiry_times, read_credentials};
-use crate::event_loop::{EventLoop, InlineReads};
-use crate::file_rules::FileRules;
-pub use crate::file_rules::SecretError;
-use crate::http::{Authentication, HttpError, HttpServer, NodeHealth};
+use crate::endpoints::GatewayFollower;
+use crate::http::{Authentication, HttpError, HttpServer};
 use crate::identity::IdentityError;
 use crate::log::LogLevel;
-use crate::metrics::Metrics;
-use crate::recorded_rules::RecordedRules;
 use crate::reload::{self, Reloader};
-use crate::relocation::Relocation;
-pub use crate::relocation::RelocationError;
-use crate::service_manager::ServiceManager;
-use crate::snapshots::SnapshotService;
+use crate::relocation;
 use crate::stop::{StopReason, StopSignals};
-use crate::storage_worker::{Parts, StorageWorker};
-use crate::telemetry::Telemetry;
-use crate::transport::{
-    self, InboundQueue, TlsMaterial, Transport, TransportConfig, TransportError, check_material,
-};
 use data::{Data, has_record, open_data, open_disk, stored_record};
-pub use directory::DirectoryError;
 use directory::{Presence, check_rights};
 use join::Candidate;
-pub use join::{JoinClusterError, WAITS_TO_JOIN};
 
 /// Maximum number of gossip messages that wait in either direction. Further ones are dropped, because gossip repeats
 /// itself.
@@ -186,7 +189,7 @@ pub fn check_files(config: &Config) -> Result<(), ServeError> {
     let rules = config.access.rules(config.is_local());
     Authentication::open(&config.http, &rules, config.cluster.id, &tls, RecordedRules::default())
         .map_err(HttpError::Authentication)?;
-    FileRules::read(config, rules, &tls, &[])?;
+    FileRules::read(&config.access, &config.tls.key, rules, &tls, &[])?;
     Ok(())
 }
 
@@ -221,8 +224,13 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     let (stopper, stop) = watch::channel(false);
 
     let rules = config.access.rules(config.is_local());
-    let files =
-        Arc::new(FileRules::read(&config, rules.clone(), &tls, authentication.borrow().tokens())?);
+    let files = Arc::new(FileRules::read(
+        &config.access,
+        &config.tls.key,
+        rules,
+        &tls,
+        authentication.borrow().tokens(),
+    )?);
     let (file_rules_changed, file_rules) = watch::channel(Arc::clone(&files));
     let candidate = Candidate::new(&config, &tls, files, &clock, &health, &service);
     let client = crate::credentials::client_builder(config.cluster.id, &tls);
@@ -247,7 +255,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         gateway.reconnect();
     }
     let recorded = stored.map_or_else(Vec::new, |record| record.members);
-    let relocation = Relocation::check(&config, &recorded, client, disk.clone()).await?;
+    let relocation = relocation::check(&config, &recorded, client, disk.clone()).await?;
     gateway.set_members(&relocation.members(&recorded));
     let opening = recover(&config, clock.clone(), disk, joined);
     let Some(data) = until_stopped(opening, &service, &mut signals, &audit).await else {
@@ -259,7 +267,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     let (gossip, gossip_events, to_gossip) =
         start_gossip(&config, &transport, data.identity.generation()).await?;
     let gossip_end = gossip.stopped();
-    let (storage, answers) = StorageWorker::start(Parts {
+    let (storage, answers) = StorageWorker::start(storage_worker::Parts {
         writer: data.opened.writer,
         reader: data.opened.reader,
         maintainer: data.opened.maintainer,
@@ -282,9 +290,9 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         clock.clone(),
         answered,
     );
-    let (limits_changed, limits) = watch::channel(config.limits);
+    let (limits_changed, limits) = watch::channel(config.limits.of_requests());
     let (refusal, reload_refusal) = watch::channel(None);
-    let event_loop = EventLoop {
+    let event_loop = EventLoop::new(event_loop::Parts {
         core,
         clock,
         transport: transport.clone(),
@@ -293,11 +301,11 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         answers,
         snapshots,
         snapshot_answers,
-        gossip: Some(gossip),
+        gossip,
         gossip_events,
         to_gossip,
         health,
-        gateway: gateway.clone(),
+        follower: Box::new(GatewayFollower(gateway.clone())),
         metrics: metrics.clone(),
         telemetry,
         service: service.clone(),
@@ -305,25 +313,15 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         reload_refusal,
         stop,
         file_rules,
-        fingerprints: None,
         recorded_rules: recorded_rules.clone(),
         node: config.node.id,
         advertise: config.node.advertise,
         distance,
         initial_members: config.cluster.members.clone(),
-        members: Vec::new(),
         relocation,
         data_directory: config.node.data_directory.clone(),
-        forecast: crate::disk_space::Forecast::default(),
-        callers: Callers::new(rules, audit.clone()),
-        ready: false,
-        has_left: false,
-        was_crowded: false,
-        inline_reads: InlineReads::default(),
-        observed_at: std::time::Instant::now(),
-        damage_logged: None,
-        spare_effects: Vec::new(),
-    };
+        audit: audit.clone(),
+    });
     tracing::info!(node = %config.node.id, cluster = %config.cluster.id, address = %config.node.listen, "serving");
     let reloader = Reloader {
         path: options.config_path,

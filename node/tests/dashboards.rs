@@ -5,8 +5,6 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use quoit_node::metrics::Metrics;
-use quoit_node::transport::TransportStats;
 use quoit_protocol::status::{
     HintStatus, MemberStatus, NodeStatus, ScrubStatus, StorageStatus, TableStatus,
 };
@@ -15,6 +13,8 @@ use quoit_ring::{
     ClusterId, ClusterRecord, Epoch, Member, NodeId, RingKey, TableId, VnodeCount, VnodeIndex,
     Zone, assignment,
 };
+use quoit_server::metrics::Metrics;
+use quoit_server::transport::TransportStats;
 
 fn read(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("dashboards").join(name);

@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 17] = [
+const ARROWS: [(&str, &str, &[&str]); 19] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -43,6 +43,26 @@ const ARROWS: [(&str, &str, &[&str]); 17] = [
     ("quoit-sandbox", "client/sandbox", &["quoit-ring", "quoit-client", "quoit-node"]),
     ("quoit-core", "node/core", &["quoit-ring", "quoit-storage", "quoit-protocol"]),
     (
+        "quoit-certificates",
+        "node/certificates",
+        &["quoit-ring", "quoit-protocol", "quoit-revocation"],
+    ),
+    (
+        "quoit-server",
+        "node/server",
+        &[
+            "quoit-ring",
+            "quoit-gossip",
+            "quoit-storage",
+            "quoit-storage-files",
+            "quoit-protocol",
+            "quoit-revocation",
+            "quoit-quic",
+            "quoit-core",
+            "quoit-certificates",
+        ],
+    ),
+    (
         "quoit-node",
         "node",
         &[
@@ -59,6 +79,8 @@ const ARROWS: [(&str, &str, &[&str]); 17] = [
             "quoit-cli",
             "quoit-bench",
             "quoit-core",
+            "quoit-certificates",
+            "quoit-server",
         ],
     ),
     ("quoit-jepsen", "jepsen", &["quoit-ring", "quoit-protocol", "quoit-client"]),

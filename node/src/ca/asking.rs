@@ -3,12 +3,11 @@
 use std::net::SocketAddr;
 use std::time::SystemTime;
 
+use quoit_certificates::authority::{Authority, AuthorityError, Subject};
 use quoit_cli::{CommandError, ConnectionOptions};
 use quoit_client::{Client, ClientBuilder, Identity, with_sources};
 use quoit_ring::access::{Grant, Role};
 use quoit_ring::canonical;
-
-use crate::authority::{Authority, AuthorityError, Subject};
 
 /// Validity of the certificate, in days. Its key is never written to a file.
 const ASKING_DAYS: u32 = 1;

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::Args;
+use quoit_certificates::authority::{
+    Authority, Invitation, IssuedIds, LEAF_DAYS, NODE_CONFIGURATION, hand_out_secret, used_ids,
+};
 use quoit_cli::{CommandError, ConnectionOptions, command, note, say};
 use quoit_client::with_sources;
 use quoit_protocol::rights::Role;
@@ -13,9 +16,6 @@ use serde_json::json;
 
 use super::CaError;
 use super::asking::{connect, parse_address};
-use crate::authority::{
-    Authority, Invitation, IssuedIds, LEAF_DAYS, NODE_CONFIGURATION, hand_out_secret, used_ids,
-};
 
 /// Maximum number of contacts that are written by default.
 const CONTACTS: usize = 3;

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use clap::Args;
+use quoit_certificates::authority::{Authority, REVOKED, Subject, parse_serial};
 use quoit_cli::{CommandError, ConnectionOptions, change_access, note, say};
 use quoit_ring::NodeId;
 use quoit_ring::access::{Access, AccessChange, Revocation, Role};
 
 use super::CaError;
 use super::asking::{connect, parse_address};
-use crate::authority::{Authority, REVOKED, Subject, parse_serial};
 
 /// Revoke certificates.
 ///

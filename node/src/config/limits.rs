@@ -2,12 +2,13 @@
 
 use quoit_core::coordinator::SET_BYTES_MAX;
 use quoit_protocol::Limits;
+use quoit_server::event_loop::RequestLimits;
+use quoit_server::transport::AcceptLimits;
 use quoit_storage::layout::KEY_BYTES_MAX;
 
 use super::document::Section;
 use super::memory::{self, MemoryBounds};
 use super::values::count;
-use crate::transport::AcceptLimits;
 
 /// Upper limit of `value_bytes_max` and `set_bytes_max`: a frame of the protocol holds little more.
 const SET_BYTES_LIMIT: i64 = 16 << 20;
@@ -31,6 +32,14 @@ pub struct LimitSettings {
     /// `connections_max`, `connections_per_source_max`, `handshakes_max`, `handshakes_per_source_max`,
     /// `handshakes_per_second`: limits on connections and handshakes.
     pub accept: AcceptLimits,
+}
+
+impl LimitSettings {
+    /// The limits that the event loop passes to the core.
+    pub(crate) fn of_requests(&self) -> RequestLimits {
+        let Self { data, in_flight_max, in_flight_per_client_max, .. } = *self;
+        RequestLimits { data, in_flight_max, in_flight_per_client_max }
+    }
 }
 
 pub(super) fn read(section: &mut Section<'_>) -> LimitSettings {

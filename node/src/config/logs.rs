@@ -1,7 +1,8 @@
 //! `[log]` and `[audit]`: the program's log and the audit log.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use quoit_server::audit::AuditSettings;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
 use super::AUDIT_FILE;
@@ -24,19 +25,6 @@ pub enum LogFormat {
     Text,
     /// One JSON object per line.
     Json,
-}
-
-/// `[audit]`
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AuditSettings {
-    /// `enabled`: whether there is an audit log.
-    pub enabled: bool,
-    /// `file`: path of the audit log. Default: `audit.jsonl` in the data directory.
-    pub file: PathBuf,
-    /// `file_mib`: maximum size of a file before the log is rotated. In bytes here.
-    pub file_bytes_max: u64,
-    /// `files`: number of files to keep, including the current one.
-    pub files: u32,
 }
 
 pub(super) fn read_log(section: &mut Section<'_>) -> LogSettings {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use quoit_certificates::authority::cluster_of;
 use quoit_ring::{ClusterId, Member, VnodeCount, Zone, check_spelling};
 
 use super::document::Section;
@@ -13,7 +14,6 @@ use super::{
     ClusterSettings, DISTANCE_MS_MAX, HTTP_PORT_OFFSET, LISTEN, NodeSettings, REPLICATION,
     TlsSettings,
 };
-use crate::authority::cluster_of;
 
 /// Maximum number of initial members, and of contacts.
 const MEMBERS_MAX: usize = 4_096;

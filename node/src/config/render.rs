@@ -1,9 +1,9 @@
 //! Writes a configuration as a TOML file.
 
 use std::fmt::{self, Write};
-use std::net::SocketAddr;
 use std::path::Path;
 
+use quoit_certificates::toml_text::{address_list, quoted};
 use quoit_ring::Member;
 use quoit_storage::store::Durability;
 
@@ -182,15 +182,4 @@ fn write_place(member: &Member, text: &mut String) -> fmt::Result {
 /// always UTF-8.
 fn path(path: &Path) -> String {
     quoted(&path.to_string_lossy())
-}
-
-/// Addresses as a TOML list.
-pub(crate) fn address_list(addresses: &[SocketAddr]) -> String {
-    let quoted: Vec<_> = addresses.iter().map(|address| format!("\"{address}\"")).collect();
-    format!("[{}]", quoted.join(", "))
-}
-
-/// A text as a TOML value, in quotes.
-pub(crate) fn quoted(text: &str) -> String {
-    toml::Value::String(text.to_owned()).to_string()
 }

@@ -1,14 +1,14 @@
 mod caches;
 mod contacts;
+mod invitation;
 mod polling;
 mod reference;
 
 use quoit_protocol::Limits;
 use quoit_protocol::rights::{Grant, Role};
 use quoit_ring::Zone;
-use quoit_storage::store::Durability;
-
 use quoit_ring::access::Access;
+use quoit_storage::store::Durability;
 
 use super::*;
 
@@ -299,7 +299,8 @@ fn the_default_listen_address_is_in_the_list_of_members() {
 fn the_default_cluster_id_is_in_the_authoritys_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let now = std::time::SystemTime::now();
-    let authority = crate::authority::Authority::create(directory.path(), 1, now).unwrap();
+    let authority =
+        quoit_certificates::authority::Authority::create(directory.path(), 1, now).unwrap();
     let path = directory.path().join("quoit.toml");
     std::fs::write(&path, minimal().replace(&format!("id = \"{CLUSTER}\"\n"), "")).unwrap();
     let config = Config::load(&path, &BTreeMap::new()).unwrap();

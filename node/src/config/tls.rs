@@ -1,23 +1,11 @@
 //! `[tls]`: the files of the node's credentials.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use quoit_certificates::credentials::TlsSettings;
 
 use super::document::Section;
 use super::values::non_empty;
-
-/// `[tls]`: paths of PEM files.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TlsSettings {
-    /// `authority`: the certificate of the cluster's authority. While one authority replaces another, the file
-    /// contains both.
-    pub authority: PathBuf,
-    /// `certificate`: the node's certificate.
-    pub certificate: PathBuf,
-    /// `key`: the certificate's private key.
-    pub key: PathBuf,
-    /// `revoked`: the lists of revoked certificates. `None` if no certificate is revoked.
-    pub revoked: Option<PathBuf>,
-}
 
 pub(super) fn read(section: &mut Section<'_>, directory: &Path) -> Option<TlsSettings> {
     let mut path = |key, example| {

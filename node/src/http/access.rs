@@ -21,15 +21,15 @@ use std::sync::Arc;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{HeaderMap, Uri};
+use quoit_certificates::authority::{Parsed, token_hash};
+use quoit_certificates::bearer::bearer;
+use quoit_certificates::roles::AccessRules;
 use quoit_protocol::rights::{Grant, Rights, Role};
 use quoit_ring::ClusterId;
 use quoit_ring::access::{Access as Recorded, AccessToken};
 use rustls::pki_types::CertificateDer;
 
 use super::problem::{Kind, Problem};
-use crate::authority::{Parsed, token_hash};
-use crate::bearer::bearer;
-use crate::config::AccessRules;
 
 /// Maximum size of the file of tokens, in bytes.
 const FILE_BYTES_MAX: u64 = 64 << 10;

@@ -6,18 +6,19 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hyper::{HeaderMap, Uri};
+use quoit_certificates::material::{TlsError, TlsMaterial, revocation_lists};
+use quoit_certificates::roles::AccessRules;
 use quoit_protocol::rights::Rights;
 use quoit_ring::ClusterId;
 use quoit_ring::access::AccessToken;
+use quoit_server::recorded_rules::{RULES_UNKNOWN, RecordedRules};
 use rustls::pki_types::UnixTime;
 use tokio_rustls::TlsAcceptor;
 
 use super::access::{Access, Remote, TokenError};
 use super::problem::{Kind, Problem};
 use super::tls::{self, Accepting, HttpsError};
-use crate::config::{AccessRules, HttpSettings};
-use crate::recorded_rules::{RULES_UNKNOWN, RecordedRules};
-use crate::transport::{TlsError, TlsMaterial, revocation_lists};
+use crate::config::HttpSettings;
 
 /// Tokens or certificates that cannot be used. Nothing was started.
 #[derive(Debug, thiserror::Error)]

@@ -4,11 +4,27 @@
 //! client that opens many connections, and sends nothing on them or sends very slowly, does not lock out others.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-use crate::transport::admission::Source;
+/// The address by which connections are counted. IPv6 addresses count by their first 64 bits, since one customer usually
+/// has all addresses that share them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Source(IpAddr);
+
+impl Source {
+    pub(super) fn of(address: IpAddr) -> Self {
+        Self(match address.to_canonical() {
+            IpAddr::V6(address) => {
+                let [a, b, c, d, ..] = address.segments();
+                Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0).into()
+            }
+            v4 => v4,
+        })
+    }
+}
 
 /// All open connections.
 #[derive(Debug)]
@@ -118,8 +134,9 @@ impl Drop for RequestInProgress {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
+    use super::*;
 
     fn source(last: u8) -> Source {
         Source::of([192, 0, 2, last].into())

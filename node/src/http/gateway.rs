@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quoit_certificates::material::TlsMaterial;
 use quoit_client::{Client, ClientBuilder, Key, Level, Limits, Profile, Reading, Table, TraceId};
 use quoit_revocation::RevokedSerials;
 use quoit_ring::{Epoch, Member, NodeId};
@@ -22,7 +23,6 @@ use super::body::BodyMemory;
 use super::problem::{Kind, Problem};
 use crate::config::Config;
 use crate::credentials::client_builder;
-use crate::transport::TlsMaterial;
 
 /// Pause between two attempts to connect to the cluster.
 const CONNECT_PAUSE: Duration = Duration::from_millis(300);

@@ -7,11 +7,15 @@ use hyper::body::Incoming;
 use hyper::header::{ALLOW, HOST, HeaderName, HeaderValue};
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode, Version};
+use quoit_server::audit::AuditLog;
+use quoit_server::health::NodeHealth;
+use quoit_server::metrics::Metrics;
+use quoit_server::telemetry::{FinishedRequest, Served, Telemetry};
 use tokio::sync::watch;
 
 use super::authentication::{Authentication, Caller};
 use super::gateway::Gateway;
-use super::health::{self, NodeHealth};
+use super::health;
 use super::page::ClusterDocument;
 use super::problem::{Kind, Problem, WriteOutcome};
 use super::repetition::Repetition;
@@ -21,9 +25,6 @@ use super::route::{DataRoute, Route};
 use super::tag::{self, Preconditions, Unmet};
 use super::traceparent::TraceParent;
 use super::{addition, batch, items, keys, listing, owners, partition, tables};
-use crate::audit::AuditLog;
-use crate::metrics::Metrics;
-use crate::telemetry::{FinishedRequest, Served, Telemetry};
 
 /// Deadline for the beginning of an answer, whatever the request. Each route has a shorter deadline of its own; this
 /// one is a safety net.

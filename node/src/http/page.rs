@@ -18,6 +18,7 @@ use quoit_admin::{ClusterOverview, KnownChanges};
 use quoit_protocol::rights::Need;
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::{ClusterRecord, NodeId};
+use quoit_server::audit::AuditLog;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
@@ -31,7 +32,6 @@ use super::problem::Problem;
 use super::query::Query;
 use super::requester::Requester;
 use super::response::{self, Response};
-use crate::audit::AuditLog;
 
 /// Maximum age of the overview of the cluster that a request is answered with; an older one is replaced first.
 const OVERVIEW_AGE_MAX: Duration = Duration::from_millis(900);

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use hyper::Method;
 use quoit_protocol::rights::{Need, Rights};
+use quoit_server::audit::{AuditLog, AuditOutcome, Entry, Via};
 
 use super::problem::{Kind, Problem, WriteOutcome};
 use super::route::DataRoute;
-use crate::audit::{AuditLog, AuditOutcome, Entry, Via};
 
 /// The authenticated client that has sent a request.
 #[derive(Debug, Clone)]

@@ -15,7 +15,13 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use quoit_certificates::material::TlsMaterial;
 use quoit_ring::{Member, NodeId, canonical};
+use quoit_server::audit::AuditLog;
+use quoit_server::health::NodeHealth;
+use quoit_server::metrics::Metrics;
+use quoit_server::recorded_rules::RecordedRules;
+use quoit_server::telemetry::Telemetry;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
@@ -23,20 +29,13 @@ use tokio_io_timeout::TimeoutStream;
 
 use super::access::Remote;
 use super::authentication::{Authentication, AuthenticationError, Caller};
-use super::connections::{Connections, OpenConnection};
+use super::connections::{Connections, OpenConnection, Source};
 use super::gateway::{ClusterAccess, Gateway};
 use super::handler::{DataHandler, Handler};
-use super::health::NodeHealth;
 use super::page::ClusterDocument;
 use super::response;
 use super::tls;
-use crate::audit::AuditLog;
 use crate::config::{Config, HttpSettings};
-use crate::metrics::Metrics;
-use crate::recorded_rules::RecordedRules;
-use crate::telemetry::Telemetry;
-use crate::transport::TlsMaterial;
-use crate::transport::admission::Source;
 
 /// Deadline of a TLS handshake, and of the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);

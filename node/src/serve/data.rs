@@ -11,6 +11,7 @@ use quoit_core::continuity::{CONTINUITY_FILE, ContinuityState};
 use quoit_core::record::{RECORD_FILE, RecordState, VOTE_FILE};
 use quoit_core::{Recovered, SCRUB_FILE, ScrubState};
 use quoit_ring::{ClusterRecord, VnodeCount};
+use quoit_server::clock::Clock;
 use quoit_storage::disk::Disk;
 use quoit_storage::small_file::{SmallFile, SmallFileError};
 use quoit_storage::store::{self, BootId, OpenError, Opened, StoreOptions};
@@ -18,7 +19,6 @@ use quoit_storage_files::disk::FileDisk;
 use quoit_storage_files::tables::{OpenReport, Tables, TablesOptions, remove_leftovers};
 
 use super::{ServeError, random};
-use crate::clock::Clock;
 use crate::config::Config;
 use crate::identity::Identity;
 

@@ -12,19 +12,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quoit_certificates::material::TlsMaterial;
 use quoit_client::{Client, ClientBuilder, with_sources};
 use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::{Change, Rejected, Staged, apply};
 use quoit_ring::{ClusterId, ClusterRecord, HybridTime, Member, NodeId, WallTime};
+use quoit_server::clock::Clock;
+use quoit_server::file_rules::{FileRules, Fingerprints};
+use quoit_server::health::NodeHealth;
+use quoit_server::service_manager::ServiceManager;
 use tokio::time::{sleep, timeout};
 
-use crate::clock::Clock;
 use crate::config::Config;
 use crate::credentials::client_builder;
-use crate::file_rules::{FileRules, Fingerprints};
-use crate::http::NodeHealth;
-use crate::service_manager::ServiceManager;
-use crate::transport::TlsMaterial;
 
 /// Time between two questions to the cluster.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);

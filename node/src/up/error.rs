@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quoit_certificates::authority::AuthorityError;
 use quoit_cli::CommandError;
 use quoit_ring::NodeId;
 
-use crate::authority::AuthorityError;
 use crate::config::ConfigError;
 
 /// Why a cluster could not be started or has ended. Existing data is unchanged.

@@ -19,16 +19,17 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use quoit_certificates::authority::{
+    AUTHORITY_CERTIFICATE, AUTHORITY_DAYS, AUTHORITY_KEY, Authority, CLIENT_CONFIGURATION,
+    NODE_CONFIGURATION, Subject, client_configuration, hand_out_secret,
+};
+use quoit_certificates::toml_text::address_list;
 use quoit_ring::{ClusterId, ClusterRecord, NodeId, VnodeCount};
 
 use super::manifest::{MANIFEST, Manifest};
 use super::resize::{record_of, resize};
 use super::{BASE_PORT, NODES, UpError, UpOptions, distance, ports};
-use crate::authority::{
-    AUTHORITY_CERTIFICATE, AUTHORITY_DAYS, AUTHORITY_KEY, Authority, CLIENT_CONFIGURATION,
-    NODE_CONFIGURATION, Subject, client_configuration, hand_out_secret,
-};
-use crate::config::{Config, ConfigError, REPLICATION, address_list, environment};
+use crate::config::{Config, ConfigError, REPLICATION, environment};
 
 const LOCK: &str = "up.lock";
 /// How often a lock that another process holds is tried again, and the pause between two tries.

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 
+use quoit_certificates::authority::{IssuedIds, used_ids};
 use quoit_cli::members::{stage_missing, start_plan};
 use quoit_client::{Client, ClientBuilder, ConnectError};
 use quoit_core::record::{RECORD_FILE, RecordState};
@@ -20,7 +21,6 @@ use quoit_storage_files::disk::FileDisk;
 
 use super::manifest::{Manifest, check_nodes};
 use super::{Cluster, READY_TIMEOUT, UpError};
-use crate::authority::{IssuedIds, used_ids};
 use crate::config::Config;
 
 /// The cluster record in a node's data directory; `None` if there is none, or if the node runs.
@@ -163,13 +163,13 @@ mod tests {
     use std::fs::{File, TryLockError};
     use std::net::SocketAddr;
 
+    use quoit_certificates::authority::ISSUED;
     use quoit_ring::layout::Layout;
     use quoit_ring::{
         ClusterId, Member, RingKey, Table, TableId, TableOptions, VnodeCount, Zone, assignment,
     };
 
     use super::*;
-    use crate::authority::ISSUED;
 
     fn member(id: u64) -> Member {
         Member {

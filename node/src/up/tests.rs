@@ -3,15 +3,16 @@ use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::time::UNIX_EPOCH;
 
+use quoit_certificates::credentials::check_credentials;
 use quoit_client::ClientBuilder;
+use quoit_server::health::NodeHealth;
+use quoit_server::metrics::Metrics;
 use quoit_storage_files::disk::FileDisk;
 
 use super::manifest::Manifest;
 use super::*;
 use crate::config::Config;
-use crate::credentials::check_credentials;
-use crate::http::{HttpServer, HttpThread, NodeHealth};
-use crate::metrics::Metrics;
+use crate::http::{HttpServer, HttpThread};
 
 fn options(directory: &Path) -> UpOptions {
     UpOptions {

@@ -1,0 +1,382 @@
+//! Connected clients with their names and rights, and their requests in flight, for metrics and the audit log.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use quoit_certificates::bearer::Bearer;
+use quoit_certificates::roles::AccessRules;
+use quoit_core::event::ConnectionId;
+use quoit_core::operation::not_done;
+use quoit_protocol::access::ACCESS_SINCE;
+use quoit_protocol::change::EXACT_CHANGES_SINCE;
+use quoit_protocol::facts::Label;
+use quoit_protocol::rights::{Need, Rights};
+use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, Seen, TraceId};
+use quoit_ring::ClusterRecord;
+use quoit_ring::access::Access;
+
+use crate::audit::{AuditLog, AuditOutcome, Entry, Via};
+use crate::log_target;
+use crate::metrics::{Indexed as _, Metrics, Operation, RequestOutcome};
+
+/// A connected client.
+struct Caller {
+    bearer: Arc<Bearer>,
+    address: SocketAddr,
+    rights: Arc<Rights>,
+    /// The version of the protocol that the welcome has named; 0 until the client's hello is answered.
+    version: u16,
+}
+
+/// A request that has no answer yet.
+struct InFlight {
+    operation: Operation,
+    began: Instant,
+    trace: Option<TraceId>,
+    /// The line for the audit log, if the request is administrative. The outcome is filled in with the answer.
+    action: Option<Box<Entry>>,
+}
+
+/// All connected clients and their requests. Both maps are bounded: each request is answered once, and the core
+/// limits the number of requests; each closed connection is removed, and the transport limits the number of
+/// connections.
+pub(crate) struct Callers {
+    rules: AccessRules,
+    /// The rules of the cluster record; `None` if it has never had any.
+    recorded: Option<Access>,
+    audit: AuditLog,
+    connected: HashMap<ConnectionId, Caller>,
+    in_flight: HashMap<(ConnectionId, u64), InFlight>,
+}
+
+impl Callers {
+    pub(crate) fn new(rules: AccessRules, audit: AuditLog) -> Self {
+        Self { rules, recorded: None, audit, connected: HashMap::new(), in_flight: HashMap::new() }
+    }
+
+    /// Takes the roles of the node's configuration.
+    pub(crate) fn set_rules(&mut self, rules: AccessRules) {
+        self.rules = rules;
+        self.judge_all();
+    }
+
+    /// Takes the rules of a cluster record. Returns whether they have changed.
+    pub(crate) fn follow(&mut self, record: &ClusterRecord) -> bool {
+        let recorded = record.extension.as_ref().map(|extension| &extension.access);
+        let has_changed = recorded != self.recorded.as_ref();
+        if has_changed {
+            self.recorded = recorded.cloned();
+            self.judge_all();
+        }
+        has_changed
+    }
+
+    fn judge_all(&mut self) {
+        let recorded = self.recorded.as_ref().unwrap_or(Access::NONE);
+        for caller in self.connected.values_mut() {
+            caller.rights = Arc::new(self.rules.rights_of(recorded, &caller.bearer));
+        }
+    }
+
+    /// The rights of a client. `find` looks up the client's certificate and address at its first request. `None` if
+    /// the client has disconnected.
+    pub(crate) fn rights(
+        &mut self,
+        connection: ConnectionId,
+        find: impl FnOnce() -> Option<(Arc<Bearer>, SocketAddr)>,
+    ) -> Option<Arc<Rights>> {
+        if let Some(caller) = self.connected.get(&connection) {
+            return Some(Arc::clone(&caller.rights));
+        }
+        let (bearer, address) = find()?;
+        let recorded = self.recorded.as_ref().unwrap_or(Access::NONE);
+        let rights = Arc::new(self.rules.rights_of(recorded, &bearer));
+        let caller = Caller { bearer, address, rights: Arc::clone(&rights), version: 0 };
+        self.connected.insert(connection, caller);
+        Some(rights)
+    }
+
+    /// Leaves out of an answer what its client may not see, or would not understand.
+    pub(crate) fn adapt(&self, connection: ConnectionId, message: &mut ClientResponse) {
+        let context = match message {
+            ClientResponse::Got(got) if got.siblings.is_empty() => &mut got.context,
+            ClientResponse::Changed(changed) if !changed.is_done => &mut changed.context,
+            ClientResponse::Welcome(_) | ClientResponse::Members(_) => {
+                return self.withhold_rules(connection, message);
+            }
+            _ => return,
+        };
+        // An older client takes every context that is not empty for that of a key that was written.
+        let is_older = |caller: &Caller| caller.version < EXACT_CHANGES_SINCE;
+        if self.connected.get(&connection).is_some_and(is_older)
+            && Seen::of_context(context).is_some_and(|seen| seen.is_of_absent_key())
+        {
+            context.clear();
+        }
+    }
+
+    /// Keeps the access rules of the record from all but nodes and administrators that can read them.
+    fn withhold_rules(&self, connection: ConnectionId, message: &mut ClientResponse) {
+        let caller = self.connected.get(&connection);
+        let is_older_node =
+            |it: &Caller| it.version < ACCESS_SINCE && matches!(*it.bearer, Bearer::Node(_));
+        let may_see =
+            |it: &Caller| it.version >= ACCESS_SINCE && it.rights.refuse(Need::Operate).is_none();
+        if self.recorded.is_some() && caller.is_some_and(is_older_node) {
+            // The older node would join, and serve by HTTP, without knowing the rules.
+            let reason = "the cluster record has access rules, which the version of the asking node cannot read: upgrade it";
+            *message = not_done(FailureCode::Protocol, reason).into();
+        } else if let ClientResponse::Members(members) = message
+            && !caller.is_some_and(may_see)
+        {
+            let accepted = members.accepted.iter_mut().map(|accepted| &mut accepted.record);
+            members.record.iter_mut().chain(accepted).for_each(|record| record.extension = None);
+        }
+    }
+
+    /// The clients that may know the cluster record. A client that has no answer to its hello yet is left out: it would
+    /// take any other message for a mistake.
+    pub(crate) fn informed(&self) -> impl Iterator<Item = ConnectionId> {
+        let connected = self.connected.iter();
+        connected
+            .filter(|(_, it)| it.version > 0 && it.rights.refuse(Need::Connect).is_none())
+            .map(|(connection, _)| *connection)
+    }
+
+    /// Forgets a client that has disconnected.
+    pub(crate) fn closed(&mut self, connection: ConnectionId) {
+        self.connected.remove(&connection);
+    }
+
+    /// Records the start of a request.
+    pub(crate) fn begin(
+        &mut self,
+        connection: ConnectionId,
+        request: u64,
+        message: &ClientRequest,
+        began: Instant,
+    ) {
+        let facts = message.facts();
+        let Some(label) = facts.label else { return };
+        let operation = match label {
+            Label::Get => Operation::Get,
+            Label::Put => Operation::Put,
+            Label::Delete => Operation::Delete,
+            Label::Scan | Label::Export => Operation::Scan,
+            Label::Table => Operation::Table,
+            Label::Status => Operation::Status,
+        };
+        let action = facts
+            .audit
+            .map(|action| Box::new(self.entry(connection, action, message.audit_target())));
+        let in_flight = InFlight { operation, began, trace: message.trace(), action };
+        self.in_flight.insert((connection, request), in_flight);
+    }
+
+    /// Counts an answered request in the metrics. Writes it to the audit log if it is administrative or was
+    /// forbidden.
+    pub(crate) fn end(
+        &mut self,
+        connection: ConnectionId,
+        request: u64,
+        message: &ClientResponse,
+        metrics: &Metrics,
+    ) {
+        let failure = match message {
+            // The trace comes before the answer itself.
+            ClientResponse::Traced(_) => return,
+            ClientResponse::Failure(failure) => Some(failure),
+            ClientResponse::Welcome(welcome) => {
+                if let Some(caller) = self.connected.get_mut(&connection) {
+                    caller.version = welcome.version;
+                }
+                None
+            }
+            _ => None,
+        };
+        let Some(InFlight { operation, began, trace, action }) =
+            self.in_flight.remove(&(connection, request))
+        else {
+            // `Hello`, `AskRecord` and `AskTime` are not tracked. A client that is refused even these has no role at
+            // all: audit it as a refused connection.
+            return self.note_forbidden(connection, "connect", failure);
+        };
+        match action {
+            Some(mut entry) => {
+                entry.outcome = failure.map_or(AuditOutcome::Done, audit_outcome);
+                entry.reason = failure.map(|failure| failure.message.clone());
+                self.audit.note(&entry);
+            }
+            None => self.note_forbidden(connection, operation.name(), failure),
+        }
+        if let ClientResponse::Got(got) = message {
+            metrics.read(got.siblings.len());
+            if got.repaired {
+                metrics.read_repair();
+            }
+        }
+        let (outcome, took) = (failure.map_or(RequestOutcome::Done, outcome), began.elapsed());
+        if let Some(trace) = trace {
+            tracing::info!(
+                target: log_target::CALLERS,
+                %trace, ?operation, ?outcome, took_us = took.as_micros(), "traced"
+            );
+        }
+        metrics.request(operation, outcome, took);
+    }
+
+    fn note_forbidden(
+        &self,
+        connection: ConnectionId,
+        action: &'static str,
+        failure: Option<&Failure>,
+    ) {
+        if let Some(failure) = failure.filter(|failure| failure.code == FailureCode::Forbidden) {
+            let entry = self.entry(connection, action, None);
+            let reason = Some(failure.message.clone());
+            self.audit.note(&Entry { outcome: AuditOutcome::Forbidden, reason, ..entry });
+        }
+    }
+
+    fn entry(
+        &self,
+        connection: ConnectionId,
+        action: &'static str,
+        target: Option<String>,
+    ) -> Entry {
+        let caller = self.connected.get(&connection);
+        Entry {
+            who: caller.map_or("somebody who is gone", |caller| caller.rights.name()).to_owned(),
+            address: caller.map(|caller| caller.address),
+            via: Via::Quic,
+            action,
+            target,
+            outcome: AuditOutcome::Done,
+            reason: None,
+        }
+    }
+}
+
+fn audit_outcome(failure: &Failure) -> AuditOutcome {
+    match failure.code {
+        FailureCode::Forbidden => AuditOutcome::Forbidden,
+        _ if failure.unknown => AuditOutcome::Unknown,
+        _ => AuditOutcome::NotDone,
+    }
+}
+
+/// The outcome of a failed request, for the metrics.
+pub(crate) fn outcome(failure: &Failure) -> RequestOutcome {
+    match failure.code {
+        _ if failure.unknown => RequestOutcome::Unknown,
+        FailureCode::Overloaded => RequestOutcome::Overloaded,
+        FailureCode::Unavailable | FailureCode::NotServing => RequestOutcome::Unavailable,
+        _ => RequestOutcome::Refused,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use quoit_certificates::bearer::NamedClient;
+    use quoit_protocol::members::{AcceptedRecord, Members};
+    use quoit_protocol::{Got, Limits, Welcome};
+    use quoit_ring::access::{Grant, Role};
+    use quoit_ring::{ClusterId, HybridTime, Member, NodeId, RingKey, VnodeCount, assignment};
+
+    use super::*;
+    use crate::audit::AuditSettings;
+
+    fn callers() -> Callers {
+        let off =
+            AuditSettings { enabled: false, file: "audit".into(), file_bytes_max: 0, files: 0 };
+        Callers::new(AccessRules::default(), AuditLog::open(&off).unwrap())
+    }
+
+    fn welcome(version: u16) -> ClientResponse {
+        let (node, time, limits) = (NodeId(1), HybridTime::ZERO, Limits::default());
+        Box::new(Welcome { version, node, record: None, time, limits }).into()
+    }
+
+    #[test]
+    fn only_an_older_client_gets_the_empty_context_for_an_absent_key_of_a_register_table() {
+        let mut context = BytesMut::new();
+        Seen::put(HybridTime(1), [].into_iter(), &mut context);
+        context.extend_from_slice(&[0; 8]);
+        for (version, is_empty) in [(6, true), (7, false)] {
+            let (mut callers, connection) = (callers(), ConnectionId(1));
+            let found = (Arc::new(Bearer::Node(NodeId(1))), SocketAddr::from(([127, 0, 0, 1], 1)));
+            callers.rights(connection, || Some(found));
+            callers.end(connection, 1, &welcome(version), &Metrics::new());
+            let (time, context) = (HybridTime::ZERO, context.clone().freeze());
+            let got = Got { time, siblings: Vec::new(), context, answered: 2, repaired: false };
+            let mut answer = got.into();
+            callers.adapt(connection, &mut answer);
+            assert!(
+                matches!(answer, ClientResponse::Got(got) if got.context.is_empty() == is_empty)
+            );
+        }
+    }
+
+    #[test]
+    fn only_nodes_and_administrators_of_this_version_get_the_access_rules() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let member = Member { id: NodeId(1), address, zone: "d/r".parse().unwrap(), capacity: 1 };
+        let vnodes = VnodeCount::new(8).unwrap();
+        let mut record =
+            assignment::initial_record(ClusterId(7), RingKey(1, 2), vnodes, 1, vec![member])
+                .unwrap();
+        record.extension = Some(Box::default());
+        let client = |role| {
+            let grants = Some(vec![Grant { role, tables: Vec::new() }]);
+            Bearer::Client(NamedClient { name: "shop".to_owned(), grants })
+        };
+        for (bearer, version, expected) in [
+            (Bearer::Node(NodeId(2)), 7, Some([true; 2])),
+            (Bearer::Node(NodeId(2)), 6, None),
+            (client(Role::Admin), 7, Some([true; 2])),
+            (client(Role::Admin), 6, Some([false; 2])),
+            (client(Role::ReadWrite), 7, Some([false; 2])),
+        ] {
+            let (mut callers, connection) = (callers(), ConnectionId(1));
+            callers.follow(&record);
+            callers.rights(connection, || Some((Arc::new(bearer.clone()), address)));
+            callers.end(connection, 1, &welcome(version), &Metrics::new());
+            let accepted = Some(AcceptedRecord { ballot: (1, 1, 1), record: record.clone() });
+            let (record, copying) = (Some(record.clone()), Default::default());
+            let mut answer =
+                Box::new(Members { node: NodeId(1), votes_as: None, record, accepted, copying })
+                    .into();
+            callers.adapt(connection, &mut answer);
+            let records = match answer {
+                ClientResponse::Members(it) => {
+                    Some([it.record.unwrap(), it.accepted.unwrap().record])
+                }
+                _ => None,
+            };
+            let have_rules = records.map(|records| records.map(|it| it.extension.is_some()));
+            assert_eq!(have_rules, expected, "{bearer:?}, version {version}");
+        }
+    }
+
+    #[test]
+    fn only_clients_with_a_role_whose_hello_was_answered_are_informed() {
+        let mut callers = callers();
+        let without_role = NamedClient { name: "shop".to_owned(), grants: None };
+        let bearers =
+            [Bearer::Node(NodeId(1)), Bearer::Node(NodeId(2)), Bearer::Client(without_role)];
+        for (connection, bearer) in (1..).map(ConnectionId).zip(bearers) {
+            let found = (Arc::new(bearer), SocketAddr::from(([127, 0, 0, 1], 1)));
+            assert!(callers.rights(connection, || Some(found)).is_some());
+        }
+        assert_eq!(callers.informed().count(), 0);
+        for connection in [2, 3] {
+            callers.end(ConnectionId(connection), 1, &welcome(6), &Metrics::new());
+        }
+        assert_eq!(callers.informed().collect::<Vec<_>>(), [ConnectionId(2)]);
+        callers.closed(ConnectionId(2));
+        assert_eq!(callers.informed().count(), 0);
+    }
+}

@@ -1,0 +1,98 @@
+//! The free space of the file system with the node's data, and the warnings about it.
+
+mod forecast;
+
+use std::path::Path;
+
+use quoit_core::DiskSpace;
+use rustix::fs::statvfs;
+
+pub(crate) use forecast::Forecast;
+
+/// Free space below which a node always reports a problem, in bytes.
+const FREE_BYTES_MIN: u64 = 1 << 30;
+
+/// The space of the file system that contains `directory`; `None` if the system does not report it.
+pub(crate) fn measure(directory: &Path) -> Option<DiskSpace> {
+    let space = statvfs(directory).ok()?;
+    usable(space.f_blocks, space.f_bfree, space.f_bavail, space.f_frsize)
+}
+
+/// Computes the space from the numbers of all blocks, of free ones, and of those that this process may use. Like `df`,
+/// leaves out free blocks that only the superuser may use.
+fn usable(blocks: u64, free: u64, available: u64, block_bytes: u64) -> Option<DiskSpace> {
+    let size = blocks.checked_sub(free)?.checked_add(available)?;
+    let size_bytes = size.checked_mul(block_bytes).filter(|bytes| *bytes > 0)?;
+    Some(DiskSpace { free_bytes: available * block_bytes, size_bytes })
+}
+
+/// Why an operator must act, if the disk is nearly full or will be. Compactions may need half of `table_bytes`, the size
+/// of the table files. `snapshot_bytes` tells how much deleting the snapshots would free.
+pub(crate) fn problem(
+    space: DiskSpace,
+    table_bytes: u64,
+    full_in_hours: Option<u64>,
+    snapshot_bytes: impl FnOnce() -> u64,
+) -> Option<String> {
+    let needed = FREE_BYTES_MIN.max(table_bytes / 2);
+    let (free, size) = (bytes_text(space.free_bytes), bytes_text(space.size_bytes));
+    let what = match full_in_hours {
+        _ if space.free_bytes < needed => format!(
+            "the disk is nearly full: {free} of {size} are free, and the node needs {}",
+            bytes_text(needed)
+        ),
+        Some(hours) => format!(
+            "the disk will be full in about {hours} h at this rate: {free} of {size} are free"
+        ),
+        None => return None,
+    };
+    let snapshots = match snapshot_bytes() {
+        0 => String::new(),
+        bytes => format!("delete snapshots, which frees at least {}, ", bytes_text(bytes)),
+    };
+    Some(format!("{what}; {snapshots}enlarge the disk, or add nodes"))
+}
+
+/// Formats a size in the largest unit that leaves at least one: `1.5 MiB`.
+pub(crate) fn bytes_text(bytes: u64) -> String {
+    const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
+    if bytes < 1_024 {
+        return format!("{bytes} B");
+    }
+    let mut value = bytes as f64 / 1_024.0;
+    let mut unit = 0;
+    // 1023.95 and more would be shown as 1024.0.
+    while value >= 1_023.95 && unit + 1 < UNITS.len() {
+        value /= 1_024.0;
+        unit += 1;
+    }
+    format!("{value:.1} {}", UNITS[unit])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_space_leaves_out_reserved_blocks() {
+        assert_eq!(
+            usable(1_000, 300, 200, 2),
+            Some(DiskSpace { free_bytes: 400, size_bytes: 1_800 })
+        );
+        assert_eq!(usable(0, 0, 0, 2), None);
+        assert_eq!(measure(Path::new("/no/such/directory")), None);
+        assert!(measure(Path::new(".")).is_some());
+    }
+
+    #[test]
+    fn too_little_space_for_compactions_is_a_problem_and_so_is_a_disk_that_fills_up() {
+        let problem = |free_mib: u64, table_mib: u64, hours| {
+            let space = DiskSpace { free_bytes: free_mib << 20, size_bytes: 100 << 30 };
+            problem(space, table_mib << 20, hours, || 3 << 30).unwrap_or_default()
+        };
+        assert_eq!([problem(1_024, 0, None), problem(4_096, 8_192, None)], ["", ""]);
+        assert!(problem(1_023, 0, None).contains("frees at least 3.0 GiB"));
+        assert!(problem(4_095, 8_192, Some(9)).contains("needs 4.0 GiB"));
+        assert!(problem(4_096, 0, Some(9)).contains("full in about 9 h"));
+    }
+}

@@ -1,0 +1,68 @@
+//! Puts the access rules of the cluster record and of the node's files into force, and answers questions about the files.
+
+use std::sync::Arc;
+
+use quoit_core::operation::not_done;
+use quoit_protocol::access::{AccessAnswer, FileQuestion};
+use quoit_protocol::{ClientResponse, Failure, FailureCode};
+use quoit_ring::access::{Access, Revocation};
+use quoit_ring::{ClusterRecord, with_sources};
+
+use super::EventLoop;
+use crate::file_rules::Fingerprints;
+
+/// Maximum number of revocations in an answer. More might not fit into a message.
+const TOLD_REVOKED_MAX: usize = 32_768;
+
+impl EventLoop {
+    /// Enforces the rules of the core's record. A request that arrives after this call is judged by them.
+    pub(super) fn enforce_record(&mut self) {
+        let Some(record) = self.core.record() else { return };
+        if self.recorded_rules.follow(record, self.core.has_caught_up()) {
+            self.follower.on_revocation();
+        }
+        if self.callers.follow(record) {
+            self.transport.set_revoked(record.access().revoked.iter().map(Revocation::certificate));
+            self.fingerprints = None;
+        }
+    }
+
+    /// Enforces the rules of the node's files, if a reload has read them again.
+    pub(super) fn enforce_files(&mut self) {
+        if self.file_rules.has_changed().unwrap_or(false) {
+            self.callers.set_rules(self.file_rules.borrow_and_update().roles.clone());
+            self.fingerprints = None;
+        }
+    }
+
+    pub(super) fn fingerprints(&mut self) -> Fingerprints {
+        let recorded = self.core.record().map_or(Access::NONE, ClusterRecord::access);
+        *self.fingerprints.get_or_insert_with(|| self.file_rules.borrow().fingerprints(recorded))
+    }
+
+    pub(super) fn answer_from_files(
+        &self,
+        question: FileQuestion,
+    ) -> Result<ClientResponse, Failure> {
+        let (node, files) = (self.node, Arc::clone(&self.file_rules.borrow()));
+        let invalid = |reason: String| not_done(FailureCode::Invalid, reason);
+        let (rules, token) = match question {
+            FileQuestion::Rules if files.written.revoked.len() > TOLD_REVOKED_MAX => {
+                return Err(invalid(format!(
+                    "[tls] revoked of {node} has more than {TOLD_REVOKED_MAX} entries"
+                )));
+            }
+            FileQuestion::Rules => (files.written.clone(), None),
+            FileQuestion::NewToken(name) => {
+                let secret = files.secret.as_ref().ok_or_else(|| invalid(format!(
+                    "{node} has no readable cluster secret: put the same file cluster.secret beside the key of each node \
+                     (`openssl rand -hex 32` makes one), or name it in [access] secret_file, and reload the nodes"
+                )))?;
+                let (text, token) =
+                    secret.new_token(name).map_err(|error| invalid(with_sources(&error)))?;
+                (Access { tokens: vec![token], ..Access::default() }, Some(text))
+            }
+        };
+        Ok(Box::new(AccessAnswer { node, epoch: self.core.epoch(), rules, token }).into())
+    }
+}

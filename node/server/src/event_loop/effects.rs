@@ -1,0 +1,165 @@
+//! Carries out the effects that the core returns.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use quoit_core::event::{Effect, Effects, Event, StorageRequest};
+use quoit_core::{Now, Spent};
+use quoit_protocol::members::ANNOUNCED_RECORD;
+use quoit_protocol::{ClientResponse, RecordAnswer};
+use quoit_ring::{ClusterRecord, HybridTime};
+use quoit_storage::layout::StoredKey;
+
+use super::EventLoop;
+use crate::log_target;
+use crate::storage_worker::{Request, Requests};
+use crate::telemetry::{Coordinated, FinishedRequest};
+
+/// The storage requests of one batch of events.
+#[derive(Default)]
+struct StorageBatch {
+    writes: Requests,
+    reads: Requests,
+}
+
+impl EventLoop {
+    /// Carries out effects until none are left.
+    pub(super) async fn carry_out(&mut self, now: Now, effects: &mut Effects) {
+        // Messages may leave before the storage requests of the same batch are durable. If an effect depends on
+        // the result of another one, the core emits it only after the event that reports this result. The docs of
+        // `NodeCore` say which effects must stay in order.
+        let mut batch = StorageBatch::default();
+        // A read on this thread is answered at once, and the core may add effects for the answer.
+        while !effects.is_empty() {
+            let mut current = std::mem::take(&mut self.spare_effects);
+            std::mem::swap(&mut current, effects);
+            if self.inline_reads.are_inline() {
+                self.storage.reader().prefetch(current.iter().filter_map(key_to_read));
+            }
+            for effect in current.drain(..) {
+                self.carry_out_one(now, effect, &mut batch, effects).await;
+            }
+            self.spare_effects = current;
+        }
+        self.storage.submit(batch.writes, batch.reads);
+        self.transport.flush();
+    }
+
+    /// Connects to the members of a new record. If they have changed, also sends the record to all clients: an idle
+    /// client might know no living member in the end.
+    fn follow_record(&mut self, record: ClusterRecord) {
+        let (epoch, tables) = (record.epoch, record.tables.len());
+        tracing::info!(target: log_target::EVENT_LOOP_EFFECTS, %epoch, tables, "cluster record");
+        self.connect_members(&record.members);
+        self.share_record();
+        if self.members != record.members {
+            self.members.clone_from(&record.members);
+            if record.layout.is_some() {
+                self.announce(record);
+            }
+        }
+    }
+
+    fn announce(&self, record: ClusterRecord) {
+        let answer = RecordAnswer { record: Some(record.into()), time: HybridTime::ZERO };
+        let message = ClientResponse::from(Box::new(answer));
+        self.transport.announce(self.callers.informed(), ANNOUNCED_RECORD, &message);
+    }
+
+    async fn carry_out_one(
+        &mut self,
+        now: Now,
+        effect: Effect,
+        batch: &mut StorageBatch,
+        effects: &mut Effects,
+    ) {
+        match effect {
+            Effect::ToPeer { to, request, message } => {
+                self.transport.send_peer(to, request, &message);
+            }
+            Effect::ToClient { connection, request, mut message } => {
+                self.callers.end(connection, request, &message, &self.metrics);
+                self.callers.adapt(connection, &mut message);
+                self.relocation.adapt(&mut message);
+                if let ClientResponse::Status(status) = &mut message {
+                    self.fingerprints().report(status);
+                    if let Some(activity) = &mut status.activity {
+                        activity.measured = self.metrics.measured();
+                    }
+                }
+                self.transport.send_client(connection, request, &message);
+            }
+            Effect::ToStorage { tag, request: request @ StorageRequest::Read { .. }, .. }
+                if self.inline_reads.next_is_inline() =>
+            {
+                let began = std::time::Instant::now();
+                let answer = request.read(self.storage.reader());
+                let took = began.elapsed();
+                self.inline_reads.on_read(took);
+                let now = if self.core.is_tracing() {
+                    let now = self.clock.now();
+                    let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+                    self.core.note_spent(tag, Spent::Read { waited_us: 0, took_us }, now);
+                    now
+                } else {
+                    now
+                };
+                self.core.handle(now, Event::Storage { tag, answer }, effects);
+            }
+            Effect::ToStorage { tag, request, until } if request.is_read() => {
+                batch.reads.push(Request { tag, request, until, sent_at: now.instant });
+            }
+            Effect::ToStorage { tag, request, until } => {
+                batch.writes.push(Request { tag, request, until, sent_at: now.instant });
+            }
+            Effect::Disconnect { node, reason } => {
+                tracing::warn!(
+                    target: log_target::EVENT_LOOP_EFFECTS,
+                    %node, %reason, "closing the connections with a peer"
+                );
+                self.transport.refuse_peer(node, &reason);
+            }
+            Effect::Publish { key, value } => {
+                if let Some(gossip) = &self.gossip
+                    && let Err(error) = gossip.publish(key, &value).await
+                {
+                    tracing::warn!(
+                        target: log_target::EVENT_LOOP_EFFECTS,
+                        %error, key, "cannot gossip a fact"
+                    );
+                }
+            }
+            Effect::FollowRecord(record) => self.follow_record(*record),
+            Effect::LeftCluster => {
+                tracing::info!(
+                    target: log_target::EVENT_LOOP_EFFECTS,
+                    "this node has left the cluster, and stops"
+                );
+                self.has_left = true;
+            }
+            Effect::Note(text) => tracing::warn!(target: log_target::EVENT_LOOP_EFFECTS, "{text}"),
+            Effect::Traced(trace) => self.telemetry.record(|| {
+                let ago_us = self.clock.instant().0.saturating_sub(trace.began.0);
+                let began = SystemTime::now().checked_sub(Duration::from_micros(ago_us));
+                FinishedRequest::Coordinated(Coordinated {
+                    trace,
+                    began: began.unwrap_or(UNIX_EPOCH),
+                })
+            }),
+            Effect::AccessFiles { connection, request, question } => {
+                let message = self.answer_from_files(question).unwrap_or_else(Into::into);
+                effects.push(Effect::ToClient { connection, request, message });
+            }
+            Effect::Snapshots { connection, request, action } => {
+                self.snapshots.ask(connection, request, action, self.core.record());
+            }
+        }
+    }
+}
+
+/// The key of an effect that reads a single one.
+fn key_to_read(effect: &Effect) -> Option<&StoredKey> {
+    match effect {
+        Effect::ToStorage { request: StorageRequest::Read { key, .. }, .. } => Some(key),
+        _ => None,
+    }
+}

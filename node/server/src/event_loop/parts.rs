@@ -1,0 +1,163 @@
+//! What the program gives to the event loop at its start.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use quoit_core::NodeCore;
+use quoit_gossip::{Gossip, GossipEvent};
+use quoit_protocol::Limits;
+use quoit_quic::Distance;
+use quoit_ring::{Epoch, Member, NodeId};
+use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver};
+use tokio::sync::watch;
+
+use super::{EventLoop, InlineReads};
+use crate::audit::AuditLog;
+use crate::callers::Callers;
+use crate::clock::Clock;
+use crate::disk_space::Forecast;
+use crate::file_rules::FileRules;
+use crate::health::NodeHealth;
+use crate::metrics::Metrics;
+use crate::recorded_rules::RecordedRules;
+use crate::relocation::Relocation;
+use crate::service_manager::ServiceManager;
+use crate::snapshots::{SnapshotAnswer, SnapshotService};
+use crate::storage_worker::{Answers, StorageWorker};
+use crate::telemetry::Telemetry;
+use crate::transport::{InboundQueue, Transport};
+
+/// The running parts of a node that the event loop connects, and the loop's settings.
+pub struct Parts {
+    /// The state machine that makes all decisions.
+    pub core: NodeCore,
+    /// The source of the time that the core is told.
+    pub clock: Clock,
+    /// Sends messages to peers and clients.
+    pub transport: Transport,
+    /// The messages that the transport has received.
+    pub inbound: InboundQueue,
+    /// The storage threads.
+    pub storage: StorageWorker,
+    /// The answers of the storage threads.
+    pub answers: UnboundedReceiver<Answers>,
+    /// Makes, lists and deletes snapshots.
+    pub snapshots: SnapshotService,
+    /// The answers of the snapshot service.
+    pub snapshot_answers: UnboundedReceiver<SnapshotAnswer>,
+    /// The running failure detector.
+    pub gossip: Gossip,
+    /// What gossip finds out about peers.
+    pub gossip_events: Receiver<GossipEvent>,
+    /// Passes gossip messages from peers to the gossip library.
+    pub to_gossip: Sender<(SocketAddr, bytes::Bytes)>,
+    /// Where the loop notes that it is alive, and whether the node serves.
+    pub health: Arc<NodeHealth>,
+    /// Is told about changes of the cluster record.
+    pub follower: Box<dyn RecordFollower>,
+    /// The metrics that the loop updates.
+    pub metrics: Arc<Metrics>,
+    /// Takes the traced requests that have ended.
+    pub telemetry: Telemetry,
+    /// Is told the state of the node.
+    pub service: Arc<ServiceManager>,
+    /// The limits for clients' requests. A reload of the configuration changes them.
+    pub limits: watch::Receiver<RequestLimits>,
+    /// Why the last reload of the configuration was refused, if it was.
+    pub reload_refusal: watch::Receiver<Option<String>>,
+    /// The access rules in the node's files. A reload changes them.
+    pub file_rules: watch::Receiver<Arc<FileRules>>,
+    /// Where the loop puts the access rules of the cluster record into force.
+    pub recorded_rules: RecordedRules,
+    /// Becomes `true` when the node has to stop.
+    pub stop: watch::Receiver<bool>,
+    /// The id of this node.
+    pub node: NodeId,
+    /// The address at which peers and clients reach this node.
+    pub advertise: SocketAddr,
+    /// Delays packets to other datacenters, for tests.
+    pub distance: Option<Arc<Distance>>,
+    /// The members according to the configuration. They are used until there is a cluster record, and later
+    /// as further addresses of members that may have moved.
+    pub initial_members: Vec<Member>,
+    /// The addresses in the record that belong to the place from which the cluster has moved.
+    pub relocation: Relocation,
+    /// The directory whose file system is watched for free space.
+    pub data_directory: PathBuf,
+    /// Takes administrative actions and refusals.
+    pub audit: AuditLog,
+}
+
+/// The limits for clients' requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RequestLimits {
+    /// Size limits, which clients are told too.
+    pub data: Limits,
+    /// Maximum number of concurrent client requests.
+    pub in_flight_max: usize,
+    /// Maximum number of concurrent requests of one client.
+    pub in_flight_per_client_max: usize,
+}
+
+/// A part of the program that has its own connections to the cluster, and so must follow the node's cluster record.
+///
+/// The event loop calls these methods before any answer names the epoch of the new record. So a change must be in force
+/// when its method returns. The methods must not wait.
+pub trait RecordFollower: Send + Sync {
+    /// Sets the members, with the addresses at which they may be dialled.
+    fn set_members(&self, members: &[Member]);
+
+    /// Sets the version of the record.
+    fn set_epoch(&self, epoch: Epoch);
+
+    /// Handles the revocation of a further certificate, which [`RecordedRules::revoked`] already contains.
+    fn on_revocation(&self);
+}
+
+impl EventLoop {
+    /// Connects the parts. Nothing happens until [`EventLoop::run`].
+    pub fn new(parts: Parts) -> Self {
+        let roles = parts.file_rules.borrow().roles.clone();
+        Self {
+            core: parts.core,
+            clock: parts.clock,
+            transport: parts.transport,
+            inbound: parts.inbound,
+            storage: parts.storage,
+            answers: parts.answers,
+            snapshots: parts.snapshots,
+            snapshot_answers: parts.snapshot_answers,
+            gossip: Some(parts.gossip),
+            gossip_events: parts.gossip_events,
+            to_gossip: parts.to_gossip,
+            health: parts.health,
+            follower: parts.follower,
+            metrics: parts.metrics,
+            telemetry: parts.telemetry,
+            service: parts.service,
+            limits: parts.limits,
+            reload_refusal: parts.reload_refusal,
+            file_rules: parts.file_rules,
+            fingerprints: None,
+            recorded_rules: parts.recorded_rules,
+            stop: parts.stop,
+            node: parts.node,
+            advertise: parts.advertise,
+            distance: parts.distance,
+            initial_members: parts.initial_members,
+            members: Vec::new(),
+            relocation: parts.relocation,
+            data_directory: parts.data_directory,
+            forecast: Forecast::default(),
+            callers: Callers::new(roles, parts.audit),
+            ready: false,
+            has_left: false,
+            was_crowded: false,
+            inline_reads: InlineReads::default(),
+            observed_at: std::time::Instant::now(),
+            damage_logged: None,
+            spare_effects: Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,398 @@
+//! Creates, lists and deletes this node's snapshots, at the request of clients.
+//!
+//! Each request is answered on a thread of tokio's blocking pool. The event loop only passes on the request and the
+//! answer. One snapshot is made at a time, on a thread of its own. The client polls the list until the snapshot is
+//! there: if the folder is on another file system, files are copied, which may take long.
+//!
+//! Cost for the node: the writer closes its memtable between two batches, with one fsync. The memtable is then
+//! flushed as usual, and files are linked.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use quoit_core::event::ConnectionId;
+use quoit_core::operation::not_done;
+use quoit_protocol::snapshot::{
+    NodeSnapshots, Origin, Origins, SnapshotAction, SnapshotInfo, SnapshotState,
+};
+use quoit_protocol::{ClientResponse, Failure, FailureCode};
+use quoit_ring::{ClusterRecord, NodeId};
+use quoit_storage::store::Durability;
+use quoit_storage_files::snapshot::{Listed, Manifest, SnapshotError, SnapshotName, Snapshots};
+use tokio::sync::mpsc::UnboundedSender;
+
+use crate::clock::Clock;
+use crate::log_target;
+use crate::storage_worker::Freezer;
+
+/// Maximum number of requests that are answered at the same time.
+const QUESTIONS_MAX: usize = 16;
+/// How often the space of the snapshots is measured while the disk is short of it.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// An answer for the event loop to send, with the connection and the number of its request.
+pub type SnapshotAnswer = (ConnectionId, u64, ClientResponse);
+
+/// The snapshot that is being made, or was made last.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Attempt {
+    name: SnapshotName,
+    outcome: AttemptOutcome,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum AttemptOutcome {
+    Running,
+    Done { took_ms: u64 },
+    Failed(String),
+}
+
+/// Creates, lists and deletes snapshots. Clones share their state.
+#[derive(Clone)]
+pub struct SnapshotService {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    node: NodeId,
+    durability: &'static str,
+    snapshots: Snapshots,
+    freezer: Freezer,
+    clock: Clock,
+    last: Mutex<Option<Attempt>>,
+    questions: AtomicUsize,
+    /// When the space of the snapshots was last measured, and the result.
+    freeable: Mutex<Option<(Instant, u64)>>,
+    answers: UnboundedSender<SnapshotAnswer>,
+}
+
+/// Why a request was refused.
+enum SnapshotRefusal {
+    Snapshot(SnapshotError),
+    Invalid(String),
+    NotServing(String),
+}
+
+impl From<SnapshotError> for SnapshotRefusal {
+    fn from(error: SnapshotError) -> Self {
+        Self::Snapshot(error)
+    }
+}
+
+impl SnapshotService {
+    /// Creates the service, and removes unfinished snapshots that a crash has left. If the folder cannot be used, for
+    /// example because its disk is not mounted, the node serves nevertheless, and requests for snapshots get an
+    /// error.
+    pub fn new(
+        directory: &Path,
+        node: NodeId,
+        durability: Durability,
+        freezer: Freezer,
+        clock: Clock,
+        answers: UnboundedSender<SnapshotAnswer>,
+    ) -> Self {
+        let snapshots = Snapshots::new(directory);
+        if let Err(error) = snapshots.clean() {
+            let reason = quoit_ring::with_sources(&error);
+            tracing::warn!(
+                target: log_target::SNAPSHOTS,
+                reason, "cannot remove an unfinished snapshot that a crash has left"
+            );
+        }
+        let durability = match durability {
+            Durability::Group => "group",
+            Durability::Periodic => "periodic",
+        };
+        let (last, questions) = (Mutex::new(None), AtomicUsize::new(0));
+        let inner = Inner {
+            node,
+            durability,
+            snapshots,
+            freezer,
+            clock,
+            last,
+            questions,
+            freeable: Mutex::default(),
+            answers,
+        };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// How much deleting all snapshots would free at least on the file system of `data`, in bytes. Returns the last
+    /// measurement at once, and starts another one if it is due.
+    pub(crate) fn freeable_bytes(&self, data: &Path) -> u64 {
+        let mut freeable = self.inner.freeable.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes = freeable.map_or(0, |(_, bytes)| bytes);
+        if freeable.is_none_or(|(at, _)| at.elapsed() >= MEASURE_INTERVAL) {
+            *freeable = Some((Instant::now(), bytes));
+            let (inner, data) = (self.inner.clone(), data.to_owned());
+            tokio::task::spawn_blocking(move || {
+                let device = |path: &Path| std::fs::metadata(path).ok().map(|found| found.dev());
+                let is_same = device(&data) == device(inner.snapshots.root());
+                let listed = inner.snapshots.list().ok().filter(|_| is_same).unwrap_or_default();
+                let bytes = listed.iter().map(|listed| listed.own_bytes).sum();
+                *inner.freeable.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Some((Instant::now(), bytes));
+            });
+        }
+        bytes
+    }
+
+    /// Starts to answer a request. One without an action asks for the origins. `record` is
+    /// the current cluster record, which a new snapshot contains.
+    pub(crate) fn ask(
+        &self,
+        connection: ConnectionId,
+        request: u64,
+        action: Option<SnapshotAction>,
+        record: Option<&ClusterRecord>,
+    ) {
+        let inner = self.inner.clone();
+        if inner.questions.fetch_add(1, Ordering::Relaxed) >= QUESTIONS_MAX {
+            inner.questions.fetch_sub(1, Ordering::Relaxed);
+            let text = "this node already answers the maximum number of snapshot requests: try again later";
+            let failure = inner.failure(FailureCode::Overloaded, text.to_owned());
+            // The event loop receives these answers. If it has ended, nobody needs them.
+            let _ = inner.answers.send((connection, request, failure));
+            return;
+        }
+        let creates = matches!(
+            action,
+            Some(SnapshotAction::Create { .. } | SnapshotAction::CreateWithId { .. })
+        );
+        let record = record.filter(|_| creates).cloned();
+        tokio::task::spawn_blocking(move || {
+            let response = inner.answer(action, record);
+            inner.questions.fetch_sub(1, Ordering::Relaxed);
+            let _ = inner.answers.send((connection, request, response));
+        });
+    }
+}
+
+impl Inner {
+    fn answer(
+        self: &Arc<Self>,
+        action: Option<SnapshotAction>,
+        record: Option<ClusterRecord>,
+    ) -> ClientResponse {
+        let listed = |()| Ok(Box::new(self.list()?).into());
+        let answer = match action {
+            None => self.origins(),
+            Some(SnapshotAction::List) => listed(()),
+            Some(SnapshotAction::Create { name }) => {
+                self.begin(&name, None, record).and_then(listed)
+            }
+            Some(SnapshotAction::CreateWithId { name, id }) => {
+                self.begin(&name, Some(id), record).and_then(listed)
+            }
+            Some(SnapshotAction::Delete { name }) => self.delete(&name).and_then(listed),
+        };
+        match answer {
+            Ok(answer) => answer,
+            Err(SnapshotRefusal::Invalid(text)) => self.failure(FailureCode::Invalid, text),
+            Err(SnapshotRefusal::NotServing(text)) => self.failure(FailureCode::NotServing, text),
+            Err(SnapshotRefusal::Snapshot(error)) => {
+                let code = match &error {
+                    SnapshotError::Exists(_)
+                    | SnapshotError::Unknown(_)
+                    | SnapshotError::TooMany => FailureCode::Invalid,
+                    SnapshotError::NoSpace { .. } | SnapshotError::Io { .. } => {
+                        FailureCode::NotServing
+                    }
+                };
+                self.failure(code, quoit_ring::with_sources(&error))
+            }
+        }
+    }
+
+    fn failure(&self, code: FailureCode, message: String) -> ClientResponse {
+        Failure { retry_after_ms: 0, ..not_done(code, message) }.into()
+    }
+
+    fn last(&self) -> MutexGuard<'_, Option<Attempt>> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts to make a snapshot, on a separate thread.
+    fn begin(
+        self: &Arc<Self>,
+        name: &str,
+        id: Option<u64>,
+        record: Option<ClusterRecord>,
+    ) -> Result<(), SnapshotRefusal> {
+        let name = parsed(name)?;
+        let Some(record) = record else {
+            let text = "this node has no cluster record yet: try again when it serves";
+            return Err(SnapshotRefusal::NotServing(text.to_owned()));
+        };
+        {
+            let mut last = self.last();
+            if let Some(Attempt { name: other, outcome: AttemptOutcome::Running }) = &*last {
+                let text =
+                    format!("the snapshot {other} is being made: try again when it is finished");
+                return Err(SnapshotRefusal::NotServing(text));
+            }
+            self.snapshots.check_new(&name)?;
+            *last = Some(Attempt { name: name.clone(), outcome: AttemptOutcome::Running });
+        }
+        let inner = self.clone();
+        let making = name.clone();
+        let work = move || inner.make(making, id, record);
+        if let Err(error) = std::thread::Builder::new().name("quoit-snapshot".into()).spawn(work) {
+            self.end(name, AttemptOutcome::Failed(error.to_string()));
+        }
+        Ok(())
+    }
+
+    fn make(&self, name: SnapshotName, id: Option<u64>, record: ClusterRecord) {
+        let began = Instant::now();
+        let outcome = match self.try_make(name.clone(), id, record) {
+            Ok(manifest) => {
+                let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let (files, bytes) = (manifest.files.len(), manifest.bytes());
+                tracing::info!(
+                    target: log_target::SNAPSHOTS,
+                    %name, files, bytes, took_ms, "snapshot made"
+                );
+                AttemptOutcome::Done { took_ms }
+            }
+            Err(reason) => {
+                tracing::error!(
+                    target: log_target::SNAPSHOTS,
+                    %name, reason, "cannot make the snapshot"
+                );
+                AttemptOutcome::Failed(reason)
+            }
+        };
+        self.end(name, outcome);
+    }
+
+    fn end(&self, name: SnapshotName, outcome: AttemptOutcome) {
+        *self.last() = Some(Attempt { name, outcome });
+    }
+
+    fn try_make(
+        &self,
+        name: SnapshotName,
+        id: Option<u64>,
+        record: ClusterRecord,
+    ) -> Result<Manifest, String> {
+        let made_ms = self.clock.wall().0;
+        let frozen = self.freezer.freeze().map_err(|error| error.to_string())?;
+        let manifest = Manifest {
+            format: Manifest::FORMAT,
+            program: format!("quoit {}", env!("CARGO_PKG_VERSION")),
+            name,
+            id,
+            made_ms,
+            node: self.node.to_string(),
+            cluster: record.cluster.to_string(),
+            sequence: frozen.sequence.0,
+            durability: self.durability.to_owned(),
+            tables: Manifest::tables_of(&record),
+            files: Vec::new(),
+            record,
+        };
+        self.snapshots
+            .create(manifest, &frozen.tables, &frozen.flushed)
+            .map_err(|error| quoit_ring::with_sources(&error))
+    }
+
+    fn delete(&self, name: &str) -> Result<(), SnapshotRefusal> {
+        let name = parsed(name)?;
+        let mut last = self.last();
+        let is_of_last = |last: &Attempt| last.name == name;
+        match last.clone().filter(is_of_last).map(|last| last.outcome) {
+            Some(AttemptOutcome::Running) => {
+                let text =
+                    format!("the snapshot {name} is being made: delete it when it is finished");
+                return Err(SnapshotRefusal::NotServing(text));
+            }
+            Some(AttemptOutcome::Failed(_)) => {
+                *last = None;
+                return Ok(());
+            }
+            Some(AttemptOutcome::Done { .. }) => *last = None,
+            None => {}
+        }
+        drop(last);
+        self.snapshots.delete(&name)?;
+        tracing::info!(target: log_target::SNAPSHOTS, %name, "snapshot deleted");
+        Ok(())
+    }
+
+    fn origins(&self) -> Result<ClientResponse, SnapshotRefusal> {
+        let origin = |listed: Listed| {
+            let Manifest { id, record, .. } = listed.manifest.ok()?;
+            let members = record.members.iter().map(|member| member.id).collect();
+            Some(Origin { name: listed.name.to_string(), id, members })
+        };
+        let snapshots = self.snapshots.list()?.into_iter().filter_map(origin).collect();
+        Ok(Origins { snapshots }.into())
+    }
+
+    fn list(&self) -> Result<NodeSnapshots, SnapshotRefusal> {
+        // Copy this before reading the folder. Otherwise a snapshot that is finished in between would be in neither.
+        let last = self.last().clone();
+        let listed = self.snapshots.list()?;
+        let mut snapshots: Vec<_> =
+            listed.into_iter().map(|listed| info(listed, last.as_ref())).collect();
+        if let Some(Attempt { name, outcome }) = last {
+            let name = name.to_string();
+            let is_there = snapshots.iter().any(|info| info.name == name);
+            let state = match outcome {
+                AttemptOutcome::Running => Some(SnapshotState::Making),
+                AttemptOutcome::Failed(reason) => Some(SnapshotState::Failed(reason)),
+                AttemptOutcome::Done { .. } => None,
+            };
+            if let Some(state) = state.filter(|_| !is_there) {
+                snapshots.push(SnapshotInfo { state, ..nothing(name) });
+            }
+        }
+        Ok(NodeSnapshots {
+            node: self.node,
+            directory: self.snapshots.root().display().to_string(),
+            free_bytes: self.snapshots.free_bytes(),
+            snapshots,
+        })
+    }
+}
+
+fn parsed(name: &str) -> Result<SnapshotName, SnapshotRefusal> {
+    name.parse().map_err(|error: quoit_storage_files::snapshot::NameError| {
+        SnapshotRefusal::Invalid(error.to_string())
+    })
+}
+
+/// The entry of a snapshot of which only the name is known.
+fn nothing(name: String) -> SnapshotInfo {
+    let state = SnapshotState::Making;
+    SnapshotInfo { name, state, made_ms: 0, took_ms: 0, files: 0, bytes: 0, own_bytes: 0 }
+}
+
+fn info(listed: Listed, last: Option<&Attempt>) -> SnapshotInfo {
+    let took_ms = match last {
+        Some(Attempt { name, outcome: AttemptOutcome::Done { took_ms } })
+            if *name == listed.name =>
+        {
+            *took_ms
+        }
+        _ => 0,
+    };
+    let nothing = nothing(listed.name.to_string());
+    match listed.manifest {
+        Ok(manifest) => SnapshotInfo {
+            state: SnapshotState::Whole,
+            made_ms: manifest.made_ms,
+            took_ms,
+            files: u32::try_from(manifest.files.len()).unwrap_or(u32::MAX),
+            bytes: manifest.bytes(),
+            own_bytes: listed.own_bytes,
+            ..nothing
+        },
+        Err(reason) => SnapshotInfo { state: SnapshotState::Damaged(reason), ..nothing },
+    }
+}

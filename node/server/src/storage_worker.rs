@@ -1,0 +1,252 @@
+//! The threads that work on the store: one writer, a few readers, one that saves documents, one that flushes and one
+//! that compacts.
+//!
+//! For each batch of events, the event loop submits two lists of requests: reads, and everything else.
+//! Answers come back in batches too.
+//! - The **writer** executes everything that is neither a read nor a document, in order (`writer`). It commits
+//!   many requests with one log write and one fsync. Meanwhile the event loop collects the next ones.
+//! - The **document thread** saves the cluster record, this node's vote and other small files, in order
+//!   (`documents`). Each save takes several fsyncs, for which no write waits.
+//! - The **readers** never wait for an fsync. Their queue has priorities (`reads`).
+//! - The flushing and the compacting thread work in the background (`maintenance`). If they fall behind, the
+//!   writer slows down (`throttle`).
+//! - While single writes follow each other closely, the writer and the event loop stay awake (`polling`).
+//! - Snapshots need the whole store at one moment. They have the writer close the tables' memory between two
+//!   batches (`freezer`).
+//!
+//! The channels have no limit of their own. The core has at most `storage_requests_max` requests in progress,
+//! and nothing else goes through the channels.
+
+mod documents;
+mod freezer;
+mod maintenance;
+mod polling;
+mod reads;
+mod reclaim;
+mod removal;
+mod requests;
+mod throttle;
+mod writer;
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quoit_storage::store::{Durability, Maintainer, Reader, Writer};
+use quoit_storage_files::tables::Tables;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+pub use freezer::{FreezeError, Freezer, FrozenStore};
+pub use polling::Polling;
+pub use requests::{Answered, Answers, Request, Requests};
+
+use crate::clock::Clock;
+use crate::log_target;
+use crate::metrics::Metrics;
+use documents::save_loop;
+use maintenance::{compact_loop, flush_loop};
+use reads::{Reads, read_loop};
+use removal::Removal;
+use requests::{take_documents, value_bytes};
+use throttle::Throttle;
+use writer::{Work, WriterChannel, WriterThread, lock_channel};
+
+/// What the storage threads need: the parts of the store, and settings.
+pub struct Parts {
+    /// Executes all changes; there is only one.
+    pub writer: Writer,
+    /// Reads committed data.
+    pub reader: Reader,
+    /// Flushes and compacts the tables.
+    pub maintainer: Maintainer,
+    /// The files of the tables, for snapshots and for damaged blocks.
+    pub tables: Arc<Tables>,
+    /// When a commit counts as durable.
+    pub durability: Durability,
+    /// How often the log is synced if the durability is periodic.
+    pub periodic_interval: Duration,
+    /// The limit of [`Polling`], in microseconds.
+    pub poll_us: u64,
+    /// The number of reading threads.
+    pub reader_count: usize,
+    /// Number of bytes of values waiting for the writer from which on the event loop takes no more messages.
+    pub waiting_bytes_max: usize,
+    /// Where the durations of commits are counted.
+    pub metrics: Arc<Metrics>,
+    /// The clock against which deadlines are checked.
+    pub clock: Clock,
+}
+
+/// The storage threads, as the event loop sees them.
+pub struct StorageWorker {
+    writes: WriterChannel,
+    /// The channel to the document thread. `None` once the node stops.
+    documents: Option<Sender<Requests>>,
+    reads: Arc<Reads>,
+    reader: Reader,
+    freezer: Freezer,
+    removal: Arc<Removal>,
+    polling: Arc<Polling>,
+    /// Number of bytes of values that wait for the writer.
+    waiting_bytes: Arc<AtomicUsize>,
+    waiting_bytes_max: usize,
+    stopping: Arc<AtomicBool>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl StorageWorker {
+    /// Starts the threads. The receiver gets their answers.
+    ///
+    /// # Errors
+    /// If the operating system gives no more threads.
+    pub fn start(parts: Parts) -> std::io::Result<(Self, UnboundedReceiver<Answers>)> {
+        let (answers, answered) = unbounded_channel();
+        let stopping = Arc::new(AtomicBool::new(false));
+        let waiting_bytes = Arc::new(AtomicUsize::new(0));
+        let mut threads = Vec::new();
+        let spawn = |name: &str, work: Box<dyn FnOnce() + Send>| {
+            let name = name.to_owned();
+            std::thread::Builder::new().name(name.clone()).spawn(move || {
+                // Without one of these threads the node would look alive, but would not answer. A crash is
+                // noticed.
+                if std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).is_err() {
+                    tracing::error!(
+                        target: log_target::STORAGE_WORKER,
+                        thread = %name, "a storage thread has panicked: the node stops"
+                    );
+                    std::process::abort();
+                }
+            })
+        };
+        let reads = Reads::new(parts.reader_count);
+        for number in 0..parts.reader_count.max(1) {
+            let (reads, reader, answers) = (reads.clone(), parts.reader.clone(), answers.clone());
+            let clock = parts.clock.clone();
+            let work = move || read_loop(&reader, &clock, &reads, &answers);
+            threads.push(spawn(&format!("quoit-read-{number}"), Box::new(work))?);
+        }
+        let (documents, incoming) = channel();
+        let (disk, clock, answered_documents) =
+            (parts.writer.disk(), parts.clock.clone(), answers.clone());
+        let work = move || save_loop(&disk, &clock, &incoming, &answered_documents);
+        threads.push(spawn("quoit-documents", Box::new(work))?);
+        let (writes, incoming) = channel();
+        let polling = Arc::new(Polling::new(parts.poll_us, parts.clock.clone()));
+        let writing = WriterThread {
+            writer: parts.writer,
+            incoming,
+            commands: Vec::new(),
+            answers,
+            durability: parts.durability,
+            periodic_interval: parts.periodic_interval,
+            metrics: parts.metrics,
+            failure_logged: None,
+            waiting_bytes: waiting_bytes.clone(),
+            clock: parts.clock,
+            throttle: Throttle::default(),
+            tables: parts.tables.clone(),
+            polling: polling.clone(),
+            stopping: stopping.clone(),
+        };
+        threads.push(spawn("quoit-write", Box::new(move || writing.run()))?);
+        let (maintainer, tables, stop) =
+            (parts.maintainer.clone(), parts.tables.clone(), stopping.clone());
+        threads
+            .push(spawn("quoit-flush", Box::new(move || flush_loop(&maintainer, &tables, &stop)))?);
+        let writes = Arc::new(Mutex::new(Some(writes)));
+        let freezer = Freezer::new(writes.clone(), parts.maintainer, parts.tables);
+        let removal = Arc::new(Removal::default());
+        let (compacted, asked, stop) = (freezer.clone(), removal.clone(), stopping.clone());
+        let reclaim =
+            reclaim::Reclaim::new(parts.reader.clone(), freezer.tables().directory().to_owned());
+        let work = move || compact_loop(&compacted, &asked, reclaim, &stop);
+        threads.push(spawn("quoit-compact", Box::new(work))?);
+        let worker = Self {
+            writes,
+            documents: Some(documents),
+            freezer,
+            removal,
+            polling,
+            reads,
+            reader: parts.reader,
+            waiting_bytes,
+            waiting_bytes_max: parts.waiting_bytes_max,
+            stopping,
+            threads,
+        };
+        Ok((worker, answered))
+    }
+
+    /// Submits the requests of one batch of events. Writes are executed in order, and so are documents. Reads may
+    /// overtake them.
+    pub fn submit(&mut self, mut writes: Requests, reads: Requests) {
+        let documents = take_documents(&mut writes);
+        if !documents.is_empty()
+            && let Some(sender) = &self.documents
+        {
+            // Cannot fail: the thread ends only after this sender was dropped.
+            let _ = sender.send(documents);
+        }
+        if let Some(first) = writes.first()
+            && let Some(sender) = &*lock_channel(&self.writes)
+        {
+            self.polling.on_submit(first.sent_at);
+            let bytes = value_bytes(&writes);
+            self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
+            // Cannot fail: the writer ends only after this sender was dropped.
+            let _ = sender.send(Work::Requests(writes, bytes));
+        }
+        if !reads.is_empty() {
+            self.reads.push(reads);
+        }
+    }
+
+    /// Whether the writer can take more. If not, the event loop takes no messages, and QUIC's flow control
+    /// stops the senders until the disk has caught up.
+    pub fn has_room(&self) -> bool {
+        self.waiting_bytes.load(Ordering::Relaxed) < self.waiting_bytes_max
+    }
+
+    /// Number of bytes of values that wait for the writer.
+    pub fn waiting_bytes(&self) -> u64 {
+        self.waiting_bytes.load(Ordering::Relaxed) as u64
+    }
+
+    /// The polling for commits, in which the event loop takes part.
+    pub fn polling(&self) -> Arc<Polling> {
+        self.polling.clone()
+    }
+
+    /// A reader for the caller's own thread.
+    pub fn reader(&self) -> &Reader {
+        &self.reader
+    }
+
+    /// If damaged blocks of the tables can only be removed with the keys in them, asks `may_give_up` whether this replica
+    /// may lose these ranges of stored keys. Call this about once a second.
+    pub fn decide_removal(&self, may_give_up: impl FnOnce(&[Range<Bytes>]) -> bool) {
+        self.removal.decide(may_give_up);
+    }
+
+    /// Takes the state of the whole store at one moment, for snapshots.
+    pub fn freezer(&self) -> Freezer {
+        self.freezer.clone()
+    }
+
+    /// Executes everything that was submitted, and ends the threads.
+    pub fn stop(mut self) {
+        self.stopping.store(true, Ordering::Relaxed);
+        *lock_channel(&self.writes) = None;
+        self.documents = None;
+        self.reads.close();
+        for thread in self.threads.drain(..) {
+            if thread.join().is_err() {
+                tracing::error!(target: log_target::STORAGE_WORKER, "a storage thread panicked");
+            }
+        }
+    }
+}

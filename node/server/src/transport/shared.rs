@@ -1,0 +1,393 @@
+//! The state that all tasks of the transport share: the connections and the way to each.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use bytes::{Bytes, BytesMut};
+use quinn::{Connection, Endpoint};
+use quoit_certificates::bearer::Bearer;
+use quoit_core::event::ConnectionId;
+use quoit_core::handshake::LAYOUT_SINCE;
+use quoit_core::peer::{Class, PeerHello};
+use quoit_ring::{ClusterId, Epoch, NodeId, canonical};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{sleep_until, timeout};
+
+use super::admission::{RunningHandshakes, Source};
+use super::allowance::ALL_CONTROL_REQUESTS;
+use super::closing::Close;
+use super::inbox::Inbox;
+use super::limits::{AcceptLimits, CLIENT_IDLE_MIN, LINGER_TIMEOUT, Limits};
+use super::link::Link;
+use super::members::{Members, ToDial};
+use super::outbox::{Outbox, PutResult};
+use super::stats::{Counters, PeerTraffic, RefusalLog, TransportStats, add};
+use super::tls::TlsConfigs;
+use super::token_bucket::TokenBucket;
+use super::twins::Twins;
+
+#[derive(Default)]
+struct State {
+    members: Members,
+    dialled: BTreeMap<NodeId, Arc<Link>>,
+    accepted: BTreeMap<NodeId, Arc<Link>>,
+    clients: BTreeMap<ConnectionId, Arc<Link>>,
+    connections_made: u64,
+    closing: bool,
+}
+
+pub(super) struct Shared {
+    pub(super) endpoint: Endpoint,
+    pub(super) node: NodeId,
+    pub(super) cluster: ClusterId,
+    pub(super) limits: Limits,
+    /// The present value of [`Limits::accept`], which a reload of the configuration may change.
+    pub(super) accept_limits: Mutex<AcceptLimits>,
+    pub(super) tls: Mutex<Arc<TlsConfigs>>,
+    pub(super) inbox: Inbox,
+    pub(super) hello: watch::Sender<Option<PeerHello>>,
+    /// Signalled when the certificates have changed: each dialler then replaces its connection.
+    pub(super) renewals: watch::Sender<()>,
+    pub(super) counters: Arc<Counters>,
+    pub(super) handshakes: Arc<RunningHandshakes>,
+    /// The rate limit of the control requests of all clients. The tasks wait for the lock in order, so the
+    /// clients are served in turn.
+    control_requests: tokio::sync::Mutex<TokenBucket>,
+    pub(super) large_room: Semaphore,
+    state: Mutex<State>,
+    refusals: Mutex<RefusalLog>,
+    twins: Mutex<Twins>,
+    peer_traffic: Mutex<PeerTraffic>,
+    /// Outboxes that got messages since the last flush.
+    unflushed: Mutex<Vec<Arc<Outbox>>>,
+}
+
+impl Shared {
+    pub(super) fn new(
+        endpoint: Endpoint,
+        (node, cluster): (NodeId, ClusterId),
+        tls: TlsConfigs,
+        limits: Limits,
+        inbox: Inbox,
+    ) -> Self {
+        Self {
+            endpoint,
+            node,
+            cluster,
+            tls: Mutex::new(Arc::new(tls)),
+            inbox,
+            hello: watch::Sender::new(None),
+            renewals: watch::Sender::new(()),
+            counters: Arc::default(),
+            handshakes: Arc::default(),
+            control_requests: tokio::sync::Mutex::new(TokenBucket::new(Instant::now())),
+            accept_limits: Mutex::new(limits.accept),
+            large_room: Semaphore::new(limits.large_bytes_max.min(Semaphore::MAX_PERMITS)),
+            limits,
+            state: Mutex::default(),
+            refusals: Mutex::default(),
+            twins: Mutex::default(),
+            peer_traffic: Mutex::default(),
+            unflushed: Mutex::default(),
+        }
+    }
+
+    /// Creates the link for a new connection of a peer, with one outbox for each traffic class.
+    pub(super) fn peer_link(&self, connection: Connection, address: SocketAddr) -> Arc<Link> {
+        let (foreground, background) = (self.outbox(), self.outbox());
+        Link::new((connection, canonical(address)), None, foreground, background)
+    }
+
+    /// Creates the link for a new connection of a client. A client has one stream, so both traffic classes
+    /// share an outbox.
+    pub(super) fn client_link(&self, connection: Connection, bearer: Bearer) -> Arc<Link> {
+        let address = canonical(connection.remote_address());
+        let (outbox, bearer) = (self.outbox(), Some(Arc::new(bearer)));
+        Link::new((connection, address), bearer, Arc::clone(&outbox), outbox)
+    }
+
+    fn outbox(&self) -> Arc<Outbox> {
+        let Limits { queued_bytes_max, queued_bytes_total_max, .. } = self.limits;
+        Outbox::new(Arc::clone(&self.counters), queued_bytes_max, queued_bytes_total_max)
+    }
+
+    /// Replaces the list of members. Returns the members that need a new dialler.
+    pub(super) fn set_members(&self, wanted: &[(NodeId, SocketAddr)]) -> Vec<ToDial> {
+        let mut state = self.state();
+        if state.closing {
+            return Vec::new();
+        }
+        if self.hello.borrow().as_ref().is_some_and(refuses_strangers) {
+            let gone = state
+                .accepted
+                .iter()
+                .filter(|(peer, _)| wanted.iter().all(|(node, _)| node != *peer));
+            gone.for_each(|(_, link)| {
+                Close::NotMember.close(&link.connection, "no longer a member of the cluster");
+            });
+        }
+        state.members.set(wanted, self.node)
+    }
+
+    /// Checks that a peer which opened a connection is a member, if this node refuses strangers. A peer with a
+    /// later record than this node's passes, because it may be a member by that record.
+    pub(super) fn check_member(&self, own: &PeerHello, theirs: &PeerHello) -> Result<(), String> {
+        let is_judged = refuses_strangers(own) && theirs.epoch <= own.epoch;
+        if is_judged && !self.state().members.has(theirs.node) {
+            return Err(format!(
+                "{} is not a member of the cluster, according to version {} of its record",
+                theirs.node, own.epoch
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether gossip of a peer is passed on. Strangers that are connected must not appear in it as members.
+    pub(super) fn may_gossip(&self, node: NodeId) -> bool {
+        let may_have_strangers = self.hello.borrow().as_ref().is_some_and(admits_strangers);
+        !may_have_strangers || self.state().members.has(node)
+    }
+
+    /// Whether a node is a member that this node dials at other addresses only.
+    pub(super) fn is_known_elsewhere(&self, node: NodeId, address: SocketAddr) -> bool {
+        self.state().members.is_elsewhere(node, address)
+    }
+
+    pub(super) fn dialled(&self, node: NodeId) -> Option<Arc<Link>> {
+        self.state().dialled.get(&node).cloned()
+    }
+
+    pub(super) fn accepted(&self, node: NodeId) -> Option<Arc<Link>> {
+        self.state().accepted.get(&node).cloned()
+    }
+
+    pub(super) fn client_count(&self) -> usize {
+        self.state().clients.len()
+    }
+
+    pub(super) fn client(&self, connection: ConnectionId) -> Option<Arc<Link>> {
+        self.state().clients.get(&connection).cloned()
+    }
+
+    /// The link to the peer at an address, if one is connected. The connection that this node dialled is
+    /// preferred. A peer that has moved is found by its new address and by its old ones.
+    pub(super) fn peer_at(&self, address: SocketAddr) -> Option<Arc<Link>> {
+        let (state, address) = (self.state(), canonical(address));
+        let mut links = state.dialled.values().chain(state.accepted.values());
+        let listens = links.find(|link| link.address == address);
+        let was_there = || {
+            let node = state.members.at(address)?;
+            state.dialled.get(&node).or_else(|| state.accepted.get(&node))
+        };
+        listens.or_else(was_there).cloned()
+    }
+
+    pub(super) fn add_dialled(&self, node: NodeId, link: &Arc<Link>) {
+        self.state().dialled.insert(node, Arc::clone(link));
+    }
+
+    /// Whether the link is the current connection that this node dialled to a peer.
+    pub(super) fn is_dialled(&self, link: &Arc<Link>) -> bool {
+        self.state().dialled.values().any(|there| Arc::ptr_eq(there, link))
+    }
+
+    pub(super) fn remove_dialled(&self, node: NodeId, link: &Arc<Link>) {
+        remove(&mut self.state().dialled, node, link);
+    }
+
+    /// Registers a connection that a peer opened. It replaces an older one of the same peer.
+    pub(super) fn add_accepted(&self, node: NodeId, link: &Arc<Link>) {
+        let mut state = self.state();
+        let older = state.accepted.insert(node, Arc::clone(link));
+        // The peer is reachable, so its dialler need not wait any longer.
+        state.members.on_reachable(node);
+        drop(state);
+        if let Some(older) = older {
+            tokio::spawn(async move {
+                // Answers to requests on the older connection are still due. The peer closes the connection
+                // after them; this timeout is for a peer that is gone.
+                if timeout(LINGER_TIMEOUT, older.connection.closed()).await.is_err() {
+                    Close::Replaced
+                        .close(&older.connection, "a newer connection replaces this one");
+                }
+            });
+        }
+    }
+
+    pub(super) fn remove_accepted(&self, node: NodeId, link: &Arc<Link>) {
+        remove(&mut self.state().accepted, node, link);
+    }
+
+    /// Waits until a control request may pass the rate limit of all clients.
+    pub(super) async fn control_request_turn(&self) {
+        let mut bucket = self.control_requests.lock().await;
+        sleep_until(bucket.next_at().into()).await;
+        bucket.take(Instant::now(), ALL_CONTROL_REQUESTS);
+    }
+
+    /// Registers a client. If there is no room, the client that has been idle longest is disconnected.
+    /// Returns `None` if no client is idle either.
+    pub(super) fn add_client(&self, link: &Arc<Link>) -> Option<ConnectionId> {
+        let limits = self.accept_limits();
+        let mut state = self.state();
+        let source = link.source();
+        let of_source = state.clients.values().filter(|other| other.source() == source).count();
+        let is_source_full = of_source >= limits.connections_per_source_max;
+        if is_source_full || state.clients.len() >= limits.connections_max {
+            // If this source has used up its share, only another client of the same source may make room.
+            let idle = |(id, other): (&ConnectionId, &Arc<Link>)| {
+                let idle = other.idle().filter(|idle| *idle >= CLIENT_IDLE_MIN)?;
+                (!is_source_full || other.source() == source).then_some((idle, *id))
+            };
+            let (_, longest) = state.clients.iter().filter_map(idle).max()?;
+            if let Some(other) = state.clients.remove(&longest) {
+                add(&self.counters.shed, 1);
+                Close::Idle.close(
+                    &other.connection,
+                    "this client was idle, and another client needs the connection",
+                );
+            }
+        }
+        state.connections_made += 1;
+        let connection = ConnectionId(state.connections_made);
+        state.clients.insert(connection, Arc::clone(link));
+        Some(connection)
+    }
+
+    pub(super) fn remove_client(&self, connection: ConnectionId) {
+        self.state().clients.remove(&connection);
+        self.inbox.remove_client(connection);
+    }
+
+    /// The source by which a new connection is counted.
+    pub(super) fn source_of(&self, address: SocketAddr) -> Source {
+        let is_member = self.state().members.at(address).is_some();
+        if is_member { Source::Member } else { Source::of(address.ip()) }
+    }
+
+    /// Appends a frame to an outbox and puts the outbox on the list for the next flush.
+    pub(super) fn put(&self, outbox: &Arc<Outbox>, write: impl FnOnce(&mut BytesMut)) -> PutResult {
+        self.list(outbox, outbox.put(write))
+    }
+
+    /// Appends an encoded frame to an outbox and puts the outbox on the list for the next flush.
+    pub(super) fn put_encoded(&self, outbox: &Arc<Outbox>, frame: Bytes) -> PutResult {
+        self.list(outbox, outbox.put_encoded(frame))
+    }
+
+    fn list(&self, outbox: &Arc<Outbox>, put: PutResult) -> PutResult {
+        if put == PutResult::QueuedFirst {
+            self.unflushed().push(Arc::clone(outbox));
+        }
+        put
+    }
+
+    /// Lets `put` append a frame to an outbox of a connection. Without a connection, or if the outbox is full, the
+    /// frame is dropped and counted.
+    pub(super) fn put_or_drop(
+        &self,
+        link: Option<Arc<Link>>,
+        class: Class,
+        put: impl FnOnce(&Arc<Outbox>) -> PutResult,
+    ) {
+        let Some(link) = link else { return add(&self.counters.dropped_unconnected, 1) };
+        if put(link.outbox(class)) == PutResult::Full {
+            add(&self.counters.dropped_full, 1);
+        }
+    }
+
+    pub(super) fn flush(&self) {
+        for outbox in std::mem::take(&mut *self.unflushed()) {
+            outbox.wake();
+        }
+    }
+
+    /// Counts a refused connection and keeps its reason. Returns whether the log should mention it.
+    pub(super) fn record_refusal(&self, address: SocketAddr, reason: &str) -> bool {
+        add(&self.counters.refused, 1);
+        self.refusals.lock().unwrap_or_else(PoisonError::into_inner).record(address, reason)
+    }
+
+    /// Stops dialling and returns all links.
+    pub(super) fn start_closing(&self) -> Vec<Arc<Link>> {
+        self.state().closing = true;
+        self.links()
+    }
+
+    /// The links of all peers and clients.
+    pub(super) fn links(&self) -> Vec<Arc<Link>> {
+        let state = self.state();
+        let links = state.dialled.values().chain(state.accepted.values());
+        links.chain(state.clients.values()).cloned().collect()
+    }
+
+    /// Ends the tasks that dial members.
+    pub(super) fn forget_members(&self) {
+        self.state().members.clear();
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.state().closing
+    }
+
+    pub(super) fn stats(&self) -> TransportStats {
+        let mut stats = self.counters.read();
+        let state = self.state();
+        stats.peers_connected = state.dialled.len();
+        stats.peers_accepted = state.accepted.len();
+        stats.clients = state.clients.len();
+        let dialled = state.dialled.iter();
+        stats.round_trips = dialled.map(|(node, link)| (*node, link.connection.rtt())).collect();
+        drop(state);
+        stats.refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).recent();
+        stats.twins = self.twins().recent(Instant::now());
+        stats.peer_bytes = self.peer_traffic().bytes();
+        stats
+    }
+
+    pub(super) fn accept_limits(&self) -> AcceptLimits {
+        *self.accept_limits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn tls(&self) -> Arc<TlsConfigs> {
+        Arc::clone(&self.tls.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn twins(&self) -> MutexGuard<'_, Twins> {
+        self.twins.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn peer_traffic(&self) -> MutexGuard<'_, PeerTraffic> {
+        self.peer_traffic.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn unflushed(&self) -> MutexGuard<'_, Vec<Arc<Outbox>>> {
+        self.unflushed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Whether a node with this hello accepts connections of nodes that are no members by its record. It does so once
+/// members have changed. The core tells such a node the present record, and ignores everything else that it says.
+/// Otherwise a node that was away could not find out that it has left the cluster, or that all members that it knows
+/// have left.
+fn admits_strangers(own: &PeerHello) -> bool {
+    own.version_min >= LAYOUT_SINCE
+}
+
+/// Whether a node with this hello refuses nodes that are no members. Without a cluster record (epoch 0) nobody can say
+/// which nodes are members.
+fn refuses_strangers(own: &PeerHello) -> bool {
+    own.epoch > Epoch(0) && !admits_strangers(own)
+}
+
+fn remove(links: &mut BTreeMap<NodeId, Arc<Link>>, node: NodeId, link: &Arc<Link>) {
+    if links.get(&node).is_some_and(|there| Arc::ptr_eq(there, link)) {
+        links.remove(&node);
+    }
+}
