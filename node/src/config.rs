@@ -38,7 +38,7 @@ use quoit_server::clock::OFFSET_MS_LIMIT;
 use quoit_server::telemetry::TelemetrySettings;
 
 pub use document::{Place, Problem};
-pub use http::{HTTP_CONNECTIONS_MAX, HttpSettings, HttpTlsSettings};
+pub use http::HttpSettings;
 pub use limits::LimitSettings;
 pub use logs::{LogFormat, LogSettings};
 pub use memory::MemoryBounds;

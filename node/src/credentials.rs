@@ -6,8 +6,6 @@ use std::time::SystemTime;
 
 use quoit_certificates::authority::Parsed;
 use quoit_certificates::material::TlsMaterial;
-use quoit_client::{ClientBuilder, Identity};
-use quoit_ring::ClusterId;
 
 use crate::config::Config;
 
@@ -38,16 +36,6 @@ pub(crate) fn read_credentials(config: &Config) -> Result<TlsMaterial, Credentia
             .and_then(|path| std::fs::read(path).ok())
             .unwrap_or_default(),
     })
-}
-
-/// A client of the cluster that shows the certificate of this node.
-pub(crate) fn client_builder(cluster: ClusterId, tls: &TlsMaterial) -> ClientBuilder {
-    let identity = Identity {
-        authority_pem: tls.authority_pem.clone(),
-        certificate_pem: tls.certificate_pem.clone(),
-        key_pem: tls.key_pem.clone(),
-    };
-    ClientBuilder::new().cluster(cluster).identity(identity).revoked(tls.revoked_pem.clone())
 }
 
 /// When the node's certificate, the cluster's authority and the certificate of HTTPS expire, by the names that the

@@ -1,9 +1,100 @@
 //! Connects the gateway and its endpoints to the server. These packages do not know each other.
 
-use quoit_ring::{Epoch, Member};
-use quoit_server::event_loop::RecordFollower;
+use std::sync::Arc;
 
-use crate::http::GatewayIdentity;
+use quoit_certificates::material::TlsMaterial;
+use quoit_gateway::{
+    ActionOutcome, AuditedAction, ClusterSettings, FinishedRequest, GatewayIdentity, Health, Host,
+    HttpError, HttpServer, Refusal,
+};
+use quoit_revocation::RevokedSerials;
+use quoit_ring::access::Access;
+use quoit_ring::{Epoch, Member};
+use quoit_server::audit::{AuditLog, AuditOutcome, Entry, Via};
+use quoit_server::event_loop::RecordFollower;
+use quoit_server::health::NodeHealth;
+use quoit_server::metrics::Metrics;
+use quoit_server::recorded_rules::{RULES_UNKNOWN, RecordedRules};
+use quoit_server::telemetry::{self, Served, Telemetry};
+
+use crate::config::Config;
+use crate::http::{Api, ApiSettings};
+
+/// Opens the server that `[http]` describes, and makes its endpoint. `own` has the node's certificates.
+pub(crate) fn open_http(
+    config: &Config,
+    own: &TlsMaterial,
+    host: NodeHost,
+) -> Result<(HttpServer, Api), HttpError> {
+    let cluster = ClusterSettings {
+        id: config.cluster.id,
+        node: config.node.id,
+        advertise: config.node.advertise,
+        members: config.cluster.members.clone(),
+        contacts: config.cluster.contacts.clone(),
+    };
+    let rules = config.access.rules(config.is_local());
+    let server = HttpServer::open(config.http.gateway(), cluster, own, &rules, Arc::new(host))?;
+    let settings = ApiSettings { data: config.http.data, page: config.http.page };
+    Ok((server, Api::new(config.node.id, settings)))
+}
+
+/// The parts of the server that the gateway uses.
+#[derive(Debug)]
+pub(crate) struct NodeHost {
+    pub(crate) health: Arc<NodeHealth>,
+    pub(crate) metrics: Arc<Metrics>,
+    /// Shared with the event loop, so the gateway enforces new rules before any answer names their epoch.
+    pub(crate) rules: RecordedRules,
+    pub(crate) audit: AuditLog,
+    pub(crate) telemetry: Telemetry,
+}
+
+impl Host for NodeHost {
+    fn health(&self) -> Health {
+        Health { stuck: self.health.stuck(), unready_reasons: self.health.unready_reasons() }
+    }
+
+    fn metrics_text(&self) -> String {
+        self.metrics.text()
+    }
+
+    fn access(&self) -> Result<Arc<Access>, Refusal> {
+        self.rules.get().ok_or(Refusal::RulesUnknown(RULES_UNKNOWN))
+    }
+
+    fn revoked(&self) -> &RevokedSerials {
+        self.rules.revoked()
+    }
+
+    fn audit(&self, action: &AuditedAction<'_>) {
+        let (outcome, reason) = match action.outcome {
+            ActionOutcome::Done => (AuditOutcome::Done, None),
+            ActionOutcome::NotDone(reason) => (AuditOutcome::NotDone, Some(reason)),
+            ActionOutcome::Unknown(reason) => (AuditOutcome::Unknown, Some(reason)),
+            ActionOutcome::Forbidden(reason) => (AuditOutcome::Forbidden, Some(reason)),
+        };
+        self.audit.note(&Entry {
+            who: action.client.to_owned(),
+            address: action.address,
+            via: Via::Http,
+            action: action.name,
+            target: action.table.map(str::to_owned),
+            outcome,
+            reason: reason.map(str::to_owned),
+        });
+    }
+
+    fn exports_spans(&self) -> bool {
+        self.telemetry.is_on()
+    }
+
+    fn report(&self, request: FinishedRequest) {
+        let FinishedRequest { trace, parent, method, route, table, status, began, took } = request;
+        let served = Served { trace, parent, method, route, table, status, began, took };
+        self.telemetry.record(|| telemetry::FinishedRequest::Served(served));
+    }
+}
 
 /// Passes the changes of the cluster record from the event loop to the gateway's client.
 pub(crate) struct GatewayFollower(pub(crate) GatewayIdentity);
@@ -20,5 +111,89 @@ impl RecordFollower for GatewayFollower {
     fn on_revocation(&self) {
         // The revoked certificate may be that of a node to which the gateway is connected.
         self.0.reconnect();
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::net::SocketAddr;
+    use std::time::Duration;
+
+    use quoit_gateway::GatewaySettings;
+    use quoit_ring::{ClusterId, NodeId};
+
+    use super::*;
+    use crate::up::fetch;
+
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// Opens a server that has only health and metrics.
+    pub(crate) fn open(
+        listen: SocketAddr,
+        health: Arc<NodeHealth>,
+    ) -> Result<(HttpServer, Api), HttpError> {
+        let settings = GatewaySettings {
+            listen,
+            tls: None,
+            token_file: None,
+            require_token: false,
+            connections_max: 64,
+            connections_per_source_max: 64,
+            in_flight_max: 1,
+            connects_at_once: false,
+        };
+        let cluster = ClusterSettings {
+            id: ClusterId(7),
+            node: NodeId(1),
+            advertise: listen,
+            members: Vec::new(),
+            contacts: Vec::new(),
+        };
+        let host = NodeHost {
+            health,
+            metrics: Metrics::new(),
+            rules: RecordedRules::default(),
+            audit: AuditLog::default(),
+            telemetry: Telemetry::default(),
+        };
+        let (own, rules) = Default::default();
+        let server = HttpServer::open(settings, cluster, &own, &rules, Arc::new(host))?;
+        Ok((server, Api::new(NodeId(1), ApiSettings { data: false, page: false })))
+    }
+
+    async fn get(address: SocketAddr, path: &str) -> (u16, String) {
+        let fetched = fetch(address, path, TIMEOUT).await.unwrap();
+        (fetched.status, fetched.body)
+    }
+
+    #[tokio::test]
+    async fn readyz_answers_200_when_ready_and_otherwise_503_with_reasons() {
+        let health = NodeHealth::new();
+        let (server, api) = open(([127, 0, 0, 1], 0).into(), health.clone()).unwrap();
+        let address = server.address();
+        let http = server.start(api).unwrap();
+
+        assert_eq!(get(address, "/healthz").await, (200, "alive\n".into()));
+        assert_eq!(get(address, "/readyz").await, (503, "starting\n".into()));
+        health.set_ready();
+        assert_eq!(get(address, "/readyz").await, (200, "ready\n".into()));
+        health.set_unready(vec!["disk full".into(), "no record".into()]);
+        assert_eq!(get(address, "/readyz").await, (503, "disk full\nno record\n".into()));
+        assert_eq!(get(address, "/elsewhere").await.0, 404);
+        let (status, text) = get(address, "/v1/tables").await;
+        assert!(status == 404 && text.contains("http.data = true"), "{text}");
+        let (status, text) = get(address, "/metrics").await;
+        assert_eq!(status, 200);
+        assert!(text.contains("quoit_requests_total"), "{text}");
+        http.stop().await;
+        assert!(fetch(address, "/healthz", TIMEOUT).await.is_err());
+    }
+
+    #[test]
+    fn a_port_in_use_is_named() {
+        let (first, _) = open(([127, 0, 0, 1], 0).into(), NodeHealth::new()).unwrap();
+        let error = open(first.address(), NodeHealth::new()).unwrap_err();
+        assert!(matches!(error, HttpError::InUse(address) if address == first.address()));
+        assert!(error.to_string().contains("http.listen"), "{error}");
     }
 }

@@ -15,32 +15,24 @@
 //! POST   /v1/tables/{table}/batch                  many gets and writes, as JSON lines
 //! ```
 //!
-//! A request passes these modules:
+//! The API is an endpoint of [`quoit_gateway`], which has the connections, the limits and the cluster's client. A request
+//! passes these modules:
 //!
-//! 1. `server` accepts the connection and decrypts it.
-//! 2. `handler` finds the route (`route`), authenticates the client (`authentication`, `access`) and checks its
-//!    rights (`requester`).
-//! 3. `keys`, `addition`, `listing`, `items`, `owners`, `batch` or `tables` serves the route.
-//! 4. `gateway` sends the operation to the cluster, as any client of the cluster does.
-//!
-//! Memory is limited before it is used: by the number of connections (`connections`) and of requests in progress
-//! (`gateway`), and by the size of request bodies (`body`).
+//! 1. `api` finds the route (`route`), and has the gateway authenticate the client and check its rights (`rights`).
+//! 2. `keys`, `addition`, `listing`, `items`, `owners`, `batch` or `tables` serves the route.
+//! 3. If that fails, `failure` converts the error into a problem document (`problem`).
 //!
 //! `node/examples/http.lua` measures the throughput of reads.
 
 mod accept;
-mod access;
 mod addition;
+mod api;
 mod assets;
-mod authentication;
 mod batch;
 mod body;
 mod changes;
-mod connections;
 pub(crate) mod decoding;
 mod failure;
-mod gateway;
-mod handler;
 mod health;
 mod items;
 mod keys;
@@ -53,16 +45,11 @@ mod problem;
 mod query;
 mod repetition;
 mod representation;
-mod requester;
 mod response;
+mod rights;
 mod route;
-mod server;
 mod tables;
 mod tag;
-mod tls;
 mod traceparent;
 
-pub use access::{Access, TokenError};
-pub use authentication::{Authentication, AuthenticationError};
-pub use server::{GatewayIdentity, HttpError, HttpServer, HttpThread};
-pub use tls::HttpsError;
+pub use api::{Api, ApiSettings};

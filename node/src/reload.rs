@@ -16,18 +16,17 @@ use std::time::{SystemTime, SystemTimeError, UNIX_EPOCH};
 use quoit_certificates::credentials::{CheckError, check_credentials};
 use quoit_certificates::material::TlsError;
 use quoit_client::with_sources;
+use quoit_gateway::{Authentication, AuthenticationError, GatewayIdentity};
 use quoit_server::audit::{AuditLog, AuditOutcome, Entry, Via};
 use quoit_server::event_loop::RequestLimits;
 use quoit_server::file_rules::{FileRules, SecretError};
 use quoit_server::metrics::Metrics;
-use quoit_server::recorded_rules::RecordedRules;
 use quoit_server::transport::Transport;
 use tokio::sync::watch;
 use toml::Table;
 
 use crate::config::{Config, ConfigError, environment};
 use crate::credentials::{CredentialFileError, expiry_times, read_credentials};
-use crate::http::{Authentication, AuthenticationError, GatewayIdentity};
 use crate::log::LogLevel;
 
 /// Maximum length of a refusal's reason in the node's status, in characters. The log has the whole reason.
@@ -114,7 +113,6 @@ pub(crate) struct Reloader {
     pub(crate) limits: watch::Sender<RequestLimits>,
     /// Passes the access rules of the files to the event loop.
     pub(crate) file_rules: watch::Sender<Arc<FileRules>>,
-    pub(crate) recorded_rules: RecordedRules,
     /// Why the last reload was refused, for the node's status; `None` if it succeeded.
     pub(crate) refusal: watch::Sender<Option<String>>,
     pub(crate) metrics: Arc<Metrics>,
@@ -166,17 +164,11 @@ impl Reloader {
         if self.running.http.data && !listen.ip().is_loopback() && !new.http.is_guarded() {
             return Err(ReloadError::Unguarded(listen));
         }
-        let authentication = Authentication::open(
-            &new.http,
-            &rules,
-            cluster,
-            &material,
-            self.recorded_rules.clone(),
-        )?;
+        let authentication = Authentication::open(&new.http.gateway(), &rules, cluster, &material)?;
         let file_rules =
             FileRules::read(&new.access, &new.tls.key, rules, &material, authentication.tokens())?;
         self.transport.set_tls(&material)?;
-        self.gateway.set(&self.running, &material);
+        self.gateway.set_certificates(&material);
         self.authentication.send_replace(Arc::new(authentication));
         self.file_rules.send_replace(Arc::new(file_rules));
         self.metrics.set_certificates(expiry_times(&new, &material));

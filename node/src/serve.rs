@@ -16,6 +16,7 @@ use quoit_certificates::material::TlsMaterial;
 use quoit_core::handshake::Genesis;
 use quoit_core::record::StateError;
 use quoit_core::{CoreConfig, NodeCore};
+use quoit_gateway::{Authentication, HttpError};
 use quoit_gossip::{Gossip, GossipConfig, GossipError, Link};
 use quoit_quic::Distance;
 use quoit_ring::ClusterRecord;
@@ -47,8 +48,7 @@ pub use quoit_server::file_rules::SecretError;
 
 use crate::config::Config;
 use crate::credentials::{CredentialFileError, expiry_times, read_credentials};
-use crate::endpoints::GatewayFollower;
-use crate::http::{Authentication, HttpError, HttpServer};
+use crate::endpoints::{GatewayFollower, NodeHost, open_http};
 use crate::identity::IdentityError;
 use crate::log::LogLevel;
 use crate::reload::{self, Reloader};
@@ -187,7 +187,7 @@ pub fn check_files(config: &Config) -> Result<(), ServeError> {
     let tls = read_credentials(config)?;
     check_material(&tls, config.node.id, config.cluster.id).map_err(TransportError::Tls)?;
     let rules = config.access.rules(config.is_local());
-    Authentication::open(&config.http, &rules, config.cluster.id, &tls, RecordedRules::default())
+    Authentication::open(&config.http.gateway(), &rules, config.cluster.id, &tls)
         .map_err(HttpError::Authentication)?;
     FileRules::read(&config.access, &config.tls.key, rules, &tls, &[])?;
     Ok(())
@@ -215,12 +215,18 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     let (telemetry, _export) = Telemetry::start(&config.telemetry, config.node.id, &metrics)
         .map_err(ServeError::System)?;
     let recorded_rules = RecordedRules::default();
+    let host = NodeHost {
+        health: health.clone(),
+        metrics: metrics.clone(),
+        rules: recorded_rules.clone(),
+        audit: audit.clone(),
+        telemetry: telemetry.clone(),
+    };
     // Start HTTP before the recovery, which may take long: health checks get answers meanwhile.
-    let http = HttpServer::open(&config, &tls, &recorded_rules, audit.clone())?
-        .with_telemetry(telemetry.clone());
+    let (http, api) = open_http(&config, &tls, host)?;
     let (gateway, authentication) = (http.identity(), http.authentication());
     metrics.set_certificates(expiry_times(&config, &tls));
-    let http = http.start(health.clone(), metrics.clone())?;
+    let http = http.start(api)?;
     let (stopper, stop) = watch::channel(false);
 
     let rules = config.access.rules(config.is_local());
@@ -233,7 +239,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     )?);
     let (file_rules_changed, file_rules) = watch::channel(Arc::clone(&files));
     let candidate = Candidate::new(&config, &tls, files, &clock, &health, &service);
-    let client = crate::credentials::client_builder(config.cluster.id, &tls);
+    let client = quoit_gateway::client_builder(config.cluster.id, &tls);
     let distance = distance(&config);
     let (transport, inbound) = bind_transport(&config, tls, distance.clone())?;
     let disk = open_disk(&config)?;
@@ -313,7 +319,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         reload_refusal,
         stop,
         file_rules,
-        recorded_rules: recorded_rules.clone(),
+        recorded_rules,
         node: config.node.id,
         advertise: config.node.advertise,
         distance,
@@ -331,7 +337,6 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         gateway,
         authentication,
         limits: limits_changed,
-        recorded_rules,
         file_rules: file_rules_changed,
         refusal,
         metrics,

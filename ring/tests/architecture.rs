@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 19] = [
+const ARROWS: [(&str, &str, &[&str]); 20] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -63,6 +63,11 @@ const ARROWS: [(&str, &str, &[&str]); 19] = [
         ],
     ),
     (
+        "quoit-gateway",
+        "node/gateway",
+        &["quoit-ring", "quoit-protocol", "quoit-revocation", "quoit-client", "quoit-certificates"],
+    ),
+    (
         "quoit-node",
         "node",
         &[
@@ -81,6 +86,7 @@ const ARROWS: [(&str, &str, &[&str]); 19] = [
             "quoit-core",
             "quoit-certificates",
             "quoit-server",
+            "quoit-gateway",
         ],
     ),
     ("quoit-jepsen", "jepsen", &["quoit-ring", "quoit-protocol", "quoit-client"]),

@@ -3,11 +3,13 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use quoit_gateway::{GatewaySettings, HttpTlsSettings};
+
 use super::document::Section;
 use super::values::{address, count, non_empty};
 
 /// Default maximum number of open HTTP connections.
-pub const HTTP_CONNECTIONS_MAX: usize = 1_024;
+const HTTP_CONNECTIONS_MAX: usize = 1_024;
 /// Default maximum number of concurrent data requests by HTTP.
 const IN_FLIGHT_MAX: i64 = 256;
 
@@ -44,23 +46,27 @@ impl HttpSettings {
         format!("{scheme}://{}{path}", self.listen)
     }
 
+    /// The settings of the gateway behind the API.
+    pub(crate) fn gateway(&self) -> GatewaySettings {
+        GatewaySettings {
+            listen: self.listen,
+            tls: self.tls.clone(),
+            token_file: self.token_file.clone(),
+            require_token: self.require_token,
+            connections_max: self.connections_max,
+            connections_per_source_max: self.connections_per_source_max,
+            in_flight_max: self.in_flight_max,
+            // For the page alone, the gateway connects when the page is first opened.
+            connects_at_once: self.data,
+        }
+    }
+
     /// Whether data may be served to other hosts: by HTTPS, and only to clients that authenticate.
     pub fn is_guarded(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| {
             tls.client_authority.is_some() || self.token_file.is_some() || self.require_token
         })
     }
-}
-
-/// The certificates of `[http]`: paths of PEM files.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HttpTlsSettings {
-    /// `certificate`: the server's certificate, followed by the intermediate certificates up to its authority.
-    pub certificate: PathBuf,
-    /// `key`: the certificate's private key.
-    pub key: PathBuf,
-    /// `client_authority`: the authority of clients' certificates. A client with such a certificate needs no token.
-    pub client_authority: Option<PathBuf>,
 }
 
 pub(super) fn read(

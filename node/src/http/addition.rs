@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, StatusCode};
+use quoit_gateway::Requester;
 use serde_json::Number;
 
 use super::changes::{self, Changed, ExactConditions};
-use super::gateway::Gateway;
 use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::response::{self, JSON, Response};
@@ -15,7 +15,7 @@ use super::{body, keys};
 
 /// Answers `POST .../keys/{key}/add`: adds the number in the body to the value, and returns the sum.
 pub(super) async fn add(
-    gateway: &Gateway,
+    requester: &Requester,
     table: &str,
     partition: Bytes,
     request: Request<Incoming>,
@@ -27,9 +27,9 @@ pub(super) async fn add(
     let preconditions = Preconditions::of_headers(request.headers())?;
     let conditions =
         ExactConditions::new(preconditions, changes::repeats_of_headers(request.headers())?);
-    let target = gateway.table(table, query.timeout()?).await?;
+    let target = requester.writable_table(table, query.timeout()?).await?;
     let key = keys::key(partition, &query, &target)?;
-    let held = gateway.body_memory.read(request.into_body(), body::JSON_BYTES_MAX).await?;
+    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let action = changes::add_action(amount(&held.bytes)?, ttl);
     let Changed { done, .. } = conditions.change(&target, &key, action).await?;
     let Some(sum) = done.sum else {

@@ -17,6 +17,7 @@ use hyper::Request;
 use hyper::body::{Body as _, Frame, Incoming};
 use quoit_admin::{ChangeDone, KeyChange};
 use quoit_client::{ConditionError, ConflictPolicy, Key, Table, Written};
+use quoit_gateway::Requester;
 use quoit_protocol::rights::Need;
 use serde_json::{Value as Json, json};
 use tokio::sync::OwnedSemaphorePermit;
@@ -28,13 +29,11 @@ pub(super) use self::operation::check_reading;
 use self::operation::Operation;
 use super::body::{check_headers, media_type};
 use super::changes::problem_of;
-use super::gateway::Gateway;
 use super::lines::{Line, Lines};
 use super::problem::{Kind, Problem, WriteOutcome};
 use super::query::Query;
 use super::repetition::Repetition;
 use super::representation::reading_json;
-use super::requester::Requester;
 use super::response::{self, Response};
 use super::tag::{self, context_text};
 
@@ -85,7 +84,7 @@ pub(super) struct Admitted {
 
 /// Checks `POST .../batch` and finds its table, without reading the body.
 pub(super) async fn admit(
-    gateway: &Gateway,
+    requester: &Requester,
     table: &str,
     request: &Request<Incoming>,
 ) -> Result<Admitted, Problem> {
@@ -95,7 +94,7 @@ pub(super) async fn admit(
     check_type(request)?;
     let timeout = query.timeout()?;
     let preconditions = tag::Preconditions::of_headers(request.headers())?;
-    let target = gateway.table(table, timeout).await?;
+    let target = requester.readable_table(table, timeout).await?;
     preconditions.check_untagged_write()?;
     let mut table = target.table.with_timeout(timeout);
     if let Some(level) = read {
@@ -109,7 +108,7 @@ pub(super) async fn admit(
     let line_bytes_max = value_bytes_max / 2 * 3 + LINE_OVERHEAD_BYTES;
     let length = request.body().size_hint().exact();
     let reserved = length.map_or(LINES_BYTES_MAX as u64, |it| it.min(LINES_BYTES_MAX as u64));
-    Ok(Admitted { table, line_bytes_max, reserved: gateway.body_memory.reserve(reserved)? })
+    Ok(Admitted { table, line_bytes_max, reserved: requester.body_memory().reserve(reserved)? })
 }
 
 impl Admitted {

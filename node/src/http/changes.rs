@@ -11,8 +11,8 @@ use hyper::HeaderMap;
 use hyper::header::HeaderName;
 use quoit_admin::{ChangeDone, KeyChange};
 use quoit_client::{ChangeId, ConditionError, Key, KeyAction, KeyCondition, Level, Reading};
+use quoit_gateway::Target;
 
-use super::gateway::Target;
 use super::problem::{Kind, Problem, WriteOutcome};
 use super::tag::{self, Preconditions, Tag};
 
@@ -125,7 +125,7 @@ pub(super) async fn read_if_met(
     let reading = target
         .read(key, Some(Level::Quorum))
         .await
-        .map_err(|problem| problem.with_outcome(WriteOutcome::NotDone))?;
+        .map_err(|error| Problem::from(error).with_outcome(WriteOutcome::NotDone))?;
     if_met(reading, preconditions)
 }
 

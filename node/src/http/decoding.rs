@@ -8,11 +8,11 @@ use hyper::header::{
 use hyper::{HeaderMap, Uri};
 
 use super::accept;
-use super::access::{Access, Remote};
 use super::batch;
 use super::items;
 use super::lines::{Line, take_line};
 use super::query::Query;
+use super::rights::bearer_token;
 use super::route::{DataRoute, Route, decode};
 use super::tag::{CONTEXT, Preconditions, context_of_headers, context_text};
 
@@ -36,12 +36,8 @@ pub(crate) fn requests(bytes: &[u8]) {
         }
     }
     let _ = accept::choose(&headers, &[("multipart/mixed", 'm'), ("application/json", 'j')]);
-    let _ = Access::default().check(
-        quoit_ring::access::Access::NONE,
-        &Remote::default(),
-        &headers,
-        &uri,
-    );
+    let _ = bearer_token(&headers);
+    let _ = quoit_gateway::check_local_host(&headers, &uri);
     if let Ok(Some(context)) = context_of_headers(&headers) {
         let text = headers.get(CONTEXT).and_then(|value| value.to_str().ok());
         assert_eq!(Some(context_text(&context).as_str()), text, "base64url has one form");

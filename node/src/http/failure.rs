@@ -1,4 +1,4 @@
-//! Converts the errors of the client library into HTTP problems.
+//! Converts the errors of the gateway and of the client library into HTTP problems.
 //!
 //! A write whose outcome is unknown always gets status 504 with `"outcome": "unknown"`. A write that is certainly not
 //! done never gets that outcome.
@@ -7,6 +7,7 @@ use quoit_client::{
     ConditionError, DatacenterError, FailureCode, ReadError, TableChangeError, TableError,
     WriteError, with_sources,
 };
+use quoit_gateway::Refusal;
 use quoit_ring::TableOptionsError;
 
 use super::problem::{Kind, Problem, WriteOutcome};
@@ -34,6 +35,33 @@ fn kind_of_datacenter(error: &DatacenterError) -> Kind {
     match error {
         DatacenterError::NotSet { .. } | DatacenterError::Unknown { .. } => Kind::CannotBeHad,
         DatacenterError::Unreachable { .. } => Kind::Unavailable,
+    }
+}
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Self {
+        let detail = refusal.to_string();
+        let problem = |kind| Self::new(kind, detail);
+        match refusal {
+            Refusal::HttpsRequired => problem(Kind::HttpsRequired).closing(),
+            Refusal::ForeignHost => problem(Kind::ForeignHost).closing(),
+            Refusal::Unauthenticated(_) => problem(Kind::Unauthorized).closing(),
+            Refusal::RulesUnknown(_) => problem(Kind::Unavailable).closing(),
+            Refusal::Forbidden { is_write: false, .. } => problem(Kind::Forbidden).closing(),
+            Refusal::Forbidden { is_write: true, .. } => {
+                problem(Kind::Forbidden).closing().with_outcome(WriteOutcome::NotDone)
+            }
+            Refusal::TooManyRequests | Refusal::TooManyBodies => {
+                problem(Kind::Overloaded).closing()
+            }
+            Refusal::BodyTooLarge(_) => problem(Kind::TooLarge).closing(),
+            Refusal::BodyTooSlow => problem(Kind::TooSlow).closing(),
+            Refusal::BodyBroken(_) => problem(Kind::Invalid).closing(),
+            Refusal::Unreachable => problem(Kind::Unavailable),
+            Refusal::TablesTimedOut => problem(Kind::TimedOut),
+            Refusal::Table(error) => error.into(),
+            Refusal::KeyTooLong { .. } => problem(Kind::KeyTooLong),
+        }
     }
 }
 
@@ -161,8 +189,9 @@ impl From<TableChangeError> for Problem {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use quoit_client::Trail;
+
+    use super::*;
 
     fn refused(code: FailureCode) -> WriteError {
         WriteError::Refused { code, message: "no".into(), trail: Trail::default() }

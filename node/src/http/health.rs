@@ -1,21 +1,21 @@
 //! The routes that show the health of the node: `/healthz` and `/readyz`.
 
 use hyper::StatusCode;
-use quoit_server::health::NodeHealth;
+use quoit_gateway::Health;
 
 use super::response::{self, Response};
 
 /// Answers `/healthz`: 200 unless the event loop is stuck.
-pub(super) fn healthz(health: &NodeHealth) -> Response {
-    match health.stuck() {
+pub(super) fn healthz(health: Health) -> Response {
+    match health.stuck {
         None => response::text(StatusCode::OK, "alive\n"),
         Some(reason) => response::text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
 }
 
 /// Answers `/readyz`: 200 while the node serves, otherwise 503 with the reasons.
-pub(super) fn readyz(health: &NodeHealth) -> Response {
-    let reasons = health.unready_reasons();
+pub(super) fn readyz(health: Health) -> Response {
+    let reasons = health.unready_reasons;
     if reasons.is_empty() {
         return response::text(StatusCode::OK, "ready\n");
     }

@@ -14,11 +14,11 @@ use futures_util::stream::{self, Stream};
 use hyper::Request;
 use hyper::body::{Frame, Incoming};
 use quoit_client::{Item, ScanRange, Table};
+use quoit_gateway::Requester;
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::accept;
-use super::gateway::Gateway;
 use super::problem::{Kind, Problem};
 use super::query::{Query, contradiction};
 use super::representation::item_json;
@@ -42,7 +42,7 @@ struct Scan {
 
 /// Answers with the items of a partition key.
 pub(super) async fn serve(
-    gateway: &Gateway,
+    requester: &Requester,
     table: &str,
     partition: Bytes,
     request: Request<Incoming>,
@@ -62,7 +62,7 @@ pub(super) async fn serve(
     if to.as_ref().is_some_and(|to| *to < from) {
         return Err(Problem::new(Kind::CannotBeHad, "the range ends before it begins"));
     }
-    let target = gateway.table(table, timeout).await?;
+    let target = requester.readable_table(table, timeout).await?;
     target.check_key_length(partition.len() + from.len().max(to.as_ref().map_or(0, Bytes::len)))?;
     let mut table = target.table_until_deadline();
     if let Some(level) = level {

@@ -7,10 +7,10 @@ use hyper::body::Incoming;
 use hyper::header::{EXPECT, HeaderName};
 use hyper::{HeaderMap, Method, Request, StatusCode};
 use quoit_client::{ChangeId, ConflictPolicy, Context, Key, KeyAction, Reading, Written};
+use quoit_gateway::{Requester, Target};
 
 use super::body;
 use super::changes::{self, Changed, ExactConditions};
-use super::gateway::{Gateway, Target};
 use super::problem::{Kind, Problem, WriteOutcome};
 use super::query::Query;
 use super::representation::{self, Form};
@@ -25,20 +25,20 @@ const ACKNOWLEDGED: HeaderName = HeaderName::from_static("quoit-acknowledged");
 
 /// Answers a request for one key.
 pub(super) async fn serve(
-    gateway: &Gateway,
+    requester: &Requester,
     table: &str,
     partition: Bytes,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
     match *request.method() {
-        Method::PUT => put(gateway, table, partition, request).await,
-        Method::DELETE => delete(gateway, table, partition, request).await,
-        _ => get(gateway, table, partition, request).await,
+        Method::PUT => put(requester, table, partition, request).await,
+        Method::DELETE => delete(requester, table, partition, request).await,
+        _ => get(requester, table, partition, request).await,
     }
 }
 
 async fn get(
-    gateway: &Gateway,
+    requester: &Requester,
     table: &str,
     partition: Bytes,
     request: Request<Incoming>,
@@ -46,7 +46,7 @@ async fn get(
     let query = Query::parse(request.uri().query(), &["sort", "level", "r", "timeout"])?;
     let level = query.level("r")?;
     let preconditions = Preconditions::of_headers(request.headers())?;
-    let target = gateway.table(table, query.timeout()?).await?;
+    let target = requester.readable_table(table, query.timeout()?).await?;
     let key = key(partition, &query, &target)?;
     let reading = target.read(&key, level).await?;
     // Preconditions count only if the request would succeed without them (RFC 9110, section 13.2.1).
@@ -67,7 +67,7 @@ async fn get(
 }
 
 async fn put(
-    gateway: &Gateway,
+    requester: &Requester,
     table: &str,
     partition: Bytes,
     request: Request<Incoming>,
@@ -79,7 +79,7 @@ async fn put(
     // A large body may take longer than `timeout` to arrive. So the time begins twice: now, to find the table, and
     // again for the write when the body has arrived.
     let timeout = query.timeout()?;
-    let target = gateway.table(table, timeout).await?;
+    let target = requester.writable_table(table, timeout).await?;
     let key = key(partition, &query, &target)?;
     conditions.check_context(&target)?;
     if request.headers().contains_key(EXPECT) && !conditions.is_repeated() {
@@ -88,7 +88,8 @@ async fn put(
         // is repeated: it may have made its own condition false.)
         conditions.check(&target, &key).await.map_err(Problem::closing)?;
     }
-    let body = gateway.body_memory.read(request.into_body(), target.limits.value_bytes_max).await?;
+    let body =
+        requester.body_memory().read(request.into_body(), target.limits.value_bytes_max).await?;
     let target = target.with_timeout(timeout);
     if let Some(exact) = conditions.exact(&target) {
         let action = changes::put_action(body.bytes.clone(), ttl);
@@ -132,7 +133,7 @@ async fn is_absent(target: &Target, key: &Key, timeout: Duration) -> bool {
 }
 
 async fn delete(
-    gateway: &Gateway,
+    requester: &Requester,
     table: &str,
     partition: Bytes,
     request: Request<Incoming>,
@@ -140,7 +141,7 @@ async fn delete(
     let query = Query::parse(request.uri().query(), &["sort", "level", "w", "timeout"])?;
     let level = query.level("w")?;
     let conditions = WriteConditions::of_headers(request.headers())?;
-    let target = gateway.table(table, query.timeout()?).await?;
+    let target = requester.writable_table(table, query.timeout()?).await?;
     let key = key(partition, &query, &target)?;
     conditions.check_context(&target)?;
     if let Some(exact) = conditions.exact(&target) {

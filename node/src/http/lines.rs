@@ -4,8 +4,9 @@
 use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use quoit_gateway::Refusal;
 
-use super::body::{PART_TIMEOUT, broken, too_slow};
+use super::body::PART_TIMEOUT;
 use super::problem::Problem;
 
 /// The lines of a body.
@@ -47,9 +48,9 @@ impl Lines {
                 return Ok(None);
             }
             let frame = tokio::time::timeout(PART_TIMEOUT, self.body.frame()).await;
-            match frame.map_err(|_| too_slow())? {
+            match frame.map_err(|_| Refusal::BodyTooSlow)? {
                 Some(frame) => {
-                    if let Ok(data) = frame.map_err(|error| broken(&error))?.into_data() {
+                    if let Ok(data) = frame.map_err(Refusal::BodyBroken)?.into_data() {
                         self.rest.extend_from_slice(&data);
                     }
                 }

@@ -15,11 +15,11 @@ use hyper::Request;
 use hyper::body::{Frame, Incoming};
 use quoit_admin::key_json;
 use quoit_client::{Key, Pages};
+use quoit_gateway::Requester;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::accept;
-use super::gateway::Gateway;
 use super::items::from_cursor;
 use super::problem::{Kind, Problem};
 use super::query::Query;
@@ -42,7 +42,7 @@ struct Listing {
 
 /// Answers with the keys of a table.
 pub(super) async fn serve(
-    gateway: &Gateway,
+    requester: &Requester,
     table: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
@@ -55,7 +55,7 @@ pub(super) async fn serve(
     let prefix = query.bytes("prefix").unwrap_or_default();
     let cursor = query.bytes("cursor").filter(|cursor| !cursor.is_empty());
     let last = cursor.map(|cursor| key_of(&cursor)).transpose()?;
-    let target = gateway.table(table, timeout).await?;
+    let target = requester.readable_table(table, timeout).await?;
     target.check_key_length(last.as_ref().map_or(0, |key| key.partition.len() + key.sort.len()))?;
     let mut table = target.table_until_deadline();
     if let Some(level) = level {

@@ -5,26 +5,27 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use quoit_admin::{datacenters_json, holder_json, put_bytes};
+use quoit_gateway::Requester;
+use quoit_protocol::rights::Need;
 use quoit_ring::{ClusterRecord, Table};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
-use super::gateway::Gateway;
 use super::problem::Problem;
 use super::query::{Query, TIMEOUT};
 use super::response::{self, Response};
 
 /// Answers with the token, the virtual node and the replicas of a partition key.
 pub(super) async fn serve(
-    gateway: &Gateway,
+    requester: &Requester,
     table: &str,
     partition: Bytes,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
     Query::parse(request.uri().query(), &[])?;
-    let target = gateway.table(table, TIMEOUT).await?;
+    let target = requester.readable_table(table, TIMEOUT).await?;
     target.check_key_length(partition.len())?;
-    let record = gateway.client(Instant::now() + TIMEOUT).await?.record();
+    let record = requester.client(Need::Read(table), Instant::now() + TIMEOUT).await?.record();
     let owners = owners_json(&record, target.table.definition(), &partition);
     Ok(response::json(StatusCode::OK, &owners))
 }

@@ -2,7 +2,7 @@
 //!
 //! The document is that of `quoit top --json`, with the tables and their load (`load`), the parts of the ring where
 //! replicas still have to move, and the last ten minutes (`history`). It needs the same authentication as data (see
-//! `access`). The members are asked through the gateway, at most once per [`OVERVIEW_AGE_MAX`], however many browsers
+//! `rights`). The members are asked through the gateway, at most once per [`OVERVIEW_AGE_MAX`], however many browsers
 //! show the page; and once per [`history::STEP`] while none does. The files of the page are in `assets`.
 
 mod history;
@@ -15,23 +15,21 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use quoit_admin::{ClusterOverview, KnownChanges};
+use quoit_gateway::{Caller, Gateway, holding};
 use quoit_protocol::rights::Need;
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::{ClusterRecord, NodeId};
-use quoit_server::audit::AuditLog;
 use serde_json::{Value, json};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use self::history::History;
 use self::load::Load;
 use super::assets::with_browser_policy;
-use super::authentication::{Authentication, Caller};
-use super::gateway::Gateway;
 use super::problem::Problem;
 use super::query::Query;
-use super::requester::Requester;
 use super::response::{self, Response};
+use super::rights::bearer_token;
 
 /// Maximum age of the overview of the cluster that a request is answered with; an older one is replaced first.
 const OVERVIEW_AGE_MAX: Duration = Duration::from_millis(900);
@@ -46,9 +44,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Debug)]
 pub(super) struct ClusterDocument {
     node: NodeId,
-    gateway: Gateway,
-    authentication: watch::Receiver<Arc<Authentication>>,
-    audit: AuditLog,
     /// Locked while the members are asked, so that simultaneous requests share one overview.
     observed: Mutex<Observed>,
 }
@@ -74,13 +69,8 @@ struct TimedOverview {
 }
 
 impl ClusterDocument {
-    pub(super) fn new(
-        node: NodeId,
-        gateway: Gateway,
-        authentication: watch::Receiver<Arc<Authentication>>,
-        audit: AuditLog,
-    ) -> Self {
-        Self { node, gateway, authentication, audit, observed: Mutex::default() }
+    pub(super) fn new(node: NodeId) -> Self {
+        Self { node, observed: Mutex::default() }
     }
 
     /// Answers `GET /ui/cluster.json`. The owners of the ring are large and change rarely: they are left out if
@@ -89,23 +79,21 @@ impl ClusterDocument {
         &self,
         caller: &Caller,
         request: &Request<Incoming>,
+        gateway: &Gateway,
     ) -> Result<Response, Problem> {
-        let authentication = Arc::clone(&self.authentication.borrow());
-        let rights = Arc::new(authentication.check(caller, request.headers(), request.uri())?);
-        let requester =
-            Requester { rights, address: caller.remote.address, audit: self.audit.clone() };
+        let requester = gateway.authenticate(caller, request, bearer_token(request.headers()))?;
         requester.check(Need::Observe)?;
         let query = Query::parse(request.uri().query(), &["ring"])?;
         let known = query.number("ring", 0..=u64::MAX)?;
-        let permit = self.gateway.admit()?;
-        let overview = self.overview().await?;
+        let permit = gateway.admit()?;
+        let overview = self.overview(gateway).await?;
         let mut document = Value::clone(&overview.document);
         document["asked"] = self.node.to_string().into();
         if known != Some(overview.record.epoch.0) {
             document["ring"] = ring_json(&overview.record);
         }
         let answer = response::json(StatusCode::OK, &document);
-        Ok(response::holding(with_browser_policy(answer, "no-store"), permit))
+        Ok(holding(with_browser_policy(answer, "no-store"), permit))
     }
 
     /// Fetches an overview every [`history::STEP`], so that a newly opened page shows the last ten minutes. Never
@@ -113,24 +101,24 @@ impl ClusterDocument {
     ///
     /// A node that serves no data connects to the cluster only when the page is first opened. Until then no
     /// overviews are fetched.
-    pub(super) async fn watch(&self) {
+    pub(super) async fn watch(&self, gateway: &Gateway) {
         loop {
             tokio::time::sleep(history::STEP).await;
-            if self.gateway.is_connected() {
+            if gateway.is_connected() {
                 // An error needs no report here: the page shows it to its next reader.
-                let _ = self.overview().await;
+                let _ = self.overview(gateway).await;
             }
         }
     }
 
     /// The last overview of the cluster, or a new one if that is too old.
-    async fn overview(&self) -> Result<TimedOverview, Problem> {
+    async fn overview(&self, gateway: &Gateway) -> Result<TimedOverview, Problem> {
         let mut observed = self.observed.lock().await;
         let is_fresh = |overview: &&TimedOverview| overview.at.elapsed() < OVERVIEW_AGE_MAX;
         if let Some(overview) = observed.last.as_ref().filter(is_fresh) {
             return Ok(overview.clone());
         }
-        let client = self.gateway.client(Instant::now() + CONNECT_TIMEOUT).await?;
+        let client = gateway.unchecked_client(Instant::now() + CONNECT_TIMEOUT).await?;
         let at = Instant::now();
         let overview = ClusterOverview::fetch(&client, MEMBER_TIMEOUT, &mut observed.changes).await;
         let overview = observed.completed(at, overview);

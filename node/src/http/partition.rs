@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use quoit_gateway::Requester;
 use serde_json::json;
 
-use super::gateway::Gateway;
 use super::problem::{Kind, Problem, WriteOutcome};
 use super::query::{Query, TIMEOUT_MAX};
 use super::response::{self, Response};
@@ -13,7 +13,7 @@ use super::tag::Preconditions;
 
 /// Answers with the number of deleted items.
 pub(super) async fn delete(
-    gateway: &Gateway,
+    requester: &Requester,
     table: &str,
     partition: Bytes,
     request: Request<Incoming>,
@@ -21,7 +21,7 @@ pub(super) async fn delete(
     let query = Query::parse(request.uri().query(), &["level", "r", "w", "timeout"])?;
     let (read, write, timeout) = (query.level("r")?, query.level("w")?, query.timeout()?);
     let preconditions = Preconditions::of_headers(request.headers())?;
-    let target = gateway.table(table, timeout).await?;
+    let target = requester.writable_table(table, timeout).await?;
     target.check_key_length(partition.len())?;
     preconditions.check_untagged_write()?;
     let mut table = target.table.with_timeout(timeout);

@@ -282,7 +282,23 @@ impl Problem {
 
 #[cfg(test)]
 mod tests {
+    use quoit_gateway::Refusal;
+
     use super::*;
+
+    #[test]
+    fn a_refused_caller_gets_the_status_of_the_reason_and_is_disconnected() {
+        for (refusal, status) in [
+            (Refusal::Unauthenticated("send a token"), 401),
+            (Refusal::HttpsRequired, 403),
+            (Refusal::ForeignHost, 421),
+            (Refusal::RulesUnknown("starting"), 503),
+        ] {
+            let response = Problem::from(refusal).into_response();
+            assert_eq!(response.status().as_u16(), status);
+            assert_eq!(response.headers()[CONNECTION], "close");
+        }
+    }
 
     #[test]
     fn an_unauthorized_answer_names_the_authentication_scheme() {

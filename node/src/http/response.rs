@@ -1,22 +1,17 @@
 //! Builds answers: their bodies, and the media types that several routes use.
 
 use std::convert::Infallible;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::stream::Stream;
-use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::StatusCode;
-use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
+use quoit_gateway::Body;
 use serde::Serialize;
 
-/// The body of an answer: complete in memory, or produced while it is sent.
-pub(super) type Body = UnsyncBoxBody<Bytes, Infallible>;
-/// The answer to a request.
-pub(super) type Response = hyper::Response<Body>;
+pub(super) use quoit_gateway::HttpResponse as Response;
 
 /// Media type of a JSON document.
 pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -72,36 +67,4 @@ pub(super) fn json_lines(
 /// The text of a JSON document.
 pub(super) fn json_text(document: &impl Serialize) -> String {
     serde_json::to_string(document).expect("documents with text keys are always JSON")
-}
-
-/// A body that keeps a value, such as a permit, until the body has been sent or dropped. Until then its bytes take
-/// memory, so the request must still count towards the limits.
-pub(super) struct Holding<T> {
-    body: Body,
-    _held: T,
-}
-
-/// Makes an answer keep `held` until it has been sent or dropped.
-pub(super) fn holding<T: Send + Unpin + 'static>(response: Response, held: T) -> Response {
-    response.map(|body| Holding { body, _held: held }.boxed_unsync())
-}
-
-impl<T: Unpin> HttpBody for Holding<T> {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Pin::new(&mut self.get_mut().body).poll_frame(context)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
 }

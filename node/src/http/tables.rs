@@ -9,13 +9,14 @@ use quoit_client::{
     ClusterRecord, ConflictPolicy, DefaultTtl, Level, TableAlteration, TableChangeError,
     TableOptions,
 };
+use quoit_gateway::Requester;
+use quoit_protocol::rights::Need;
 use quoit_ring::Table;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
 use super::body;
-use super::gateway::Gateway;
 use super::problem::{Kind, Problem, WriteOutcome};
 use super::query::{Query, TIMEOUT};
 use super::response::{self, Response};
@@ -92,44 +93,49 @@ impl<'a> TableJson<'a> {
 
 /// Answers `GET /v1/tables`, from the newest cluster record.
 pub(super) async fn list(
-    gateway: &Gateway,
+    requester: &Requester,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
     Query::parse(request.uri().query(), &[])?;
-    let record = gateway.client(Instant::now() + TIMEOUT).await?.refresh_record().await?;
+    let record =
+        requester.client(Need::Connect, Instant::now() + TIMEOUT).await?.refresh_record().await?;
     let tables: Vec<_> = record.tables.iter().map(TableJson::of).collect();
     Ok(response::json(StatusCode::OK, &json!({ "tables": tables })))
 }
 
 /// Answers a request for one table: shows, creates or alters it.
 pub(super) async fn serve(
-    gateway: &Gateway,
+    requester: &Requester,
     name: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
     Query::parse(request.uri().query(), &[])?;
     match *request.method() {
-        Method::PUT => create(gateway, name, request).await,
-        Method::PATCH => alter(gateway, name, request).await,
+        Method::PUT => create(requester, name, request).await,
+        Method::PATCH => alter(requester, name, request).await,
         _ => {
             // Another client may have altered the table since this node's client asked for the record.
-            gateway.client(Instant::now() + TIMEOUT).await?.refresh_record().await?;
-            let target = gateway.table(name, TIMEOUT).await?;
+            requester
+                .client(Need::Read(name), Instant::now() + TIMEOUT)
+                .await?
+                .refresh_record()
+                .await?;
+            let target = requester.readable_table(name, TIMEOUT).await?;
             Ok(response::json(StatusCode::OK, &TableJson::of(target.table.definition())))
         }
     }
 }
 
 async fn create(
-    gateway: &Gateway,
+    requester: &Requester,
     name: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
     body::check_headers(request.headers())?;
     check_json(&request)?;
     let preconditions = Preconditions::of_headers(request.headers())?;
-    let client = gateway.client(Instant::now() + TIMEOUT).await?;
-    let held = gateway.body_memory.read(request.into_body(), body::JSON_BYTES_MAX).await?;
+    let client = requester.client(Need::Change(name), Instant::now() + TIMEOUT).await?;
+    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let known = client.refresh_record().await?;
     let (options, replicas) = options(&held.bytes, &known)?;
     options.check(name, known.members.len()).map_err(TableChangeError::Options)?;
@@ -146,15 +152,15 @@ async fn create(
 }
 
 async fn alter(
-    gateway: &Gateway,
+    requester: &Requester,
     name: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
     body::check_headers(request.headers())?;
     check_json(&request)?;
     let preconditions = Preconditions::of_headers(request.headers())?;
-    let client = gateway.client(Instant::now() + TIMEOUT).await?;
-    let held = gateway.body_memory.read(request.into_body(), body::JSON_BYTES_MAX).await?;
+    let client = requester.client(Need::Change(name), Instant::now() + TIMEOUT).await?;
+    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let alteration = alteration(&held.bytes)?;
     let known = client.refresh_record().await?;
     let Some(table) = known.table(name) else {

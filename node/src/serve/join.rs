@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quoit_certificates::material::TlsMaterial;
 use quoit_client::{Client, ClientBuilder, with_sources};
+use quoit_gateway::client_builder;
 use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::{Change, Rejected, Staged, apply};
 use quoit_ring::{ClusterId, ClusterRecord, HybridTime, Member, NodeId, WallTime};
@@ -24,7 +25,6 @@ use quoit_server::service_manager::ServiceManager;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
-use crate::credentials::client_builder;
 
 /// Time between two questions to the cluster.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,14 +5,13 @@ use std::time::UNIX_EPOCH;
 
 use quoit_certificates::credentials::check_credentials;
 use quoit_client::ClientBuilder;
+use quoit_gateway::HttpThread;
 use quoit_server::health::NodeHealth;
-use quoit_server::metrics::Metrics;
 use quoit_storage_files::disk::FileDisk;
 
 use super::manifest::Manifest;
 use super::*;
 use crate::config::Config;
-use crate::http::{HttpServer, HttpThread};
 
 fn options(directory: &Path) -> UpOptions {
     UpOptions {
@@ -51,10 +50,10 @@ fn program(directory: &Path, script: &str) -> PathBuf {
 
 /// Starts an HTTP server that answers as a node that is ready.
 fn serve(config: &Config) -> HttpThread {
-    let server = HttpServer::bind(config.http.listen).unwrap();
     let health = NodeHealth::new();
     health.set_ready();
-    server.start(health, Metrics::new()).unwrap()
+    let (server, api) = crate::endpoints::tests::open(config.http.listen, health).unwrap();
+    server.start(api).unwrap()
 }
 
 /// Locks a node's data directory, as a node does that was started by hand.

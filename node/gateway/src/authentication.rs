@@ -5,20 +5,17 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use hyper::{HeaderMap, Uri};
 use quoit_certificates::material::{TlsError, TlsMaterial, revocation_lists};
 use quoit_certificates::roles::AccessRules;
 use quoit_protocol::rights::Rights;
 use quoit_ring::ClusterId;
 use quoit_ring::access::AccessToken;
-use quoit_server::recorded_rules::{RULES_UNKNOWN, RecordedRules};
 use rustls::pki_types::UnixTime;
 use tokio_rustls::TlsAcceptor;
 
-use super::access::{Access, Remote, TokenError};
-use super::problem::{Kind, Problem};
-use super::tls::{self, Accepting, HttpsError};
-use crate::config::HttpSettings;
+use crate::access::{Access, Remote, TokenError};
+use crate::tls::{self, Accepting, HttpsError};
+use crate::{GatewaySettings, Host, HttpRequest, Refusal};
 
 /// Tokens or certificates that cannot be used. Nothing was started.
 #[derive(Debug, thiserror::Error)]
@@ -34,20 +31,17 @@ pub enum AuthenticationError {
     Revoked(#[from] TlsError),
 }
 
-/// The tokens, certificates and rules by which HTTP requests are authenticated. The default has none of
-/// them: it accepts no request for data.
-#[derive(Default)]
+/// The tokens, certificates and rules by which HTTP requests are authenticated.
 pub struct Authentication {
     access: Access,
-    recorded: RecordedRules,
     tls: Option<Accepting>,
     generation: u64,
 }
 
 /// The client of a connection, and the generation of [`Authentication`] that accepted the connection.
-pub(super) struct Caller {
-    pub(super) remote: Remote,
-    pub(super) generation: u64,
+pub struct Caller {
+    pub(crate) remote: Remote,
+    pub(crate) generation: u64,
 }
 
 /// Number of [`Authentication`]s that this process has opened; numbers their generations.
@@ -65,11 +59,10 @@ impl Authentication {
     /// # Errors
     /// See [`AuthenticationError`], which names the file and the setting.
     pub fn open(
-        settings: &HttpSettings,
+        settings: &GatewaySettings,
         rules: &AccessRules,
         cluster: ClusterId,
         own: &TlsMaterial,
-        recorded: RecordedRules,
     ) -> Result<Self, AuthenticationError> {
         let revoked = revocation_lists(own)?;
         let tls = settings.tls.as_ref().map(|tls| tls::accepting(tls, &revoked)).transpose()?;
@@ -78,31 +71,32 @@ impl Authentication {
         let access = Access::new(settings.token_file.as_deref(), by_certificate, tls.is_some())?;
         let mut access = access.with_rules(rules.clone(), cluster);
         access.requires_token = settings.require_token;
-        Ok(Self { access, recorded, tls, generation: GENERATIONS.fetch_add(1, Ordering::Relaxed) })
+        Ok(Self { access, tls, generation: GENERATIONS.fetch_add(1, Ordering::Relaxed) })
     }
 
     /// The lines of the file of tokens.
-    pub(crate) fn tokens(&self) -> &[AccessToken] {
+    pub fn tokens(&self) -> &[AccessToken] {
         &self.access.tokens
     }
 
     /// The number that tells this value from those before and after a reload.
-    pub(super) fn generation(&self) -> u64 {
+    pub(crate) fn generation(&self) -> u64 {
         self.generation
     }
 
     /// Accepts TLS connections; `None` if HTTPS is not configured.
-    pub(super) fn acceptor(&self) -> Option<TlsAcceptor> {
+    pub(crate) fn acceptor(&self) -> Option<TlsAcceptor> {
         self.tls.as_ref().map(|tls| tls.acceptor.clone())
     }
 
     /// The rights of a request's client, or the reason why the client is not accepted.
-    pub(super) fn check(
+    pub(crate) fn check(
         &self,
         caller: &Caller,
-        headers: &HeaderMap,
-        uri: &Uri,
-    ) -> Result<Rights, Problem> {
+        request: &HttpRequest,
+        token: Option<&[u8]>,
+        host: &dyn Host,
+    ) -> Result<Rights, Refusal> {
         // The certificate was verified in the TLS handshake, with the files of that time. If they have
         // been reloaded since, it may be revoked now, or its authority removed: verify it again.
         if caller.generation != self.generation
@@ -114,21 +108,15 @@ impl Authentication {
             });
             if !is_good {
                 let detail = "the certificate of this connection is no longer accepted";
-                return Err(Problem::new(Kind::Unauthorized, detail).closing());
+                return Err(Refusal::Unauthenticated(detail));
             }
         }
-        let Some(recorded) = self.recorded.get() else {
-            return Err(Problem::new(Kind::Unavailable, RULES_UNKNOWN).closing());
-        };
-        if caller
-            .remote
-            .certificates
-            .first()
-            .is_some_and(|own| self.recorded.revoked().check(own).is_err())
+        let recorded = host.access()?;
+        if caller.remote.certificates.first().is_some_and(|own| host.revoked().check(own).is_err())
         {
             let detail = "the certificate of this connection is revoked";
-            return Err(Problem::new(Kind::Unauthorized, detail).closing());
+            return Err(Refusal::Unauthenticated(detail));
         }
-        self.access.check(&recorded, &caller.remote, headers, uri)
+        self.access.check(&recorded, &caller.remote, token, request.headers(), request.uri())
     }
 }

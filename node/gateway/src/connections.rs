@@ -12,10 +12,10 @@ use tokio::sync::Notify;
 /// The address by which connections are counted. IPv6 addresses count by their first 64 bits, since one customer usually
 /// has all addresses that share them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Source(IpAddr);
+pub(crate) struct Source(IpAddr);
 
 impl Source {
-    pub(super) fn of(address: IpAddr) -> Self {
+    pub(crate) fn of(address: IpAddr) -> Self {
         Self(match address.to_canonical() {
             IpAddr::V6(address) => {
                 let [a, b, c, d, ..] = address.segments();
@@ -28,7 +28,7 @@ impl Source {
 
 /// All open connections.
 #[derive(Debug)]
-pub(super) struct Connections {
+pub(crate) struct Connections {
     max: usize,
     per_source_max: usize,
     open: Mutex<Open>,
@@ -52,7 +52,7 @@ struct Connection {
 
 /// A connection that counts towards the limits, until this value is dropped.
 #[derive(Debug)]
-pub(super) struct OpenConnection {
+pub(crate) struct OpenConnection {
     connections: Arc<Connections>,
     number: u64,
     eviction: Arc<Notify>,
@@ -60,16 +60,16 @@ pub(super) struct OpenConnection {
 
 /// A request in progress. Its connection is not closed for a new one until this value is dropped.
 #[derive(Debug)]
-pub(super) struct RequestInProgress(Arc<OpenConnection>);
+pub(crate) struct RequestInProgress(Arc<OpenConnection>);
 
 impl Connections {
-    pub(super) fn new(max: usize, per_source_max: usize) -> Arc<Self> {
+    pub(crate) fn new(max: usize, per_source_max: usize) -> Arc<Self> {
         Arc::new(Self { max, per_source_max, open: Mutex::default() })
     }
 
     /// Admits a new connection, and closes a waiting one if a limit is exceeded. Returns `None` if every connection
     /// that could make room has a request in progress.
-    pub(super) fn admit(self: &Arc<Self>, source: Source) -> Option<Arc<OpenConnection>> {
+    pub(crate) fn admit(self: &Arc<Self>, source: Source) -> Option<Arc<OpenConnection>> {
         let mut open = self.open();
         let others = open.connections.values();
         let is_source_full =
@@ -100,12 +100,12 @@ impl Connections {
 
 impl OpenConnection {
     /// Completes when the connection must close to make room for a new one.
-    pub(super) async fn evicted(&self) {
+    pub(crate) async fn evicted(&self) {
         self.eviction.notified().await;
     }
 
     /// Notes that a request has arrived.
-    pub(super) fn begin_request(self: &Arc<Self>) -> RequestInProgress {
+    pub(crate) fn begin_request(self: &Arc<Self>) -> RequestInProgress {
         self.set_waiting(false);
         RequestInProgress(Arc::clone(self))
     }

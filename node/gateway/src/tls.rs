@@ -15,10 +15,10 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::TlsAcceptor;
 
-use crate::config::HttpTlsSettings;
+use crate::HttpTlsSettings;
 
 /// The first byte of a TLS connection: the type of a handshake record.
-pub(super) const FIRST_BYTE: u8 = 22;
+pub(crate) const FIRST_BYTE: u8 = 22;
 
 /// The files of HTTPS cannot be used. Nothing was started.
 #[derive(Debug, thiserror::Error)]
@@ -46,14 +46,14 @@ pub enum HttpsError {
 }
 
 /// Accepts TLS connections.
-pub(super) struct Accepting {
-    pub(super) acceptor: TlsAcceptor,
+pub(crate) struct Accepting {
+    pub(crate) acceptor: TlsAcceptor,
     /// Verifies client certificates; `None` if they are not configured.
-    pub(super) verifier: Option<Arc<dyn ClientCertVerifier>>,
+    pub(crate) verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
 /// Reads the files of the settings. `revoked` has the revocation lists of the authorities.
-pub(super) fn accepting(
+pub(crate) fn accepting(
     settings: &HttpTlsSettings,
     revoked: &[CertificateRevocationListDer<'static>],
 ) -> Result<Accepting, HttpsError> {

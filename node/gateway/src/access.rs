@@ -8,9 +8,9 @@
 //!
 //! - **Cross-site requests.** A page can make the browser send requests to loopback. But it can send none with the
 //!   methods and content types that writes need here: the browser first asks this server for permission (CORS
-//!   preflight), and gets none.
+//!   preflight), and gets none. Every endpoint must keep this true.
 //! - **DNS rebinding.** A site can let its own host name point to loopback. The browser then sends that name as
-//!   `Host`, so [`check_host`] refuses all names but `localhost` and IP addresses.
+//!   `Host`, so [`check_local_host`] refuses all names but `localhost` and IP addresses.
 
 use std::fs;
 use std::io;
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
+use hyper::header::HOST;
 use hyper::{HeaderMap, Uri};
 use quoit_certificates::authority::{Parsed, token_hash};
 use quoit_certificates::bearer::bearer;
@@ -29,7 +29,7 @@ use quoit_ring::ClusterId;
 use quoit_ring::access::{Access as Recorded, AccessToken};
 use rustls::pki_types::CertificateDer;
 
-use super::problem::{Kind, Problem};
+use crate::Refusal;
 
 /// Maximum size of the file of tokens, in bytes.
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -45,11 +45,11 @@ const UNNAMED_TOKEN: &str = "token";
 
 /// The tokens, certificates and rules by which clients get rights. The default accepts all clients on this host.
 #[derive(Debug, Default)]
-pub struct Access {
+pub(crate) struct Access {
     /// The lines of the file of tokens.
-    pub(super) tokens: Vec<AccessToken>,
+    pub(crate) tokens: Vec<AccessToken>,
     /// Whether a token is needed although the file has none.
-    pub(super) requires_token: bool,
+    pub(crate) requires_token: bool,
     /// Whether client certificates are accepted.
     by_certificate: bool,
     /// Whether plain connections are refused.
@@ -61,12 +61,12 @@ pub struct Access {
 
 /// The remote end of a connection, as the server sees it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Remote {
-    pub(super) address: Option<SocketAddr>,
-    pub(super) encrypted: bool,
+pub(crate) struct Remote {
+    pub(crate) address: Option<SocketAddr>,
+    pub(crate) encrypted: bool,
     /// The verified chain of certificates, the client's own first. Empty if the client has shown none, or if client
     /// certificates are not configured.
-    pub(super) certificates: Arc<[CertificateDer<'static>]>,
+    pub(crate) certificates: Arc<[CertificateDer<'static>]>,
 }
 
 /// The file of tokens cannot be used. Nothing was started.
@@ -92,7 +92,7 @@ pub enum TokenError {
 
 impl Access {
     /// Accepts the tokens of this file and, with `by_certificate`, client certificates.
-    pub(super) fn new(
+    pub(crate) fn new(
         token_file: Option<&Path>,
         by_certificate: bool,
         only_encrypted: bool,
@@ -102,26 +102,25 @@ impl Access {
     }
 
     /// Adds the rules of `[access]`, and the cluster whose certificates give names and roles.
-    pub(super) fn with_rules(self, rules: AccessRules, cluster: ClusterId) -> Self {
+    pub(crate) fn with_rules(self, rules: AccessRules, cluster: ClusterId) -> Self {
         Self { rules, cluster: Some(cluster), ..self }
     }
 
-    /// The rights of a request's client, or the reason why the client is not accepted.
-    pub(super) fn check(
+    /// The rights of a request's client, or the reason why the client is not accepted. `shown` is the request's token.
+    pub(crate) fn check(
         &self,
         recorded: &Recorded,
         remote: &Remote,
+        shown: Option<&[u8]>,
         headers: &HeaderMap,
         uri: &Uri,
-    ) -> Result<Rights, Problem> {
+    ) -> Result<Rights, Refusal> {
         if self.only_encrypted && !remote.encrypted {
-            let detail = "data is served by HTTPS only: use https://";
-            return Err(Problem::new(Kind::HttpsRequired, detail).closing());
+            return Err(Refusal::HttpsRequired);
         }
         if let Some(certificate) = remote.certificates.first().filter(|_| self.by_certificate) {
             return Ok(self.rights_of(recorded, certificate));
         }
-        let shown = headers.get(AUTHORIZATION).and_then(bearer_token);
         if let Some(token) = shown.and_then(|token| self.find(recorded, token)) {
             return Ok(self.rules.rights_by_name(recorded, &token.name, token.grants.as_deref()));
         }
@@ -130,7 +129,7 @@ impl Access {
         let is_cluster_open =
             !recorded.uses_tokens || (shown.is_none() && recorded.clients.contains_key(LOCAL));
         if is_cluster_open && !wants_token && !self.by_certificate {
-            check_host(headers, uri)?;
+            check_local_host(headers, uri)?;
             return Ok(self.rules.rights_by_name(recorded, LOCAL, None));
         }
         let detail = match (!wants_token && !recorded.uses_tokens, self.by_certificate) {
@@ -138,7 +137,7 @@ impl Access {
             (false, false) => "send a token: Authorization: Bearer TOKEN",
             (false, true) => "send a token (Authorization: Bearer TOKEN) or a client certificate",
         };
-        Err(Problem::new(Kind::Unauthorized, detail).closing())
+        Err(Refusal::Unauthenticated(detail))
     }
 
     /// Compares with every token, each in constant time, so that the response time tells nothing about the tokens.
@@ -159,11 +158,6 @@ impl Access {
         let name = Parsed::read(certificate).map_or_else(|_| "?".to_owned(), |one| one.subject);
         self.rules.rights_by_name(recorded, &name, None)
     }
-}
-
-fn bearer_token(value: &HeaderValue) -> Option<&[u8]> {
-    let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim().as_bytes())
 }
 
 /// Reads the file of tokens. Each line has a token and, optionally, a name, a role and tables: `TOKEN shop
@@ -231,8 +225,9 @@ fn read_grants<'a>(words: impl Iterator<Item = &'a str>) -> Result<Option<Vec<Gr
     }
 }
 
-/// Refuses a request for any host name but `localhost` and IP addresses. See the module's documentation.
-fn check_host(headers: &HeaderMap, uri: &Uri) -> Result<(), Problem> {
+/// Refuses a request for any host name but `localhost` and IP addresses. Another name may be that of a web site
+/// which has let its name point to loopback (DNS rebinding).
+pub fn check_local_host(headers: &HeaderMap, uri: &Uri) -> Result<(), Refusal> {
     let host = match uri.host() {
         Some(host) => Some(host),
         None => headers.get(HOST).and_then(|host| host.to_str().ok()).map(without_port),
@@ -243,8 +238,7 @@ fn check_host(headers: &HeaderMap, uri: &Uri) -> Result<(), Problem> {
     if bare.eq_ignore_ascii_case("localhost") || bare.parse::<IpAddr>().is_ok() {
         return Ok(());
     }
-    let detail = "without tokens or certificates, this node accepts only localhost and IP addresses as host names";
-    Err(Problem::new(Kind::ForeignHost, detail).closing())
+    Err(Refusal::ForeignHost)
 }
 
 fn without_port(host: &str) -> &str {
@@ -267,43 +261,32 @@ mod tests {
         Access::new(Some(&path), false, false)
     }
 
-    fn headers(name: hyper::header::HeaderName, value: &str) -> HeaderMap {
-        [(name, HeaderValue::from_str(value).unwrap())].into_iter().collect()
-    }
-
     fn remote(encrypted: bool, certified: bool) -> Remote {
         let issued = rcgen::generate_simple_self_signed(vec!["someone".to_owned()]).unwrap();
         let certificates = certified.then(|| issued.cert.der().clone()).into_iter().collect();
         Remote { address: None, encrypted, certificates }
     }
 
-    fn status(access: &Access, remote: &Remote, headers: &HeaderMap) -> u16 {
-        match access.check(Recorded::NONE, remote, headers, &Uri::from_static("/v1/tables")) {
-            Ok(_) => 200,
-            Err(problem) => problem.status().as_u16(),
-        }
+    fn check(access: &Access, remote: &Remote, token: Option<&str>) -> Result<Rights, Refusal> {
+        let (token, uri) = (token.map(str::as_bytes), Uri::from_static("/v1/tables"));
+        access.check(Recorded::NONE, remote, token, &HeaderMap::new(), &uri)
+    }
+
+    fn is_unauthenticated(access: &Access, remote: &Remote, token: Option<&str>) -> bool {
+        matches!(check(access, remote, token), Err(Refusal::Unauthenticated(_)))
     }
 
     #[test]
     fn only_a_valid_token_is_accepted_if_tokens_are_configured() {
         let access = with(&format!("# ours\n\n  {TOKEN}\nanother-token-of-ours\n")).unwrap();
-        let remote = Remote::default();
-        let status = |headers: &HeaderMap| status(&access, &remote, headers);
-        for (value, expected) in [
-            ("Bearer 0123456789abcdef", 200),
-            ("bearer another-token-of-ours", 200),
-            ("Bearer 0123456789abcde", 401),
-            ("Bearer # ours", 401),
-            ("Basic 0123456789abcdef", 401),
-            ("Bearer", 401),
-            ("Bearer ", 401),
-        ] {
-            assert_eq!(status(&headers(AUTHORIZATION, value)), expected, "{value}");
+        for valid in [TOKEN, "another-token-of-ours"] {
+            check(&access, &Remote::default(), Some(valid)).unwrap();
         }
-        assert_eq!(status(&HeaderMap::new()), 401);
+        for wrong in [Some("0123456789abcde"), Some("# ours"), Some(""), None] {
+            assert!(is_unauthenticated(&access, &Remote::default(), wrong), "{wrong:?}");
+        }
         // Client certificates are not configured, so this one has not been verified.
-        let certified = super::tests::remote(true, true);
-        assert_eq!(super::tests::status(&access, &certified, &HeaderMap::new()), 401);
+        assert!(is_unauthenticated(&access, &remote(true, true), None));
     }
 
     #[test]
@@ -313,17 +296,7 @@ mod tests {
              the-token-of-billing billing\n"
         );
         let access = with(&text).unwrap();
-        let rights = |token: &str| {
-            let headers = headers(AUTHORIZATION, &format!("Bearer {token}"));
-            access
-                .check(
-                    Recorded::NONE,
-                    &Remote::default(),
-                    &headers,
-                    &Uri::from_static("/v1/tables"),
-                )
-                .unwrap()
-        };
+        let rights = |token| check(&access, &Remote::default(), Some(token)).unwrap();
         let shop = rights("the-token-of-a-shop");
         assert_eq!((shop.name(), shop.role_in("carts")), ("shop", Role::ReadWrite));
         assert_eq!(shop.role_in("salaries"), Role::None);
@@ -335,7 +308,7 @@ mod tests {
     #[test]
     fn a_node_that_requires_a_token_refuses_everybody_while_there_is_none() {
         let access = Access { requires_token: true, ..Access::default() };
-        assert_eq!(status(&access, &Remote::default(), &HeaderMap::new()), 401);
+        assert!(is_unauthenticated(&access, &Remote::default(), None));
     }
 
     #[test]
@@ -354,29 +327,34 @@ mod tests {
     #[test]
     fn certificates_are_accepted_on_encrypted_connections_only() {
         let access = Access::new(None, true, true).unwrap();
-        let none = HeaderMap::new();
-        assert_eq!(status(&access, &remote(true, true), &none), 200);
-        assert_eq!(status(&access, &remote(true, false), &none), 401);
-        assert_eq!(status(&access, &Remote::default(), &none), 403);
+        check(&access, &remote(true, true), None).unwrap();
+        assert!(is_unauthenticated(&access, &remote(true, false), None));
+        assert!(matches!(check(&access, &Remote::default(), None), Err(Refusal::HttpsRequired)));
     }
 
     #[test]
     fn without_tokens_and_certificates_only_local_host_names_are_accepted() {
         let access = Access::default();
-        for (host, expected) in [
-            ("127.0.0.1:7201", 200),
-            ("localhost", 200),
-            ("LOCALHOST:7201", 200),
-            ("[::1]:7201", 200),
-            ("[::1]", 200),
-            ("quoit.example:7201", 421),
-            ("localhost.example", 421),
-            ("127.0.0.1.example", 421),
-            ("", 421),
+        for (host, is_local) in [
+            ("127.0.0.1:7201", true),
+            ("localhost", true),
+            ("LOCALHOST:7201", true),
+            ("[::1]:7201", true),
+            ("[::1]", true),
+            ("quoit.example:7201", false),
+            ("localhost.example", false),
+            ("127.0.0.1.example", false),
+            ("", false),
         ] {
-            let headers = headers(HOST, host);
-            assert_eq!(status(&access, &Remote::default(), &headers), expected, "{host}");
+            let headers = [(HOST, host.parse().unwrap())].into_iter().collect();
+            let uri = Uri::from_static("/v1/tables");
+            match access.check(Recorded::NONE, &Remote::default(), None, &headers, &uri) {
+                Ok(_) => assert!(is_local, "{host}"),
+                Err(refusal) => {
+                    assert!(!is_local && matches!(refusal, Refusal::ForeignHost), "{host}")
+                }
+            }
         }
-        assert_eq!(status(&access, &Remote::default(), &HeaderMap::new()), 200);
+        check(&access, &Remote::default(), None).unwrap();
     }
 }

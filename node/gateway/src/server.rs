@@ -1,4 +1,4 @@
-//! The HTTP server: accepts connections, decrypts them, and passes their requests to the [`Handler`].
+//! The HTTP server: accepts connections, decrypts them, and passes their requests to an [`Endpoint`].
 //!
 //! The server runs on a thread of its own. Three limits keep a slow or silent client from holding a connection:
 //! a TLS handshake, the head of a request and the pause between two requests may take [`HEAD_TIMEOUT`] each; a client
@@ -16,26 +16,21 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use quoit_certificates::material::TlsMaterial;
-use quoit_ring::{Member, NodeId, canonical};
-use quoit_server::audit::AuditLog;
-use quoit_server::health::NodeHealth;
-use quoit_server::metrics::Metrics;
-use quoit_server::recorded_rules::RecordedRules;
-use quoit_server::telemetry::Telemetry;
+use quoit_certificates::roles::AccessRules;
+use quoit_ring::canonical;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
 use tokio_io_timeout::TimeoutStream;
 
-use super::access::Remote;
-use super::authentication::{Authentication, AuthenticationError, Caller};
-use super::connections::{Connections, OpenConnection, Source};
-use super::gateway::{ClusterAccess, Gateway};
-use super::handler::{DataHandler, Handler};
-use super::page::ClusterDocument;
-use super::response;
-use super::tls;
-use crate::config::{Config, HttpSettings};
+use crate::access::Remote;
+use crate::authentication::{Authentication, AuthenticationError, Caller};
+use crate::cluster::ClusterClient;
+use crate::connections::{Connections, OpenConnection, Source};
+use crate::log_target;
+use crate::response;
+use crate::tls;
+use crate::{ClusterSettings, Endpoint, Gateway, GatewayIdentity, GatewaySettings, Host};
 
 /// Deadline of a TLS handshake, and of the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,65 +72,10 @@ pub enum HttpError {
 pub struct HttpServer {
     listener: TcpListener,
     address: SocketAddr,
-    connections_max: usize,
-    connections_per_source_max: usize,
+    settings: GatewaySettings,
+    host: Arc<dyn Host>,
     authentication: watch::Sender<Arc<Authentication>>,
-    audit: AuditLog,
-    telemetry: Telemetry,
-    gateway: Option<GatewayOptions>,
     identity: GatewayIdentity,
-}
-
-/// Settings of the gateway, through which requests for data reach the cluster.
-#[derive(Debug)]
-struct GatewayOptions {
-    access: watch::Receiver<ClusterAccess>,
-    in_flight_max: usize,
-    /// `http.data`
-    data: bool,
-    /// `http.page`
-    page: bool,
-    node: NodeId,
-}
-
-/// Changes how the gateway connects to the cluster. `None` on a node that serves neither data nor the page, because
-/// such a node has no gateway.
-#[derive(Debug, Clone, Default)]
-pub struct GatewayIdentity(Option<Arc<watch::Sender<ClusterAccess>>>);
-
-impl GatewayIdentity {
-    /// Connects to the cluster again, with the certificates of `own`. Requests in progress end on the old
-    /// connections.
-    pub fn set(&self, config: &Config, own: &TlsMaterial) {
-        if let Some(access) = &self.0 {
-            access.send_modify(|access| access.configure(config, own));
-        }
-    }
-
-    /// Connects to the cluster again, so that the certificates of all nodes are verified again.
-    pub(crate) fn reconnect(&self) {
-        if let Some(access) = &self.0 {
-            access.send_modify(|access| access.reloads += 1);
-        }
-    }
-
-    /// Sets the members of the cluster record, for later connections. A connected client follows the record by itself.
-    pub(crate) fn set_members(&self, members: &[Member]) {
-        if let Some(access) = &self.0 {
-            // Connections stay as they are, unless the client learns its datacenter.
-            access.send_if_modified(|access| access.set_recorded(members));
-        }
-    }
-
-    /// Sets the version of the node's cluster record. An idle client does not notice a new one by itself.
-    pub(crate) fn set_epoch(&self, epoch: quoit_ring::Epoch) {
-        if let Some(access) = &self.0 {
-            access.send_if_modified(|access| {
-                access.epoch = epoch;
-                false
-            });
-        }
-    }
 }
 
 /// The thread of a running server. Dropping this value stops the server without waiting for it.
@@ -145,12 +85,29 @@ pub struct HttpThread {
     ended: oneshot::Receiver<()>,
 }
 
+/// What the tasks of all connections share.
+struct Handler<E> {
+    endpoint: E,
+    gateway: Gateway,
+}
+
 impl HttpServer {
-    /// Opens a server that has only health and metrics. Port 0 means any free port.
+    /// Reads the files of the settings, and takes the port. `own` has the node's certificates, with which the gateway
+    /// connects to the cluster. `rules` are the roles in the node's configuration.
     ///
     /// # Errors
     /// See [`HttpError`].
-    pub fn bind(address: SocketAddr) -> Result<Self, HttpError> {
+    pub fn open(
+        settings: GatewaySettings,
+        cluster: ClusterSettings,
+        own: &TlsMaterial,
+        rules: &AccessRules,
+        host: Arc<dyn Host>,
+    ) -> Result<Self, HttpError> {
+        let authentication = Authentication::open(&settings, rules, cluster.id, own)?;
+        let authentication = watch::Sender::new(Arc::new(authentication));
+        let identity = GatewayIdentity::new(cluster, own, host.revoked().clone());
+        let address = settings.listen;
         let failed = |source: io::Error| match source.kind() {
             io::ErrorKind::AddrInUse => HttpError::InUse(address),
             _ => HttpError::Listen { address, source },
@@ -158,56 +115,7 @@ impl HttpServer {
         let listener = TcpListener::bind(address).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        Ok(Self {
-            listener,
-            address,
-            connections_max: crate::config::HTTP_CONNECTIONS_MAX,
-            connections_per_source_max: crate::config::HTTP_CONNECTIONS_MAX,
-            authentication: watch::Sender::new(Arc::default()),
-            audit: AuditLog::default(),
-            telemetry: Telemetry::default(),
-            gateway: None,
-            identity: GatewayIdentity::default(),
-        })
-    }
-
-    /// Opens the server that `[http]` of the configuration describes. `own` has the node's certificates, with which
-    /// the gateway connects to the cluster.
-    ///
-    /// # Errors
-    /// See [`HttpError`].
-    pub fn open(
-        config: &Config,
-        own: &TlsMaterial,
-        recorded: &RecordedRules,
-        audit: AuditLog,
-    ) -> Result<Self, HttpError> {
-        let HttpSettings { listen, data, page, connections_max, in_flight_max, .. } = config.http;
-        let connections_per_source_max = config.http.connections_per_source_max;
-        let rules = config.access.rules(config.is_local());
-        let authentication =
-            Authentication::open(&config.http, &rules, config.cluster.id, own, recorded.clone())?;
-        let authentication = watch::Sender::new(Arc::new(authentication));
-        let identity = GatewayIdentity((data || page).then(|| {
-            let mut access = ClusterAccess::new(config, own);
-            access.revoked = recorded.revoked().clone();
-            Arc::new(watch::Sender::new(access))
-        }));
-        let gateway = identity.0.as_ref().map(|access| GatewayOptions {
-            access: access.subscribe(),
-            in_flight_max,
-            data,
-            page,
-            node: config.node.id,
-        });
-        let server = Self::bind(listen)?;
-        let bounded = Self { connections_max, connections_per_source_max, ..server };
-        Ok(Self { authentication, audit, gateway, identity, ..bounded })
-    }
-
-    /// Sets where the spans of traced requests for data are sent.
-    pub fn with_telemetry(self, telemetry: Telemetry) -> Self {
-        Self { telemetry, ..self }
+        Ok(Self { listener, address, settings, host, authentication, identity })
     }
 
     /// Changes how the gateway connects to the cluster while the server runs.
@@ -229,11 +137,7 @@ impl HttpServer {
     ///
     /// # Errors
     /// [`HttpError::Thread`].
-    pub fn start(
-        self,
-        health: Arc<NodeHealth>,
-        metrics: Arc<Metrics>,
-    ) -> Result<HttpThread, HttpError> {
+    pub fn start(self, endpoint: impl Endpoint) -> Result<HttpThread, HttpError> {
         let (stop, stopping) = watch::channel(false);
         let (end, ended) = oneshot::channel::<()>();
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -241,8 +145,8 @@ impl HttpServer {
             .build()
             .map_err(HttpError::Thread)?;
         let run = move || {
-            if let Err(error) = runtime.block_on(self.serve(health, metrics, stopping)) {
-                tracing::error!(%error, "HTTP has stopped");
+            if let Err(error) = runtime.block_on(self.serve(endpoint, stopping)) {
+                tracing::error!(target: log_target::SERVER, %error, "HTTP has stopped");
             }
             drop(end);
         };
@@ -257,35 +161,24 @@ impl HttpServer {
     ///
     /// # Errors
     /// If the runtime cannot take over the listening socket.
-    pub async fn serve(
+    async fn serve(
         self,
-        health: Arc<NodeHealth>,
-        metrics: Arc<Metrics>,
+        endpoint: impl Endpoint,
         mut stop: watch::Receiver<bool>,
     ) -> io::Result<()> {
         let listener = tokio::net::TcpListener::from_std(self.listener)?;
         let authentication = self.authentication.subscribe();
-        let (mut data, mut cluster) = (None, None);
-        if let Some(options) = self.gateway {
-            let GatewayOptions { access, in_flight_max, .. } = options;
-            // With `data`, connect to the cluster at once. For the page alone, connect when it is first opened.
-            let gateway = Gateway::start(access, in_flight_max, options.data, stop.clone());
-            let (authentication, audit) = (self.authentication.subscribe(), self.audit);
-            cluster = options.page.then(|| {
-                let (authentication, audit) = (authentication.clone(), audit.clone());
-                ClusterDocument::new(options.node, gateway.clone(), authentication, audit)
-            });
-            let (is_served, telemetry) = (options.data, self.telemetry);
-            data = Some(DataHandler { is_served, gateway, authentication, audit, telemetry });
-        }
-        let handler = Arc::new(Handler { health, metrics, data, cluster });
-        let watched = Arc::clone(&handler);
-        let history = tokio::spawn(async move {
-            if let Some(cluster) = &watched.cluster {
-                cluster.watch().await;
-            }
+        let settings = self.settings;
+        let cluster = ClusterClient::start(&self.identity, settings.connects_at_once, stop.clone());
+        let gateway =
+            Gateway::new(self.host, authentication.clone(), cluster, settings.in_flight_max);
+        let handler = Arc::new(Handler { endpoint, gateway });
+        let background = tokio::spawn({
+            let handler = Arc::clone(&handler);
+            async move { handler.endpoint.run_in_background(&handler.gateway).await }
         });
-        let connections = Connections::new(self.connections_max, self.connections_per_source_max);
+        let connections =
+            Connections::new(settings.connections_max, settings.connections_per_source_max);
         let graceful = GracefulShutdown::new();
         loop {
             let accepted = tokio::select! {
@@ -311,13 +204,16 @@ impl HttpServer {
                     });
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept HTTP connections");
+                    tracing::warn!(
+                        target: log_target::SERVER,
+                        %error, "cannot accept HTTP connections"
+                    );
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
         }
         drop(listener);
-        history.abort();
+        background.abort();
         // After the timeout, the remaining connections are cut off when the runtime ends.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, graceful.shutdown()).await;
         Ok(())
@@ -337,7 +233,7 @@ impl HttpThread {
 async fn serve_connection(
     (stream, address): (TcpStream, SocketAddr),
     authentication: Arc<Authentication>,
-    handler: Arc<Handler>,
+    handler: Arc<Handler<impl Endpoint>>,
     place: &Arc<OpenConnection>,
     watcher: Watcher,
 ) {
@@ -385,7 +281,7 @@ async fn begins_tls(stream: &TcpStream) -> io::Result<bool> {
 async fn serve_requests(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     caller: Caller,
-    handler: Arc<Handler>,
+    handler: Arc<Handler<impl Endpoint>>,
     place: &Arc<OpenConnection>,
     watcher: Watcher,
 ) {
@@ -394,7 +290,7 @@ async fn serve_requests(
         let (handler, caller, busy) =
             (Arc::clone(&handler), Arc::clone(&caller), place.begin_request());
         async move {
-            let answer = handler.answer(&caller, request).await;
+            let answer = handler.endpoint.serve(&caller, request, &handler.gateway).await;
             Ok::<_, Infallible>(response::holding(answer, busy))
         }
     });
@@ -406,50 +302,6 @@ async fn serve_requests(
         .serve_connection(TokioIo::new(stream), service);
     // A client that disconnects is an error too, and no reason for a warning.
     if let Err(error) = watcher.watch(connection).await {
-        tracing::debug!(%error, "an HTTP connection ended");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::up::fetch;
-
-    const TIMEOUT: Duration = Duration::from_secs(5);
-
-    async fn get(address: SocketAddr, path: &str) -> (u16, String) {
-        let fetched = fetch(address, path, TIMEOUT).await.unwrap();
-        (fetched.status, fetched.body)
-    }
-
-    #[tokio::test]
-    async fn readyz_answers_200_when_ready_and_otherwise_503_with_reasons() {
-        let server = HttpServer::bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let address = server.address();
-        let health = NodeHealth::new();
-        let http = server.start(health.clone(), Metrics::new()).unwrap();
-
-        assert_eq!(get(address, "/healthz").await, (200, "alive\n".into()));
-        assert_eq!(get(address, "/readyz").await, (503, "starting\n".into()));
-        health.set_ready();
-        assert_eq!(get(address, "/readyz").await, (200, "ready\n".into()));
-        health.set_unready(vec!["disk full".into(), "no record".into()]);
-        assert_eq!(get(address, "/readyz").await, (503, "disk full\nno record\n".into()));
-        assert_eq!(get(address, "/elsewhere").await.0, 404);
-        let (status, text) = get(address, "/v1/tables").await;
-        assert!(status == 404 && text.contains("http.data = true"), "{text}");
-        let (status, text) = get(address, "/metrics").await;
-        assert_eq!(status, 200);
-        assert!(text.contains("quoit_requests_total"), "{text}");
-        http.stop().await;
-        assert!(fetch(address, "/healthz", TIMEOUT).await.is_err());
-    }
-
-    #[test]
-    fn a_port_in_use_is_named() {
-        let first = HttpServer::bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let error = HttpServer::bind(first.address()).unwrap_err();
-        assert!(matches!(error, HttpError::InUse(address) if address == first.address()));
-        assert!(error.to_string().contains("http.listen"), "{error}");
+        tracing::debug!(target: log_target::SERVER, %error, "an HTTP connection ended");
     }
 }

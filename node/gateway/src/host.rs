@@ -1,0 +1,99 @@
+//! What the gateway and its endpoints need from the node in which they run.
+
+use std::fmt::Debug;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use quoit_protocol::TraceId;
+use quoit_revocation::RevokedSerials;
+use quoit_ring::access::Access;
+
+use crate::Refusal;
+
+/// The node in which a gateway runs. The methods are called on the gateway's thread, and must not wait.
+pub trait Host: Debug + Send + Sync {
+    /// Whether the node is alive and serves.
+    fn health(&self) -> Health;
+
+    /// The node's metrics, in the text format of OpenMetrics.
+    fn metrics_text(&self) -> String;
+
+    /// The roles and access tokens of the cluster record. The gateway's own client gets records without them.
+    ///
+    /// The gateway asks for each request and keeps no copy, so a change holds from the next request on.
+    ///
+    /// # Errors
+    /// [`Refusal::RulesUnknown`] while the node may have missed changes.
+    fn access(&self) -> Result<Arc<Access>, Refusal>;
+
+    /// The certificates that the node's latest cluster record revokes. Clones must see later changes.
+    fn revoked(&self) -> &RevokedSerials;
+
+    /// Notes an action in the audit log.
+    fn audit(&self, action: &AuditedAction<'_>);
+
+    /// Whether the node exports spans. If it does not, endpoints do not trace requests.
+    fn exports_spans(&self) -> bool;
+
+    /// Exports the span of a traced request.
+    fn report(&self, request: FinishedRequest);
+}
+
+/// The health of a node at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Health {
+    /// A message if the node is stuck; `None` while it is alive.
+    pub stuck: Option<String>,
+    /// The reasons why the node does not serve; empty while it serves.
+    pub unready_reasons: Vec<String>,
+}
+
+/// An administrative action, or any action that a role did not allow.
+#[derive(Debug, Clone, Copy)]
+pub struct AuditedAction<'a> {
+    /// The name of the client.
+    pub client: &'a str,
+    /// The address from which the request came.
+    pub address: Option<SocketAddr>,
+    /// The requested action, such as `create_table`.
+    pub name: &'static str,
+    /// The table that the action concerns, if any.
+    pub table: Option<&'a str>,
+    /// Whether the action is done.
+    pub outcome: ActionOutcome<'a>,
+}
+
+/// The outcome of an action. Each text is the reason, for people.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ActionOutcome<'a> {
+    /// The action is done.
+    Done,
+    /// The action is certainly not done.
+    NotDone(&'a str),
+    /// The action may be done, now or later.
+    Unknown(&'a str),
+    /// The role of the client does not allow the action, which is not done.
+    Forbidden(&'a str),
+}
+
+/// A traced request that an endpoint has answered.
+#[derive(Debug, Clone)]
+pub struct FinishedRequest {
+    /// The trace that the client has named.
+    pub trace: TraceId,
+    /// The client's span, which the span of this request goes below.
+    pub parent: u64,
+    /// The HTTP method.
+    pub method: String,
+    /// The path with placeholders for the table and the key.
+    pub route: &'static str,
+    /// The name of the table; `None` if the request names no existing table.
+    pub table: Option<String>,
+    /// The HTTP status of the answer.
+    pub status: u16,
+    /// When the request arrived.
+    pub began: SystemTime,
+    /// Time from the arrival of the request to the beginning of its answer.
+    pub took: Duration,
+}

@@ -1,0 +1,47 @@
+//! What all endpoints of a node share: the listener, authentication, rights, limits, and the cluster's client.
+//!
+//! A request passes these steps:
+//!
+//! 1. [`HttpServer`] accepts the connection and decrypts it.
+//! 2. An [`Endpoint`] reads the request and its credentials.
+//! 3. [`Gateway::authenticate`] maps the credentials to a [`Requester`] with rights.
+//! 4. The requester gets a table only if its rights allow that. The table sends operations to the cluster, as any client
+//!    of the cluster does.
+//!
+//! Memory is limited before it is used: by the number of connections, by the number of requests in progress
+//! ([`Gateway::admit`]), and by the size of request bodies ([`BodyMemory`]).
+//!
+//! **Absent by design:** the node's core and its drivers, of which the gateway knows only [`Host`]; and the format of
+//! errors, since each endpoint converts a [`Refusal`] into an answer of its own kind.
+
+mod access;
+mod authentication;
+mod body;
+mod cluster;
+mod connections;
+mod endpoint;
+mod gateway;
+mod host;
+mod log_target;
+mod refusal;
+mod requester;
+mod response;
+mod server;
+mod settings;
+mod target;
+mod tls;
+
+pub use access::{TokenError, check_local_host};
+pub use authentication::{Authentication, AuthenticationError, Caller};
+pub use body::{BodyMemory, WholeBody};
+pub use cluster::{GatewayIdentity, client_builder};
+pub use endpoint::{Endpoint, HttpRequest};
+pub use gateway::Gateway;
+pub use host::{ActionOutcome, AuditedAction, FinishedRequest, Health, Host};
+pub use refusal::Refusal;
+pub use requester::Requester;
+pub use response::{Body, HttpResponse, holding};
+pub use server::{HttpError, HttpServer, HttpThread};
+pub use settings::{ClusterSettings, GatewaySettings, HttpTlsSettings};
+pub use target::Target;
+pub use tls::HttpsError;

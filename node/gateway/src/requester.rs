@@ -1,0 +1,97 @@
+//! Authorisation and audit of requests, after `authentication`.
+//!
+//! The gateway connects with the node's certificate, so the cluster does not check the rights of the gateway's callers.
+//! This module does, before it gives out a table or the client.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use quoit_client::{Client, Profile, TraceId};
+use quoit_protocol::rights::{Need, Rights};
+use tokio::time::Instant;
+
+use crate::{ActionOutcome, AuditedAction, BodyMemory, Gateway, Refusal, Target};
+
+/// The authenticated client that has sent a request, with the rights that it had at that moment.
+#[derive(Debug)]
+pub struct Requester {
+    gateway: Gateway,
+    rights: Rights,
+    address: Option<SocketAddr>,
+    /// The trace to which the operations of the request belong.
+    trace: Option<TraceId>,
+}
+
+impl Requester {
+    pub(crate) fn new(gateway: Gateway, rights: Rights, address: Option<SocketAddr>) -> Self {
+        Self { gateway, rights, address, trace: None }
+    }
+
+    /// Makes the operations on tables part of this trace.
+    pub fn traced(self, trace: TraceId) -> Self {
+        Self { trace: Some(trace), ..self }
+    }
+
+    /// The memory into which the body of the request is read.
+    pub fn body_memory(&self) -> &BodyMemory {
+        &self.gateway.body_memory
+    }
+
+    /// Finds a table that the client may read, for a request that must end within `timeout`. A write to this table needs
+    /// a [`Requester::check`] of its own.
+    pub async fn readable_table(&self, name: &str, timeout: Duration) -> Result<Target, Refusal> {
+        self.check(Need::Read(name))?;
+        self.table(name, timeout).await
+    }
+
+    /// Finds a table that the client may read and write, for a request that must end within `timeout`.
+    pub async fn writable_table(&self, name: &str, timeout: Duration) -> Result<Target, Refusal> {
+        self.check(Need::Write(name))?;
+        self.table(name, timeout).await
+    }
+
+    async fn table(&self, name: &str, timeout: Duration) -> Result<Target, Refusal> {
+        let mut target = self.gateway.cluster.table(name, timeout).await?;
+        if let Some(trace) = self.trace {
+            target.table = target.table.with_profile(&Profile::new().trace(trace));
+        }
+        Ok(target)
+    }
+
+    /// The cluster's client, which the endpoint must use only for what `need` covers. Waits for the connection until
+    /// `deadline`.
+    pub async fn client(&self, need: Need<'_>, deadline: Instant) -> Result<Client, Refusal> {
+        self.check(need)?;
+        self.gateway.cluster.client(deadline).await
+    }
+
+    /// Refuses an action for which the client lacks the right, and notes the refusal in the audit log.
+    pub fn check(&self, need: Need<'_>) -> Result<(), Refusal> {
+        let action = match need {
+            Need::Connect => "connect",
+            Need::Read(_) => "get",
+            Need::Write(_) => "put",
+            Need::Change(_) => "create_table",
+            Need::Observe | Need::Operate => "status",
+        };
+        self.check_action(need, action)
+    }
+
+    /// Like [`Requester::check`], with the name that the action has in the audit log.
+    pub fn check_action(&self, need: Need<'_>, action: &'static str) -> Result<(), Refusal> {
+        let Some(reason) = self.rights.refuse(need) else { return Ok(()) };
+        let (table, is_write) = match need {
+            Need::Read(table) => (Some(table), false),
+            Need::Write(table) | Need::Change(table) => (Some(table), true),
+            Need::Connect | Need::Observe | Need::Operate => (None, false),
+        };
+        self.audit(action, table, ActionOutcome::Forbidden(&reason));
+        Err(Refusal::Forbidden { reason, is_write })
+    }
+
+    /// Notes an action of this client in the audit log.
+    pub fn audit(&self, name: &'static str, table: Option<&str>, outcome: ActionOutcome<'_>) {
+        let (client, address) = (self.rights.name(), self.address);
+        self.gateway.host().audit(&AuditedAction { client, address, name, table, outcome });
+    }
+}

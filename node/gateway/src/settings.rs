@@ -1,0 +1,53 @@
+//! The settings of a gateway. The program takes them from the node's configuration.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use quoit_ring::{ClusterId, Member, NodeId};
+
+/// Where a gateway listens, which credentials it accepts, and its limits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GatewaySettings {
+    /// The TCP address. Port 0 means any free port.
+    pub listen: SocketAddr,
+    /// The credentials for HTTPS. If they are set, only encrypted requests are authenticated.
+    pub tls: Option<HttpTlsSettings>,
+    /// A file with one token per line.
+    pub token_file: Option<PathBuf>,
+    /// Whether a client without a certificate must send a token, even before the cluster has one.
+    pub require_token: bool,
+    /// Maximum number of open connections.
+    pub connections_max: usize,
+    /// Maximum number of open connections from one address.
+    pub connections_per_source_max: usize,
+    /// Maximum number of admitted requests in progress.
+    pub in_flight_max: usize,
+    /// Whether the gateway connects to the cluster at its start. Otherwise it connects when a request needs the cluster.
+    pub connects_at_once: bool,
+}
+
+/// The certificates of `[http]`: paths of PEM files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HttpTlsSettings {
+    /// `certificate`: the server's certificate, followed by the intermediate certificates up to its authority.
+    pub certificate: PathBuf,
+    /// `key`: the certificate's private key.
+    pub key: PathBuf,
+    /// `client_authority`: the authority of clients' certificates. A client with such a certificate needs no token.
+    pub client_authority: Option<PathBuf>,
+}
+
+/// The cluster of a gateway, as the node's configuration describes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterSettings {
+    /// The cluster that the certificates of nodes must name.
+    pub id: ClusterId,
+    /// The node in which the gateway runs.
+    pub node: NodeId,
+    /// The address at which clients reach that node.
+    pub advertise: SocketAddr,
+    /// The configured members, of which some may have moved or left since.
+    pub members: Vec<Member>,
+    /// The addresses through which the node has joined, if it is no founder.
+    pub contacts: Vec<SocketAddr>,
+}
