@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::config::Config;
-use crate::http;
 
 /// A check of a decoder, for any input.
 pub type Target = fn(&[u8]);
@@ -59,10 +58,10 @@ pub fn configurations(bytes: &[u8]) {
 
 /// An HTTP request: its target and its headers.
 pub fn http_requests(bytes: &[u8]) {
-    http::decoding::requests(bytes);
+    quoit_http::decoding::requests(bytes);
 }
 
 /// The lines of an HTTP batch request.
 pub fn http_batches(bytes: &[u8]) {
-    http::decoding::batches(bytes);
+    quoit_http::decoding::batches(bytes);
 }

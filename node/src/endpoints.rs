@@ -7,6 +7,7 @@ use quoit_gateway::{
     ActionOutcome, AuditedAction, ClusterSettings, FinishedRequest, GatewayIdentity, Health, Host,
     HttpError, HttpServer, Refusal,
 };
+use quoit_http::{Api, ApiSettings};
 use quoit_revocation::RevokedSerials;
 use quoit_ring::access::Access;
 use quoit_ring::{Epoch, Member};
@@ -18,7 +19,6 @@ use quoit_server::recorded_rules::{RULES_UNKNOWN, RecordedRules};
 use quoit_server::telemetry::{self, Served, Telemetry};
 
 use crate::config::Config;
-use crate::http::{Api, ApiSettings};
 
 /// Opens the server that `[http]` describes, and makes its endpoint. `own` has the node's certificates.
 pub(crate) fn open_http(

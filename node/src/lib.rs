@@ -10,7 +10,6 @@ pub mod config;
 pub mod credentials;
 pub mod decoding;
 mod endpoints;
-pub mod http;
 pub mod identity;
 pub mod log;
 pub mod manual;

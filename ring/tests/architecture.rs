@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 20] = [
+const ARROWS: [(&str, &str, &[&str]); 21] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -67,6 +67,7 @@ const ARROWS: [(&str, &str, &[&str]); 20] = [
         "node/gateway",
         &["quoit-ring", "quoit-protocol", "quoit-revocation", "quoit-client", "quoit-certificates"],
     ),
+    ("quoit-http", "node/http", &["quoit-client", "quoit-admin", "quoit-gateway"]),
     (
         "quoit-node",
         "node",
@@ -87,6 +88,7 @@ const ARROWS: [(&str, &str, &[&str]); 20] = [
             "quoit-certificates",
             "quoit-server",
             "quoit-gateway",
+            "quoit-http",
         ],
     ),
     ("quoit-jepsen", "jepsen", &["quoit-ring", "quoit-protocol", "quoit-client"]),
@@ -423,9 +425,28 @@ fn a_planted_reach_for_more_state_is_found() {
 }
 
 #[test]
-fn the_modules_of_the_core_are_files_beside_their_folders() {
-    for path in rust_files(&top().join("node/core")) {
-        assert!(!path.ends_with("mod.rs"), "{}: use name.rs beside name/", path.display());
+fn the_modules_of_the_node_are_files_beside_their_folders() {
+    for folder in ["src", "core", "certificates", "server", "gateway", "http"] {
+        for path in rust_files(&top().join("node").join(folder)) {
+            assert!(!path.ends_with("mod.rs"), "{}: use name.rs beside name/", path.display());
+        }
+    }
+}
+
+/// A filter such as `quoit_node=debug` in `[log] level` would miss a line with the default target of another package.
+#[test]
+fn the_log_lines_of_the_node_name_their_targets() {
+    for folder in ["certificates", "server", "gateway", "http"] {
+        for path in rust_files(&top().join("node").join(folder)) {
+            for call in read(&path).split("tracing::").skip(1) {
+                let (_, arguments) = call.split_once('(').unwrap_or_default();
+                assert!(
+                    arguments.trim_start().starts_with("target: log_target::"),
+                    "{}: write tracing::info!(target: log_target::NAME, ...)",
+                    path.display(),
+                );
+            }
+        }
     }
 }
 

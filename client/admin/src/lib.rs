@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`ClusterView`] | the status of each member, and each [`Problem`] with advice |
 //! | [`ClusterOverview`] | rates, response times and hot keys of the whole cluster |
+//! | [`Load`] | sizes of the tables, and request rates by table and by part of the ring |
 //! | [`Proposal`] | a plan that was computed, and not started yet |
 //! | [`Changes`] | the staged changes of members, and the progress of the running plan |
 //! | [`KeyChange`] | a write that depends on what a key holds |
@@ -17,6 +18,7 @@ pub mod command;
 mod hints;
 mod json;
 mod key_change;
+mod load;
 mod members;
 mod overview;
 mod problem;
@@ -30,6 +32,7 @@ pub use advice::{advise_for, certificate_advice};
 pub use hints::{hint_json, hint_kind_text, hint_seconds_left};
 pub use json::{datacenters_json, holder_json, key_json, put_bytes, siblings_json};
 pub use key_change::{ChangeDone, KeyChange};
+pub use load::Load;
 pub use members::{
     Changes, CopyRates, Disks, KnownChanges, Learner, PlanRow, Proposal, RackChanges, staged_in,
     staged_text,

@@ -19,8 +19,7 @@ use quoit_ring::{ClusterId, Epoch, Member, NodeId};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::log_target;
-use crate::{ClusterSettings, Refusal, Target};
+use crate::{ClusterSettings, Refusal, Target, log_target};
 
 /// Pause between two attempts to connect to the cluster.
 const CONNECT_PAUSE: Duration = Duration::from_millis(300);

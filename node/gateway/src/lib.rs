@@ -38,6 +38,8 @@ pub use cluster::{GatewayIdentity, client_builder};
 pub use endpoint::{Endpoint, HttpRequest};
 pub use gateway::Gateway;
 pub use host::{ActionOutcome, AuditedAction, FinishedRequest, Health, Host};
+pub use quoit_protocol::rights::Need;
+pub use quoit_ring::Table as TableDefinition;
 pub use refusal::Refusal;
 pub use requester::Requester;
 pub use response::{Body, HttpResponse, holding};

@@ -27,10 +27,10 @@ use crate::access::Remote;
 use crate::authentication::{Authentication, AuthenticationError, Caller};
 use crate::cluster::ClusterClient;
 use crate::connections::{Connections, OpenConnection, Source};
-use crate::log_target;
-use crate::response;
-use crate::tls;
-use crate::{ClusterSettings, Endpoint, Gateway, GatewayIdentity, GatewaySettings, Host};
+use crate::{
+    ClusterSettings, Endpoint, Gateway, GatewayIdentity, GatewaySettings, Host, log_target,
+    response, tls,
+};
 
 /// Deadline of a TLS handshake, and of the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);

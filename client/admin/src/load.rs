@@ -1,0 +1,209 @@
+//! The size of each table, and the request rates of the tables and of the parts of the ring.
+//!
+//! Nodes count requests since their start. A rate is the difference between the counters of two overviews, divided by
+//! the difference between the node's uptimes. So neither a late answer nor a restart causes a false peak.
+
+use std::collections::BTreeMap;
+
+use quoit_protocol::status::{NodeStatus, RING_PARTS, ring_part_counter, table_counter};
+use quoit_ring::{ClusterRecord, NodeId, Table};
+use serde_json::{Value, json};
+
+use crate::{answered_share, replicas_of};
+
+/// Maximum number of tables that are shown, the largest first.
+const TABLES_SHOWN_MAX: usize = 100;
+
+/// The counters of the last overview, with which the next overview is compared.
+#[derive(Debug, Default)]
+pub struct Load {
+    previous: BTreeMap<NodeId, Counters>,
+}
+
+/// The counters of a node, and its uptime when they were read.
+#[derive(Debug)]
+struct Counters {
+    uptime_ms: u64,
+    by_name: BTreeMap<String, u64>,
+}
+
+/// Requests per second of all nodes together since the last overview, by the name of the counter.
+struct Rates {
+    per_second: BTreeMap<String, f64>,
+    /// `false` for the first overview, which has none to compare with.
+    is_known: bool,
+}
+
+impl Load {
+    /// Adds an overview. Returns the fields `tables` and `ring_load` of the web page's document.
+    pub fn note(
+        &mut self,
+        record: &ClusterRecord,
+        answers: &BTreeMap<NodeId, NodeStatus>,
+    ) -> (Value, Value) {
+        let rates = self.rates(answers);
+        let share = answered_share(record, answers);
+        let mut tables: Vec<(u64, Value)> = record
+            .tables
+            .iter()
+            .map(|table| table_json(record, table, answers, share, &rates))
+            .collect();
+        tables.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
+        let tables = tables.into_iter().take(TABLES_SHOWN_MAX).map(|(_, table)| table).collect();
+        let parts = (0..RING_PARTS).map(|part| rates.of(&ring_part_counter(part)));
+        (tables, parts.collect())
+    }
+
+    fn rates(&mut self, answers: &BTreeMap<NodeId, NodeStatus>) -> Rates {
+        let mut rates = Rates { per_second: BTreeMap::new(), is_known: false };
+        let mut current = BTreeMap::new();
+        for (node, status) in answers {
+            let now = Counters {
+                uptime_ms: status.uptime_ms,
+                by_name: status.counters.iter().cloned().collect(),
+            };
+            // A node that has restarted counts from 0 again. It is compared from the next overview on.
+            let previous = self.previous.get(node);
+            let previous = previous.filter(|previous| previous.uptime_ms < now.uptime_ms);
+            if let Some(previous) = previous {
+                rates.is_known = true;
+                let seconds = (now.uptime_ms - previous.uptime_ms) as f64 / 1_000.0;
+                for (name, count) in &now.by_name {
+                    let known = previous.by_name.get(name).copied().unwrap_or(0);
+                    let rate = count.saturating_sub(known) as f64 / seconds;
+                    *rates.per_second.entry(name.clone()).or_default() += rate;
+                }
+            }
+            current.insert(*node, now);
+        }
+        self.previous = current;
+        rates
+    }
+}
+
+impl Rates {
+    /// The rate of a counter with one decimal; `None` for the first overview.
+    fn of(&self, counter: &str) -> Option<f64> {
+        let rate = self.per_second.get(counter).copied().unwrap_or(0.0);
+        self.is_known.then_some((10.0 * rate).round() / 10.0)
+    }
+}
+
+/// The estimated size of a table, and its row. `share` is the result of [`answered_share`].
+fn table_json(
+    record: &ClusterRecord,
+    table: &Table,
+    answers: &BTreeMap<NodeId, NodeStatus>,
+    share: f64,
+    rates: &Rates,
+) -> (u64, Value) {
+    let (mut keys, mut bytes) = (0_u64, 0_u64);
+    let held = answers.values().flat_map(|status| &status.tables);
+    for held in held.filter(|held| held.table == table.id) {
+        keys = keys.saturating_add(held.live_keys);
+        bytes = bytes.saturating_add(held.bytes);
+    }
+    // The sums count each key once for each of its replicas that answered. Divide by the number of those, and not by
+    // N: otherwise the table would seem to shrink when a node is down.
+    let replicas = replicas_of(record, table) * share;
+    let estimate =
+        |sum: u64| if replicas > 0.0 { (sum as f64 / replicas).round() as u64 } else { 0 };
+    let mut shown = json!({
+        "table": table.name,
+        "n": table.replicas_max(),
+        "policy": table.options.policy.to_string(),
+        "live_keys_estimate": estimate(keys),
+        "bytes_estimate": estimate(bytes),
+        "reads_per_second": rates.of(&table_counter(table.id, false)),
+        "writes_per_second": rates.of(&table_counter(table.id, true)),
+    });
+    if record.is_separate() {
+        shown["replicas"] = table.replicas_text().into();
+    }
+    (estimate(bytes), shown)
+}
+
+#[cfg(test)]
+mod tests {
+    use quoit_protocol::status::{StorageStatus, TableStatus};
+    use quoit_ring::assignment::initial_record;
+    use quoit_ring::{ClusterId, Epoch, Member, RingKey, TableId, TableOptions, VnodeCount, Zone};
+
+    use super::*;
+
+    /// Three members, and the table `carts` with three replicas.
+    fn record() -> ClusterRecord {
+        let member = |id: u16| Member {
+            id: NodeId(u64::from(id)),
+            address: ([127, 0, 0, 1], 7_400 + id).into(),
+            zone: Zone { datacenter: "d".into(), rack: format!("r{id}") },
+            capacity: 1,
+        };
+        let members = (1..=3).map(member).collect();
+        let vnodes = VnodeCount::new(64).unwrap();
+        let mut record = initial_record(ClusterId(1), RingKey(1, 2), vnodes, 3, members).unwrap();
+        let options = TableOptions::default();
+        record.tables.push(Table::new(TableId(1), "carts", options));
+        record
+    }
+
+    /// A node that holds 30 keys and has counted this number of writes, all in the last part of the ring.
+    fn status(id: u64, uptime_ms: u64, writes: u64) -> (NodeId, NodeStatus) {
+        let counters = [table_counter(TableId(1), true), ring_part_counter(RING_PARTS - 1)];
+        let status = NodeStatus {
+            node: NodeId(id),
+            state: "serving".into(),
+            problems: Vec::new(),
+            epoch: Epoch(1),
+            boot_count: 1,
+            uptime_ms,
+            version: "0.1.0".into(),
+            members: Vec::new(),
+            tables: vec![TableStatus {
+                table: TableId(1),
+                live_keys: 30,
+                tombstones: 0,
+                bytes: 3_000,
+            }],
+            storage: StorageStatus::default(),
+            counters: counters.map(|name| (name, writes)).to_vec(),
+            incarnation: 1,
+            replica_vnodes: 64,
+            recovering_vnodes: 0,
+            hints: Vec::new(),
+            scrub: Default::default(),
+            repair: None,
+            activity: None,
+        };
+        (NodeId(id), status)
+    }
+
+    #[test]
+    fn rates_are_differences_over_the_nodes_own_time() {
+        let (record, mut load) = (record(), Load::default());
+        let (tables, parts) =
+            load.note(&record, &[status(1, 1_000, 500), status(2, 900, 7)].into());
+        assert_eq!((&tables[0]["writes_per_second"], &parts[63]), (&Value::Null, &Value::Null));
+        // Node 2 has restarted: what it has counted since is not compared with what it had counted before.
+        let later = [status(1, 3_000, 525), status(2, 100, 5)].into();
+        let (tables, parts) = load.note(&record, &later);
+        assert_eq!(tables[0]["writes_per_second"], 12.5);
+        assert_eq!(tables[0]["reads_per_second"], 0.0);
+        assert_eq!((&parts[0], &parts[63]), (&json!(0.0), &json!(12.5)));
+    }
+
+    #[test]
+    fn a_table_does_not_shrink_when_a_node_is_down() {
+        let (record, mut load) = (record(), Load::default());
+        for up in [3, 2, 1] {
+            let answers = (1..=up).map(|id| status(id, 1_000, 0)).collect();
+            let (tables, _) = load.note(&record, &answers);
+            let shown = &tables[0];
+            assert_eq!((&shown["table"], &shown["n"]), (&json!("carts"), &json!(3)));
+            assert_eq!(shown["live_keys_estimate"], 30, "{up} nodes answer");
+            assert_eq!(shown["bytes_estimate"], 3_000, "{up} nodes answer");
+        }
+        let (tables, _) = load.note(&record, &BTreeMap::new());
+        assert_eq!(tables[0]["live_keys_estimate"], 0);
+    }
+}

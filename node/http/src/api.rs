@@ -1,0 +1,303 @@
+//! Answers a request: finds its route, checks the client's rights, and calls the module that serves the route.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use hyper::body::Incoming;
+use hyper::header::{ALLOW, HOST, HeaderName, HeaderValue};
+use hyper::http::uri::Authority;
+use hyper::{Method, Request, StatusCode, Version};
+use quoit_client::NodeId;
+use quoit_gateway::{Caller, Endpoint, FinishedRequest, Gateway, Host, Requester, holding};
+
+use crate::page::ClusterDocument;
+use crate::problem::{Kind, Problem, WriteOutcome};
+use crate::repetition::Repetition;
+use crate::response::{self, JSON, Response};
+use crate::rights::{self, bearer_token};
+use crate::route::{DataRoute, Route};
+use crate::tag::{self, Preconditions, Unmet};
+use crate::traceparent::TraceParent;
+use crate::{addition, batch, health, items, keys, listing, owners, partition, tables};
+
+/// Deadline for the beginning of an answer, whatever the request. Each route has a shorter deadline of its own; this
+/// one is a safety net.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(100);
+
+/// The endpoint with health, metrics, the web page and `/v1`.
+#[derive(Debug)]
+pub struct Api {
+    settings: ApiSettings,
+    /// `None` on a node that does not serve the page.
+    cluster: Option<ClusterDocument>,
+}
+
+/// What the API serves beside health and metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ApiSettings {
+    /// Whether `/v1` serves the cluster's data.
+    pub data: bool,
+    /// Whether the web page is served, and with it the owners of keys.
+    pub page: bool,
+}
+
+/// A request, until the module that serves its route takes it. So the body of a batch is still there if the batch is
+/// refused.
+struct Received(Option<Request<Incoming>>);
+
+impl Received {
+    fn request(&self) -> &Request<Incoming> {
+        self.0.as_ref().expect("a request is taken last")
+    }
+
+    fn take(&mut self) -> Request<Incoming> {
+        self.0.take().expect("a request is taken once")
+    }
+}
+
+impl Endpoint for Api {
+    async fn serve(
+        &self,
+        caller: &Caller,
+        request: Request<Incoming>,
+        gateway: &Gateway,
+    ) -> Response {
+        let is_write = !matches!(*request.method(), Method::GET | Method::HEAD);
+        let repetition = Repetition::of_headers(request.headers()).filter(|_| is_write);
+        let mut received = Received(Some(request));
+        let answering = self.route(gateway, caller, &mut received);
+        let answered = match tokio::time::timeout(ANSWER_TIMEOUT, answering).await {
+            Ok(answered) => answered,
+            Err(_) if is_write => {
+                let detail = "the request was not answered in time; it may be done, now or later";
+                Err(Problem::new(Kind::UnknownOutcome, detail)
+                    .with_outcome(WriteOutcome::Unknown)
+                    .closing())
+            }
+            Err(_) => {
+                Err(Problem::new(Kind::TimedOut, "the request was not answered in time").closing())
+            }
+        };
+        let mut response = match answered {
+            Ok(response) => response,
+            Err(problem) => {
+                let in_lines = match received.0.filter(is_batch) {
+                    Some(batch) => Repetition::of_batch(batch).await,
+                    None => None,
+                };
+                match repetition.or(in_lines) {
+                    Some(repetition) => repetition.convert(problem).into_response(),
+                    None => problem.into_response(),
+                }
+            }
+        };
+        // A browser must not guess that a stored value is HTML, and run its scripts.
+        response.headers_mut().insert(
+            HeaderName::from_static("x-content-type-options"),
+            HeaderValue::from_static("nosniff"),
+        );
+        response
+    }
+
+    async fn run_in_background(&self, gateway: &Gateway) {
+        if let Some(cluster) = &self.cluster {
+            cluster.watch(gateway).await;
+        }
+    }
+}
+
+impl Api {
+    /// The API of `node`, which the page names as the node that was asked.
+    pub fn new(node: NodeId, settings: ApiSettings) -> Self {
+        Self { settings, cluster: settings.page.then(|| ClusterDocument::new(node)) }
+    }
+
+    async fn route(
+        &self,
+        gateway: &Gateway,
+        caller: &Caller,
+        received: &mut Received,
+    ) -> Result<Response, Problem> {
+        let request = received.request();
+        check_host(request)?;
+        check_method(request.method())?;
+        let route = Route::of(request.uri().path())?;
+        if !route.methods().contains(request.method()) {
+            return Err(method_not_allowed(&route));
+        }
+        match route {
+            Route::Healthz => Ok(health::healthz(gateway.host().health())),
+            Route::Readyz => Ok(health::readyz(gateway.host().health())),
+            Route::Metrics => Ok(metrics_text(gateway.host())),
+            Route::OpenApi => Ok(openapi()),
+            Route::Page(asset) => {
+                // The files say nothing about the cluster, so they need no authentication.
+                self.cluster.as_ref().ok_or_else(no_page)?;
+                Ok(asset.response())
+            }
+            Route::Cluster => {
+                self.cluster.as_ref().ok_or_else(no_page)?.answer(caller, request, gateway).await
+            }
+            Route::Data(route) => {
+                let ApiSettings { data, page } = self.settings;
+                let is_served = data || (page && !route.holds_data());
+                if !is_served {
+                    let detail = "this node serves no data by HTTP: set http.data = true";
+                    return Err(Problem::new(Kind::NoSuchPath, detail).closing());
+                }
+                serve_data(gateway, caller, route, received).await
+            }
+        }
+    }
+}
+
+/// Answers a request for tables or keys, which needs authentication.
+async fn serve_data(
+    gateway: &Gateway,
+    caller: &Caller,
+    route: DataRoute,
+    received: &mut Received,
+) -> Result<Response, Problem> {
+    let request = received.request();
+    let requester = gateway.authenticate(caller, request, bearer_token(request.headers()))?;
+    rights::check(&requester, &route, request.method())?;
+    let parent = gateway.host().exports_spans().then(|| TraceParent::sampled(request.headers()));
+    let Some(parent) = parent.flatten() else {
+        return dispatch(gateway, route, requester, received).await;
+    };
+    let (began, clock) = (SystemTime::now(), Instant::now());
+    let (template, table) = (route.template(), route.table().map(ToOwned::to_owned));
+    let method = request.method().to_string();
+    let answered = dispatch(gateway, route, requester.traced(parent.trace), received).await;
+    let status = match &answered {
+        Ok(response) => response.status(),
+        Err(problem) => problem.status(),
+    };
+    // Without such a table, the name is whatever the client has sent: keep it out of the spans.
+    let table = table.filter(|_| status != StatusCode::NOT_FOUND);
+    gateway.host().report(FinishedRequest {
+        trace: parent.trace,
+        parent: parent.span,
+        method,
+        route: template,
+        table,
+        status: status.as_u16(),
+        began,
+        took: clock.elapsed(),
+    });
+    answered
+}
+
+async fn dispatch(
+    gateway: &Gateway,
+    route: DataRoute,
+    requester: Requester,
+    received: &mut Received,
+) -> Result<Response, Problem> {
+    let permit = gateway.admit()?;
+    let request = received.request();
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+    // Only single keys have entity tags, and writes check their preconditions before they change anything.
+    let preconditions = match is_read && !matches!(route, DataRoute::Key { .. }) {
+        true => Preconditions::of_headers(request.headers())?,
+        false => Preconditions::default(),
+    };
+    let response = match route {
+        DataRoute::Tables => tables::list(&requester, received.take()).await?,
+        DataRoute::Table { table }
+            if matches!(*received.request().method(), Method::PUT | Method::PATCH) =>
+        {
+            let method = received.request().method().clone();
+            let changed = tables::serve(&requester, &table, received.take()).await;
+            rights::note_change(&requester, &method, &table, &changed);
+            changed?
+        }
+        DataRoute::Table { table } => tables::serve(&requester, &table, received.take()).await?,
+        DataRoute::Keys { table } => listing::serve(&requester, &table, received.take()).await?,
+        DataRoute::Key { table, partition } => {
+            keys::serve(&requester, &table, partition, received.take()).await?
+        }
+        DataRoute::Add { table, partition } => {
+            addition::add(&requester, &table, partition, received.take()).await?
+        }
+        DataRoute::Items { table, partition } if received.request().method() == Method::DELETE => {
+            partition::delete(&requester, &table, partition, received.take()).await?
+        }
+        DataRoute::Items { table, partition } => {
+            items::serve(&requester, &table, partition, received.take()).await?
+        }
+        DataRoute::Owners { table, partition } => {
+            owners::serve(&requester, &table, partition, received.take()).await?
+        }
+        DataRoute::Batch { table } => {
+            let admitted = batch::admit(&requester, &table, received.request()).await?;
+            admitted.serve(requester, received.take())
+        }
+    };
+    let response = match preconditions.check_untagged(true) {
+        Ok(()) => response,
+        Err(Unmet::Match) => return Err(tag::has_no_tag()),
+        Err(Unmet::NoneMatch) => response::empty(StatusCode::NOT_MODIFIED),
+    };
+    // The answer takes memory until it is sent: keep the permit until then.
+    Ok(holding(response, permit))
+}
+
+/// Whether a request is a batch.
+fn is_batch(request: &Request<Incoming>) -> bool {
+    request.method() == Method::POST
+        && matches!(Route::of(request.uri().path()), Ok(Route::Data(DataRoute::Batch { .. })))
+}
+
+/// Refuses a request with no `Host`, several, or a malformed one (RFC 9112, section 3.2). A proxy may have understood
+/// such a request in another way, and may have checked it for another host.
+fn check_host<T>(request: &Request<T>) -> Result<(), Problem> {
+    let mut hosts = request.headers().get_all(HOST).iter();
+    let detail = match (hosts.next(), hosts.next()) {
+        (Some(host), None) if is_host(host) => return Ok(()),
+        (None, None) if request.version() < Version::HTTP_11 => return Ok(()),
+        (None, None) => "the request has no Host header: HTTP/1.1 requires one",
+        (Some(_), None) => "the Host header must be a name or an address, with an optional port",
+        (_, Some(_)) => "the request has more than one Host header",
+    };
+    Err(Problem::invalid(detail).closing())
+}
+
+/// Refuses a method that HTTP does not have (RFC 9110, section 9.1).
+fn check_method(method: &Method) -> Result<(), Problem> {
+    let known =
+        ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "QUERY"];
+    if known.contains(&method.as_str()) {
+        return Ok(());
+    }
+    let detail = "this server knows no such method; methods are written in capitals";
+    Err(Problem::new(Kind::UnknownMethod, detail).closing())
+}
+
+/// Whether this is a valid value of `Host`. An empty value is: clients send it for URIs without a host.
+fn is_host(host: &HeaderValue) -> bool {
+    host.is_empty()
+        || Authority::try_from(host.as_bytes())
+            .is_ok_and(|authority| !authority.as_str().contains('@'))
+}
+
+fn no_page() -> Problem {
+    let detail = "this node serves no page: set http.page = true";
+    Problem::new(Kind::NoSuchPath, detail).closing()
+}
+
+fn method_not_allowed(route: &Route) -> Problem {
+    let methods: Vec<_> = route.methods().iter().map(Method::as_str).collect();
+    let methods = methods.join(", ");
+    let allow = HeaderValue::from_str(&methods).expect("methods are plain text");
+    let detail = format!("this path accepts {methods}");
+    Problem::new(Kind::MethodNotAllowed, detail).with_header(ALLOW, allow).closing()
+}
+
+fn metrics_text(host: &dyn Host) -> Response {
+    let format = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    response::with_body(StatusCode::OK, HeaderValue::from_static(format), host.metrics_text())
+}
+
+fn openapi() -> Response {
+    response::with_body(StatusCode::OK, JSON, include_str!("openapi.json"))
+}

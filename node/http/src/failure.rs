@@ -1,0 +1,256 @@
+//! Converts the errors of the gateway and of the client library into HTTP problems.
+//!
+//! A write whose outcome is unknown always gets status 504 with `"outcome": "unknown"`. A write that is certainly not
+//! done never gets that outcome.
+
+use quoit_client::{
+    ConditionError, DatacenterError, FailureCode, ReadError, TableChangeError, TableError,
+    TableOptionsError, WriteError, with_sources,
+};
+use quoit_gateway::Refusal;
+
+use crate::problem::{Kind, Problem, WriteOutcome};
+use crate::tag;
+
+/// The kind of problem for a refusal by a node.
+fn kind_of(code: FailureCode) -> Kind {
+    match code {
+        FailureCode::Invalid => Kind::Invalid,
+        FailureCode::UnknownTable => Kind::UnknownTable,
+        FailureCode::TooManySiblings => Kind::TooManySiblings,
+        FailureCode::Overloaded => Kind::Overloaded,
+        FailureCode::WrongConfiguration
+        | FailureCode::NotServing
+        | FailureCode::Unavailable
+        | FailureCode::TimeAhead
+        | FailureCode::Conflict => Kind::Unavailable,
+        FailureCode::Forbidden => Kind::Forbidden,
+        FailureCode::Protocol => Kind::Internal,
+    }
+}
+
+/// The kind of problem for a request at a local level that was not sent.
+fn kind_of_datacenter(error: &DatacenterError) -> Kind {
+    match error {
+        DatacenterError::NotSet { .. } | DatacenterError::Unknown { .. } => Kind::CannotBeHad,
+        DatacenterError::Unreachable { .. } => Kind::Unavailable,
+    }
+}
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Self {
+        let detail = refusal.to_string();
+        let problem = |kind| Self::new(kind, detail);
+        match refusal {
+            Refusal::HttpsRequired => problem(Kind::HttpsRequired).closing(),
+            Refusal::ForeignHost => problem(Kind::ForeignHost).closing(),
+            Refusal::Unauthenticated(_) => problem(Kind::Unauthorized).closing(),
+            Refusal::RulesUnknown(_) => problem(Kind::Unavailable).closing(),
+            Refusal::Forbidden { is_write: false, .. } => problem(Kind::Forbidden).closing(),
+            Refusal::Forbidden { is_write: true, .. } => {
+                problem(Kind::Forbidden).closing().with_outcome(WriteOutcome::NotDone)
+            }
+            Refusal::TooManyRequests | Refusal::TooManyBodies => {
+                problem(Kind::Overloaded).closing()
+            }
+            Refusal::BodyTooLarge(_) => problem(Kind::TooLarge).closing(),
+            Refusal::BodyTooSlow => problem(Kind::TooSlow).closing(),
+            Refusal::BodyBroken(_) => problem(Kind::Invalid).closing(),
+            Refusal::Unreachable => problem(Kind::Unavailable),
+            Refusal::TablesTimedOut => problem(Kind::TimedOut),
+            Refusal::Table(error) => error.into(),
+            Refusal::KeyTooLong { .. } => problem(Kind::KeyTooLong),
+        }
+    }
+}
+
+impl From<ReadError> for Problem {
+    fn from(error: ReadError) -> Self {
+        let kind = match &error {
+            ReadError::Overloaded { .. } => Kind::Overloaded,
+            ReadError::TooLarge { .. } => Kind::TooLarge,
+            ReadError::Level(_) => Kind::CannotBeHad,
+            ReadError::Datacenter(error) => kind_of_datacenter(error),
+            ReadError::UnknownTable { .. } => Kind::UnknownTable,
+            ReadError::Timeout { .. } => Kind::TimedOut,
+            ReadError::Unreachable { .. } | ReadError::Unavailable { .. } | ReadError::Closed => {
+                Kind::Unavailable
+            }
+            ReadError::Forbidden { .. } => Kind::Forbidden,
+            ReadError::Refused { code, .. } => kind_of(*code),
+            ReadError::Damaged { .. } => Kind::Damaged,
+            // Errors that a later version of the library adds. Their text explains them.
+            _ => Kind::Internal,
+        };
+        Self::new(kind, with_sources(&error)).with_replicas(error.answered(), error.required())
+    }
+}
+
+impl From<WriteError> for Problem {
+    fn from(error: WriteError) -> Self {
+        let kind = match &error {
+            WriteError::Overloaded { .. } => Kind::Overloaded,
+            WriteError::TooLarge { .. } => Kind::TooLarge,
+            WriteError::Level(_) => Kind::CannotBeHad,
+            WriteError::Datacenter(error) => kind_of_datacenter(error),
+            WriteError::UnknownTable { .. } => Kind::UnknownTable,
+            // The time was over before the first attempt, so no node can be blamed: 504, and certainly not done.
+            WriteError::Timeout { trail } if trail.attempts == 0 => Kind::TimedOut,
+            // No node accepted the write, so it is certainly not done: 503, not 504.
+            WriteError::Timeout { .. }
+            | WriteError::Unreachable { .. }
+            | WriteError::Unavailable { .. } => Kind::Unavailable,
+            WriteError::TooManySiblings { .. } => Kind::TooManySiblings,
+            WriteError::Forbidden { .. } => Kind::Forbidden,
+            WriteError::Refused { code, .. } => kind_of(*code),
+            WriteError::Unknown { .. } | WriteError::Closed => Kind::UnknownOutcome,
+            WriteError::Read(error) => Self::from(error.clone()).kind,
+            _ => Kind::Internal,
+        };
+        let outcome =
+            if error.is_unknown() { WriteOutcome::Unknown } else { WriteOutcome::NotDone };
+        Self::new(kind, with_sources(&error))
+            .with_outcome(outcome)
+            .with_replicas(error.acknowledged(), error.required())
+    }
+}
+
+impl From<ConditionError> for Problem {
+    fn from(error: ConditionError) -> Self {
+        let text = with_sources(&error);
+        match error {
+            ConditionError::NotPromised { .. } => {
+                Self::new(Kind::CannotBeHad, text).with_outcome(WriteOutcome::NotDone)
+            }
+            ConditionError::NotMet(reading) => {
+                tag::precondition_failed(&reading).with_outcome(WriteOutcome::NotDone)
+            }
+            ConditionError::Read(error) => Self::from(error).with_outcome(WriteOutcome::NotDone),
+            ConditionError::Write(error) => error.into(),
+            ConditionError::Unknown { id, error } => {
+                let reason = match &error {
+                    WriteError::Unknown { trail, .. } => trail.to_string(),
+                    other => with_sources(other),
+                };
+                let detail = format!(
+                    "it is unknown whether the change is done; to find out and to do it once at most, repeat it with \
+                     its change_id, in the header Quoit-Repeats or, in a batch, in the field repeats ({reason})"
+                );
+                Self::new(Kind::UnknownOutcome, detail)
+                    .with_outcome(WriteOutcome::Unknown)
+                    .with_replicas(error.acknowledged(), error.required())
+                    .with_change_id(id)
+            }
+            // The value is written, but possibly beside those of other clients.
+            _ => Self::new(Kind::UnknownOutcome, format!("{text}; read the key"))
+                .with_outcome(WriteOutcome::Unknown),
+        }
+    }
+}
+
+impl From<TableError> for Problem {
+    fn from(error: TableError) -> Self {
+        let kind = match &error {
+            TableError::Unknown { .. } => Kind::UnknownTable,
+            TableError::Record(error) => Self::from(error.clone()).kind,
+            _ => Kind::Internal,
+        };
+        Self::new(kind, with_sources(&error))
+    }
+}
+
+impl From<TableChangeError> for Problem {
+    fn from(error: TableChangeError) -> Self {
+        let kind = match &error {
+            TableChangeError::Options(TableOptionsError::Name(_) | TableOptionsError::ZeroTtl) => {
+                Kind::Invalid
+            }
+            TableChangeError::Options(
+                TableOptionsError::Replication { .. }
+                | TableOptionsError::Read(_)
+                | TableOptionsError::Write(_),
+            )
+            | TableChangeError::Datacenters(_) => Kind::CannotBeHad,
+            // The options were valid when they were sent, so the cause is a table of that name with other options.
+            TableChangeError::Refused { code: FailureCode::Invalid, .. } => Kind::TableDiffers,
+            TableChangeError::Refused { code, .. } => kind_of(*code),
+            TableChangeError::Forbidden { .. } => Kind::Forbidden,
+            TableChangeError::UnknownTable { .. } => Kind::UnknownTable,
+            TableChangeError::NotSent(_) => Kind::Unavailable,
+            TableChangeError::Unknown { .. } | TableChangeError::Closed => Kind::UnknownOutcome,
+            _ => Kind::Internal,
+        };
+        let outcome =
+            if error.is_unknown() { WriteOutcome::Unknown } else { WriteOutcome::NotDone };
+        Self::new(kind, with_sources(&error)).with_outcome(outcome)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quoit_client::Trail;
+
+    use super::*;
+
+    fn refused(code: FailureCode) -> WriteError {
+        WriteError::Refused { code, message: "no".into(), trail: Trail::default() }
+    }
+
+    #[test]
+    fn a_write_with_an_unknown_outcome_differs_from_one_that_is_not_done() {
+        let unknown = WriteError::Unknown { acknowledged: 1, required: 2, trail: Trail::default() };
+        let problem = serde_json::to_value(Problem::from(unknown).document()).unwrap();
+        assert_eq!(problem["status"], 504);
+        assert_eq!(problem["type"], "urn:quoit:problem:unknown-outcome");
+        assert_eq!(problem["outcome"], "unknown");
+        assert_eq!((&problem["answered"], &problem["required"]), (&1.into(), &2.into()));
+        for error in [
+            WriteError::Timeout { trail: Trail { attempts: 1, ..Trail::default() } },
+            WriteError::Unavailable { acknowledged: 0, required: 2, trail: Trail::default() },
+            refused(FailureCode::NotServing),
+            refused(FailureCode::Overloaded),
+        ] {
+            let problem = Problem::from(error);
+            let document = serde_json::to_value(problem.document()).unwrap();
+            assert_eq!(
+                (&document["status"], &document["outcome"]),
+                (&503.into(), &"not_done".into())
+            );
+            assert_eq!(problem.into_response().headers()["retry-after"], "1");
+        }
+    }
+
+    #[test]
+    fn a_change_with_an_unknown_outcome_names_the_id_with_which_it_can_be_repeated() {
+        let digits = "00112233445566778899aabbccddeeff0011223344556677";
+        let id = digits.parse().unwrap();
+        let error = WriteError::Unknown { acknowledged: 1, required: 2, trail: Trail::default() };
+        let problem = Problem::from(ConditionError::Unknown { id, error });
+        let document = serde_json::to_value(problem.document()).unwrap();
+        assert_eq!((&document["status"], &document["outcome"]), (&504.into(), &"unknown".into()));
+        assert_eq!(document["change_id"], digits);
+        assert_eq!(problem.into_response().headers()["quoit-change-id"], digits);
+        let certain = Problem::from(ConditionError::Write(refused(FailureCode::Overloaded)));
+        assert_eq!((certain.status().as_u16(), certain.is_unknown()), (503, false));
+        assert!(!certain.into_response().headers().contains_key("quoit-change-id"));
+        let (table, why) = ("t".to_owned(), "it has the policy latest".to_owned());
+        let elsewhere = Problem::from(ConditionError::NotPromised { table, why });
+        assert_eq!((elsewhere.status().as_u16(), elsewhere.is_unknown()), (422, false));
+    }
+
+    #[test]
+    fn a_mistake_of_the_client_is_not_a_server_error() {
+        for (error, status) in [
+            (refused(FailureCode::Invalid), 400),
+            (refused(FailureCode::UnknownTable), 404),
+            (WriteError::TooManySiblings { message: String::new() }, 409),
+            (WriteError::TooLarge { what: "the value", bytes: 2, bytes_max: 1 }, 413),
+            (WriteError::Read(ReadError::Timeout { trail: Trail::default() }), 504),
+            (WriteError::Timeout { trail: Trail::default() }, 504),
+        ] {
+            assert_eq!(Problem::from(error).status().as_u16(), status);
+        }
+        let damaged = ReadError::Damaged { trail: Trail::default() };
+        assert_eq!(Problem::from(damaged).status().as_u16(), 502);
+    }
+}

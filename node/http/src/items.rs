@@ -1,0 +1,148 @@
+//! `GET .../items`: the items of one partition key, in the order of their sort keys, as JSON lines.
+//!
+//! The items are read page by page while they are sent, so only one page is in memory. If there may be more items,
+//! the last line has a cursor with which another request continues. If a read fails midway, the last line also has
+//! the problem.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use futures_util::stream::{self, Stream};
+use hyper::Request;
+use hyper::body::{Frame, Incoming};
+use quoit_client::{Item, ScanRange, Table};
+use quoit_gateway::Requester;
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::accept;
+use crate::problem::{Kind, Problem};
+use crate::query::{Query, contradiction};
+use crate::representation::item_json;
+use crate::response::{self, Response};
+
+/// Maximum duration of an answer. After that it ends with a cursor.
+const LIFETIME: Duration = Duration::from_secs(60);
+
+/// A scan in progress.
+struct Scan {
+    table: Table,
+    partition: Bytes,
+    /// Sort key at which the next page begins.
+    from: Bytes,
+    /// Sort key before which the scan ends.
+    to: Option<Bytes>,
+    /// Number of items that may still be sent.
+    left: u64,
+    until: Instant,
+}
+
+/// Answers with the items of a partition key.
+pub(crate) async fn serve(
+    requester: &Requester,
+    table: &str,
+    partition: Bytes,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    let known = ["from", "to", "limit", "cursor", "level", "r", "timeout"];
+    let query = Query::parse(request.uri().query(), &known)?;
+    accept::check_json_lines(request.headers())?;
+    let timeout = query.timeout()?;
+    let level = query.level("r")?;
+    let limit = query.limit()?;
+    let from = match (query.bytes("from"), query.bytes("cursor")) {
+        (Some(_), Some(_)) => return Err(contradiction("from", "cursor")),
+        (None, Some(cursor)) => from_cursor(&cursor)?,
+        (from, None) => from.unwrap_or_default(),
+    };
+    let to = query.bytes("to");
+    if to.as_ref().is_some_and(|to| *to < from) {
+        return Err(Problem::new(Kind::CannotBeHad, "the range ends before it begins"));
+    }
+    let target = requester.readable_table(table, timeout).await?;
+    target.check_key_length(partition.len() + from.len().max(to.as_ref().map_or(0, Bytes::len)))?;
+    let mut table = target.table_until_deadline();
+    if let Some(level) = level {
+        table = table.with_read_level(level);
+    }
+    let until = Instant::now() + LIFETIME;
+    let mut scan = Scan { table, partition, from, to, left: limit, until };
+    // Read the first page before the answer begins, so that an error still determines the status.
+    let first = scan.next().await?;
+    Ok(response::json_lines(lines(scan, first)))
+}
+
+impl Scan {
+    /// Reads the next page; empty at the end. After an error, the same page can be read again.
+    async fn next(&mut self) -> Result<Vec<Item>, Problem> {
+        let range =
+            ScanRange { from: self.from.clone(), to: self.to.clone(), limit: Some(self.left) };
+        let items = self.table.scan(self.partition.clone(), range).next().await?;
+        let items = items.unwrap_or_default();
+        self.left = self.left.saturating_sub(items.len() as u64);
+        if let Some(last) = items.last() {
+            self.from = just_after(&last.key.sort);
+        }
+        Ok(items)
+    }
+
+    fn cursor(&self) -> String {
+        cursor_of(&self.from)
+    }
+
+    /// Whether the answer must end here, although there may be more.
+    fn is_over(&self) -> bool {
+        self.left == 0 || Instant::now() >= self.until
+    }
+}
+
+/// The cursor for a scan that continues at this sort key.
+pub(crate) fn cursor_of(from: &[u8]) -> String {
+    URL_SAFE_NO_PAD.encode(from)
+}
+
+/// The sort key at which a scan with this cursor continues.
+pub(crate) fn from_cursor(cursor: &[u8]) -> Result<Bytes, Problem> {
+    URL_SAFE_NO_PAD
+        .decode(cursor)
+        .map(Bytes::from)
+        .map_err(|_| Problem::invalid("the cursor is not valid: use one that a scan has returned"))
+}
+
+/// The smallest sort key that is greater than `sort`.
+fn just_after(sort: &[u8]) -> Bytes {
+    [sort, &[0]].concat().into()
+}
+
+/// The lines of an answer whose first page has been read already.
+fn lines(scan: Scan, first: Vec<Item>) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> {
+    stream::unfold(Some((scan, first)), |page| async move {
+        let (mut scan, items) = page.filter(|(_, items)| !items.is_empty())?;
+        let mut text = String::new();
+        for item in &items {
+            text.push_str(&item_json(item).to_string());
+            text.push('\n');
+        }
+        let mut next = None;
+        let mut last = None;
+        if scan.is_over() {
+            // There may be no more items, but only another read would tell.
+            last = Some(json!({ "cursor": scan.cursor() }));
+        } else {
+            match scan.next().await {
+                Ok(items) => next = Some((scan, items)),
+                Err(problem) => {
+                    let problem = problem.document();
+                    last = Some(json!({ "cursor": scan.cursor(), "problem": problem }));
+                }
+            }
+        }
+        if let Some(last) = last {
+            text.push_str(&format!("{last}\n"));
+        }
+        Some((Ok(Frame::data(text.into())), next))
+    })
+}

@@ -1,0 +1,55 @@
+//! The HTTP API of a node: health, metrics, a web page that shows the cluster, and, with `http.data = true`, the
+//! cluster's data. By default it is served on loopback only.
+//!
+//! ```text
+//! GET    /healthz  /readyz  /metrics
+//! GET    /                                         the web page
+//! GET    /v1/openapi.json                          the description of this API, for programs
+//! GET    /v1/tables
+//! GET    /v1/tables/{table}                        PUT creates one, and PATCH alters it
+//! GET    /v1/tables/{table}/keys                   the keys of the table, as JSON lines
+//! GET    /v1/tables/{table}/keys/{key}             PUT and DELETE write it
+//! POST   /v1/tables/{table}/keys/{key}/add         adds a number to the value
+//! GET    /v1/tables/{table}/keys/{key}/items       the key's items, by sort key, as JSON lines
+//! GET    /v1/tables/{table}/keys/{key}/owners      the nodes that hold the key
+//! POST   /v1/tables/{table}/batch                  many gets and writes, as JSON lines
+//! ```
+//!
+//! The API is an endpoint of [`quoit_gateway`], which has the connections, the limits and the cluster's client. A request
+//! passes these modules:
+//!
+//! 1. `api` finds the route (`route`), and has the gateway authenticate the client and check its rights (`rights`).
+//! 2. `keys`, `addition`, `listing`, `items`, `owners`, `batch` or `tables` serves the route.
+//! 3. If that fails, `failure` converts the error into a problem document (`problem`).
+//!
+//! `node/examples/http.lua` measures the throughput of reads.
+
+mod accept;
+mod addition;
+mod api;
+mod assets;
+mod batch;
+mod body;
+mod changes;
+pub mod decoding;
+mod failure;
+mod health;
+mod items;
+mod keys;
+mod lines;
+mod listing;
+mod owners;
+mod page;
+mod partition;
+mod problem;
+mod query;
+mod repetition;
+mod representation;
+mod response;
+mod rights;
+mod route;
+mod tables;
+mod tag;
+mod traceparent;
+
+pub use api::{Api, ApiSettings};

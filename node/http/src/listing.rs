@@ -1,0 +1,156 @@
+//! `GET .../keys`: the keys of a table, as JSON lines, in the order of the ring.
+//!
+//! The table is read page by page while the keys are sent, so only a few pages are in memory. If there may be more keys,
+//! the last line has a cursor with which another request continues. The cursor has no line of its own, because programs
+//! expect a key in each. If a read fails midway, the last line has the problem and the cursor.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use futures_util::stream::{self, Stream};
+use hyper::Request;
+use hyper::body::{Frame, Incoming};
+use quoit_admin::key_json;
+use quoit_client::{Key, Pages};
+use quoit_gateway::Requester;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::accept;
+use crate::items::from_cursor;
+use crate::problem::{Kind, Problem};
+use crate::query::Query;
+use crate::response::{self, Response};
+
+/// Maximum duration of an answer. After that it ends with a problem.
+const LIFETIME: Duration = Duration::from_secs(60);
+
+/// A listing in progress.
+struct Listing {
+    pages: Pages,
+    /// Only partition keys that begin with these bytes are listed.
+    prefix: Bytes,
+    /// Number of keys that may still be sent.
+    left: u64,
+    until: Instant,
+    /// The last key that was read, whether it was wanted or not.
+    last: Option<Key>,
+}
+
+/// Answers with the keys of a table.
+pub(crate) async fn serve(
+    requester: &Requester,
+    table: &str,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    let known = ["prefix", "limit", "cursor", "level", "r", "timeout"];
+    let query = Query::parse(request.uri().query(), &known)?;
+    accept::check_json_lines(request.headers())?;
+    let timeout = query.timeout()?;
+    let level = query.level("r")?;
+    let left = query.limit()?;
+    let prefix = query.bytes("prefix").unwrap_or_default();
+    let cursor = query.bytes("cursor").filter(|cursor| !cursor.is_empty());
+    let last = cursor.map(|cursor| key_of(&cursor)).transpose()?;
+    let target = requester.readable_table(table, timeout).await?;
+    target.check_key_length(last.as_ref().map_or(0, |key| key.partition.len() + key.sort.len()))?;
+    let mut table = target.table_until_deadline();
+    if let Some(level) = level {
+        table = table.with_read_level(level);
+    }
+    let until = Instant::now() + LIFETIME;
+    let mut listing =
+        Listing { pages: table.export_after(last.clone()), prefix, left, until, last };
+    // Read the first page before the answer begins, so that an error still determines the status.
+    let first = listing.next().await?.unwrap_or_default();
+    Ok(response::json_lines(lines(listing, first)))
+}
+
+impl Listing {
+    /// Reads the next page, and returns a line for each key that is wanted: perhaps none. `None` at the end.
+    async fn next(&mut self) -> Result<Option<String>, Problem> {
+        if self.left == 0 {
+            return Ok(None);
+        }
+        if Instant::now() >= self.until {
+            let detail = "the table is too large to list in one request: continue at the cursor";
+            return Err(Problem::new(Kind::TimedOut, detail));
+        }
+        let Some(items) = self.pages.next().await? else { return Ok(None) };
+        let mut text = String::new();
+        for item in items {
+            if self.left > 0 && item.key.partition.starts_with(&self.prefix) {
+                self.left -= 1;
+                let mut line = key_json(&item.key);
+                if self.left == 0 {
+                    // There may be no more keys, but only further reads would tell.
+                    line.insert("cursor".into(), cursor_of(&item.key).into());
+                }
+                text.push_str(&format!("{}\n", Value::from(line)));
+            }
+            self.last = Some(item.key);
+        }
+        Ok(Some(text))
+    }
+}
+
+/// The lines of an answer whose first page has been read already.
+fn lines(listing: Listing, first: String) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> {
+    stream::unfold(Some((listing, first)), |state| async move {
+        let (mut listing, mut text) = state?;
+        // A page without any wanted key is not sent.
+        while text.is_empty() {
+            text = match listing.next().await {
+                Ok(page) => page?,
+                Err(problem) => {
+                    let cursor = listing.last.as_ref().map(cursor_of).unwrap_or_default();
+                    let last = json!({ "cursor": cursor, "problem": problem.document() });
+                    let last = format!("{last}\n");
+                    return Some((Ok(Frame::data(last.into())), None));
+                }
+            };
+        }
+        Some((Ok(Frame::data(text.into())), Some((listing, String::new()))))
+    })
+}
+
+/// The cursor of a listing that continues after a key: the length of its sort key, its sort key and its partition key.
+fn cursor_of(key: &Key) -> String {
+    let length = u16::try_from(key.sort.len()).expect("a stored key has at most 4,096 bytes");
+    URL_SAFE_NO_PAD.encode([&length.to_be_bytes()[..], &key.sort, &key.partition].concat())
+}
+
+/// Reads the text of [`cursor_of`].
+fn key_of(cursor: &[u8]) -> Result<Key, Problem> {
+    let bytes = from_cursor(cursor)?;
+    let end = bytes.first_chunk().map(|length| 2 + usize::from(u16::from_be_bytes(*length)));
+    match end.filter(|end| *end < bytes.len()) {
+        Some(end) => Ok(Key { partition: bytes.slice(end..), sort: bytes.slice(2..end) }),
+        None => Err(Problem::new(Kind::CannotBeHad, "no list of keys has returned this cursor")),
+    }
+}
+
+/// Checks the reading of a cursor, for [`crate::decoding`].
+pub(crate) fn check_cursor(cursor: &[u8]) {
+    if let Ok(key) = key_of(cursor) {
+        assert_eq!(cursor_of(&key).as_bytes(), cursor, "a key has one cursor");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_cursor_names_its_key(partition in prop::collection::vec(any::<u8>(), 1..40), sort: Vec<u8>) {
+            let key = Key { partition: partition.into(), sort: sort.into() };
+            prop_assert_eq!(key_of(cursor_of(&key).as_bytes()), Ok(key));
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! `DELETE .../keys/{key}/items`: deletes all items of a partition key.
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use quoit_gateway::Requester;
+use serde_json::json;
+
+use crate::problem::{Kind, Problem, WriteOutcome};
+use crate::query::{Query, TIMEOUT_MAX};
+use crate::response::{self, Response};
+use crate::tag::Preconditions;
+
+/// Answers with the number of deleted items.
+pub(crate) async fn delete(
+    requester: &Requester,
+    table: &str,
+    partition: Bytes,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    let query = Query::parse(request.uri().query(), &["level", "r", "w", "timeout"])?;
+    let (read, write, timeout) = (query.level("r")?, query.level("w")?, query.timeout()?);
+    let preconditions = Preconditions::of_headers(request.headers())?;
+    let target = requester.writable_table(table, timeout).await?;
+    target.check_key_length(partition.len())?;
+    preconditions.check_untagged_write()?;
+    let mut table = target.table.with_timeout(timeout);
+    if let Some(level) = read {
+        table = table.with_read_level(level);
+    }
+    if let Some(level) = write {
+        table = table.with_write_level(level);
+    }
+    let partly = |problem: Problem| problem.with_outcome(WriteOutcome::Unknown);
+    match tokio::time::timeout(TIMEOUT_MAX, table.delete_partition(partition)).await {
+        Ok(Ok(deleted)) => Ok(response::json(StatusCode::OK, &json!({ "deleted": deleted }))),
+        Ok(Err(failure)) if failure.deleted == 0 => Err(failure.error.into()),
+        Ok(Err(failure)) => Err(partly(failure.error.into())),
+        Err(_) => {
+            let detail = "not all items were deleted in time: send the request again to continue";
+            Err(partly(Problem::new(Kind::UnknownOutcome, detail)))
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The token of a request, the right that its route needs, and its entry in the audit log.
+
+use hyper::header::AUTHORIZATION;
+use hyper::{HeaderMap, Method};
+use quoit_gateway::{ActionOutcome, Need, Refusal, Requester};
+
+use crate::problem::Problem;
+use crate::route::DataRoute;
+
+/// The access token in `Authorization`; `None` if the header is missing or has another scheme.
+pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim().as_bytes())
+}
+
+/// Refuses a request for which the client lacks the right. This comes before all other checks of the route, so that such a
+/// request takes no permit, and is always noted in the audit log.
+pub(crate) fn check(
+    requester: &Requester,
+    route: &DataRoute,
+    method: &Method,
+) -> Result<(), Refusal> {
+    match need(route, method) {
+        need @ Need::Change(_) => requester.check_action(need, change(method)),
+        need => requester.check(need),
+    }
+}
+
+/// Notes the result of creating or altering a table in the audit log.
+pub(crate) fn note_change<T>(
+    requester: &Requester,
+    method: &Method,
+    table: &str,
+    result: &Result<T, Problem>,
+) {
+    let outcome = match result {
+        Ok(_) => ActionOutcome::Done,
+        Err(problem) if problem.is_unknown() => ActionOutcome::Unknown(problem.detail()),
+        Err(problem) => ActionOutcome::NotDone(problem.detail()),
+    };
+    requester.audit(change(method), Some(table), outcome);
+}
+
+/// The right that a request needs. Each line of a batch that writes needs the right to write as well.
+fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
+    let is_read = matches!(*method, Method::GET | Method::HEAD);
+    match route {
+        DataRoute::Tables => Need::Connect,
+        DataRoute::Table { table } if !is_read => Need::Change(table),
+        DataRoute::Key { table, .. } | DataRoute::Items { table, .. } if !is_read => {
+            Need::Write(table)
+        }
+        DataRoute::Add { table, .. } => Need::Write(table),
+        DataRoute::Table { table }
+        | DataRoute::Keys { table }
+        | DataRoute::Key { table, .. }
+        | DataRoute::Items { table, .. }
+        | DataRoute::Owners { table, .. }
+        | DataRoute::Batch { table } => Need::Read(table),
+    }
+}
+
+/// The audit log's name for a change of a table.
+fn change(method: &Method) -> &'static str {
+    if *method == Method::PATCH { "alter_table" } else { "create_table" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_scheme_bearer_has_a_token() {
+        for (value, token) in [
+            ("Bearer abc", Some("abc")),
+            ("bearer abc", Some("abc")),
+            ("Bearer ", Some("")),
+            ("Bearer", None),
+            ("Basic abc", None),
+        ] {
+            let headers = [(AUTHORIZATION, value.parse().unwrap())].into_iter().collect();
+            assert_eq!(bearer_token(&headers), token.map(str::as_bytes), "{value}");
+        }
+        assert_eq!(bearer_token(&HeaderMap::new()), None);
+    }
+}

@@ -1,0 +1,345 @@
+//! `/v1/tables` and `/v1/tables/{table}`: lists, shows, creates and alters tables.
+
+use std::collections::BTreeMap;
+
+use hyper::body::Incoming;
+use hyper::{Method, Request, StatusCode};
+use quoit_admin::datacenters_json;
+use quoit_client::{
+    ClusterRecord, ConflictPolicy, DefaultTtl, Level, TableAlteration, TableChangeError,
+    TableOptions,
+};
+use quoit_gateway::{Need, Requester, TableDefinition};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+use tokio::time::Instant;
+
+use crate::body;
+use crate::problem::{Kind, Problem, WriteOutcome};
+use crate::query::{Query, TIMEOUT};
+use crate::response::{self, Response};
+use crate::tag::Preconditions;
+
+/// Greatest time to live of a table's values: a hundred years, in milliseconds. The OpenAPI document has the same
+/// limit.
+const TTL_MS_MAX: u64 = 3_153_600_000_000;
+/// Limit below which a JSON number (a double) represents every whole number exactly: 2^53.
+const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
+/// Default for the number of replicas (N). Smaller clusters have one replica for each member.
+const REPLICATION: usize = 3;
+
+/// A consistency level in JSON.
+#[derive(Debug, Deserialize)]
+#[serde(
+    untagged,
+    expecting = "r and w must each be a number of replicas or a level such as \"quorum\""
+)]
+enum LevelJson {
+    Count(u8),
+    Name(String),
+}
+
+/// The options of a table that cannot be altered.
+const FIXED_OPTIONS: [&str; 3] = ["n", "policy", "sloppy"];
+
+/// The options in a request body. An option that is left out gets its default when a table is created, and stays as
+/// it is when a table is altered.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with the options of a table")]
+struct OptionsJson {
+    n: Option<u8>,
+    r: Option<LevelJson>,
+    w: Option<LevelJson>,
+    policy: Option<String>,
+    ttl_ms: Option<u64>,
+    #[serde(default)]
+    sloppy: bool,
+}
+
+/// A table in an answer.
+#[derive(Debug, Serialize)]
+struct TableJson<'a> {
+    name: &'a str,
+    id: u32,
+    n: u8,
+    r: String,
+    w: String,
+    policy: String,
+    ttl_ms: Option<u64>,
+    sloppy: bool,
+    /// The number of replicas in each datacenter. Absent unless datacenters count separately.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    datacenters: Option<Json>,
+}
+
+impl<'a> TableJson<'a> {
+    fn of(table: &'a TableDefinition) -> Self {
+        let TableOptions { read_level, write_level, policy, ttl_ms, sloppy, .. } = table.options;
+        Self {
+            name: &table.name,
+            id: table.id.0,
+            n: table.replicas_max(),
+            r: read_level.to_string(),
+            w: write_level.to_string(),
+            policy: policy.to_string(),
+            ttl_ms,
+            sloppy,
+            datacenters: datacenters_json(table),
+        }
+    }
+}
+
+/// Answers `GET /v1/tables`, from the newest cluster record.
+pub(crate) async fn list(
+    requester: &Requester,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    Query::parse(request.uri().query(), &[])?;
+    let record =
+        requester.client(Need::Connect, Instant::now() + TIMEOUT).await?.refresh_record().await?;
+    let tables: Vec<_> = record.tables.iter().map(TableJson::of).collect();
+    Ok(response::json(StatusCode::OK, &json!({ "tables": tables })))
+}
+
+/// Answers a request for one table: shows, creates or alters it.
+pub(crate) async fn serve(
+    requester: &Requester,
+    name: &str,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    Query::parse(request.uri().query(), &[])?;
+    match *request.method() {
+        Method::PUT => create(requester, name, request).await,
+        Method::PATCH => alter(requester, name, request).await,
+        _ => {
+            // Another client may have altered the table since this node's client asked for the record.
+            requester
+                .client(Need::Read(name), Instant::now() + TIMEOUT)
+                .await?
+                .refresh_record()
+                .await?;
+            let target = requester.readable_table(name, TIMEOUT).await?;
+            Ok(response::json(StatusCode::OK, &TableJson::of(target.table.definition())))
+        }
+    }
+}
+
+async fn create(
+    requester: &Requester,
+    name: &str,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    body::check_headers(request.headers())?;
+    check_json(&request)?;
+    let preconditions = Preconditions::of_headers(request.headers())?;
+    let client = requester.client(Need::Change(name), Instant::now() + TIMEOUT).await?;
+    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
+    let known = client.refresh_record().await?;
+    let (options, replicas) = options(&held.bytes, &known)?;
+    options.check(name, known.members.len()).map_err(TableChangeError::Options)?;
+    // Conditions count only for a request that is right otherwise (RFC 9110, section 13.2.1).
+    let existed = check_exists(&preconditions, &known, name)?;
+    let differs = existed || (options.policy != ConflictPolicy::Register && replicas.is_empty());
+    let record = match replicas.is_empty() {
+        true => client.create_table(name, options).await,
+        false => client.create_table_in_datacenters(name, options, replicas).await,
+    };
+    let record = record.map_err(|error| refusal(error, differs))?;
+    let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
+    changed(&record, name, status)
+}
+
+async fn alter(
+    requester: &Requester,
+    name: &str,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    body::check_headers(request.headers())?;
+    check_json(&request)?;
+    let preconditions = Preconditions::of_headers(request.headers())?;
+    let client = requester.client(Need::Change(name), Instant::now() + TIMEOUT).await?;
+    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
+    let alteration = alteration(&held.bytes)?;
+    let known = client.refresh_record().await?;
+    let Some(table) = known.table(name) else {
+        return Err(TableChangeError::UnknownTable { table: name.to_owned() }.into());
+    };
+    let altered = table.altered(alteration.apply(&table.options));
+    altered.check(known.members.len()).map_err(TableChangeError::Options)?;
+    check_exists(&preconditions, &known, name)?;
+    let record = client.alter_table(name, alteration).await;
+    let record = record.map_err(|error| refusal(error, false))?;
+    changed(&record, name, StatusCode::OK)
+}
+
+/// The problem of a change that a node has refused. Usually a table with this name has other options (`differs`).
+/// Otherwise no `register` table can have these options, or a node is too old for such tables.
+fn refusal(error: TableChangeError, differs: bool) -> Problem {
+    let mut problem = Problem::from(error);
+    if problem.kind == Kind::TableDiffers && !differs {
+        problem.kind = Kind::CannotBeHad;
+    }
+    problem
+}
+
+/// The answer to a change that has been made: the table, as the new cluster record has it.
+fn changed(record: &ClusterRecord, name: &str, status: StatusCode) -> Result<Response, Problem> {
+    let Some(table) = record.table(name) else {
+        let detail = "the change was made, but another client has dropped the table since";
+        return Err(Problem::new(Kind::UnknownOutcome, detail).with_outcome(WriteOutcome::Unknown));
+    };
+    Ok(response::json(status, &TableJson::of(table)))
+}
+
+/// Checks `If-Match` and `If-None-Match`, and returns whether the table exists. Tables have no entity tags, so only
+/// `*` matches a table.
+fn check_exists(
+    preconditions: &Preconditions,
+    record: &ClusterRecord,
+    name: &str,
+) -> Result<bool, Problem> {
+    let exists = record.table(name).is_some();
+    preconditions.check_untagged(exists).map_err(|_| {
+        let detail = if exists { "the table exists already" } else { "there is no such table" };
+        Problem::new(Kind::PreconditionFailed, detail).with_outcome(WriteOutcome::NotDone)
+    })?;
+    Ok(exists)
+}
+
+/// Accepts only JSON. This also keeps out web pages of other sites, which cannot send this type: see `access`.
+fn check_json(request: &Request<Incoming>) -> Result<(), Problem> {
+    match body::media_type(request.headers()) {
+        None => Ok(()),
+        Some(given) if given.eq_ignore_ascii_case("application/json") => Ok(()),
+        Some(_) => Err(Problem::new(
+            Kind::UnsupportedMediaType,
+            "the options must be JSON: send Content-Type: application/json",
+        )),
+    }
+}
+
+/// The problem of options that are not valid. The table has not been changed.
+fn invalid(message: String) -> Problem {
+    Problem::invalid(message).with_outcome(WriteOutcome::NotDone)
+}
+
+/// Reads the options of a new table, and its number of replicas in each datacenter if they name one. An empty body means
+/// the defaults.
+fn options(
+    bytes: &[u8],
+    record: &ClusterRecord,
+) -> Result<(TableOptions, BTreeMap<String, u8>), Problem> {
+    let mut replicas = BTreeMap::new();
+    let given = match bytes {
+        [] => OptionsJson::default(),
+        _ => {
+            let mut document = document(bytes)?;
+            replicas = take_replicas(&mut document)?;
+            options_of(document)?
+        }
+    };
+    let policy = match given.policy {
+        None => ConflictPolicy::Latest,
+        Some(word) => word.parse().map_err(|error| invalid(format!("policy: {error}")))?,
+    };
+    let usual = u8::try_from(record.members.len().clamp(1, REPLICATION)).expect("at most three");
+    let options = TableOptions {
+        replication: given.n.unwrap_or(usual),
+        read_level: level(given.r, "r")?.unwrap_or(Level::Quorum),
+        write_level: level(given.w, "w")?.unwrap_or(Level::Quorum),
+        policy,
+        ttl_ms: given.ttl_ms,
+        sloppy: given.sloppy,
+    };
+    Ok((options, replicas))
+}
+
+/// Removes `n` from the options if it is an object, which has a number of replicas for each datacenter. Otherwise the
+/// result is empty.
+fn take_replicas(options: &mut Json) -> Result<BTreeMap<String, u8>, Problem> {
+    if !options.get("n").is_some_and(Json::is_object) {
+        return Ok(BTreeMap::new());
+    }
+    let numbers = options.as_object_mut().and_then(|options| options.remove("n"));
+    let mut numbers = numbers.unwrap_or_default();
+    normalize_numbers(&mut numbers);
+    let wrong = "n is wrong: write a number, or one from 1 to 127 for each datacenter, such as {\"dc1\": 3, \"dc2\": 2}";
+    let numbers = serde_json::from_value::<BTreeMap<String, u8>>(numbers).unwrap_or_default();
+    if numbers.is_empty() {
+        return Err(invalid(wrong.to_owned()));
+    }
+    if !numbers.values().all(|number| (1..=127).contains(number)) {
+        return Err(Problem::new(Kind::CannotBeHad, wrong).with_outcome(WriteOutcome::NotDone));
+    }
+    Ok(numbers)
+}
+
+/// Reads the changes of an existing table. `"ttl_ms": null` removes the default time to live.
+fn alteration(bytes: &[u8]) -> Result<TableAlteration, Problem> {
+    let document = document(bytes)?;
+    if FIXED_OPTIONS.iter().any(|name| document.get(name).is_some()) {
+        return Err(invalid(TableAlteration::FIXED.to_owned()));
+    }
+    let is_endless = document.get("ttl_ms").is_some_and(Json::is_null);
+    let given = options_of(document)?;
+    Ok(TableAlteration {
+        read_level: level(given.r, "r")?,
+        write_level: level(given.w, "w")?,
+        ttl: match given.ttl_ms {
+            Some(ttl_ms) => Some(DefaultTtl::Milliseconds(ttl_ms)),
+            None => is_endless.then_some(DefaultTtl::Forever),
+        },
+    })
+}
+
+/// Parses a request body.
+fn document(bytes: &[u8]) -> Result<Json, Problem> {
+    let mut document: Json = serde_json::from_slice(bytes)
+        .map_err(|error| invalid(format!("the options are not valid JSON: {error}")))?;
+    normalize_numbers(&mut document);
+    Ok(document)
+}
+
+/// Reads the options of a JSON document.
+fn options_of(document: Json) -> Result<OptionsJson, Problem> {
+    if let Some(name) = null_of(&document) {
+        return Err(invalid(format!("{name} is null: leave it out instead")));
+    }
+    let given: OptionsJson = serde_json::from_value(document)
+        .map_err(|error| invalid(format!("the options are wrong: {error}")))?;
+    if given.ttl_ms.is_some_and(|ttl_ms| ttl_ms > TTL_MS_MAX) {
+        return Err(invalid(format!("ttl_ms may be at most a hundred years: {TTL_MS_MAX}")));
+    }
+    Ok(given)
+}
+
+fn level(given: Option<LevelJson>, name: &str) -> Result<Option<Level>, Problem> {
+    match given {
+        None => Ok(None),
+        Some(LevelJson::Count(count)) => Ok(Some(Level::Exactly(count))),
+        Some(LevelJson::Name(level)) => match level.parse::<Level>() {
+            Ok(level) => Ok(Some(level)),
+            Err(error) => Err(invalid(format!("{name} is wrong: {error}"))),
+        },
+    }
+}
+
+/// Turns numbers such as 3.0 into integers. JSON does not distinguish them, but serde does.
+fn normalize_numbers(document: &mut Json) {
+    for value in document.as_object_mut().into_iter().flat_map(|object| object.values_mut()) {
+        if let Some(number) = value.as_f64()
+            && number.fract() == 0.0
+            && (0.0..EXACT_INTEGER_MAX).contains(&number)
+        {
+            *value = (number as u64).into();
+        }
+    }
+}
+
+/// The name of an option that is null, if there is one. Only `ttl_ms` may be null.
+fn null_of(document: &Json) -> Option<&str> {
+    let mut options = document.as_object()?.iter();
+    options
+        .find(|(name, value)| value.is_null() && *name != "ttl_ms")
+        .map(|(name, _)| name.as_str())
+}
