@@ -1,4 +1,4 @@
-//! The storage thread of a node, as `node/src/storage_worker.rs` runs it. Reads are answered at any
+//! The storage thread of a node, as `node/server/src/storage_worker.rs` runs it. Reads are answered at any
 //! time. All other requests are handled in order and in batches: each batch is merged, written to
 //! the log, and synced once, while the next one is collected.
 
