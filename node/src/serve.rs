@@ -243,22 +243,25 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     let distance = distance(&config);
     let (transport, inbound) = bind_transport(&config, tls, distance.clone())?;
     let disk = open_disk(&config)?;
+    // Until this node serves, HTTP reaches the cluster through the other members.
+    let follow_rules = |record: &ClusterRecord| {
+        if recorded_rules.follow(record, false) {
+            gateway.reconnect();
+        }
+    };
     let mut joined = None;
     if let Some(candidate) = candidate
         && !has_record(&config, &clock, &disk)?
     {
-        let joining = until_stopped(candidate.join(), &service, &mut signals, &audit);
+        let joining = until_stopped(candidate.join(follow_rules), &service, &mut signals, &audit);
         let Some(record) = joining.await else { return Ok(()) };
         joined = Some(record?);
     }
     service.status(RECOVERING);
     health.set_unready(vec![RECOVERING.to_owned()]);
-    // Until this node serves, HTTP reaches the cluster through the other members.
     let stored = stored_record(&disk);
-    if let Some(record) = stored.as_ref().or(joined.as_ref())
-        && recorded_rules.follow(record, false)
-    {
-        gateway.reconnect();
+    if let Some(record) = stored.as_ref().or(joined.as_ref()) {
+        follow_rules(record);
     }
     let recorded = stored.map_or_else(Vec::new, |record| record.members);
     let relocation = relocation::check(&config, &recorded, client, disk.clone()).await?;

@@ -122,7 +122,12 @@ impl Candidate {
     }
 
     /// Waits until the node is a member, and returns the cluster record. It may be dropped at any time.
-    pub(super) async fn join(mut self) -> Result<ClusterRecord, JoinClusterError> {
+    ///
+    /// Calls `on_record` with each record that the node sees while it waits.
+    pub(super) async fn join(
+        mut self,
+        on_record: impl Fn(&ClusterRecord),
+    ) -> Result<ClusterRecord, JoinClusterError> {
         if self.contacts.is_empty() {
             return Err(JoinClusterError::NoContact(self.own.id));
         }
@@ -134,7 +139,8 @@ impl Candidate {
                     client.close().await;
                     return Ok(record);
                 }
-                Ok((Step::Stage | Step::Wait, _)) => {
+                Ok((Step::Stage | Step::Wait, record)) => {
+                    on_record(&record);
                     is_first = false;
                     self.report(WAITS_TO_JOIN.to_owned());
                 }
@@ -184,8 +190,9 @@ impl Candidate {
         }
         let step = next_step(&record, &self.own, is_first).map_err(Problem::Rejected)?;
         // The files of the members may change between the staging and the plan. A member that has lost its disk is not
-        // held up, because its replicas are needed.
-        let is_new_member = step == Step::Start && record.owned_vnodes(self.own.id) == 0;
+        // held up, because its replicas are needed. Without tables, a plan gives a new member its vnodes at once.
+        let has_replicas = record.owned_vnodes(self.own.id) > 0 && !record.tables.is_empty();
+        let is_new_member = step == Step::Start && !has_replicas;
         if step == Step::Stage || step == Step::Wait && is_first || is_new_member {
             self.check_rules(client, &record).await?;
         }
@@ -201,14 +208,15 @@ impl Candidate {
     /// refuses so far. Members of older versions do not report theirs.
     async fn check_rules(&self, client: &Client, record: &ClusterRecord) -> Result<(), Problem> {
         let own = self.rules.fingerprints(record.access());
-        let (mut differing, mut has_answer) = (None, false);
         let owners = record
             .members
             .iter()
             .map(|member| member.id)
+            .filter(|node| *node != self.own.id)
             .filter(|node| record.owned_vnodes(*node) > 0 && !record.is_dead(*node));
         let answers =
             join_all(owners.map(|node| timeout(RULES_PATIENCE, client.status(node)))).await;
+        let (mut differing, mut has_answer) = (None, answers.is_empty());
         for status in answers.into_iter().flatten().flatten() {
             has_answer = true;
             // A member that is starting may not know yet which of its rules the record replaces.

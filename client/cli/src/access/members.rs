@@ -49,11 +49,7 @@ impl Rules {
         // A member with the newest record comes first, because changes are sent to the first one.
         answers.sort_by_key(|answer| std::cmp::Reverse(answer.epoch));
         let Some(newest) = answers.first() else {
-            // A refusal says more than a missing answer.
-            let error =
-                errors.into_iter().min_by_key(|error| matches!(error, CommandError::NotDone(_)));
-            return Err(error
-                .unwrap_or_else(|| CommandError::NotDone("no member is left to ask".to_owned())));
+            return Err(why_no_answer(errors));
         };
         let enforcing = answers.iter().filter(|answer| answer.rules == newest.rules);
         let enforcing: Vec<NodeId> = enforcing.map(|answer| answer.node).collect();
@@ -162,6 +158,22 @@ impl Rules {
             command::client()
         )))
     }
+}
+
+/// Why no member has answered: a refusal that every member would give, or else the reason of each.
+fn why_no_answer(errors: Vec<CommandError>) -> CommandError {
+    let mut reasons = Vec::new();
+    for error in errors {
+        match error {
+            CommandError::NotDone(reason) => reasons.push(reason),
+            refusal => return refusal,
+        }
+    }
+    reasons.dedup();
+    if reasons.is_empty() {
+        reasons.push("no member is left to ask".to_owned());
+    }
+    CommandError::NotDone(reasons.join("; "))
 }
 
 /// The members but the distrusted ones, and those that were declared dead.
