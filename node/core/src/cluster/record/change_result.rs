@@ -20,7 +20,7 @@ pub enum ChangeResult {
         may_be_done: bool,
     },
     /// The table that was to be created may have been created and dropped meanwhile. It was not created again.
-    /// Or the access rules are no longer those under which a change of them was requested.
+    /// A change of the access rules gets this result too, if the rules were changed after it was requested.
     Overtaken {
         /// Whether this change may have created the table.
         may_be_done: bool,
