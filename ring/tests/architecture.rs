@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 21] = [
+const ARROWS: [(&str, &str, &[&str]); 22] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -102,7 +102,13 @@ const ARROWS: [(&str, &str, &[&str]); 21] = [
             "quoit-protocol",
             "quoit-session",
             "quoit-core",
+            "quoit-simulated-cluster",
         ],
+    ),
+    (
+        "quoit-simulated-cluster",
+        "simulations/cluster",
+        &["quoit-ring", "quoit-storage", "quoit-protocol", "quoit-session", "quoit-core"],
     ),
 ];
 

@@ -16,7 +16,7 @@
 //! **Modules**
 //! - [`plan`]: the schedule of a run as a plain value, and how it is drawn from a seed;
 //! - [`features`]: what a run can have, and how often each pair of features occurs;
-//! - `world`: the simulated machines, network, clients and faults around one queue of events;
+//! - `world`: plays a schedule in the simulated cluster (`quoit-simulated-cluster`), and shows the checkers what happens;
 //! - [`workloads`]: which operations clients make;
 //! - `ledger`: the history of a run, as clients saw it;
 //! - [`invariants`]: the checkers, one file for each invariant of the design;

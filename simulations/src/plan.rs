@@ -21,7 +21,6 @@ mod profile;
 mod swarm;
 mod wide;
 
-use quoit_core::random::Random;
 use quoit_ring::{ConflictPolicy, TableAlteration};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +30,7 @@ pub use levels::{Datacenters, Levels, Place};
 pub use members::{Command, Membership, PlannedCommand};
 pub use moments::{Moment, MoveFault, Role, Strike};
 pub use profile::Profile;
+pub use quoit_simulated_cluster::stream;
 pub use swarm::draw;
 
 pub use crate::workloads::Action;
@@ -319,18 +319,6 @@ pub struct Operation {
 /// A small number that was drawn, in the type that schedules use.
 fn narrow(number: u64) -> u32 {
     u32::try_from(number).expect("small")
-}
-
-/// The random stream of one instance (`of`, such as the number of a node) of one subsystem.
-///
-/// The name of the subsystem is part of the seed. Renaming a subsystem therefore changes every run,
-/// and old seeds no longer reproduce their failures.
-pub fn stream(seed: u64, subsystem: &str, of: u64) -> Random {
-    let mut mixed = Random::new(seed).draw();
-    for byte in subsystem.bytes() {
-        mixed = Random::new(mixed ^ u64::from(byte)).draw();
-    }
-    Random::new(mixed ^ of.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
 impl Schedule {

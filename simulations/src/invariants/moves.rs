@@ -9,7 +9,7 @@
 //! was removed stores no write.
 
 use quoit_core::peer::PeerMessage;
-use quoit_core::{Effect, Effects, Event, StorageRequest};
+use quoit_core::{Effect, Event, StorageRequest};
 use quoit_protocol::ClientRequest;
 
 use super::Verdict;
@@ -34,7 +34,7 @@ pub(crate) fn is_write(event: &Event) -> bool {
 
 /// Checks what a member does with a write while it knows that it was declared dead. No move copies from such a member, so
 /// the write would be left behind.
-pub(crate) fn check_dead_member(verdict: &mut Verdict, node: usize, effects: &Effects) {
+pub(crate) fn check_dead_member(verdict: &mut Verdict, node: usize, effects: &[Effect]) {
     let stores = |effect: &Effect| {
         matches!(effect, Effect::ToStorage { request: StorageRequest::Apply { .. }, .. })
     };

@@ -100,7 +100,7 @@ pub(super) fn draw_rarities(random: &mut Random) -> Rarities {
             _ => usual.repair_interval_ms,
         },
         // Floors can rise during the run, because the world begins shortly before the end of a time
-        // bucket of the digests (see `world/machine.rs`).
+        // bucket of the digests (see `world/layout.rs`).
         settle_behind_ms: [usual.settle_behind_ms, 0, 500, 2_000][random.below(4) as usize],
         ..usual
     }

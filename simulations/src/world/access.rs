@@ -1,9 +1,10 @@
 //! An administrator who revokes certificates at any running node, beside the operator and during all faults.
 
-use quoit_core::{ConnectionId, Event as CoreEvent};
+use quoit_core::ConnectionId;
 use quoit_protocol::ClientResponse;
 use quoit_protocol::access::{AccessAction, AskAccess};
 use quoit_ring::access::{Access, AccessChange};
+use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
 use crate::features::Feature;
@@ -17,8 +18,8 @@ const DEADLINE_MS: u32 = 4_000;
 
 impl World {
     /// Revokes the certificate with this number, which is also the id of the request.
-    pub(super) fn revoke(&mut self, number: u64) {
-        let running = self.running_nodes();
+    pub(super) fn revoke(&mut self, cluster: &mut SimulatedCluster, number: u64) {
+        let running = cluster.running_nodes();
         let at = stream(self.schedule.seed, "administrator", number).below(running.len() as u64);
         let Some(&node) = running.get(at as usize) else { return };
         let change =
@@ -26,12 +27,16 @@ impl World {
         let message =
             AskAccess { action: AccessAction::Change(Box::new(change)), deadline_ms: DEADLINE_MS }
                 .into();
-        let (connection, rights) = (ADMINISTRATOR, self.rights.clone());
-        self.notify(node, CoreEvent::Client { connection, request: number, message, rights });
+        cluster.notify(node, cluster.request_event((ADMINISTRATOR, number), message));
     }
 
-    pub(super) fn on_revocation_answered(&mut self, number: u64, message: &ClientResponse) {
-        self.trace.line(self.time_us, || format!("ADMINISTRATOR gets for {number}: {message:?}"));
+    pub(super) fn on_revocation_answered(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        number: u64,
+        message: &ClientResponse,
+    ) {
+        cluster.log(|| format!("ADMINISTRATOR gets for {number}: {message:?}"));
         match message {
             ClientResponse::Access(answer) => {
                 self.tally.features.insert(Feature::Revocations);

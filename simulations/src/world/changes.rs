@@ -4,6 +4,7 @@
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
 use quoit_protocol::{Got, Written};
 use quoit_session::Request;
+use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
 use super::requests::{PATIENCE_US, WRITE};
@@ -30,7 +31,7 @@ pub(super) struct KeyChange {
 
 impl World {
     /// Begins a change for which the client need not read the key.
-    pub(super) fn change_unread(&mut self, operation: &Operation) {
+    pub(super) fn change_unread(&mut self, cluster: &mut SimulatedCluster, operation: &Operation) {
         let (condition, required) = match operation.action {
             Action::PutIfAbsent => (KeyCondition::Absent, Some(Held::Nothing)),
             _ => (KeyCondition::Any, None),
@@ -39,12 +40,17 @@ impl World {
             Action::AddOne => KeyAction::add(1, self.schedule.extras.counter_ttl_ms),
             _ => put(operation.id, &[]),
         };
-        self.begin_change(operation, condition, required, action);
+        self.begin_change(cluster, operation, condition, required, action);
     }
 
     /// Begins a change of the state that the client has read. A key without a value has nothing to
     /// delete.
-    pub(super) fn change_read(&mut self, operation: &Operation, got: &Got) {
+    pub(super) fn change_read(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        operation: &Operation,
+        got: &Got,
+    ) {
         let value = got.siblings.first().map(|sibling| &sibling.value);
         let writer = value.and_then(|value| workloads::read_value(value)).map(|(id, _)| id);
         let action = match operation.action {
@@ -60,26 +66,31 @@ impl World {
             None => KeyCondition::Absent,
         };
         let required = writer.map_or(Held::Nothing, Held::Value);
-        self.begin_change(operation, condition, Some(required), action);
+        self.begin_change(cluster, operation, condition, Some(required), action);
     }
 
     /// Begins a change on the condition of the context that the client has received last, however long ago. A client
     /// without one makes no change.
-    pub(super) fn change_with_last_context(&mut self, operation: &Operation) {
+    pub(super) fn change_with_last_context(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        operation: &Operation,
+    ) {
         let Some(given) = self.ledger.last_context(operation) else { return };
         let condition = KeyCondition::Context(given.context.clone());
         let required = self.ledger.held_at_last_context(operation);
-        self.begin_change(operation, condition, Some(required), put(operation.id, &[]));
+        self.begin_change(cluster, operation, condition, Some(required), put(operation.id, &[]));
     }
 
     fn begin_change(
         &mut self,
+        cluster: &mut SimulatedCluster,
         operation: &Operation,
         condition: KeyCondition,
         required: Option<Held>,
         action: KeyAction,
     ) {
-        self.ledger.on_change(operation, required, self.time_us);
+        self.ledger.on_change(operation, required, cluster.time_us());
         let repetitions = operation.id % (REPETITIONS_MAX + 1);
         let given = self
             .ledger
@@ -88,10 +99,10 @@ impl World {
         let context_us = given.map(|given| given.at_us);
         let change = KeyChange { condition, action, context_us, unknown: None, repetitions };
         self.key_changes.insert(operation.id, change);
-        self.send_change(operation);
+        self.send_change(cluster, operation);
     }
 
-    fn send_change(&mut self, operation: &Operation) {
+    fn send_change(&mut self, cluster: &mut SimulatedCluster, operation: &Operation) {
         let change = &self.key_changes[&operation.id];
         let request = Request::new(ChangeKey::new(
             self.tables.get(operation.table).expect("the operation has begun"),
@@ -100,17 +111,22 @@ impl World {
             change.action.clone(),
             change.unknown,
         ));
-        let client = operation.client as usize % self.clients.len();
+        let client = operation.client as usize % cluster.client_count();
         let is_hasty = u64::from(operation.key) == HASTY_KEY;
         let for_us = if is_hasty { HASTY_MS * 1_000 } else { PATIENCE_US };
-        self.ask(client, u64::from(operation.id) << 2 | WRITE, request, None, for_us);
+        self.ask(cluster, client, u64::from(operation.id) << 2 | WRITE, request, None, for_us);
     }
 
     /// Records the answer to a change.
-    pub(super) fn on_key_changed(&mut self, operation: &Operation, changed: &Changed) {
+    pub(super) fn on_key_changed(
+        &mut self,
+        cluster: &SimulatedCluster,
+        operation: &Operation,
+        changed: &Changed,
+    ) {
         let change = self.key_changes.remove(&operation.id).expect("the change was sent");
-        let now = self.time_us;
-        self.lead_ms = changed.time.wall().0.saturating_sub(self.machines[0].now(now).wall.0);
+        let now = cluster.time_us();
+        self.lead_ms = changed.time.wall().0.saturating_sub(cluster.machines[0].now(now).wall.0);
         if !changed.is_done {
             let by_context = matches!(change.condition, KeyCondition::Context(_));
             let checks = &mut self.checks;
@@ -127,12 +143,17 @@ impl World {
         } else {
             self.ledger.on_written(operation, &written, now);
         }
-        self.check_lists(operation, &written);
+        self.check_lists(cluster, operation, &written);
     }
 
     /// Handles the failure of a change. `unknown` is the id of the change if the change may have been
     /// made. The outcome of such a change stays unknown, even if a repetition is refused.
-    pub(super) fn on_change_failed(&mut self, operation: &Operation, unknown: Option<ChangeId>) {
+    pub(super) fn on_change_failed(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        operation: &Operation,
+        unknown: Option<ChangeId>,
+    ) {
         let change = self.key_changes.get_mut(&operation.id).expect("the change was sent");
         change.unknown = change.unknown.or(unknown);
         if change.unknown.is_none() {
@@ -140,7 +161,7 @@ impl World {
             self.ledger.on_change_refused(operation, &mut self.checks);
         } else if change.repetitions > 0 {
             change.repetitions -= 1;
-            self.send_change(operation);
+            self.send_change(cluster, operation);
         }
     }
 

@@ -7,6 +7,7 @@ use quoit_protocol::condition::{self, State};
 use quoit_protocol::{Get, Got, Head, Seen, Written};
 use quoit_ring::{HybridTime, Level, TableOptions};
 use quoit_session::Request;
+use quoit_simulated_cluster::SimulatedCluster;
 use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::World;
@@ -39,7 +40,11 @@ struct Reading {
 impl World {
     /// Begins a conditional put. A `PutIf` of a client without a context for the key becomes a
     /// plain read, which provides the context for the next attempt.
-    pub(super) fn begin_condition(&mut self, operation: &Operation) {
+    pub(super) fn begin_condition(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        operation: &Operation,
+    ) {
         let given = self.ledger.last_context(operation).map(|given| Reading {
             context: given.context.clone(),
             time: given.time,
@@ -50,18 +55,30 @@ impl World {
             let condition = Condition { given, before: Reading::default(), written: None };
             self.conditions.insert(operation.id, condition);
         }
-        self.read_for_condition(operation, READ);
+        self.read_for_condition(cluster, operation, READ);
     }
 
-    fn read_for_condition(&mut self, operation: &Operation, stage: u64) {
-        let client = operation.client as usize % self.clients.len();
+    fn read_for_condition(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        operation: &Operation,
+        stage: u64,
+    ) {
+        let client = operation.client as usize % cluster.client_count();
         let request = Request::new(Get {
             head: Head::of(self.tables.get(operation.table).expect("the operation has begun")),
             key: workloads::key(operation.key),
             at_least: Seen::default(),
         });
         let (level, _) = self.levels(operation);
-        self.ask(client, u64::from(operation.id) << 2 | stage, request, level, PATIENCE_US);
+        self.ask(
+            cluster,
+            client,
+            u64::from(operation.id) << 2 | stage,
+            request,
+            level,
+            PATIENCE_US,
+        );
     }
 
     /// Read and write level of an operation. Conditional puts use the levels of the client's
@@ -89,7 +106,12 @@ impl World {
     }
 
     /// Handles the first or the second read of a conditional put.
-    pub(super) fn on_condition_read(&mut self, operation: &Operation, got: &Got) {
+    pub(super) fn on_condition_read(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        operation: &Operation,
+        got: &Got,
+    ) {
         let behind_ms = self.schedule.rarities.settle_behind_ms;
         let is_traced = |earlier: &Reading, later: HybridTime| {
             condition::is_traced(earlier.time, later.plus_ms(BEHIND_MS_MAX), behind_ms)
@@ -110,9 +132,9 @@ impl World {
             });
             let is_met = is_certain && wanted.is_met(State::from(got));
             condition.before =
-                Reading { context: got.context.clone(), time: got.time, at_us: self.time_us };
+                Reading { context: got.context.clone(), time: got.time, at_us: cluster.time_us() };
             if is_met {
-                return self.submit_write(operation, &[]);
+                return self.submit_write(cluster, operation, &[]);
             }
             self.conditions.remove(&operation.id);
             return;
@@ -121,17 +143,22 @@ impl World {
         let is_alone = condition::is_alone(&before.context, &written.context, State::from(got));
         if is_alone && is_traced(before, got.time) {
             let given_us = condition.given.as_ref().map(|given| given.at_us);
-            let (seen, now_us) = ((&before.context, written), self.time_us);
+            let (seen, now_us) = ((&before.context, written), cluster.time_us());
             self.ledger.on_held(operation, given_us, seen, now_us, &mut self.checks.conditions);
         }
         self.conditions.remove(&operation.id);
     }
 
     /// Begins the second read after the write was acknowledged.
-    pub(super) fn on_condition_written(&mut self, operation: &Operation, written: &Written) {
+    pub(super) fn on_condition_written(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        operation: &Operation,
+        written: &Written,
+    ) {
         if let Some(condition) = self.conditions.get_mut(&operation.id) {
             condition.written = Some(written.clone());
-            self.read_for_condition(operation, CONFIRM);
+            self.read_for_condition(cluster, operation, CONFIRM);
         }
     }
 }

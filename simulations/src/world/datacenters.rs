@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 
 use quoit_ring::{Level, NodeId};
 use quoit_session::OperationId;
+use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
 
-use super::machine::Standing;
+use super::World;
+use super::history::Standing;
 use super::requests::{TABLES_FROM, WRITE};
-use super::{World, index_of, node_id};
 use crate::invariants::cuts;
 use crate::plan::{Action, Datacenters, Operation, Place};
 
@@ -50,9 +51,9 @@ impl World {
 
     /// Whether a datacenter may be destroyed now: other datacenters stay, and have lost nothing that is not refilled. If
     /// all machines of the datacenter are lost already, only the removal is left.
-    pub(super) fn may_burn(&self, datacenter: u32) -> bool {
+    pub(super) fn may_burn(&self, cluster: &SimulatedCluster, datacenter: u32) -> bool {
         let members = self.members_in(datacenter);
-        let is_lost = |node: &NodeId| self.machines[index_of(*node)].standing == Standing::Gone;
+        let is_lost = |node: &NodeId| self.histories[index_of(*node)].standing == Standing::Gone;
         if members.is_empty() || members.iter().all(is_lost) {
             return !members.is_empty();
         }
@@ -60,28 +61,16 @@ impl World {
         let Some(record) = &self.record else { return false };
         let mut others = record.members.iter().map(|member| member.id).filter(is_elsewhere);
         // A cluster whose only members with data are lost has ended.
-        others.any(|node| self.knows_own_seat(node))
+        others.any(|node| self.knows_own_seat(cluster, node))
             && !self.is_removing()
-            && self.are_intact(|node| is_elsewhere(&node_id(node)))
+            && self.are_intact(cluster, |node| is_elsewhere(&node_id(node)))
     }
 
     /// Whether a node runs, and has a seat in the record that it follows.
-    fn knows_own_seat(&self, node: NodeId) -> bool {
+    fn knows_own_seat(&self, cluster: &SimulatedCluster, node: NodeId) -> bool {
         let followed =
-            self.machines[index_of(node)].process.as_ref().and_then(|it| it.core.record());
+            cluster.machines[index_of(node)].process.as_ref().and_then(|it| it.core.record());
         followed.is_some_and(|record| record.owned_vnodes(node) > 0)
-    }
-
-    /// Additional delay of a message between two nodes.
-    pub(super) fn distance_us(&self, from: usize, to: usize) -> u64 {
-        let apart = |it: &&Datacenters| it.of(from) != it.of(to);
-        self.schedule.datacenters.as_ref().filter(apart).map_or(0, |it| it.distance_us)
-    }
-
-    /// Additional delay of a message between a client and a node.
-    pub(super) fn distance_of_client_us(&self, client: usize, node: usize) -> u64 {
-        let apart = |it: &&Datacenters| it.of_client(client) != it.of(node);
-        self.schedule.datacenters.as_ref().filter(apart).map_or(0, |it| it.distance_us)
     }
 
     /// The level of a part of an operation, if datacenters count separately.
@@ -116,10 +105,15 @@ impl World {
     }
 
     /// Counts an operation that begins.
-    pub(super) fn note_submitted(&mut self, client: usize, operation: &Operation) {
+    pub(super) fn note_submitted(
+        &mut self,
+        cluster: &SimulatedCluster,
+        client: usize,
+        operation: &Operation,
+    ) {
         let Some(datacenters) = &self.schedule.datacenters else { return };
         let datacenter = datacenters.of_client(client);
-        if self.is_judged(operation, self.time_us) {
+        if self.is_judged(operation, cluster.time_us()) {
             self.cuts.operations.entry(datacenter).or_default().begun += 1;
         }
     }
@@ -134,8 +128,8 @@ impl World {
         is_late && is_local(false) && is_local(true)
     }
 
-    pub(super) fn begin_cut(&mut self) {
-        self.cuts = Cuts { since_us: Some(self.time_us), operations: BTreeMap::new() };
+    pub(super) fn begin_cut(&mut self, cluster: &SimulatedCluster) {
+        self.cuts = Cuts { since_us: Some(cluster.time_us()), operations: BTreeMap::new() };
     }
 
     /// Checks that clients in all datacenters could work.

@@ -7,14 +7,15 @@ use std::collections::BTreeSet;
 use quoit_protocol::{Get, Got, Head, Seen};
 use quoit_ring::{ConflictPolicy, Level, NodeId, VnodeIndex};
 use quoit_session::{Answer, OperationError, Request};
+use quoit_simulated_cluster::{Machine, Process, SimulatedCluster, index_of};
 use quoit_storage::codec;
 use quoit_storage::store::Found;
 
+use super::World;
 use super::floors::set_of;
-use super::machine::Process;
+use super::layout::FORGET_AFTER_MS;
+use super::recovery::accept_losses;
 use super::requests::FINAL_FROM;
-use super::storage::FORGET_AFTER_MS;
-use super::{World, index_of};
 use crate::plan::Action;
 use crate::workloads;
 
@@ -51,10 +52,9 @@ pub(super) struct FinalRead {
 
 impl World {
     /// Runs the final phase.
-    pub(crate) fn end(&mut self) {
-        self.end_all_faults();
-        let busy = |world: &Self| world.clients.iter().any(|it| it.session.in_flight() > 0);
-        let have_ended = self.run_while(OPERATIONS_END_US, busy);
+    pub(crate) fn end(&mut self, cluster: &mut SimulatedCluster) {
+        self.end_all_faults(cluster);
+        let have_ended = self.wait_for_clients(cluster, OPERATIONS_END_US);
         if self.checks.is_violated() {
             return;
         }
@@ -62,61 +62,62 @@ impl World {
             "operations are still in progress long after the faults".to_owned()
         });
         // Slow disks finish what they were asked to do.
-        let behind = |world: &Self| world.machines.iter().any(|machine| machine.is_behind());
-        self.run_while(DRAIN_US, behind);
-        self.run_until(self.time_us + 6_000_000);
+        let behind =
+            |_: &Self, cluster: &SimulatedCluster| cluster.machines.iter().any(Machine::is_behind);
+        self.run_while(cluster, DRAIN_US, behind);
+        self.run_for(cluster, 6_000_000);
         let is_large =
             |action: &Action| matches!(action, Action::PutLarge(_) | Action::ReplaceLarge(_));
-        if self.machines.iter().any(|machine| machine.is_damaged)
+        if self.histories.iter().any(|history| history.is_damaged)
             && self.schedule.operations.iter().any(|operation| is_large(&operation.action))
         {
             // A store gives up a damaged value that no other replica has only after this time.
             // Until then the key cannot be read.
-            self.run_until(self.time_us + (FORGET_AFTER_MS + REPAIRED_WITHIN_MS) * 1_000);
+            self.run_for(cluster, (FORGET_AFTER_MS + REPAIRED_WITHIN_MS) * 1_000);
         }
-        if !self.end_moves() {
+        if !self.end_moves(cluster) {
             // Hints wait for lost members then, and replicas stay different. That would hide the
             // cause.
             return;
         }
         if !self.schedule.changes.is_empty() {
             // Clients must learn the ids of tables that were created again.
-            self.refresh_clients_and_wait();
+            self.refresh_clients_and_wait(cluster);
         }
         let keys = self.ledger.keys().filter(|(table, _)| !self.tables.is_dropped(*table));
         // A damaged key is rebuilt from the other replicas. Without any, it stays unreadable until it is written.
-        let is_damaged = self.machines.iter().any(|machine| machine.is_damaged);
+        let is_damaged = self.histories.iter().any(|history| history.is_damaged);
         let keys = keys.filter(|(table, _)| !(is_damaged && self.is_lost_with_one_replica(*table)));
         let keys: BTreeSet<(u32, u32)> = keys.collect();
-        self.wait_for_nodes_that_were_away();
+        self.wait_for_nodes_that_were_away(cluster);
         if self.has_exposed_tables() && !self.schedule.expects_loss {
             // What has no second replica cannot be refilled. That must not have delayed the other tables.
-            let left = self.wait_for_trust();
+            let left = self.wait_for_trust(cluster);
             self.check_trust(left);
-            self.accept_losses();
-            self.run_until(self.time_us + 1_000_000);
+            accept_losses(cluster);
+            self.run_for(cluster, 1_000_000);
         }
-        self.wait_for_hints();
-        self.wait_for_exchanges(&keys);
-        if self.is_lost_for_good() {
+        self.wait_for_hints(cluster);
+        self.wait_for_exchanges(cluster, &keys);
+        if self.is_lost_for_good(cluster) {
             return;
         }
         if self.has_exchanges() {
-            let left = self.wait_for_trust();
+            let left = self.wait_for_trust(cluster);
             self.check_trust(left);
         }
-        self.read_all(&keys, false);
-        self.run_until(self.time_us + 2_000_000);
-        self.read_all(&keys, true);
-        self.run_until(self.time_us + 2_000_000);
+        self.read_all(cluster, &keys, false);
+        self.run_for(cluster, 2_000_000);
+        self.read_all(cluster, &keys, true);
+        self.run_for(cluster, 2_000_000);
         if !self.checks.is_violated() {
-            self.check_stores(&keys);
-            self.check_copies(&keys);
+            self.check_stores(cluster, &keys);
+            self.check_copies(cluster, &keys);
         }
         let members: Vec<usize> =
-            (0..self.machines.len()).filter(|node| self.is_member(*node)).collect();
+            (0..self.histories.len()).filter(|node| self.is_member(*node)).collect();
         for node in members {
-            let process = self.machines[node].process.as_ref();
+            let process = cluster.machines[node].process.as_ref();
             if let Some(record) = process.and_then(|process| process.core.record()) {
                 self.checks.revocations.check_member(node, record);
             }
@@ -126,7 +127,7 @@ impl World {
             });
         }
         if self.schedule.bounds.judges_quiet_period && !self.checks.is_violated() {
-            self.check_quiet_period();
+            self.check_quiet_period(cluster);
         }
     }
 
@@ -139,30 +140,30 @@ impl World {
 
     /// Whether a replica waits for an operator to accept a loss, because no other replica has the
     /// data. This happens only in runs that expect loss.
-    pub(super) fn is_lost_for_good(&self) -> bool {
-        let cores = self.machines.iter().filter_map(|machine| machine.process.as_ref());
+    pub(super) fn is_lost_for_good(&self, cluster: &SimulatedCluster) -> bool {
+        let cores = cluster.machines.iter().filter_map(|machine| machine.process.as_ref());
         self.schedule.expects_loss && cores.map(|it| it.core.recovering().1).any(|left| left > 0)
     }
 
     /// Waits until nodes that were away have caught up. Needed only with real intervals between
     /// exchanges, where this takes minutes.
-    fn wait_for_nodes_that_were_away(&mut self) {
+    fn wait_for_nodes_that_were_away(&mut self, cluster: &mut SimulatedCluster) {
         if self.schedule.rarities.repair_interval_ms < REAL_INTERVAL_MS {
             return;
         }
         for _ in 0..INTERVALS_MAX {
-            if self.has_caught_up() {
+            if self.has_caught_up(cluster) {
                 return;
             }
-            self.run_until(self.time_us + REAL_INTERVAL_MS * 1_000);
+            self.run_for(cluster, REAL_INTERVAL_MS * 1_000);
         }
     }
 
     /// Whether all nodes count for all their virtual nodes, and all replicas of a virtual node have
     /// the same floor.
-    fn has_caught_up(&self) -> bool {
+    fn has_caught_up(&self, cluster: &SimulatedCluster) -> bool {
         let record = self.record.as_ref().expect("the cluster has a record");
-        let processes: Vec<_> = self.machines.iter().map(|it| it.process.as_ref()).collect();
+        let processes: Vec<_> = cluster.machines.iter().map(|it| it.process.as_ref()).collect();
         let counts = |(at, process): (usize, &Option<&Process>)| {
             !self.is_member(at) || process.is_some_and(|process| process.core.recovering().1 == 0)
         };
@@ -177,26 +178,26 @@ impl World {
 
     /// Checks that exchanges alone make the replicas equal. Damaged data may remain different,
     /// because exchanges do not read it. Reads at level All repair that, except in `register` tables.
-    fn wait_for_exchanges(&mut self, keys: &BTreeSet<(u32, u32)>) {
+    fn wait_for_exchanges(&mut self, cluster: &mut SimulatedCluster, keys: &BTreeSet<(u32, u32)>) {
         if self.schedule.rarities.repair_interval_ms == 0 {
             return;
         }
-        let is_damaged = self.machines.iter().any(|machine| machine.is_damaged);
+        let is_damaged = self.histories.iter().any(|history| history.is_damaged);
         let is_register = |table: u32| self.tables.plan(table).policy == ConflictPolicy::Register;
         let keys: Vec<_> =
             keys.iter().copied().filter(|key| !is_damaged || is_register(key.0)).collect();
         let mut differing = None;
         for _ in 0..EXCHANGES_S {
-            differing = keys.iter().find(|key| !self.has_equal_pairs(**key)).copied();
+            differing = keys.iter().find(|key| !self.has_equal_pairs(cluster, **key)).copied();
             if differing.is_none() {
                 return;
             }
-            self.run_until(self.time_us + 1_000_000);
+            self.run_for(cluster, 1_000_000);
         }
-        if self.is_lost_for_good() {
+        if self.is_lost_for_good(cluster) {
             return;
         }
-        let left = differing.map(|(table, key)| (table, key, self.found(table, key)));
+        let left = differing.map(|(table, key)| (table, key, self.found(cluster, table, key)));
         self.checks.convergence.expect(left.is_none(), || {
             format!("exchanges leave a key (table, key, sets) different: {left:?}")
         });
@@ -209,19 +210,19 @@ impl World {
 
     /// Waits until every replica counts again, for all tables that other replicas hold too. It must
     /// also count for keys that were never written. Returns a replica that does not in time.
-    fn wait_for_trust(&mut self) -> Option<NodeId> {
+    fn wait_for_trust(&mut self, cluster: &mut SimulatedCluster) -> Option<NodeId> {
         let tables: Vec<u32> =
             self.tables.in_use().filter(|table| !self.is_lost_with_one_replica(*table)).collect();
         let mut left = None;
         for _ in 0..EXCHANGES_S {
             let keys = tables.iter().flat_map(|table| NEVER_WRITTEN.map(move |key| (*table, key)));
-            let unknown = keys.flat_map(|(table, key)| self.found(table, key));
+            let unknown = keys.flat_map(|(table, key)| self.found(cluster, table, key));
             left = unknown.filter(|(_, found)| *found == Found::Unreadable).map(|it| it.0).next();
             if left.is_none() {
                 break;
             }
-            self.remove_damage();
-            self.run_until(self.time_us + 1_000_000);
+            self.remove_damage(cluster);
+            self.run_for(cluster, 1_000_000);
         }
         left
     }
@@ -236,18 +237,18 @@ impl World {
 
     /// Whether the replicas of a key hold the same, apart from data that each may garbage-collect
     /// at its own time.
-    fn has_equal_pairs(&self, (table, key): (u32, u32)) -> bool {
-        let mut found = self.found(table, key);
+    fn has_equal_pairs(&self, cluster: &SimulatedCluster, (table, key): (u32, u32)) -> bool {
+        let mut found = self.found(cluster, table, key);
         if self.tables.plan(table).policy == ConflictPolicy::Register {
             // Reads ask a majority only. So damage on another replica may stay until the scrub reaches it.
-            found.retain(|(node, _)| !self.machines[index_of(*node)].is_damaged);
+            found.retain(|(node, _)| !self.histories[index_of(*node)].is_damaged);
         }
         // Equal bytes are equal sets. The replicas of most keys need no decoding.
         if found.windows(2).all(|pair| pair[0].1 == pair[1].1) {
             return true;
         }
         let vnode = self.vnode_of(table, key);
-        let floors = self.machines.iter().filter_map(|machine| machine.process.as_ref());
+        let floors = cluster.machines.iter().filter_map(|machine| machine.process.as_ref());
         let floor = floors.map(|process| process.worker.reader.floor(vnode)).max();
         let pairs = |found: &Found| {
             let set = set_of(found)?.without_collectible(floor.unwrap_or_default());
@@ -263,10 +264,10 @@ impl World {
     }
 
     /// The sets of all replicas of a key with their floors, as text.
-    fn described(&self, (table, key): (u32, u32)) -> Vec<String> {
+    fn described(&self, cluster: &SimulatedCluster, (table, key): (u32, u32)) -> Vec<String> {
         let vnode = self.vnode_of(table, key);
-        let described = self.found(table, key).into_iter().map(|(node, found)| {
-            let process = self.machines[index_of(node)].process.as_ref();
+        let described = self.found(cluster, table, key).into_iter().map(|(node, found)| {
+            let process = cluster.machines[index_of(node)].process.as_ref();
             let floor = process.map(|process| process.worker.reader.floor(vnode));
             let set = match found {
                 Found::Set(bytes) => format!("{:?}", codec::decode(&bytes)),
@@ -278,14 +279,19 @@ impl World {
     }
 
     /// The sets of all running replicas of a key.
-    pub(super) fn found(&self, table: u32, key: u32) -> Vec<(NodeId, Found)> {
+    pub(super) fn found(
+        &self,
+        cluster: &SimulatedCluster,
+        table: u32,
+        key: u32,
+    ) -> Vec<(NodeId, Found)> {
         let record = self.record.as_ref().expect("the cluster has a record");
         let placement = self.tables.placement(table);
         let stored = self.stored_key(table, key).expect("the cluster has a record");
         let vnode = record.vnodes.vnode_of(stored.token());
         let primaries = record.primaries(vnode, placement);
         let found = primaries.filter_map(|node| {
-            let process = self.machines[index_of(node)].process.as_ref()?;
+            let process = cluster.machines[index_of(node)].process.as_ref()?;
             Some((node, process.worker.reader.for_placement(placement).read(&stored)))
         });
         found.collect()
@@ -293,13 +299,18 @@ impl World {
 
     /// Reads every key at level All, and repeats reads that fail. With `judges` the results are
     /// checked, and a read that still repairs replicas counts as failed.
-    fn read_all(&mut self, keys: &BTreeSet<(u32, u32)>, judges: bool) {
+    fn read_all(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        keys: &BTreeSet<(u32, u32)>,
+        judges: bool,
+    ) {
         let mut left: Vec<(u32, u32)> = keys.iter().copied().collect();
         for round in 0..ROUNDS_MAX {
             let mut failed = Vec::new();
             let mut trouble = String::new();
             for chunk in left.chunks(AT_ONCE) {
-                for (key, error) in self.read_some(chunk, judges) {
+                for (key, error) in self.read_some(cluster, chunk, judges) {
                     failed.push(key);
                     trouble = error;
                 }
@@ -313,23 +324,27 @@ impl World {
             }
             let last = round + 1 == ROUNDS_MAX;
             let held: Vec<_> = match last {
-                true => left.iter().take(2).map(|key| self.described(*key)).collect(),
+                true => left.iter().take(2).map(|key| self.described(cluster, *key)).collect(),
                 false => Vec::new(),
             };
             self.checks.convergence.expect(!last, || {
                 format!("after the faults {left:?} (table, key) cannot be read at All: {trouble}; {held:?}")
             });
-            self.run_until(self.time_us + 1_000_000);
+            self.run_for(cluster, 1_000_000);
         }
     }
 
     /// Reads some keys at the same time. Returns those that failed, with the reason.
-    fn read_some(&mut self, keys: &[(u32, u32)], judges: bool) -> Vec<((u32, u32), String)> {
+    fn read_some(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        keys: &[(u32, u32)],
+        judges: bool,
+    ) -> Vec<((u32, u32), String)> {
         self.final_reads.clear();
         for &(table, key) in keys {
-            self.next_connection += 1;
-            let id = FINAL_FROM + self.next_connection;
-            let read = FinalRead { table, key, began_us: self.time_us, got: None };
+            let id = FINAL_FROM + cluster.new_id();
+            let read = FinalRead { table, key, began_us: cluster.time_us(), got: None };
             self.final_reads.insert(id, read);
             let request = Request::new(Get {
                 head: Head::of(self.tables.get(table).expect("the table exists")),
@@ -339,16 +354,18 @@ impl World {
             // A `register` table knows no other level than a majority.
             let is_register = self.tables.plan(table).policy == ConflictPolicy::Register;
             let level = (!is_register).then_some(Level::All);
-            self.ask(0, id, request, level, READ_US);
+            self.ask(cluster, 0, id, request, level, READ_US);
         }
-        let waits = |world: &Self| world.final_reads.values().any(|read| read.got.is_none());
-        self.run_while(2 * READ_US, waits);
+        let waits = |world: &Self, _: &SimulatedCluster| {
+            world.final_reads.values().any(|read| read.got.is_none())
+        };
+        self.run_while(cluster, 2 * READ_US, waits);
         let mut failed = Vec::new();
         let truth = self.truth();
         for read in std::mem::take(&mut self.final_reads).into_values() {
             match read.got {
                 Some(Ok(got)) if judges => {
-                    let (at, times) = ((read.table, read.key), (read.began_us, self.time_us));
+                    let (at, times) = ((read.table, read.key), (read.began_us, cluster.time_us()));
                     self.ledger.on_final_got(at, &got, times, &mut self.checks, &truth);
                     // The repair may have been refused by a full queue: try again.
                     if got.repaired {
@@ -376,19 +393,19 @@ impl World {
 
     /// Checks that all replicas of a key are equal, and that the digests of each store match its
     /// data.
-    fn check_stores(&mut self, keys: &BTreeSet<(u32, u32)>) {
+    fn check_stores(&mut self, cluster: &SimulatedCluster, keys: &BTreeSet<(u32, u32)>) {
         for &(table, key) in keys {
             let policy = self.tables.plan(table).policy;
-            let found = self.found(table, key);
-            let is_equal = self.has_equal_pairs((table, key));
+            let found = self.found(cluster, table, key);
+            let is_equal = self.has_equal_pairs(cluster, (table, key));
             self.checks.convergence.expect(is_equal, || {
                 format!("the replicas of key {key} of table {table} differ: {found:?}")
             });
             self.checks.merges.on_sets(found.iter().map(|(_, found)| found), policy);
         }
-        for (node, machine) in self.machines.iter().enumerate() {
+        for (node, machine) in cluster.machines.iter().enumerate() {
             if let Some(process) = &machine.process
-                && !machine.is_damaged
+                && !self.histories[node].is_damaged
             {
                 let worker = &process.worker;
                 self.checks.digests.on_end(node, &worker.reader, worker.writer.digests());

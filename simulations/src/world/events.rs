@@ -1,77 +1,17 @@
-//! The main loop: takes the next event and gives it to the part of the world that handles it.
+//! What the world has planned for later, and the main loop.
 
-use bytes::BytesMut;
-use quoit_core::event::{StorageRequest, Tag};
-use quoit_core::{ConnectionId, Event as CoreEvent};
-use quoit_session::LinkId;
+use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
 
-/// A scheduled event. Nodes and clients are given by their index.
-pub(crate) enum Event {
-    /// A frame arrives at a node.
-    ///
-    /// `pair` is the connection (dialler, acceptor) and `number` tells which of their successive
-    /// connections it is. Direction 0 goes from the dialler to the acceptor, 1 back.
-    Deliver {
-        pair: (u16, u16),
-        number: u64,
-        direction: u8,
-        frame: BytesMut,
-    },
-    /// A node tries to connect to another.
-    Dial {
-        from: u16,
-        to: u16,
-    },
-    /// The dialler notices that its connection is broken.
-    Noticed {
-        from: u16,
-        to: u16,
-        number: u64,
-    },
-    /// The idle timeout of a blocked connection has passed.
-    Idle {
-        from: u16,
-        to: u16,
-        number: u64,
-    },
-    /// A task for one process of a node.
-    InProcess {
-        node: u16,
-        life: u64,
-        task: Task,
-    },
-    /// The planned end of a pause.
-    Wake {
-        node: u16,
-    },
+/// Number of events after which a run looks for a violation.
+const CHECKED_EVERY: u64 = 512;
+
+/// Something that the world does at a certain time. Numbers are indexes into the lists of the schedule.
+pub(super) enum Event {
     /// A node starts, unless a fault still keeps it down.
     Start {
-        node: u16,
-    },
-    /// A client's request arrives at a node.
-    ToNode {
-        connection: ConnectionId,
-        frame: BytesMut,
-    },
-    /// An answer arrives at a client.
-    ToClient {
-        connection: ConnectionId,
-        frame: BytesMut,
-    },
-    ClientTick {
-        client: u16,
-    },
-    /// An attempt of a client to connect ends.
-    ClientOpened {
-        client: u16,
-        link: LinkId,
-    },
-    /// A client notices that a connection is broken.
-    ClientLost {
-        client: u16,
-        link: LinkId,
+        node: usize,
     },
     /// A planned operation begins.
     Submit(usize),
@@ -95,143 +35,71 @@ pub(crate) enum Event {
     FaultEnds(usize),
 }
 
-/// A task of a process.
-pub(crate) enum Task {
-    /// The core handles an event.
-    Event(Box<CoreEvent>),
-    /// The core's next deadline has come.
-    Tick,
-    /// A read of the disk is finished.
-    Read(Box<(Tag, StorageRequest, Option<quoit_core::Instant>)>),
-    /// The reads that were held up go on.
-    EndSlowReads,
-    /// The storage thread takes the next batch.
-    Work,
-    /// The fsync of the current batch is finished.
-    Commit,
-    /// Maintenance looks for memtables to flush.
-    Maintain,
-    /// The commit log is synced, if commits do not sync it.
-    Sync,
-    /// Latest moment for a planned power failure during a commit.
-    Tear,
-    /// The process ends, because its node has left the cluster.
-    Leave,
-}
-
 impl World {
+    /// Plans an event. It follows the events that the cluster has already scheduled for that time.
+    pub(super) fn plan(&mut self, cluster: &mut SimulatedCluster, at_us: u64, event: Event) {
+        self.planned.insert(cluster.set_alarm(at_us), event);
+    }
+
+    /// Plans an event after a delay.
+    pub(super) fn plan_in(&mut self, cluster: &mut SimulatedCluster, delay_us: u64, event: Event) {
+        self.plan(cluster, cluster.time_us() + delay_us, event);
+    }
+
     /// Handles all events until a time. Stops early after a violation.
-    pub(crate) fn run_until(&mut self, until_us: u64) {
-        while self.queue.next_at().is_some_and(|at_us| at_us <= until_us) {
-            self.step();
-            if self.events.is_multiple_of(512) && self.checks.is_violated() {
+    pub(crate) fn run_until(&mut self, cluster: &mut SimulatedCluster, until_us: u64) {
+        while cluster.has_event_by(until_us) {
+            cluster.step(self);
+            if cluster.event_count().is_multiple_of(CHECKED_EVERY) && self.checks.is_violated() {
                 return;
             }
         }
-        self.time_us = until_us;
+        cluster.skip_to(until_us);
+    }
+
+    /// Lets this time pass. Stops early after a violation.
+    pub(super) fn run_for(&mut self, cluster: &mut SimulatedCluster, for_us: u64) {
+        self.run_until(cluster, cluster.time_us() + for_us);
     }
 
     /// Handles events while `holds` is true, for at most `for_us`. Returns whether the condition
     /// ended in time.
-    pub(crate) fn run_while(&mut self, for_us: u64, mut holds: impl FnMut(&Self) -> bool) -> bool {
-        let until_us = self.time_us + for_us;
-        while holds(self) {
-            if self.queue.next_at().is_none_or(|at_us| at_us > until_us)
-                || self.checks.is_violated()
-            {
+    pub(super) fn run_while(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        for_us: u64,
+        mut holds: impl FnMut(&Self, &SimulatedCluster) -> bool,
+    ) -> bool {
+        let until_us = cluster.time_us() + for_us;
+        while holds(self, cluster) {
+            if !cluster.has_event_by(until_us) || self.checks.is_violated() {
                 return false;
             }
-            self.step();
+            cluster.step(self);
         }
         true
     }
 
-    pub(super) fn step(&mut self) {
-        let (at_us, event) = self.queue.pop().expect("running nodes always schedule a tick");
-        self.time_us = at_us;
-        self.events += 1;
-        let node = match &event {
-            Event::Deliver { pair, direction: 0, .. } => Some(pair.1),
-            Event::Deliver { pair, .. } => Some(pair.0),
-            Event::InProcess { node, .. } => Some(*node),
-            Event::ToNode { connection, .. } => {
-                let at = self.connections.get(connection);
-                at.map(|(client, link)| self.clients[*client].node_of(*link) as u16)
-            }
-            _ => None,
-        };
-        if let Some(node) = node {
-            let machine = &mut self.machines[usize::from(node)];
-            // A paused process handles nothing. Its events wait in order, also behind events that
-            // are still waiting when the pause has ended.
-            if machine.paused_until_us > at_us || !machine.held.is_empty() {
-                return machine.held.push_back(event);
-            }
-        }
-        self.dispatch(event);
+    /// Waits until no client has an operation in progress. Returns whether that took at most `for_us`.
+    pub(super) fn wait_for_clients(&mut self, cluster: &mut SimulatedCluster, for_us: u64) -> bool {
+        self.run_while(cluster, for_us, |_, cluster| cluster.has_operations())
     }
 
-    pub(super) fn dispatch(&mut self, event: Event) {
+    pub(super) fn dispatch(&mut self, cluster: &mut SimulatedCluster, event: Event) {
         match event {
-            Event::Deliver { pair, number, direction, frame } => {
-                self.deliver((pair.0.into(), pair.1.into()), number, direction, frame);
+            Event::Start { node } => self.start(cluster, node),
+            Event::Submit(at) => self.submit(cluster, at),
+            Event::Change(at) => self.change_table(cluster, at),
+            Event::Command(at) => {
+                self.order(cluster, self.schedule.membership.commands[at].command)
             }
-            Event::Dial { from, to } => self.on_dial(from.into(), to.into()),
-            Event::Noticed { from, to, number } => self.on_noticed(from.into(), to.into(), number),
-            Event::Idle { from, to, number } => self.on_idle(from.into(), to.into(), number),
-            Event::InProcess { node, life, task } => {
-                let node = usize::from(node);
-                if self.machines[node].process.as_ref().is_some_and(|it| it.life == life) {
-                    self.run_task(node, task);
-                }
-            }
-            Event::Wake { node } => self.wake(node.into()),
-            Event::Start { node } => self.start(node.into()),
-            Event::ToNode { connection, frame } => self.on_request(connection, frame),
-            Event::ToClient { connection, frame } => self.on_response(connection, frame),
-            Event::ClientTick { client } => self.on_client_tick(client.into()),
-            Event::ClientOpened { client, link } => self.on_client_opened(client.into(), link),
-            Event::ClientLost { client, link } => self.on_client_lost(client.into(), link),
-            Event::Submit(at) => self.submit(at),
-            Event::Change(at) => self.change_table(at),
-            Event::Command(at) => self.order(self.schedule.membership.commands[at].command),
-            Event::Revoke(at) => self.revoke(at as u64),
-            Event::Burst => self.burst(),
-            Event::NextCommand => self.begin_command(),
-            Event::Operate { request } => self.on_operator_waited(request),
-            Event::LoseVoters(voters) => self.lose_voters(&voters),
-            Event::FaultBegins(at) => self.begin_fault(at),
-            Event::FaultEnds(at) => self.end_fault(at),
-        }
-    }
-
-    pub(super) fn run_task(&mut self, node: usize, task: Task) {
-        match task {
-            Task::Event(event) => self.handle(node, *event),
-            Task::Tick => {
-                // An earlier tick may have handled this deadline already.
-                let process = self.machines[node].process.as_mut().expect("the process runs");
-                if process.tick_at.take_if(|at_us| *at_us <= self.time_us).is_some() {
-                    self.handle(node, CoreEvent::Tick);
-                }
-            }
-            Task::Read(asked) => self.on_read(node, asked.0, asked.1, asked.2),
-            Task::EndSlowReads => self.end_slow_reads(node, self.time_us),
-            Task::Work => self.work(node),
-            Task::Commit => self.commit(node),
-            Task::Maintain => self.maintain(node),
-            Task::Sync => self.sync(node),
-            Task::Tear => self.tear(node),
-            Task::Leave => self.leave(node),
-        }
-    }
-
-    /// Handles the events that have waited during a pause.
-    pub(super) fn wake(&mut self, node: usize) {
-        if !self.is_paused(node) {
-            while let Some(event) = self.machines[node].held.pop_front() {
-                self.dispatch(event);
-            }
+            Event::Revoke(at) => self.revoke(cluster, at as u64),
+            Event::Burst => self.burst(cluster),
+            Event::NextCommand => self.begin_command(cluster),
+            Event::Operate { request } => self.on_operator_waited(cluster, request),
+            Event::LoseVoters(voters) => self.lose_voters(cluster, &voters),
+            Event::FaultBegins(at) => self.begin_fault(cluster, at),
+            Event::FaultEnds(at) => self.end_fault(cluster, at),
         }
     }
 }

@@ -12,9 +12,10 @@ use std::collections::BTreeSet;
 use quoit_core::NodeCore;
 use quoit_ring::layout::choose_voters;
 use quoit_ring::{ConflictPolicy, Level, NodeId};
+use quoit_simulated_cluster::{SimulatedCluster, node_id};
 
+use super::World;
 use super::operator::has_moves;
-use super::{World, node_id};
 use crate::features::Feature;
 use crate::ledger::Harm;
 use crate::plan::Place;
@@ -48,24 +49,30 @@ impl World {
     /// counts, since only then can it refill the first. So all other members must be intact, and none of them may be
     /// about to be given up. If the cluster can have only a single voter, this one keeps its disk: otherwise only
     /// `quoit recover` would help.
-    pub(super) fn may_lose_disk(&self, node: usize) -> bool {
+    pub(super) fn may_lose_disk(&self, cluster: &SimulatedCluster, node: usize) -> bool {
         let is_only_voter = self.record.as_ref().is_some_and(|record| {
             let may_be_single = has_moves(record) || choose_voters(record, |_| true).len() == 1;
             may_be_single && record.voters == [node_id(node)]
         });
         self.schedule.expects_loss
-            || (!self.is_removing() && !is_only_voter && self.are_intact(|at| at != node))
+            || (!self.is_removing() && !is_only_voter && self.are_intact(cluster, |at| at != node))
     }
 
     /// Whether all of some members run, have no damage, and count everywhere.
-    pub(super) fn are_intact(&self, is_meant: impl Fn(usize) -> bool) -> bool {
-        let mut meant = (0..self.machines.len()).filter(|at| is_meant(*at) && self.is_member(*at));
+    pub(super) fn are_intact(
+        &self,
+        cluster: &SimulatedCluster,
+        is_meant: impl Fn(usize) -> bool,
+    ) -> bool {
+        let mut meant = (0..self.histories.len()).filter(|at| is_meant(*at) && self.is_member(*at));
         meant.all(|at| {
-            let machine = &self.machines[at];
             // Cores that have not yet found out whether they have lost data report a problem.
             let counts = |core: &NodeCore| core.problems().is_empty() && core.recovering().1 == 0;
-            !machine.is_damaged
-                && machine.process.as_ref().is_some_and(|process| counts(&process.core))
+            !self.histories[at].is_damaged
+                && cluster.machines[at]
+                    .process
+                    .as_ref()
+                    .is_some_and(|process| counts(&process.core))
         })
     }
 
@@ -73,32 +80,36 @@ impl World {
     ///
     /// Only one machine of a run is damaged. So the other replicas are intact, unless the run has other losses, or
     /// members change. Then damage could destroy the last copy.
-    pub(super) fn may_damage_disk(&self, node: usize) -> bool {
+    pub(super) fn may_damage_disk(&self, cluster: &SimulatedCluster, node: usize) -> bool {
         let has_other_losses = self.schedule.membership.is_planned()
             || self.schedule.periodic_ms > 0
             || Feature::LostDisks.is_planned(&self.schedule);
-        !has_other_losses || self.may_lose_disk(node)
+        !has_other_losses || self.may_lose_disk(cluster, node)
     }
 
     /// Records that stored data of a machine is damaged.
-    pub(super) fn on_damaged(&mut self, node: usize) {
-        self.machines[node].is_damaged = true;
+    pub(super) fn on_damaged(&mut self, cluster: &mut SimulatedCluster, node: usize) {
+        self.histories[node].is_damaged = true;
         self.tally.features.insert(Feature::Damage);
-        self.on_loss(Loss::Machine);
+        self.on_loss(cluster, Loss::Machine);
     }
 
     /// Records that a disk was wiped or replaced.
-    pub(super) fn on_disk_lost(&mut self) {
+    pub(super) fn on_disk_lost(&mut self, cluster: &mut SimulatedCluster, node: usize) {
+        let history = &mut self.histories[node];
+        history.is_disk_replaced = true;
+        history.lost_data_us = Some(cluster.time_us());
+        history.lost_synced_us = Some(cluster.time_us());
         self.tally.features.insert(Feature::LostDisks);
-        self.on_loss(Loss::Machine);
+        self.on_loss(cluster, Loss::Machine);
     }
 
     /// Exposes the tables that a loss may have harmed.
-    pub(super) fn on_loss(&mut self, loss: Loss) {
+    pub(super) fn on_loss(&mut self, cluster: &mut SimulatedCluster, loss: Loss) {
         if !self.losses.contains(&loss) {
             self.losses.push(loss);
         }
-        (0..self.tables.len() as u32).for_each(|table| self.expose(table, loss));
+        (0..self.tables.len() as u32).for_each(|table| self.expose(cluster, table, loss));
     }
 
     /// Whether any number of machines may be lost, so that nothing is known about the data of any table.
@@ -118,24 +129,28 @@ impl World {
 
     /// Exposes a new table to the earlier losses. A replica that is still being refilled cannot know that the table
     /// is younger than its loss.
-    pub(super) fn expose_to_earlier_losses(&mut self, table: u32) {
-        self.losses.clone().into_iter().for_each(|loss| self.expose(table, loss));
+    pub(super) fn expose_to_earlier_losses(&mut self, cluster: &mut SimulatedCluster, table: u32) {
+        self.losses.clone().into_iter().for_each(|loss| self.expose(cluster, table, loss));
     }
 
     /// Handles that a replica counts again. After a power failure it may have stopped waiting for others.
-    pub(super) fn note_trust_after_power_failure(&mut self, node: usize) {
-        let waited_us = self.machines[node].process.as_ref().map(|it| self.time_us - it.started_us);
-        if self.machines[node].has_lost_unsynced && waited_us >= Some(ALONE_AFTER_US) {
-            self.on_loss(Loss::PowerWithoutOthers);
+    pub(super) fn note_trust_after_power_failure(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        node: usize,
+    ) {
+        let waited_us =
+            cluster.machines[node].process.as_ref().map(|it| cluster.time_us() - it.started_us);
+        if self.histories[node].has_lost_unsynced && waited_us >= Some(ALONE_AFTER_US) {
+            self.on_loss(cluster, Loss::PowerWithoutOthers);
         }
     }
 
-    fn expose(&mut self, table: u32, loss: Loss) {
+    fn expose(&mut self, cluster: &mut SimulatedCluster, table: u32, loss: Loss) {
         if let Some(harm) = self.harm(table, loss)
             && self.ledger.expose(table, harm)
         {
-            self.trace
-                .line(self.time_us, || format!("table {table} is exposed by {loss:?}: {harm:?}"));
+            cluster.log(|| format!("table {table} is exposed by {loss:?}: {harm:?}"));
         }
     }
 

@@ -2,36 +2,39 @@
 
 use quoit_core::Event as CoreEvent;
 use quoit_ring::ConflictPolicy;
+use quoit_simulated_cluster::{self as simulated, SimulatedCluster, node_id};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::Found;
 use quoit_storage::twin::engine::TwinTables;
 
-use super::machine::{Copy, Process, Standing};
-use super::{Event, Task, World, node_id};
+use super::history::{Copy, Standing};
+use super::{Event, World};
 use crate::plan::{Fault, Table};
 use crate::workloads;
 
 impl World {
     /// Begins a planned fault. Faults that name a machine outside of the cluster are ignored.
-    pub(super) fn begin_fault(&mut self, at: usize) {
+    pub(super) fn begin_fault(&mut self, cluster: &mut SimulatedCluster, at: usize) {
         let fault = self.fault(at);
-        if fault.greatest_node() as usize >= self.machines.len() {
+        if fault.greatest_node() as usize >= self.histories.len() {
             return;
         }
         *self.tally.faults.entry(fault.kind()).or_default() += 1;
-        let time_us = self.time_us;
-        self.trace.line(time_us, || format!("FAULT {fault:?}"));
+        cluster.log(|| format!("FAULT {fault:?}"));
         let lasts = fault.for_ms();
         if lasts > 0 {
-            self.queue.push(time_us + lasts * 1_000, Event::FaultEnds(at));
+            self.plan_in(cluster, lasts * 1_000, Event::FaultEnds(at));
             self.lasting.insert(at);
         }
-        self.change_blocks(&fault, true);
-        self.apply_fault(&fault);
+        self.change_blocks(cluster, &fault, true);
+        self.apply_fault(cluster, &fault);
     }
 
-    fn apply_fault(&mut self, fault: &Fault) {
+    fn apply_fault(&mut self, cluster: &mut SimulatedCluster, fault: &Fault) {
+        if let Some(simulated) = as_simulated(fault) {
+            cluster.inject(simulated, self);
+        }
         match *fault {
             Fault::Crash { node, power, .. } => {
                 // With periodic syncs a power failure destroys acknowledged writes. Unless all other
@@ -40,42 +43,19 @@ impl World {
                 let is_register = |table: &Table| table.policy == ConflictPolicy::Register;
                 let may_lose = self.schedule.periodic_ms == 0
                     || self.schedule.tables.iter().any(is_register)
-                    || self.may_lose_disk(node as usize);
-                self.take_down(node as usize, power && may_lose);
+                    || self.may_lose_disk(cluster, node as usize);
+                self.take_down(cluster, node as usize, power && may_lose);
             }
-            Fault::Tear { node, operations, .. } => {
-                let machine = &mut self.machines[node as usize];
-                machine.down += 1;
-                if machine.process.is_some() {
-                    machine.tears = true;
-                    machine.disk.crash_after_operations(operations);
-                    self.schedule_task(200_000, node as usize, Task::Tear);
-                }
-            }
-            Fault::Pause { node, for_ms } => self.pause(node as usize, for_ms),
+            Fault::Tear { node, .. } => self.histories[node as usize].down += 1,
             Fault::Sleep { for_ms } => {
-                (0..self.machines.len()).for_each(|node| self.pause(node, for_ms));
-            }
-            Fault::Break { one, two } => {
-                self.cut(one as usize, two as usize, 50_000);
-                self.cut(two as usize, one as usize, 50_000);
-            }
-            Fault::Echo { from, to } => self.echo(from as usize, to as usize),
-            Fault::Slow { one, two, more_us, .. } => {
-                self.network.slow(one as usize, two as usize, more_us);
-            }
-            Fault::CutClients { node, .. } => {
-                self.cut_clients[node as usize] += 1;
-                self.break_clients(node as usize);
-            }
-            Fault::JumpClock { node, by_ms } => self.machines[node as usize].jumped_ms = by_ms,
-            Fault::StrobeClock { node, by_ms, .. } => {
-                self.machines[node as usize].strobe_ms = by_ms;
+                for node in 0..cluster.machines.len() {
+                    cluster.inject(simulated::Fault::Pause { node, for_us: for_ms * 1_000 }, self);
+                }
             }
             // Gossip reports the death of a node only after it was alive. If such a node joined after the faults, no
             // later report would end the belief, and the owners would abandon its moves for ever.
             Fault::Rumour { about, alive: false, .. }
-                if self.machines[about as usize].starts == 0 => {}
+                if cluster.machines[about as usize].starts() == 0 => {}
             Fault::Rumour { node, about, alive } => {
                 let node_id = node_id(about as usize);
                 let event = if alive {
@@ -83,180 +63,145 @@ impl World {
                 } else {
                     CoreEvent::SeemsDead { node: node_id }
                 };
-                self.notify(node as usize, event);
+                cluster.notify(node as usize, event);
             }
-            Fault::Isolate { .. }
-            | Fault::Split { .. }
-            | Fault::SplitZones { .. }
-            | Fault::Ring { .. }
-            | Fault::Bridge { .. }
-            | Fault::OneWay { .. }
-            | Fault::Clog { .. } => {}
-            Fault::SplitDatacenters { .. } => self.begin_cut(),
-            Fault::SlowReads { .. } => self.slow_reads += 1,
-            _ => self.apply_disk_fault(fault),
+            Fault::SplitDatacenters { .. } => self.begin_cut(cluster),
+            _ => self.apply_disk_fault(cluster, fault),
         }
     }
 
-    fn apply_disk_fault(&mut self, fault: &Fault) {
-        let time_us = self.time_us;
+    /// Begins a fault that strikes the data of a machine. Does nothing for other faults.
+    fn apply_disk_fault(&mut self, cluster: &mut SimulatedCluster, fault: &Fault) {
         match *fault {
             Fault::FailWrites { node, .. }
             | Fault::RotTable { node, .. }
             | Fault::RotValue { node, .. }
             | Fault::Misplace { node, .. }
             | Fault::RotLog { node, .. }
-                if !self.may_damage_disk(node as usize) => {}
+                if !self.may_damage_disk(cluster, node as usize) => {}
             Fault::FillDisk { node, .. } => {
-                let disk = &self.machines[node as usize].disk;
+                let disk = &cluster.machines[node as usize].disk;
                 disk.limit(Some(disk.used_bytes()));
-                self.tell_free_disk(node as usize, 0);
+                self.tell_free_disk(cluster, node as usize, 0);
             }
-            Fault::SlowDisk { node, more_us, .. } => {
-                self.machines[node as usize].more_sync_us = more_us;
-            }
-            Fault::HangDisk { node, .. } => self.machines[node as usize].hangs += 1,
             Fault::FailWrites { node, count, .. } => {
                 // Recovery may take the rest of a partly written batch for damage.
-                self.on_damaged(node as usize);
-                self.machines[node as usize].disk.fail_writes(count);
+                self.on_damaged(cluster, node as usize);
+                cluster.machines[node as usize].disk.fail_writes(count);
             }
             Fault::FailSyncs { node, count, .. } => {
-                self.machines[node as usize].disk.fail_syncs(count);
+                cluster.machines[node as usize].disk.fail_syncs(count);
             }
             Fault::FailReads { node, count } => {
-                self.machines[node as usize].disk.fail_reads(count);
+                cluster.machines[node as usize].disk.fail_reads(count);
             }
             Fault::FailFlushes { node, count } => {
-                self.machines[node as usize].tables.fail_flushes(count);
+                cluster.machines[node as usize].tables.fail_flushes(count);
             }
-            Fault::Flush { node } => self.rotate(node as usize),
+            Fault::Flush { node } => cluster.rotate(node as usize),
             Fault::RotTable { node, table, key } => {
-                self.rot(node as usize, table, key, |tables, key| tables.damage(key));
+                self.rot(cluster, node as usize, table, key, |tables, key| tables.damage(key));
             }
-            Fault::RotValue { node, table, key } => self.rot_value(node as usize, table, key),
+            Fault::RotValue { node, table, key } => {
+                self.rot_value(cluster, node as usize, table, key)
+            }
             Fault::Misplace { node, table, key } => {
                 let other = self.planned_key(table, key + 1);
-                self.rot(node as usize, table, key, |tables, key| {
+                self.rot(cluster, node as usize, table, key, |tables, key| {
                     if let Some(other) = &other {
                         tables.misplace(key, other.bytes());
                     }
                 });
             }
-            Fault::RotLog { node, permille, bit } => self.rot_log(node as usize, permille, bit),
+            Fault::RotLog { node, permille, bit } => {
+                self.rot_log(cluster, node as usize, permille, bit)
+            }
             Fault::Copy { node } => {
-                let machine = &mut self.machines[node as usize];
-                let (disk, tables) = (machine.disk.copy(), machine.tables.copy());
-                machine.copy = Some(Copy { made_us: time_us, disk, tables });
+                let data = cluster.machines[node as usize].copy();
+                self.histories[node as usize].copy =
+                    Some(Copy { made_us: cluster.time_us(), data });
             }
             Fault::Restore { node, .. } => {
-                self.take_down(node as usize, true);
-                if !self.may_lose_disk(node as usize) {
-                    return;
-                }
-                let machine = &mut self.machines[node as usize];
-                if let Some(copy) = machine.copy.take() {
-                    machine.disk.restore(&copy.disk);
-                    machine.disk.crash();
-                    machine.tables = copy.tables;
-                    machine.is_disk_replaced = true;
-                    machine.lost_data_us = Some(time_us);
-                    machine.lost_synced_us = Some(time_us);
-                    self.on_disk_lost();
+                let node = node as usize;
+                self.take_down(cluster, node, true);
+                if self.may_lose_disk(cluster, node)
+                    && let Some(copy) = self.histories[node].copy.take()
+                {
+                    cluster.machines[node].restore(copy.data);
+                    self.on_disk_lost(cluster, node);
                 }
             }
             Fault::Wipe { node, .. } => {
-                self.take_down(node as usize, true);
-                if !self.may_lose_disk(node as usize) {
-                    return;
+                let node = node as usize;
+                self.take_down(cluster, node, true);
+                if self.may_lose_disk(cluster, node) {
+                    cluster.machines[node].wipe();
+                    self.on_disk_lost(cluster, node);
                 }
-                let machine = &mut self.machines[node as usize];
-                for path in machine.disk.paths() {
-                    machine.disk.lose(&path);
-                }
-                machine.tables = TwinTables::new();
-                machine.is_disk_replaced = true;
-                machine.lost_data_us = Some(time_us);
-                machine.lost_synced_us = Some(time_us);
-                self.on_disk_lost();
             }
-            _ => unreachable!("not a fault of a disk: {fault:?}"),
+            _ => {}
         }
     }
 
     /// Ends a planned fault, unless it has ended already.
-    pub(super) fn end_fault(&mut self, at: usize) {
+    pub(super) fn end_fault(&mut self, cluster: &mut SimulatedCluster, at: usize) {
         if !self.lasting.remove(&at) {
             return;
         }
         let fault = self.fault(at);
-        let time_us = self.time_us;
-        self.trace.line(time_us, || format!("FAULT ENDS {fault:?}"));
-        self.change_blocks(&fault, false);
+        cluster.log(|| format!("FAULT ENDS {fault:?}"));
+        self.change_blocks(cluster, &fault, false);
+        // A pause ends by itself. Another one may have made it longer.
+        if let Some(simulated) =
+            as_simulated(&fault).filter(|_| !matches!(fault, Fault::Pause { .. }))
+        {
+            cluster.heal(simulated, self);
+        }
         match fault {
             Fault::Crash { node, .. }
             | Fault::Tear { node, .. }
             | Fault::Restore { node, .. }
             | Fault::Wipe { node, .. } => {
                 let node = node as usize;
-                if self.machines[node].tears {
-                    self.tear(node);
-                }
-                self.machines[node].down -= 1;
-                self.start(node);
+                // A tear that still waits at this machine must not strike the next process.
+                cluster.heal(simulated::Fault::Tear { node, operations: 0 }, self);
+                self.histories[node].down -= 1;
+                self.start(cluster, node);
             }
             Fault::Sleep { .. } => {
-                for node in 0..self.machines.len() {
-                    self.machines[node].paused_until_us = time_us;
-                    self.wake(node);
+                for node in 0..self.histories.len() {
+                    cluster.heal(simulated::Fault::Pause { node, for_us: 0 }, self);
                 }
             }
-            Fault::Slow { one, two, .. } => self.network.slow(one as usize, two as usize, 0),
             Fault::SplitDatacenters { .. } => self.end_cut(),
-            Fault::SlowReads { .. } => self.slow_reads -= 1,
-            Fault::CutClients { node, .. } => self.cut_clients[node as usize] -= 1,
-            Fault::StrobeClock { node, .. } => self.machines[node as usize].strobe_ms = 0,
             Fault::FillDisk { node, .. } => {
-                self.machines[node as usize].disk.limit(None);
-                self.tell_free_disk(node as usize, 900);
+                cluster.machines[node as usize].disk.limit(None);
+                self.tell_free_disk(cluster, node as usize, 900);
             }
-            Fault::SlowDisk { node, .. } => self.machines[node as usize].more_sync_us = 0,
-            Fault::HangDisk { node, .. } => self.machines[node as usize].hangs -= 1,
             // Like a service manager, the simulator restarts a node whose disk has failed. The disk
             // works again.
             Fault::FailWrites { node, .. } | Fault::FailSyncs { node, .. } => {
-                let machine = &mut self.machines[node as usize];
+                let machine = &mut cluster.machines[node as usize];
                 machine.disk.fail_writes(0);
                 machine.disk.fail_syncs(0);
-                self.restart_poisoned(node as usize);
+                self.restart_poisoned(cluster, node as usize);
             }
             _ => {}
         }
     }
 
     /// Restarts a node whose disk has failed. Data that was not synced may be lost.
-    pub(super) fn restart_poisoned(&mut self, node: usize) {
-        // Saving a small file can fail too, outside of any commit.
-        let is_poisoned = |it: &Process| it.worker.poisoned || it.worker.writer.is_poisoned();
-        if self.machines[node].process.as_ref().is_some_and(is_poisoned) {
-            self.crash(node, true);
-            self.start(node);
+    pub(super) fn restart_poisoned(&mut self, cluster: &mut SimulatedCluster, node: usize) {
+        if cluster.machines[node].process.as_ref().is_some_and(|it| it.worker.has_failed()) {
+            self.crash(cluster, node, true);
+            self.start(cluster, node);
         }
     }
 
     /// Ends a process, and keeps the node down until the fault ends.
-    fn take_down(&mut self, node: usize, power: bool) {
-        self.machines[node].down += 1;
-        if self.machines[node].process.is_some() {
-            self.crash(node, power);
-        }
-    }
-
-    /// Cuts the power of a machine for which [`Fault::Tear`] is planned.
-    pub(super) fn tear(&mut self, node: usize) {
-        if std::mem::take(&mut self.machines[node].tears) && self.machines[node].process.is_some() {
-            self.crash(node, true);
-        }
+    fn take_down(&mut self, cluster: &mut SimulatedCluster, node: usize, power: bool) {
+        self.histories[node].down += 1;
+        self.crash(cluster, node, power);
     }
 
     /// The stored form of a key; `None` if the table does not exist yet.
@@ -275,30 +220,37 @@ impl World {
     }
 
     /// Damages what the sorted tables hold of a key.
-    fn rot(&mut self, node: usize, table: u32, key: u32, harm: impl FnOnce(&TwinTables, &[u8])) {
+    fn rot(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        node: usize,
+        table: u32,
+        key: u32,
+        harm: impl FnOnce(&TwinTables, &[u8]),
+    ) {
         let Some(key) = self.planned_key(table, key) else { return };
-        harm(&self.machines[node].tables, key.bytes());
-        self.on_damaged(node);
+        harm(&cluster.machines[node].tables, key.bytes());
+        self.on_damaged(cluster, node);
     }
 
     /// Damages the newest out-of-line value that a replica holds for a key.
-    fn rot_value(&mut self, node: usize, table: u32, key: u32) {
+    fn rot_value(&mut self, cluster: &mut SimulatedCluster, node: usize, table: u32, key: u32) {
         let Some(key) = self.planned_key(table, key) else { return };
-        let Some(process) = &mut self.machines[node].process else { return };
+        let Some(process) = &mut cluster.machines[node].process else { return };
         let Found::Set(set) = process.worker.reader.read(&key) else { return };
         let set = codec::decode(&set).expect("the store has verified it");
         let Some(dot) = set.out_of_line().last().map(|version| version.dot) else { return };
         // Flush first: only values on disk can be damaged.
         process.worker.writer.rotate();
         if process.worker.maintainer.flush().is_ok() {
-            self.machines[node].tables.damage(key.value_key(dot).bytes());
-            self.on_damaged(node);
+            cluster.machines[node].tables.damage(key.value_key(dot).bytes());
+            self.on_damaged(cluster, node);
         }
     }
 
     /// Flips a bit in a used part of the commit log.
-    fn rot_log(&mut self, node: usize, permille: u64, bit: u8) {
-        let machine = &mut self.machines[node];
+    fn rot_log(&mut self, cluster: &mut SimulatedCluster, node: usize, permille: u64, bit: u8) {
+        let machine = &mut cluster.machines[node];
         // Nothing reads the files of released segments.
         let is_read = |path: &String| {
             path.starts_with("log/") && path != "log/dropped" && path != "log/retired"
@@ -310,13 +262,13 @@ impl World {
         let used = content.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1) as u64;
         if used > 0 {
             machine.disk.flip_bit(path, used * permille / 1_000, bit);
-            self.on_damaged(node);
+            self.on_damaged(cluster, node);
         }
     }
 
     /// Begins or ends the blocks between nodes that belong to a partition.
-    fn change_blocks(&mut self, fault: &Fault, blocked: bool) {
-        let count = self.machines.len();
+    fn change_blocks(&mut self, cluster: &mut SimulatedCluster, fault: &Fault, blocked: bool) {
+        let count = self.histories.len();
         let zones = self.schedule.zones as usize;
         let apart: Box<dyn Fn(usize, usize) -> bool> = match fault {
             Fault::Isolate { node, .. } => {
@@ -358,34 +310,59 @@ impl World {
         };
         for from in 0..count {
             for to in (0..count).filter(|to| *to != from && apart(from, *to)) {
-                if blocked { self.block(from, to) } else { self.unblock(from, to) }
+                let block = simulated::Fault::Block { from, to };
+                if blocked { cluster.inject(block, self) } else { cluster.heal(block, self) }
             }
         }
     }
 
     /// Ends all faults. Disks and clocks work again, nodes that are down start, and gossip reports
     /// every node as alive.
-    pub(super) fn end_all_faults(&mut self) {
+    pub(super) fn end_all_faults(&mut self, cluster: &mut SimulatedCluster) {
         self.moments.end();
         for at in std::mem::take(&mut self.lasting) {
             self.lasting.insert(at);
-            self.end_fault(at);
+            self.end_fault(cluster, at);
         }
-        for node in 0..self.machines.len() {
-            let machine = &mut self.machines[node];
-            machine.jumped_ms = 0;
+        for node in 0..self.histories.len() {
+            cluster.heal(simulated::Fault::JumpClock { node, by_ms: 0 }, self);
+            let machine = &mut cluster.machines[node];
             machine.disk.limit(None);
             machine.disk.fail_reads(0);
             machine.tables.fail_flushes(0);
-            self.restart_poisoned(node);
-            self.start(node);
+            self.restart_poisoned(cluster, node);
+            self.start(cluster, node);
         }
-        for node in 0..self.machines.len() {
-            let runs = |about: &usize| self.machines[*about].standing == Standing::Inside;
-            let others = (0..self.machines.len()).filter(|about| *about != node);
+        for node in 0..self.histories.len() {
+            let runs = |about: &usize| self.histories[*about].standing == Standing::Inside;
+            let others = (0..self.histories.len()).filter(|about| *about != node);
             for about in others.filter(runs).collect::<Vec<_>>() {
-                self.notify(node, CoreEvent::SeemsAlive { node: node_id(about) });
+                cluster.notify(node, CoreEvent::SeemsAlive { node: node_id(about) });
             }
         }
     }
+}
+
+/// The fault of the simulated cluster that a planned fault consists of, if there is exactly one.
+fn as_simulated(fault: &Fault) -> Option<simulated::Fault> {
+    use simulated::Fault as Simulated;
+    let at = |node: u32| node as usize;
+    Some(match *fault {
+        Fault::Tear { node, operations, .. } => Simulated::Tear { node: at(node), operations },
+        Fault::Pause { node, for_ms } => {
+            Simulated::Pause { node: at(node), for_us: for_ms * 1_000 }
+        }
+        Fault::Break { one, two } => Simulated::Break { one: at(one), two: at(two) },
+        Fault::Echo { from, to } => Simulated::Echo { from: at(from), to: at(to) },
+        Fault::Slow { one, two, more_us, .. } => {
+            Simulated::Slow { one: at(one), two: at(two), more_us }
+        }
+        Fault::CutClients { node, .. } => Simulated::CutClients { node: at(node) },
+        Fault::JumpClock { node, by_ms } => Simulated::JumpClock { node: at(node), by_ms },
+        Fault::StrobeClock { node, by_ms, .. } => Simulated::StrobeClock { node: at(node), by_ms },
+        Fault::SlowDisk { node, more_us, .. } => Simulated::SlowDisk { node: at(node), more_us },
+        Fault::HangDisk { node, .. } => Simulated::HangDisk { node: at(node) },
+        Fault::SlowReads { .. } => Simulated::SlowReads,
+        _ => return None,
+    })
 }

@@ -4,18 +4,19 @@
 use std::collections::BTreeSet;
 
 use quoit_ring::{ConflictPolicy, VnodeIndex};
+use quoit_simulated_cluster::{SimulatedCluster, index_of};
 use quoit_storage::codec;
 use quoit_storage::store::Found;
 use quoit_storage::version::{Content, SiblingSet, Version};
 
-use super::{World, index_of};
+use super::World;
 
 impl World {
     /// Checks the floors that a node has just raised.
-    pub(super) fn check_floors(&mut self, node: usize) {
-        let Some(process) = &self.machines[node].process else { return };
+    pub(super) fn check_floors(&mut self, cluster: &SimulatedCluster, node: usize) {
+        let Some(process) = &cluster.machines[node].process else { return };
         let reader = process.worker.reader.clone();
-        let before = &mut self.machines[node].floors;
+        let before = &mut self.histories[node].floors;
         let mut raised = BTreeSet::new();
         for vnode in self.genesis.vnodes.all() {
             let floor = reader.floor(vnode);
@@ -28,7 +29,7 @@ impl World {
         if raised.is_empty() {
             return;
         }
-        for held in self.replica_sets_of(node, |vnode| raised.contains(&vnode)) {
+        for held in self.replica_sets_of(cluster, node, |vnode| raised.contains(&vnode)) {
             let Some(own) = &held.own else { continue };
             let is_required = |version: &Version| {
                 value_of(version).is_some_and(|it| self.ledger.requires(held.table_key, it))
@@ -42,22 +43,27 @@ impl World {
 
     /// Checks a virtual node that counts again after a loss: the node must know everything that was
     /// acknowledged before the loss and that other replicas hold.
-    pub(super) fn check_trusted(&mut self, node: usize, vnode: VnodeIndex) {
-        let machine = &self.machines[node];
-        let (Some(lost_data_us), Some(process)) = (machine.lost_data_us, &machine.process) else {
+    pub(super) fn check_trusted(
+        &mut self,
+        cluster: &SimulatedCluster,
+        node: usize,
+        vnode: VnodeIndex,
+    ) {
+        let (history, machine) = (&self.histories[node], &cluster.machines[node]);
+        let (Some(lost_data_us), Some(process)) = (history.lost_data_us, &machine.process) else {
             return;
         };
-        let lost_synced_us = machine.lost_synced_us;
+        let lost_synced_us = history.lost_synced_us;
         let floor = process.worker.reader.floor(vnode);
         let datacenter = self.schedule.datacenters.as_ref().map(|it| it.of(node));
-        for held in self.replica_sets_of(node, |it| it == vnode) {
+        for held in self.replica_sets_of(cluster, node, |it| it == vnode) {
             // The refill is separate for each N, so tables with another N may not count yet.
             let Some(own) = held.own else { continue };
             let lost_data_us = match (held.policy, lost_synced_us) {
                 // After a power failure, such a replica only lags, as after any restart.
                 (ConflictPolicy::Register, None) => continue,
                 (ConflictPolicy::Register, Some(lost_synced_us)) => {
-                    self.check_followers(node, held.table_key);
+                    self.check_followers(cluster, node, held.table_key);
                     lost_synced_us
                 }
                 (ConflictPolicy::Latest | ConflictPolicy::Siblings, _) => lost_data_us,
@@ -78,10 +84,16 @@ impl World {
     }
 
     /// Checks the versions of the record that the other replicas of a key follow, when `node` counts for it again.
-    fn check_followers(&mut self, node: usize, (table, key): (u32, u32)) {
-        for (other, found) in self.found(table, key) {
+    fn check_followers(
+        &mut self,
+        cluster: &SimulatedCluster,
+        node: usize,
+        (table, key): (u32, u32),
+    ) {
+        for (other, found) in self.found(cluster, table, key) {
             let other = index_of(other);
-            let process = self.machines[other].process.as_ref().expect("it has returned its set");
+            let process =
+                cluster.machines[other].process.as_ref().expect("it has returned its set");
             if other != node && found != Found::Unreadable && process.core.record().is_some() {
                 self.checks.promises.on_trusted(node, other, process.core.epoch());
             }
@@ -92,6 +104,7 @@ impl World {
     /// in which a later write may lose, or that a loss may have harmed, are left out: there a missing write proves nothing.
     pub(super) fn replica_sets_of(
         &self,
+        cluster: &SimulatedCluster,
         node: usize,
         is_wanted: impl Fn(VnodeIndex) -> bool,
     ) -> Vec<ReplicaSets> {
@@ -109,7 +122,7 @@ impl World {
             if !is_wanted(vnode) {
                 continue;
             }
-            let found = self.found(table, key);
+            let found = self.found(cluster, table, key);
             if let Some((_, own)) = found.iter().find(|(id, _)| id.0 as usize == node + 1) {
                 let all = found.iter().filter_map(|(_, found)| set_of(found)).collect();
                 let (own, policy) = (set_of(own), plan.policy);

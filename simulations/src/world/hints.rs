@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use quoit_core::HintChanges;
 use quoit_core::peer::{HandOver, Pushed};
 use quoit_ring::{ClusterRecord, NodeId};
+use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
 use quoit_storage::codec;
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::Found;
 use quoit_storage::version::SiblingSet;
 
-use super::{World, index_of};
+use super::World;
 use crate::invariants::hints;
 
 /// Maximum time for the delivery of all hints at the end, in seconds.
@@ -30,22 +31,32 @@ impl World {
 
     /// Records the answer to a handover. The set is taken from the message that was answered,
     /// because a newer one for the same key may have been sent since.
-    pub(super) fn on_hand_over_answered(&mut self, which: (usize, usize, u64), answer: &Pushed) {
+    pub(super) fn on_hand_over_answered(
+        &mut self,
+        cluster: &SimulatedCluster,
+        which: (usize, usize, u64),
+        answer: &Pushed,
+    ) {
         let Some(message) = self.unanswered_hand_overs.remove(&which) else { return };
         let taken_in = answer.result.as_deref().unwrap_or_default();
         for ((key, (set, _)), _) in message.rows.iter().zip(taken_in).filter(|(_, taken)| **taken) {
             let key = StoredKey::from_bytes(key.clone()).expect("nodes send valid keys");
             let set = codec::decode(set).expect("nodes send valid sets");
-            let sent = (set, self.time_us);
-            self.accepted_hand_overs.insert((which.0, super::node_id(which.1), key), sent);
+            let sent = (set, cluster.time_us());
+            self.accepted_hand_overs.insert((which.0, node_id(which.1), key), sent);
         }
     }
 
     /// Checks the hints that a node deletes as delivered.
-    pub(super) fn check_hints(&mut self, node: usize, changes: &HintChanges) {
+    pub(super) fn check_hints(
+        &mut self,
+        cluster: &SimulatedCluster,
+        node: usize,
+        changes: &HintChanges,
+    ) {
         for hint in &changes.delivered {
             let sent = self.accepted_hand_overs.get(&(node, hint.target, hint.key.clone()));
-            let target = &self.machines[index_of(hint.target)];
+            let target = &self.histories[index_of(hint.target)];
             let Some(plan) = self.tables.plan_of(hint.key.table()) else { continue };
             let table = self.tables.number_of(hint.key.table()).expect("the table has a plan");
             let (policy, placement) = (plan.policy, self.tables.placement(table));
@@ -54,14 +65,14 @@ impl World {
             let vnode = self.genesis.vnodes.vnode_of(hint.key.token());
             let is_for_others = |record: &ClusterRecord| {
                 record.layout.as_ref().is_some_and(|layout| {
-                    layout.is_leaving(super::node_id(node))
+                    layout.is_leaving(node_id(node))
                         || !record.is_replica(hint.target, vnode, placement)
                 })
             };
-            let process = self.machines[node].process.as_ref();
+            let process = cluster.machines[node].process.as_ref();
             let followed = process.and_then(|process| process.core.record());
             // The owners may have got a stand-in before the target had its seat again.
-            let was_for_others = self.machines[node].was_leaving
+            let was_for_others = self.histories[node].was_leaving
                 || self.moments.former_replicas.contains(&(hint.target, vnode));
             if hint.kind == HintKind::StandIn && was_for_others {
                 continue;
@@ -72,7 +83,8 @@ impl World {
             // The target may have lost the data since: then what it holds proves nothing.
             let has_lost_data = target.lost_data_us > sent.map(|(_, at)| *at);
             let is_sound = !target.is_damaged && !has_lost_data && !self.expects_loss();
-            let reader = target.process.as_ref().filter(|_| is_sound).map(|it| &it.worker.reader);
+            let process = cluster.machines[index_of(hint.target)].process.as_ref();
+            let reader = process.filter(|_| is_sound).map(|it| &it.worker.reader);
             let held = reader.and_then(|reader| match reader.read(&hint.key) {
                 Found::Set(bytes) => {
                     let floor = reader.floor(vnode);
@@ -89,20 +101,20 @@ impl World {
 
     /// Waits until all hints are delivered. All nodes are running, so none may remain, and the
     /// counters must account for each.
-    pub(super) fn wait_for_hints(&mut self) {
-        let waits = |world: &Self| {
-            let cores = world.machines.iter().filter_map(|machine| machine.process.as_ref());
+    pub(super) fn wait_for_hints(&mut self, cluster: &mut SimulatedCluster) {
+        let waits = |cluster: &SimulatedCluster| {
+            let cores = cluster.machines.iter().filter_map(|machine| machine.process.as_ref());
             cores.map(|process| process.core.hints_waiting()).sum::<u64>()
         };
         for _ in 0..DELIVERED_S {
-            if waits(self) == 0 {
+            if waits(cluster) == 0 {
                 break;
             }
-            self.run_until(self.time_us + 1_000_000);
+            self.run_for(cluster, 1_000_000);
         }
-        let left = waits(self);
-        self.checks.hints.expect(left == 0 || self.is_lost_for_good(), || {
-            let nodes = self.machines.iter().enumerate();
+        let left = waits(cluster);
+        self.checks.hints.expect(left == 0 || self.is_lost_for_good(cluster), || {
+            let nodes = cluster.machines.iter().enumerate();
             let waits = nodes.filter_map(|(node, machine)| {
                 let core = &machine.process.as_ref()?.core;
                 Some((node + 1, core.hints_waiting())).filter(|(_, waiting)| *waiting > 0)
@@ -110,7 +122,7 @@ impl World {
             let waits: Vec<_> = waits.collect();
             format!("{left} hints wait though all nodes are up; at which and how many: {waits:?}")
         });
-        for (node, machine) in self.machines.iter().enumerate() {
+        for (node, machine) in cluster.machines.iter().enumerate() {
             if let Some(process) = &machine.process {
                 let counters = process.core.counters().hints;
                 hints::check_balance(

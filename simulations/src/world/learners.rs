@@ -18,11 +18,12 @@
 
 use quoit_ring::layout::RunningMove;
 use quoit_ring::{HybridTime, NodeId, TableId, VnodeIndex};
+use quoit_simulated_cluster::{SimulatedCluster, index_of};
 use quoit_storage::version::{SiblingSet, Version};
 
+use super::World;
 use super::floors::{ReplicaSets, set_of, value_of};
-use super::machine::Machine;
-use super::{World, index_of};
+use super::history::History;
 use crate::invariants::{knows_version, lists};
 
 /// A joint configuration, and what the owners had when it began.
@@ -42,23 +43,23 @@ pub(super) struct Joint {
 
 impl World {
     /// Handles the begin of a joint configuration.
-    pub(super) fn on_entered(&mut self, it: &RunningMove) {
-        if let Some(is_trusted) = self.trusts(it.learner, it.vnode) {
+    pub(super) fn on_entered(&mut self, cluster: &SimulatedCluster, it: &RunningMove) {
+        if let Some(is_trusted) = self.trusts(cluster, it.learner, it.vnode) {
             self.checks.losses.verdict.expect(!is_trusted, || {
                 format!("{} begins to learn {} with old data that it trusts", it.learner, it.vnode)
             });
         }
         let source = self.living_source(it);
         let had_source = source.is_some();
-        let source = source.and_then(|node| self.machines[index_of(node)].process.as_ref());
+        let source = source.and_then(|node| cluster.machines[index_of(node)].process.as_ref());
         let source_floor = source.map(|process| process.worker.reader.floor(it.vnode));
         let joint = Joint {
-            since_us: self.time_us,
+            since_us: cluster.time_us(),
             followed_us: None,
             had_source,
             source_floor: source_floor.unwrap_or_default(),
             tables: self.tables_at_seat(it).collect(),
-            needed: self.sets_to_learn(it),
+            needed: self.sets_to_learn(cluster, it),
         };
         self.moments.joint.insert((it.vnode, it.configuration), joint);
     }
@@ -74,12 +75,12 @@ impl World {
     }
 
     /// The sets of the source, or of all owners if there is no living source.
-    fn sets_to_learn(&self, it: &RunningMove) -> Vec<ReplicaSets> {
+    fn sets_to_learn(&self, cluster: &SimulatedCluster, it: &RunningMove) -> Vec<ReplicaSets> {
         let Some(record) = self.record.as_ref().filter(|_| !self.expects_loss()) else {
             return Vec::new();
         };
         let source = self.living_source(it);
-        let runs = |node: &NodeId| self.machines[index_of(*node)].process.is_some();
+        let runs = |node: &NodeId| cluster.machines[index_of(*node)].process.is_some();
         let mut owners = record.primaries(it.vnode, u8::MAX).filter(runs);
         let may_have_all = |node: &NodeId| match source {
             Some(source) => *node == source,
@@ -88,7 +89,7 @@ impl World {
         let Some(owner) = owners.find(may_have_all) else {
             return Vec::new();
         };
-        let mut sets = self.replica_sets_of(index_of(owner), |vnode| vnode == it.vnode);
+        let mut sets = self.replica_sets_of(cluster, index_of(owner), |vnode| vnode == it.vnode);
         sets.retain(|held| record.uses_seat(it, self.tables.placement(held.table_key.0)));
         if source.is_some() {
             sets.iter_mut().for_each(|held| held.all = held.own.take().into_iter().collect());
@@ -97,12 +98,12 @@ impl World {
     }
 
     /// Checks a move whose learner trusts its copy in the joint configuration.
-    pub(super) fn check_completed(&mut self, it: &RunningMove) {
+    pub(super) fn check_completed(&mut self, cluster: &SimulatedCluster, it: &RunningMove) {
         let has_source = self.living_source(it).is_some();
-        let is_judged = self.trusts(it.learner, it.vnode).is_some();
+        let is_judged = self.trusts(cluster, it.learner, it.vnode).is_some();
         let Some(joint) = self.moments.joint.get(&(it.vnode, it.configuration)) else { return };
         let learner = index_of(it.learner);
-        let Some(process) = self.machines[learner].process.as_ref().filter(|_| is_judged) else {
+        let Some(process) = cluster.machines[learner].process.as_ref().filter(|_| is_judged) else {
             return;
         };
         let (floor, source_floor) = (process.worker.reader.floor(it.vnode), joint.source_floor);
@@ -127,7 +128,7 @@ impl World {
             if !has_source && self.tables.plan(held.table_key.0).sloppy {
                 continue;
             }
-            let Some(own) = self.set_at(learner, held.table_key) else { continue };
+            let Some(own) = self.set_at(cluster, learner, held.table_key) else { continue };
             let was_required = |version: &Version| {
                 value_of(version).is_some_and(|value| {
                     self.ledger.requires_from_before(held.table_key, value, joint.since_us)
@@ -149,28 +150,33 @@ impl World {
     }
 
     /// What a node holds of a key, whether it is an owner or not; `None` if that cannot be read.
-    fn set_at(&self, node: usize, (table, key): (u32, u32)) -> Option<SiblingSet> {
-        let reader = &self.machines[node].process.as_ref()?.worker.reader;
+    fn set_at(
+        &self,
+        cluster: &SimulatedCluster,
+        node: usize,
+        (table, key): (u32, u32),
+    ) -> Option<SiblingSet> {
+        let reader = &cluster.machines[node].process.as_ref()?.worker.reader;
         let reader = reader.for_placement(self.tables.placement(table));
         set_of(&reader.read(&self.stored_key(table, key)?))
     }
 
     /// Checks a move whose learner has got the seat.
-    pub(super) fn check_finished(&mut self, it: &RunningMove) {
-        let Some(is_trusted) = self.trusts(it.learner, it.vnode) else { return };
+    pub(super) fn check_finished(&mut self, cluster: &SimulatedCluster, it: &RunningMove) {
+        let Some(is_trusted) = self.trusts(cluster, it.learner, it.vnode) else { return };
         self.checks.losses.verdict.expect(is_trusted, || {
             format!("{} gets a seat of {} without all data", it.learner, it.vnode)
         });
         // The numbers of the plan say nothing about several datacenters.
         if self.is_all_data_intact() && self.schedule.datacenters.is_none() {
-            self.check_acknowledged(it);
+            self.check_acknowledged(cluster, it);
         }
     }
 
     /// Checks that W owners have each acknowledged write of a virtual node. Owners that cannot tell
     /// count as having it.
-    fn check_acknowledged(&mut self, it: &RunningMove) {
-        for held in self.replica_sets_of(index_of(it.learner), |vnode| vnode == it.vnode) {
+    fn check_acknowledged(&mut self, cluster: &SimulatedCluster, it: &RunningMove) {
+        for held in self.replica_sets_of(cluster, index_of(it.learner), |vnode| vnode == it.vnode) {
             let plan = self.tables.plan(held.table_key.0);
             let (required, silent) = (plan.write, usize::from(plan.replication) - held.all.len());
             if plan.sloppy {
@@ -196,20 +202,16 @@ impl World {
 
     /// Whether the store of a node trusts a virtual node for all tables. `None` if that says nothing
     /// about moves, because the node is down, or has lost data.
-    fn trusts(&self, node: NodeId, vnode: VnodeIndex) -> Option<bool> {
-        let machine = &self.machines[index_of(node)];
-        if has_lost_data(machine) || self.expects_loss() {
+    fn trusts(&self, cluster: &SimulatedCluster, node: NodeId, vnode: VnodeIndex) -> Option<bool> {
+        if self.histories[index_of(node)].has_lost_data() || self.expects_loss() {
             return None;
         }
-        let distrusted = machine.process.as_ref()?.worker.reader.distrusted();
+        let distrusted =
+            cluster.machines[index_of(node)].process.as_ref()?.worker.reader.distrusted();
         Some(distrusted.iter().all(|(it, _)| *it != vnode))
     }
 
     fn is_all_data_intact(&self) -> bool {
-        !self.machines.iter().any(has_lost_data)
+        !self.histories.iter().any(History::has_lost_data)
     }
-}
-
-fn has_lost_data(machine: &Machine) -> bool {
-    machine.is_damaged || machine.lost_data_us.is_some()
 }

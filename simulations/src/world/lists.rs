@@ -3,36 +3,42 @@
 
 use quoit_protocol::Written;
 use quoit_ring::{ConflictPolicy, NodeId, Placement};
+use quoit_simulated_cluster::{SimulatedCluster, index_of};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::Found;
 use quoit_storage::version::{Actor, Dot};
 
+use super::World;
 use super::exposure::Loss;
-use super::{World, index_of};
 use crate::invariants::{knows, lists};
 use crate::plan::Operation;
 
 impl World {
     /// Notes which joint configurations all owners follow, after a node has followed a record.
-    pub(super) fn note_followed_joint(&mut self) {
+    pub(super) fn note_followed_joint(&mut self, cluster: &SimulatedCluster) {
         let Some(record) = &self.record else { return };
         for it in record.running_moves().filter(|it| it.is_joint) {
             let follows = |node: NodeId| {
-                let process = self.machines[index_of(node)].process.as_ref();
+                let process = cluster.machines[index_of(node)].process.as_ref();
                 let followed = process.and_then(|process| process.core.record());
                 followed.is_some_and(|own| own.configuration(it.vnode) == it.configuration)
             };
             if record.primaries(it.vnode, u8::MAX).all(follows)
                 && let Some(joint) = self.moments.joint.get_mut(&(it.vnode, it.configuration))
             {
-                joint.followed_us.get_or_insert(self.time_us);
+                joint.followed_us.get_or_insert(cluster.time_us());
             }
         }
     }
 
     /// Checks on how many owners a write is durable that was just acknowledged.
-    pub(super) fn check_lists(&mut self, operation: &Operation, written: &Written) {
+    pub(super) fn check_lists(
+        &mut self,
+        cluster: &SimulatedCluster,
+        operation: &Operation,
+        written: &Written,
+    ) {
         let Some(record) = self.record.as_ref().filter(|record| record.layout.is_some()) else {
             return;
         };
@@ -48,7 +54,9 @@ impl World {
         let vnode = record.vnodes.vnode_of(key.token());
         let dot = Dot { time: written.dot.1, actor: Actor(written.dot.0) };
         let began_us = self.ledger.began_us(operation.id);
-        let has = |node: NodeId| self.may_have(node, &key, (placement, plan.policy), dot, began_us);
+        let has = |node: NodeId| {
+            self.may_have(cluster, node, &key, (placement, plan.policy), dot, began_us)
+        };
         let count = |nodes: &[NodeId]| nodes.iter().filter(|node| has(**node)).count();
         let old: Vec<NodeId> = record.primaries(vnode, placement).collect();
         if let Some(place) = self.ledger.place_of_write(operation.id) {
@@ -87,16 +95,17 @@ impl World {
     /// Whether a replica has a write, or nobody can tell because it is down or has lost data.
     fn may_have(
         &self,
+        cluster: &SimulatedCluster,
         node: NodeId,
         key: &StoredKey,
         (placement, policy): (Placement, ConflictPolicy),
         dot: Dot,
         since_us: u64,
     ) -> bool {
-        let machine = &self.machines[index_of(node)];
-        let Some(process) = &machine.process else { return true };
+        let history = &self.histories[index_of(node)];
+        let Some(process) = &cluster.machines[index_of(node)].process else { return true };
         // After a restart, nobody knows what a learner has acknowledged before.
-        if machine.is_damaged || machine.lost_data_us.is_some() || process.started_us >= since_us {
+        if history.has_lost_data() || process.started_us >= since_us {
             return true;
         }
         let reader = &process.worker.reader;
@@ -105,7 +114,7 @@ impl World {
             Found::Set(bytes) => Some(bytes),
             Found::Unreadable => None,
         };
-        let sets = [stored.as_ref(), machine.durable.get(key.bytes())];
+        let sets = [stored.as_ref(), history.durable.get(key.bytes())];
         dot.time <= floor
             || sets.into_iter().flatten().any(|bytes| {
                 let set = codec::decode(bytes).expect("the store has verified it");

@@ -5,8 +5,9 @@ use quoit_protocol::change::ChangeId;
 use quoit_protocol::{AskRecord, Expiry, Get, Got, Head, Scan, Seen, Write};
 use quoit_ring::{ConflictPolicy, Level};
 use quoit_session::{Answer, OperationError, OperationId, Request};
+use quoit_simulated_cluster::{self as simulated, SimulatedCluster};
 
-use super::machine::Standing;
+use super::history::Standing;
 use super::requests::{
     CHANGES_FROM, FINAL_FROM, PATIENCE_US, READ, RECORDS_FROM, TABLES_FROM, WRITE,
 };
@@ -18,94 +19,99 @@ use crate::workloads;
 const FORMING_US: u64 = 90_000_000;
 
 impl World {
-    /// Starts the machines: all at once, or one after the other with slow links.
-    pub(super) fn begin_forming(&mut self) {
-        let count = self.machines.len();
+    /// Starts the nodes, all at once or one after the other with slow links, and then the clients.
+    pub(crate) fn begin_forming(&mut self, cluster: &mut SimulatedCluster) {
+        let count = self.histories.len();
         let mut random = stream(self.schedule.seed, "forming", 0);
         for node in 0..count {
             if !self.schedule.forms_slowly {
-                self.start(node);
+                self.start(cluster, node);
                 continue;
             }
-            self.queue.push(random.below(3_000_000), Event::Start { node: node as u16 });
+            self.plan(cluster, random.below(3_000_000), Event::Start { node });
             for other in 0..node {
-                self.network.slow(node, other, random.below(400_000));
+                let more_us = random.below(400_000);
+                cluster.inject(simulated::Fault::Slow { one: node, two: other, more_us }, self);
             }
         }
+        cluster.start_clients(self);
     }
 
     /// Ends the slow links.
-    fn end_forming(&mut self) {
-        for node in 0..self.machines.len() {
-            (0..node).for_each(|other| self.network.slow(node, other, 0));
+    fn end_forming(&mut self, cluster: &mut SimulatedCluster) {
+        for node in 0..self.histories.len() {
+            for other in 0..node {
+                cluster.heal(simulated::Fault::Slow { one: node, two: other, more_us: 0 }, self);
+            }
         }
     }
 
     /// Forms the cluster, creates the tables and schedules the load. Returns whether all that
     /// succeeded in time.
-    pub(crate) fn form(&mut self) -> bool {
-        let recordless = |world: &Self| {
-            let inside = world.machines.iter().filter(|it| it.standing == Standing::Inside);
-            let mut processes = inside.map(|machine| machine.process.as_ref());
+    pub(crate) fn form(&mut self, cluster: &mut SimulatedCluster) -> bool {
+        let recordless = |world: &Self, cluster: &SimulatedCluster| {
+            let machines = cluster.machines.iter().zip(&world.histories);
+            let inside = machines.filter(|(_, history)| history.standing == Standing::Inside);
+            let mut processes = inside.map(|(machine, _)| machine.process.as_ref());
             processes.any(|process| process.is_none_or(|it| it.core.record().is_none()))
         };
-        if !self.run_while(FORMING_US, recordless) {
+        if !self.run_while(cluster, FORMING_US, recordless) {
             return false;
         }
-        self.end_forming();
+        self.end_forming(cluster);
         for at in 0..self.schedule.tables.len() {
             if self.schedule.is_late(at) {
                 continue;
             }
             let (id, request) = (TABLES_FROM + at as u64, self.creation(at));
-            self.ask(0, id, request, None, FORMING_US);
-            let unmade = |world: &Self| world.tables.current(at as u32).is_none();
-            if !self.run_while(FORMING_US, unmade) {
+            self.ask(cluster, 0, id, request, None, FORMING_US);
+            let unmade =
+                |world: &Self, _: &SimulatedCluster| world.tables.current(at as u32).is_none();
+            if !self.run_while(cluster, FORMING_US, unmade) {
                 return false;
             }
         }
-        self.refresh_clients_and_wait();
-        self.begun_us = self.time_us + 200_000;
+        self.refresh_clients_and_wait(cluster);
+        self.begun_us = cluster.time_us() + 200_000;
         for at in 0..self.schedule.operations.len() {
             let at_us = self.begun_us + self.schedule.operations[at].at_ms * 1_000;
-            self.queue.push(at_us, Event::Submit(at));
+            self.plan(cluster, at_us, Event::Submit(at));
         }
         for at in 0..self.schedule.faults.len() {
             let at_us = self.begun_us + self.schedule.faults[at].at_ms * 1_000;
-            self.queue.push(at_us, Event::FaultBegins(at));
+            self.plan(cluster, at_us, Event::FaultBegins(at));
         }
         for at in 0..self.schedule.changes.len() {
             let at_us = self.begun_us + self.schedule.changes[at].at_ms * 1_000;
-            self.queue.push(at_us, Event::Change(at));
+            self.plan(cluster, at_us, Event::Change(at));
         }
         for at in 0..self.schedule.membership.commands.len() {
             let at_us = self.begun_us + self.schedule.membership.commands[at].at_ms * 1_000;
-            self.queue.push(at_us, Event::Command(at));
+            self.plan(cluster, at_us, Event::Command(at));
         }
-        for (at, at_ms) in self.schedule.extras.revocations_ms.iter().enumerate() {
-            self.queue.push(self.begun_us + at_ms * 1_000, Event::Revoke(at));
+        for at in 0..self.schedule.extras.revocations_ms.len() {
+            let at_us = self.begun_us + self.schedule.extras.revocations_ms[at] * 1_000;
+            self.plan(cluster, at_us, Event::Revoke(at));
         }
         if self.schedule.extras.step_us.is_some() {
-            self.queue.push(self.begun_us, Event::Burst);
+            self.plan(cluster, self.begun_us, Event::Burst);
         }
         true
     }
 
     /// Makes every client fetch the cluster record, as a client does when it looks up a table by
     /// its name. Waits until all have it.
-    pub(super) fn refresh_clients_and_wait(&mut self) {
-        self.run_until(self.time_us + 3_000_000);
-        self.refresh_clients();
-        let busy = |world: &Self| world.clients.iter().any(|it| it.session.in_flight() > 0);
-        self.run_while(FORMING_US, busy);
+    pub(super) fn refresh_clients_and_wait(&mut self, cluster: &mut SimulatedCluster) {
+        self.run_for(cluster, 3_000_000);
+        self.refresh_clients(cluster);
+        self.wait_for_clients(cluster, FORMING_US);
     }
 
     /// Makes every client fetch the cluster record.
-    pub(super) fn refresh_clients(&mut self) {
-        for client in 0..self.clients.len() {
-            self.next_connection += 1;
-            let id = RECORDS_FROM + self.next_connection;
-            self.ask(client, id, Request::new(AskRecord {}), None, FORMING_US);
+    pub(super) fn refresh_clients(&mut self, cluster: &mut SimulatedCluster) {
+        for client in 0..cluster.client_count() {
+            let id = RECORDS_FROM + cluster.new_id();
+            self.ask(cluster, client, id, Request::new(AskRecord {}), None, FORMING_US);
         }
     }
 
@@ -119,29 +125,35 @@ impl World {
     }
 
     /// Submits a planned operation.
-    pub(super) fn submit(&mut self, at: usize) {
+    pub(super) fn submit(&mut self, cluster: &mut SimulatedCluster, at: usize) {
         let mut operation = self.schedule.operations[at].clone();
         let Some(number) = self.tables.current(operation.table) else { return };
         operation.table = number;
-        self.begin_operation(operation);
+        self.begin_operation(cluster, operation);
     }
 
     /// Begins an operation. It names its table by the number, not by the position in the schedule.
-    pub(super) fn begin_operation(&mut self, operation: plan::Operation) {
+    pub(super) fn begin_operation(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        operation: plan::Operation,
+    ) {
         let number = operation.table;
         let table = self.tables.get(number).expect("the table exists");
-        let client = operation.client as usize % self.clients.len();
+        let client = operation.client as usize % cluster.client_count();
         let key = workloads::key(operation.key);
         let id = u64::from(operation.id) << 2;
         self.tally.submitted += 1;
-        self.ledger.on_begun(&operation, self.time_us);
-        self.note_submitted(client, &operation);
+        self.ledger.on_begun(&operation, cluster.time_us());
+        self.note_submitted(cluster, client, &operation);
         let is_register = self.tables.plan(number).policy == ConflictPolicy::Register;
         let request = match operation.action {
             Action::AddOne | Action::PutIfAbsent | Action::PutIdempotent if is_register => {
-                return self.change_unread(&operation);
+                return self.change_unread(cluster, &operation);
             }
-            Action::PutIf if is_register => return self.change_with_last_context(&operation),
+            Action::PutIf if is_register => {
+                return self.change_with_last_context(cluster, &operation);
+            }
             Action::Get
             | Action::Add
             | Action::Increment
@@ -149,14 +161,16 @@ impl World {
             | Action::DeleteIfValue => {
                 let at_least = Seen::default();
                 let get = Request::new(Get { head: Head::of(table), key, at_least });
-                return self.ask(client, id | READ, get, None, PATIENCE_US);
+                return self.ask(cluster, client, id | READ, get, None, PATIENCE_US);
             }
             Action::SessionGet => {
                 let at_least = self.ledger.begin_session_read(&operation);
                 let get = Request::new(Get { head: Head::of(table), key, at_least });
-                return self.ask(client, id | READ, get, Some(Level::One), PATIENCE_US);
+                return self.ask(cluster, client, id | READ, get, Some(Level::One), PATIENCE_US);
             }
-            Action::PutIf | Action::PutIfAbsent => return self.begin_condition(&operation),
+            Action::PutIf | Action::PutIfAbsent => {
+                return self.begin_condition(cluster, &operation);
+            }
             Action::Scan => {
                 let (from, to) = (bytes::Bytes::new(), None);
                 Request::new(Scan {
@@ -167,15 +181,20 @@ impl World {
                     limit: 100,
                 })
             }
-            _ => return self.submit_write(&operation, &[]),
+            _ => return self.submit_write(cluster, &operation, &[]),
         };
-        self.ask(client, id | READ, request, None, PATIENCE_US);
+        self.ask(cluster, client, id | READ, request, None, PATIENCE_US);
     }
 
     /// Sends a write. `rest` is the data of the workload, which follows the operation number in the
     /// value.
-    pub(super) fn submit_write(&mut self, operation: &plan::Operation, rest: &[u8]) {
-        let client = operation.client as usize % self.clients.len();
+    pub(super) fn submit_write(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        operation: &plan::Operation,
+        rest: &[u8],
+    ) {
+        let client = operation.client as usize % cluster.client_count();
         let value = match operation.action {
             Action::Delete | Action::DeleteBlind => None,
             Action::PutLarge(bytes) | Action::ReplaceLarge(bytes) => {
@@ -183,7 +202,7 @@ impl World {
             }
             _ => Some(workloads::value(operation.id, rest)),
         };
-        let context = self.ledger.on_write(operation, self.time_us);
+        let context = self.ledger.on_write(operation, cluster.time_us());
         let request = Request::new(Write::new(
             self.tables.get(operation.table).expect("the operation has begun"),
             workloads::key(operation.key),
@@ -197,26 +216,31 @@ impl World {
             matches!(operation.action, Action::PutIdempotent | Action::PutRestored),
         ));
         let (_, level) = self.levels(operation);
-        self.ask(client, u64::from(operation.id) << 2 | WRITE, request, level, PATIENCE_US);
+        self.ask(
+            cluster,
+            client,
+            u64::from(operation.id) << 2 | WRITE,
+            request,
+            level,
+            PATIENCE_US,
+        );
     }
 
     /// Handles the result of a request. The range of its id tells who has sent it. `change` is the id
     /// of a change in a `register` table.
-    pub(super) fn on_completed(
+    pub(super) fn on_result(
         &mut self,
-        client: usize,
+        cluster: &mut SimulatedCluster,
         id: OperationId,
         outcome: Result<Answer, OperationError>,
         change: Option<ChangeId>,
     ) {
-        let now = self.time_us;
-        self.trace.add(&[now, id.0, u64::from(outcome.is_ok())]);
-        self.trace.line(now, || format!("client {client}: {} ends: {outcome:?}", id.0));
+        let now = cluster.time_us();
         if id.0 >= FINAL_FROM {
             return self.on_final_read(id.0, outcome);
         }
         if id.0 >= CHANGES_FROM {
-            return self.on_changed((id.0 - CHANGES_FROM) as usize, &outcome);
+            return self.on_changed(cluster, (id.0 - CHANGES_FROM) as usize, &outcome);
         }
         if id.0 >= RECORDS_FROM {
             return;
@@ -238,23 +262,23 @@ impl World {
             return;
         }
         match outcome {
-            Ok(Answer::Got(got)) => self.on_got(&operation, &got),
+            Ok(Answer::Got(got)) => self.on_got(cluster, &operation, &got),
             Ok(Answer::Page(page)) => {
                 let truth = self.truth();
                 self.ledger.on_page(&operation, &page, now, &mut self.checks, &truth);
             }
             Ok(Answer::Written(written)) => {
                 self.ledger.on_written(&operation, &written, now);
-                self.check_lists(&operation, &written);
-                self.on_condition_written(&operation, &written);
+                self.check_lists(cluster, &operation, &written);
+                self.on_condition_written(cluster, &operation, &written);
             }
-            Ok(Answer::Changed(changed)) => self.on_key_changed(&operation, &changed),
+            Ok(Answer::Changed(changed)) => self.on_key_changed(cluster, &operation, &changed),
             Ok(other) => panic!("{operation:?} is answered by {other:?}"),
             Err(error) => {
                 let unknown = matches!(error, OperationError::Unknown { .. });
                 if self.key_changes.contains_key(&number) {
                     let name = || change.expect("an unknown outcome names the change");
-                    self.on_change_failed(&operation, unknown.then(name));
+                    self.on_change_failed(cluster, &operation, unknown.then(name));
                 } else if id.0 & 3 == WRITE {
                     self.ledger.on_failed(&operation, unknown, &mut self.checks);
                 }
@@ -263,24 +287,26 @@ impl World {
         }
     }
 
-    fn on_got(&mut self, operation: &plan::Operation, got: &Got) {
+    fn on_got(&mut self, cluster: &mut SimulatedCluster, operation: &plan::Operation, got: &Got) {
         let truth = self.truth();
-        let now = self.time_us;
+        let now = cluster.time_us();
         if operation.action == Action::SessionGet {
             return self.ledger.on_session_got(operation, got, &mut self.checks, &truth);
         }
         let is_weak = self.levels(operation).0.is_some();
         self.ledger.on_got(operation, (got, is_weak), now, &mut self.checks, &truth);
         match operation.action {
-            Action::PutIf | Action::PutIfAbsent => self.on_condition_read(operation, got),
-            Action::ChangeValue | Action::DeleteIfValue => self.change_read(operation, got),
+            Action::PutIf | Action::PutIfAbsent => self.on_condition_read(cluster, operation, got),
+            Action::ChangeValue | Action::DeleteIfValue => {
+                self.change_read(cluster, operation, got)
+            }
             Action::Add => {
                 let rest = self.ledger.with_element(operation, got);
-                self.submit_write(operation, &rest);
+                self.submit_write(cluster, operation, &rest);
             }
             Action::Increment => {
                 let rest = self.ledger.with_increment(operation, got);
-                self.submit_write(operation, &rest);
+                self.submit_write(cluster, operation, &rest);
             }
             _ => {}
         }

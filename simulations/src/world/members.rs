@@ -1,5 +1,4 @@
-//! Machines that join and leave the cluster, and what the driver of a node does when its members
-//! change.
+//! Machines that join and leave the cluster.
 //!
 //! A new host asks its contacts for the cluster record, and starts its node when the record has this
 //! node as a member. So does a member that has lost its disk. The phase before that
@@ -12,13 +11,14 @@ use quoit_core::handshake::Genesis;
 use quoit_core::record::{RECORD_FILE, RecordState};
 use quoit_ring::layout::{Layout, Staged};
 use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
+use quoit_simulated_cluster::{SimulatedCluster, node_id};
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
 
-use super::machine::{Machine, Standing};
-use super::{Event, World, member, node_id};
-use crate::plan::stream;
+use super::history::{History, Standing};
+use super::layout::{self, member};
+use super::{Event, World};
 
 /// Maximum time until a new host notices that it is a member.
 const NOTICED_US: u64 = 1_500_000;
@@ -59,11 +59,11 @@ impl World {
 
     /// Makes sure that a node with contacts has a cluster record before it starts. Returns whether
     /// it may start now.
-    pub(super) fn fetch_record(&mut self, node: usize) -> bool {
+    pub(super) fn fetch_record(&mut self, cluster: &mut SimulatedCluster, node: usize) -> bool {
         if !self.has_contacts(node) {
             return true;
         }
-        let disk: Arc<dyn Disk> = Arc::new(self.machines[node].disk.clone());
+        let disk: Arc<dyn Disk> = Arc::new(cluster.machines[node].disk.clone());
         let file = SmallFile::new(disk, RECORD_FILE);
         // The start itself reports a damaged document.
         if !matches!(file.load(), Ok(None)) {
@@ -74,41 +74,43 @@ impl World {
         let newest = newest.expect("nodes save valid records").record;
         if newest.is_none_or(|record| record.member(node_id(node)).is_none()) {
             // The node was removed while its disk was lost.
-            self.machines[node].standing = Standing::Gone;
+            self.histories[node].standing = Standing::Gone;
             return false;
         }
         let is_saved = file.save(document).is_ok();
         if !is_saved {
-            self.queue.push(self.time_us + RETRY_US, Event::Start { node: node as u16 });
+            self.plan_in(cluster, RETRY_US, Event::Start { node });
         }
         is_saved
     }
 
-    /// Does what the driver of a node does for a record with other members: connects to the new
-    /// ones, and sends the record to the clients. New members begin to run.
-    pub(super) fn follow_members(&mut self, node: usize, record: &ClusterRecord) {
-        self.dial_members(node, record);
+    /// Notes whether a node is to leave, and lets the new members of its record begin to run.
+    pub(super) fn follow_members(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        node: usize,
+        record: &ClusterRecord,
+    ) {
         let is_leaving = |layout: &Layout| layout.is_leaving(node_id(node));
-        self.machines[node].was_leaving |= record.layout.as_ref().is_some_and(is_leaving);
-        let members = ids_of(record);
-        let process = self.machines[node].process.as_mut().expect("the process runs");
-        if process.announced != members {
-            process.announced = members;
-            self.announce_record(node, record);
-        }
-        for at in 0..self.machines.len() {
-            let machine = &mut self.machines[at];
-            if machine.standing == Standing::Outside && record.member(node_id(at)).is_some() {
-                machine.standing = Standing::Inside;
+        self.histories[node].was_leaving |= record.layout.as_ref().is_some_and(is_leaving);
+        for at in 0..self.histories.len() {
+            let history = &mut self.histories[at];
+            if history.standing == Standing::Outside && record.member(node_id(at)).is_some() {
+                history.standing = Standing::Inside;
                 let delay_us = self.operator.delay_us(NOTICED_US);
-                self.queue.push(self.time_us + delay_us, Event::Start { node: at as u16 });
+                self.plan_in(cluster, delay_us, Event::Start { node: at });
             }
         }
     }
 
     /// Tells a node the free part of its disk, in thousandths. Only learners need it.
-    pub(super) fn tell_free_disk(&mut self, node: usize, permille: u16) {
-        if let Some(process) = &mut self.machines[node].process
+    pub(super) fn tell_free_disk(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        node: usize,
+        permille: u16,
+    ) {
+        if let Some(process) = &mut cluster.machines[node].process
             && self.schedule.membership.is_planned()
         {
             process.core.set_free_disk(Some(permille));
@@ -116,37 +118,32 @@ impl World {
     }
 
     /// Ends the process of a node that has left the cluster. It never starts again.
-    pub(super) fn leave(&mut self, node: usize) {
+    pub(super) fn leave(&mut self, cluster: &mut SimulatedCluster, node: usize) {
         let is_member = self.is_member(node);
         self.checks.moves.expect(!is_member, || {
             format!("n{} has left, and is a member in the newest record", node + 1)
         });
-        self.machines[node].standing = Standing::Gone;
-        self.crash(node, false);
+        self.histories[node].standing = Standing::Gone;
+        self.crash(cluster, node, false);
     }
 
     /// Adds a new machine in a datacenter, outside of the cluster.
-    pub(super) fn add_machine(&mut self, datacenter: u32) {
+    pub(super) fn add_machine(&mut self, cluster: &mut SimulatedCluster, datacenter: u32) {
         if let Some(datacenters) = &mut self.schedule.datacenters {
             datacenters.of_machines.push(datacenter);
         }
-        let (seed, at) = (self.schedule.seed, self.machines.len());
+        let at = self.histories.len();
         self.schedule.machines.push(self.schedule.machines[0].clone());
         self.schedule.membership.outside += 1;
-        self.machines.push(Machine::new(&self.schedule, at, Standing::Outside));
-        self.disks.push(stream(seed, "latency", at as u64));
-        self.cut_clients.push(0);
-        self.network.add_node(seed);
+        self.histories.push(History::default());
+        cluster.add_machine(layout::machine(at, &self.schedule));
     }
 
     /// Destroys a machine.
-    pub(super) fn lose(&mut self, node: usize) {
-        let time_us = self.time_us;
-        self.trace.line(time_us, || format!("n{} is lost for good", node + 1));
-        self.machines[node].standing = Standing::Gone;
-        if self.machines[node].process.is_some() {
-            self.crash(node, true);
-        }
+    pub(super) fn lose(&mut self, cluster: &mut SimulatedCluster, node: usize) {
+        cluster.log(|| format!("n{} is lost for good", node + 1));
+        self.histories[node].standing = Standing::Gone;
+        self.crash(cluster, node, true);
     }
 
     /// Whether the data of a member is being given up. Until others have all of it, no further data
@@ -163,13 +160,18 @@ impl World {
     pub(super) fn on_distrusted(&mut self, node: usize, vnodes: &[VnodeIndex]) {
         let vnodes: BTreeSet<VnodeIndex> = vnodes.iter().copied().collect();
         self.forget_durable(node, &vnodes);
-        self.machines[node].untrusted.extend(vnodes);
+        self.histories[node].untrusted.extend(vnodes);
     }
 
     /// Checks that a former owner deletes keys only where its store distrusts them. Otherwise a later
     /// record could make the node an owner that is trusted, but empty.
-    pub(super) fn check_forgotten(&mut self, node: usize, keys: &[(StoredKey, Placement)]) {
-        let distrusted = self.distrusted_by(node);
+    pub(super) fn check_forgotten(
+        &mut self,
+        cluster: &SimulatedCluster,
+        node: usize,
+        keys: &[(StoredKey, Placement)],
+    ) {
+        let distrusted = self.distrusted_by(cluster, node);
         let count = self.genesis.vnodes;
         let mut vnodes = keys.iter().map(|(key, _)| count.vnode_of(key.token()));
         let trusted = vnodes.find(|vnode| !distrusted.contains(vnode));
@@ -179,29 +181,34 @@ impl World {
     }
 
     /// Records that the store trusts a virtual node again, unless that holds only for some of its tables.
-    pub(super) fn on_trusted(&mut self, node: usize, vnode: VnodeIndex) {
-        if !self.distrusted_by(node).contains(&vnode) {
-            self.machines[node].untrusted.remove(&vnode);
+    pub(super) fn on_trusted(
+        &mut self,
+        cluster: &SimulatedCluster,
+        node: usize,
+        vnode: VnodeIndex,
+    ) {
+        if !self.distrusted_by(cluster, node).contains(&vnode) {
+            self.histories[node].untrusted.remove(&vnode);
         }
     }
 
     /// After a start: forgets what the store had reported of the virtual nodes that it distrusted then, and still does.
     /// Reports about virtual nodes that became distrusted only at this start, after a power failure, are kept.
-    pub(super) fn forget_untrusted(&mut self, node: usize) {
-        let distrusted = self.distrusted_by(node);
-        let before = std::mem::replace(&mut self.machines[node].untrusted, distrusted.clone());
+    pub(super) fn forget_untrusted(&mut self, cluster: &SimulatedCluster, node: usize) {
+        let distrusted = self.distrusted_by(cluster, node);
+        let before = std::mem::replace(&mut self.histories[node].untrusted, distrusted.clone());
         self.forget_durable(node, &(&distrusted & &before));
     }
 
     /// The virtual nodes that the store of a running node distrusts, for some or all tables.
-    fn distrusted_by(&self, node: usize) -> BTreeSet<VnodeIndex> {
-        let process = self.machines[node].process.as_ref().expect("the process runs");
+    fn distrusted_by(&self, cluster: &SimulatedCluster, node: usize) -> BTreeSet<VnodeIndex> {
+        let process = cluster.machines[node].process.as_ref().expect("the process runs");
         process.worker.reader.distrusted().into_iter().map(|(vnode, _)| vnode).collect()
     }
 
     fn forget_durable(&mut self, node: usize, vnodes: &BTreeSet<VnodeIndex>) {
         let count = self.genesis.vnodes;
-        self.machines[node].durable.retain(|key, _| {
+        self.histories[node].durable.retain(|key, _| {
             let key = StoredKey::from_bytes(key.clone()).expect("the store returned this key");
             !vnodes.contains(&count.vnode_of(key.token()))
         });

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::RunningMove;
 use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
+use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
 
+use super::history::Standing;
 use super::learners::Joint;
-use super::machine::Standing;
 use super::members::ids_of;
-use super::{Event, World, index_of, node_id};
+use super::{Event, World};
 use crate::features::Feature;
 use crate::plan::{Fault, Moment, Role};
 
@@ -60,8 +61,34 @@ impl World {
         }
     }
 
+    /// Observes that a node follows a record.
+    pub(super) fn observe_record(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        node: usize,
+        record: Box<ClusterRecord>,
+    ) {
+        self.check_followed_recovery(cluster, node, &record);
+        self.checks.records.on_followed(node, &record);
+        self.checks.owners.on_record(&record);
+        self.checks.tables.on_record(&record);
+        self.checks.revocations.on_record(&record);
+        let has_layout = record.layout.is_some();
+        if has_layout {
+            self.follow_members(cluster, node, &record);
+        }
+        if self.record.as_ref().is_none_or(|known| known.epoch < record.epoch) {
+            let before = self.record.replace(record);
+            self.note_new_tables(cluster);
+            self.on_newer_record(cluster, before.as_deref());
+        }
+        if has_layout {
+            self.note_followed_joint(cluster);
+        }
+    }
+
     /// Compares the newest record with the one before it.
-    pub(super) fn on_newer_record(&mut self, before: Option<&ClusterRecord>) {
+    fn on_newer_record(&mut self, cluster: &mut SimulatedCluster, before: Option<&ClusterRecord>) {
         let (Some(before), Some(record)) = (before, self.record.as_deref()) else { return };
         if record.layout.is_none() {
             return;
@@ -95,14 +122,14 @@ impl World {
             let parties = Parties::of(it);
             moments.entry((moment, it.learner)).or_insert(parties);
             let joint = self.moments.joint.remove(&(it.vnode, it.configuration));
-            let for_ms = joint.map_or(0, |joint| (self.time_us - joint.since_us) / 1_000);
+            let for_ms = joint.map_or(0, |joint| (cluster.time_us() - joint.since_us) / 1_000);
             self.tally.joint_ms_max = self.tally.joint_ms_max.max(for_ms);
         }
         let is_new = |node: NodeId| before.member(node).is_none();
         // A new host may be destroyed between the decision about its join and this record.
         let is_gone = |node: NodeId| {
-            let machine = &self.machines[index_of(node)];
-            machine.standing == Standing::Gone && machine.starts > 0
+            let at = index_of(node);
+            self.histories[at].standing == Standing::Gone && cluster.machines[at].starts() > 0
         };
         let again = record.members.iter().map(|member| member.id);
         let again = again.filter(|node| is_new(*node)).find(|node| is_gone(*node));
@@ -116,24 +143,34 @@ impl World {
             let parties = Parties { vnode: VnodeIndex(0), source: left.id, learner: left.id };
             moments.insert((Moment::Departed, left.id), parties);
         }
-        entered.iter().for_each(|it| self.on_entered(it));
-        finished.iter().for_each(|it| self.check_finished(it));
+        entered.iter().for_each(|it| self.on_entered(cluster, it));
+        finished.iter().for_each(|it| self.check_finished(cluster, it));
         for ((moment, _), parties) in moments {
-            self.on_moment(moment, parties);
+            self.on_moment(cluster, moment, parties);
         }
     }
 
     /// Handles that the store of a node trusts a virtual node again.
-    pub(super) fn on_vnode_trusted(&mut self, node: usize, vnode: VnodeIndex) {
+    pub(super) fn on_vnode_trusted(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        node: usize,
+        vnode: VnodeIndex,
+    ) {
         let joint = self.record.as_ref().and_then(|record| record.joint_move(vnode));
         if let Some(it) = joint.filter(|it| it.learner == node_id(node)) {
-            self.check_completed(&it);
-            self.on_moment(Moment::Completed, Parties::of(&it));
+            self.check_completed(cluster, &it);
+            self.on_moment(cluster, Moment::Completed, Parties::of(&it));
         }
     }
 
     /// Handles that the core of a node has its store distrust some virtual nodes.
-    pub(super) fn on_vnodes_distrusted(&mut self, node: usize, vnodes: &[VnodeIndex]) {
+    pub(super) fn on_vnodes_distrusted(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        node: usize,
+        vnodes: &[VnodeIndex],
+    ) {
         let own = node_id(node);
         let Some(record) = &self.record else { return };
         let learns = |vnode: VnodeIndex| {
@@ -144,18 +181,15 @@ impl World {
             !record.has_seat(own, *vnode) && !learns(*vnode)
         });
         if let Some(vnode) = given_up {
-            self.on_moment(Moment::GivenUp, Parties { vnode, source: own, learner: own });
+            self.on_moment(cluster, Moment::GivenUp, Parties { vnode, source: own, learner: own });
         }
     }
 
-    fn on_moment(&mut self, moment: Moment, parties: Parties) {
+    fn on_moment(&mut self, cluster: &mut SimulatedCluster, moment: Moment, parties: Parties) {
         let count = self.moments.counts.entry(moment).or_default();
         let number = *count;
         *count += 1;
-        let time_us = self.time_us;
-        self.trace.line(time_us, || {
-            format!("MOMENT {moment:?} {} -> {}", parties.source, parties.learner)
-        });
+        cluster.log(|| format!("MOMENT {moment:?} {} -> {}", parties.source, parties.learner));
         if self.moments.are_over {
             return;
         }
@@ -165,17 +199,17 @@ impl World {
                 continue;
             }
             for node in self.nodes_in(planned.role, parties) {
-                self.begin_extra_fault(planned.strike.at(index_of(node) as u32));
+                self.begin_extra_fault(cluster, planned.strike.at(index_of(node) as u32));
             }
         }
     }
 
     /// Begins a fault that is not in the schedule, after the events that are already scheduled for
     /// this moment.
-    pub(super) fn begin_extra_fault(&mut self, fault: Fault) {
+    pub(super) fn begin_extra_fault(&mut self, cluster: &mut SimulatedCluster, fault: Fault) {
         let at = self.schedule.faults.len() + self.moments.faults.len();
         self.moments.faults.push(fault);
-        self.queue.push(self.time_us, Event::FaultBegins(at));
+        self.plan_in(cluster, 0, Event::FaultBegins(at));
     }
 
     pub(super) fn are_faults_over(&self) -> bool {

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::choose_voters;
 use quoit_ring::{ConfigurationNumber, HybridTime, NodeId, VnodeIndex};
+use quoit_simulated_cluster::{SimulatedCluster, node_id};
 use quoit_storage::digest::leaves_of;
 
-use super::machine::Standing;
-use super::{World, node_id};
+use super::World;
+use super::history::Standing;
+use super::recovery::accept_losses;
 use crate::invariants::moves::JOINT_MS_MAX;
 use crate::plan::Command;
 
@@ -28,18 +30,18 @@ type JointSince = BTreeMap<(VnodeIndex, ConfigurationNumber), u64>;
 impl World {
     /// Lets the operator complete the changes of members, and waits until nothing of them is left.
     /// Returns whether all changes have ended. If not, the cluster cannot pass later checks either.
-    pub(super) fn end_moves(&mut self) -> bool {
+    pub(super) fn end_moves(&mut self, cluster: &mut SimulatedCluster) -> bool {
         if !self.schedule.membership.is_planned() {
             return true;
         }
-        if !self.wait_for_moves() {
+        if !self.wait_for_moves(cluster) {
             return false;
         }
         // Cancelled plans may have left the ring unbalanced. No member changes its seat within a row, so the racks may
         // need several plans.
         for _ in 0..PLANS_MAX {
-            self.order(Command::Apply);
-            if !self.wait_for_moves() {
+            self.order(cluster, Command::Apply);
+            if !self.wait_for_moves(cluster) {
                 return false;
             }
             let counts = self.record.iter().flat_map(|record| record.rack_counts());
@@ -50,47 +52,47 @@ impl World {
         if let Some(record) = &self.record {
             self.checks.owners.on_balanced(record);
         }
-        self.wait_for_deletions();
+        self.wait_for_deletions(cluster);
         true
     }
 
     /// Returns whether all changes have ended in time.
-    fn wait_for_moves(&mut self) -> bool {
+    fn wait_for_moves(&mut self, cluster: &mut SimulatedCluster) -> bool {
         let mut joint_since = JointSince::new();
         for second in 0..ENDED_S {
             // Members that replace a whole datacenter cannot know that nobody has written at a local level there.
             let may_wait = self.has_exposed_tables() || self.has_lost_datacenter();
             if may_wait && second % ACCEPT_LOSS_S == ACCEPT_LOSS_S - 1 {
-                self.accept_losses();
+                accept_losses(cluster);
             }
             if second >= ACCEPT_LOSS_S {
-                self.remove_damage();
+                self.remove_damage(cluster);
             }
             if self.checks.is_violated() {
                 return false;
             }
-            self.stop_stranded_nodes();
+            self.stop_stranded_nodes(cluster);
             if self.operator.is_idle() {
-                match self.command_left() {
-                    Some(command) => self.order(command),
-                    None if self.are_members_settled() => return true,
+                match self.command_left(cluster) {
+                    Some(command) => self.order(cluster, command),
+                    None if self.are_members_settled(cluster) => return true,
                     None => {}
                 }
             }
             // While the operator is still busy with lost members, the cluster may be unable to decide anything.
             let is_lost =
-                |at: usize| self.is_member(at) && self.machines[at].standing == Standing::Gone;
-            if self.operator.is_idle() || !(0..self.machines.len()).any(is_lost) {
-                self.check_joint_configurations(&mut joint_since);
+                |at: usize| self.is_member(at) && self.histories[at].standing == Standing::Gone;
+            if self.operator.is_idle() || !(0..self.histories.len()).any(is_lost) {
+                self.check_joint_configurations(cluster, &mut joint_since);
             } else {
                 joint_since.clear();
             }
-            self.run_until(self.time_us + 1_000_000);
+            self.run_for(cluster, 1_000_000);
         }
         let layout = self.record.as_ref().and_then(|record| record.layout.as_ref());
-        let nodes = self.machines.iter().map(|machine| {
+        let nodes = cluster.machines.iter().zip(&self.histories).map(|(machine, history)| {
             let core = machine.process.as_ref().map(|process| &process.core);
-            (machine.standing, core.map(|core| (core.epoch(), core.plan_waits())))
+            (history.standing, core.map(|core| (core.epoch(), core.plan_waits())))
         });
         let nodes: Vec<_> = nodes.collect();
         self.checks.moves.expect(false, || {
@@ -101,22 +103,22 @@ impl World {
 
     /// Whether no change is left, the members have as many voters as they can, all follow the same record, and no other
     /// node runs.
-    fn are_members_settled(&self) -> bool {
+    fn are_members_settled(&self, cluster: &SimulatedCluster) -> bool {
         let Some(record) = &self.record else { return false };
         let is_over = record.layout.as_ref().is_none_or(|layout| {
             let nodes = [&layout.joining, &layout.leaving, &layout.dead];
             let has_nobody = nodes.iter().all(|nodes| nodes.is_empty());
             has_nobody && layout.staged.is_empty() && layout.moves.is_empty()
         });
-        let is_settled = |at: usize| match &self.machines[at].process {
+        let is_settled = |at: usize| match &cluster.machines[at].process {
             Some(process) => self.is_member(at) && process.core.epoch() == record.epoch,
             None => !self.is_member(at),
         };
         let has_all_voters = record.voters.len() == choose_voters(record, |_| true).len();
-        is_over && has_all_voters && (0..self.machines.len()).all(is_settled)
+        is_over && has_all_voters && (0..self.histories.len()).all(is_settled)
     }
 
-    fn check_joint_configurations(&mut self, since: &mut JointSince) {
+    fn check_joint_configurations(&mut self, cluster: &SimulatedCluster, since: &mut JointSince) {
         let Some(record) = &self.record else { return };
         let joint = record.running_moves().filter(|it| it.is_joint);
         let joint = joint.map(|it| (it.vnode, it.configuration));
@@ -125,23 +127,23 @@ impl World {
         let joint: BTreeSet<_> = joint.chain(closings).collect();
         since.retain(|which, _| joint.contains(which));
         for which in joint {
-            let began_us = *since.entry(which).or_insert(self.time_us);
-            let for_ms = (self.time_us - began_us) / 1_000;
+            let began_us = *since.entry(which).or_insert(cluster.time_us());
+            let for_ms = (cluster.time_us() - began_us) / 1_000;
             self.checks.moves.expect(for_ms <= JOINT_MS_MAX, || {
                 format!("{which:?} has been a joint configuration for {for_ms} ms")
             });
         }
     }
 
-    fn wait_for_deletions(&mut self) {
+    fn wait_for_deletions(&mut self, cluster: &mut SimulatedCluster) {
         let within_s = self.schedule.membership.leftover_ms / 1_000 + DELETED_S;
         for _ in 0..within_s {
-            if self.leftover().is_none() {
+            if self.leftover(cluster).is_none() {
                 break;
             }
-            self.run_until(self.time_us + 1_000_000);
+            self.run_for(cluster, 1_000_000);
         }
-        let left = self.leftover();
+        let left = self.leftover(cluster);
         self.checks.moves.expect(left.is_none(), || {
             format!("a node keeps keys of a virtual node that it does not own: {left:?}")
         });
@@ -149,10 +151,12 @@ impl World {
 
     /// A node that holds keys of a virtual node without a seat there. Damaged disks are left out,
     /// because their digests may count keys that are not there.
-    fn leftover(&self) -> Option<(NodeId, VnodeIndex)> {
+    fn leftover(&self, cluster: &SimulatedCluster) -> Option<(NodeId, VnodeIndex)> {
         let record = self.record.as_ref().filter(|record| record.layout.is_some())?;
-        for (at, machine) in self.machines.iter().enumerate() {
-            let (Some(process), false) = (&machine.process, machine.is_damaged) else { continue };
+        for (at, machine) in cluster.machines.iter().enumerate() {
+            let (Some(process), false) = (&machine.process, self.histories[at].is_damaged) else {
+                continue;
+            };
             let (own, digests) = (node_id(at), process.worker.writer.digests());
             for vnode in record.vnodes.all().filter(|vnode| !record.has_seat(own, *vnode)) {
                 let leaves = leaves_of(record.vnodes, vnode);

@@ -6,16 +6,16 @@
 
 use std::collections::BTreeSet;
 
-use quoit_core::Event as CoreEvent;
 use quoit_protocol::AcceptLoss;
 use quoit_protocol::members::{AskMembers, Members, MembersChange};
 use quoit_ring::layout::{recover, recover_accepted};
 use quoit_ring::{ClusterRecord, NodeId};
+use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
 use quoit_storage::planted::{PlantedBug, is_planted};
 
-use super::machine::Standing;
-use super::operator::OPERATOR;
-use super::{Event, World, index_of, node_id};
+use super::history::Standing;
+use super::operator::ask_all_nodes;
+use super::{Event, World};
 use crate::plan::Fault;
 
 /// How long the last of the cut-off voters is away. It comes back; the others are lost.
@@ -34,44 +34,49 @@ pub(super) enum Recovery {
 
 impl World {
     /// Cuts a majority of the voters off from all others, and lets them be lost after that.
-    pub(super) fn cut_off_voters(&mut self, for_ms: u64) {
+    pub(super) fn cut_off_voters(&mut self, cluster: &mut SimulatedCluster, for_ms: u64) {
         let Some(record) = &self.record else { return };
         let majority = record.voters.iter().take(record.voters.len() / 2 + 1);
         let side: Vec<u32> = majority.map(|voter| index_of(*voter) as u32).collect();
-        let lost_us = self.time_us + for_ms * 1_000;
-        self.queue.push(lost_us, Event::LoseVoters(side.clone()));
-        self.begin_extra_fault(Fault::Split { side, for_ms });
+        let lost_us = cluster.time_us() + for_ms * 1_000;
+        self.plan(cluster, lost_us, Event::LoseVoters(side.clone()));
+        self.begin_extra_fault(cluster, Fault::Split { side, for_ms });
     }
 
     /// Loses all of these voters but the last one, which only stays away for a while.
-    pub(super) fn lose_voters(&mut self, voters: &[u32]) {
+    pub(super) fn lose_voters(&mut self, cluster: &mut SimulatedCluster, voters: &[u32]) {
         let Some((&back, lost)) = voters.split_last() else { return };
         if self.are_faults_over() {
             return;
         }
         for &node in lost {
-            self.lose(node as usize);
+            self.lose(cluster, node as usize);
         }
-        self.begin_extra_fault(Fault::Crash { node: back, power: false, for_ms: AWAY_MS });
+        self.begin_extra_fault(cluster, Fault::Crash { node: back, power: false, for_ms: AWAY_MS });
     }
 
     /// Whether members are lost for good, and the others cannot decide without them. A voter that has restarted cannot
     /// vote until half of the other owners have answered it. After a loss of data, it cannot vote until a record names that.
-    pub(super) fn needs_recovery(&self) -> bool {
-        let known = self.record_of_survivors().filter(|_| self.are_faults_over());
-        self.record.as_deref().into_iter().chain(known).any(|record| self.lacks_voters(record))
+    pub(super) fn needs_recovery(&self, cluster: &SimulatedCluster) -> bool {
+        let known = self.record_of_survivors(cluster).filter(|_| self.are_faults_over());
+        self.record
+            .as_deref()
+            .into_iter()
+            .chain(known)
+            .any(|record| self.lacks_voters(cluster, record))
     }
 
     /// The newest record of the members that are left, if all of them run. Lost voters may have decided a later one.
-    fn record_of_survivors(&self) -> Option<&ClusterRecord> {
-        let inside = self.machines.iter().filter(|machine| machine.standing == Standing::Inside);
-        let records = inside.map(|machine| machine.process.as_ref()?.core.record());
+    fn record_of_survivors<'a>(&self, cluster: &'a SimulatedCluster) -> Option<&'a ClusterRecord> {
+        let inside =
+            (0..self.histories.len()).filter(|at| self.histories[*at].standing == Standing::Inside);
+        let records = inside.map(|at| cluster.machines[at].process.as_ref()?.core.record());
         records.collect::<Option<Vec<_>>>()?.into_iter().max_by_key(|record| record.epoch)
     }
 
     /// Whether too few of the record's voters can vote.
-    fn lacks_voters(&self, record: &ClusterRecord) -> bool {
-        let is_left = |node: NodeId| self.machines[index_of(node)].standing != Standing::Gone;
+    fn lacks_voters(&self, cluster: &SimulatedCluster, record: &ClusterRecord) -> bool {
+        let is_left = |node: NodeId| self.histories[index_of(node)].standing != Standing::Gone;
         let can_be_answered = |node: NodeId| {
             let is_owner = |it: &NodeId| record.layout.is_none() || record.owned_vnodes(*it) > 0;
             let others = record.members.iter().map(|it| it.id).filter(|it| *it != node);
@@ -80,8 +85,8 @@ impl World {
             2 * awaited.iter().filter(|it| is_left(**it)).count() >= awaited.len()
         };
         let waits_in_vain = |node: NodeId| {
-            let process = self.machines[index_of(node)].process.as_ref();
-            let has_waited = process.filter(|it| self.time_us - it.started_us > CONFIRMED_US);
+            let process = cluster.machines[index_of(node)].process.as_ref();
+            let has_waited = process.filter(|it| cluster.time_us() - it.started_us > CONFIRMED_US);
             has_waited.is_some_and(|it| match it.core.votes_as() {
                 Some(incarnation) => incarnation != record.incarnation(node),
                 None => !can_be_answered(node),
@@ -93,79 +98,77 @@ impl World {
     }
 
     /// Begins `quoit recover`, or continues it after a failed request.
-    pub(super) fn go_on_recovering(&mut self) {
+    pub(super) fn go_on_recovering(&mut self, cluster: &mut SimulatedCluster) {
         if let Some(Recovery::Telling { .. }) = self.operator.recovery {
-            return self.ask_next_member();
+            return self.ask_next_member(cluster);
         }
-        let left = self.running_nodes();
+        let left = cluster.running_nodes();
         let can_vote = |voter: &&NodeId| left.contains(&index_of(**voter));
         let can_decide = self.record.as_ref().is_none_or(|record| {
             record.voters.iter().filter(can_vote).count() > record.voters.len() / 2
         });
-        if (can_decide && !self.needs_recovery()) || left.is_empty() {
-            return self.end_command();
+        if (can_decide && !self.needs_recovery(cluster)) || left.is_empty() {
+            return self.end_command(cluster);
         }
         // Members that do not answer are given up. A careful operator waits for those that only restart.
         let restarts =
-            |at: usize| self.machines[at].standing == Standing::Inside && !left.contains(&at);
-        if !self.expects_loss() && (0..self.machines.len()).any(restarts) {
-            return self.try_again_later();
+            |at: usize| self.histories[at].standing == Standing::Inside && !left.contains(&at);
+        if !self.expects_loss() && (0..self.histories.len()).any(restarts) {
+            return self.try_again_later(cluster);
         }
         self.operator.recovery = Some(Recovery::Asking { left, answers: Vec::new() });
-        self.ask_next_member();
+        self.ask_next_member(cluster);
     }
 
-    fn ask_next_member(&mut self) {
+    fn ask_next_member(&mut self, cluster: &mut SimulatedCluster) {
         match &mut self.operator.recovery {
             Some(Recovery::Asking { left, answers }) => {
                 if let Some(node) = left.pop() {
-                    return self.ask_node(node, &AskMembers {}.into());
+                    return self.ask_node(cluster, node, &AskMembers {}.into());
                 }
                 let answers = std::mem::take(answers);
                 let left = answers.iter().map(|members| index_of(members.node)).collect();
-                let Some(record) = recovered(&answers) else { return self.end_command() };
+                let Some(record) = recovered(&answers) else { return self.end_command(cluster) };
                 self.operator.recovery = Some(Recovery::Telling { left, record });
-                self.ask_next_member();
+                self.ask_next_member(cluster);
             }
             Some(Recovery::Telling { left, record }) => match left.pop() {
                 Some(node) => {
                     let change = MembersChange::Recover(record.clone());
-                    self.change_members_at(node, change);
+                    self.change_members_at(cluster, node, change);
                 }
-                None => self.end_command(),
+                None => self.end_command(cluster),
             },
             None => {}
         }
     }
 
     /// Handles the answer of a member to `quoit recover`.
-    pub(super) fn on_recovery_answered(&mut self, members: &Members) {
+    pub(super) fn on_recovery_answered(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        members: &Members,
+    ) {
         if let Some(Recovery::Asking { answers, .. }) = &mut self.operator.recovery {
             answers.push(members.clone());
         }
-        self.ask_next_member();
-    }
-
-    /// Accepts all losses at all running nodes, as an operator does if no other replica is left.
-    pub(super) fn accept_losses(&mut self) {
-        for node in 0..self.machines.len() {
-            let message = AcceptLoss { vnode: None }.into();
-            let rights = self.rights.clone();
-            // The answer belongs to no command of the operator.
-            let (connection, request) = (OPERATOR, 0);
-            self.notify(node, CoreEvent::Client { connection, request, message, rights });
-        }
+        self.ask_next_member(cluster);
     }
 
     /// Checks a member that follows a recovered record although it had followed a later version than
     /// the one that the recovery has continued. It must distrust all its data: it may have given up
     /// virtual nodes that it owns again now.
-    pub(super) fn check_followed_recovery(&mut self, node: usize, record: &ClusterRecord) {
+    pub(super) fn check_followed_recovery(
+        &mut self,
+        cluster: &SimulatedCluster,
+        node: usize,
+        record: &ClusterRecord,
+    ) {
         // A former member only leaves.
         let is_member = record.member(node_id(node)).is_some();
         let Some(layout) = record.layout.as_ref().filter(|_| is_member) else { return };
-        let Some(process) = &mut self.machines[node].process else { return };
-        let known = std::mem::replace(&mut process.recoveries, count(record));
+        let Some(process) = &cluster.machines[node].process else { return };
+        let known = std::mem::replace(&mut self.histories[node].recoveries, count(record));
         let last = self.checks.records.followed_by(node);
         if layout.recovered.iter().skip(known).any(|continued| last > *continued) {
             let distrusted = process.worker.reader.distrusted().len();
@@ -174,6 +177,11 @@ impl World {
             });
         }
     }
+}
+
+/// Accepts all losses at all running nodes, as an operator does if no other replica is left.
+pub(super) fn accept_losses(cluster: &mut SimulatedCluster) {
+    ask_all_nodes(cluster, &AcceptLoss { vnode: None }.into());
 }
 
 /// Number of recoveries that a record contains.

@@ -5,32 +5,33 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quoit_ring::VnodeIndex;
+use quoit_simulated_cluster::SimulatedCluster;
 use quoit_storage::store::{is_held_by_others, vnodes_of};
 
 use super::World;
 
 impl World {
     /// Lets each damaged machine go on with the removal. Call it about once a second.
-    pub(super) fn remove_damage(&mut self) {
-        for node in 0..self.machines.len() {
+    pub(super) fn remove_damage(&mut self, cluster: &mut SimulatedCluster) {
+        for node in 0..self.histories.len() {
             let only = |key: Bytes| key.clone()..[&key[..], &[0]].concat().into();
-            let machine = &mut self.machines[node];
+            let now = cluster.machines[node].now(cluster.time_us());
+            let machine = &mut cluster.machines[node];
             let lost: Vec<Range<Bytes>> = machine.tables.damaged().into_iter().map(only).collect();
-            let now = machine.now(self.time_us);
             let Some(process) = machine.process.as_mut().filter(|it| it.worker.is_idle()) else {
                 continue;
             };
             if !lost.is_empty() && is_held_by_others(&lost) && process.core.may_give_up(&lost, now)
             {
-                self.cut_out(node, &lost);
+                self.cut_out(cluster, node, &lost);
             }
         }
     }
 
     /// Takes the steps of `quoit_storage::store`'s module `loss`.
-    fn cut_out(&mut self, node: usize, lost: &[Range<Bytes>]) {
-        self.trace.line(self.time_us, || format!("n{} gives up {lost:?}", node + 1));
-        let machine = &mut self.machines[node];
+    fn cut_out(&mut self, cluster: &mut SimulatedCluster, node: usize, lost: &[Range<Bytes>]) {
+        cluster.log(|| format!("n{} gives up {lost:?}", node + 1));
+        let machine = &mut cluster.machines[node];
         let process = machine.process.as_mut().expect("the process runs");
         let (life, worker) = (process.life, &mut process.worker);
         worker.writer.distrust_ranges(lost);

@@ -6,20 +6,21 @@
 
 use quoit_ring::layout::{Layout, Staged};
 use quoit_ring::{ClusterRecord, Level, NodeId, Table};
+use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
 
-use super::machine::Standing;
-use super::{World, index_of, node_id};
+use super::World;
+use super::history::Standing;
 use crate::plan::{Command, Datacenters};
 
 impl World {
     /// The command that is needed to end all changes; `None` if the nodes can do that alone.
-    pub(super) fn command_left(&mut self) -> Option<Command> {
-        if self.needs_recovery() {
+    pub(super) fn command_left(&mut self, cluster: &mut SimulatedCluster) -> Option<Command> {
+        if self.needs_recovery(cluster) {
             return Some(Command::Recover);
         }
         let record = self.record.clone()?;
         let layout = record.layout.clone().unwrap_or_default();
-        let is_gone = |node: NodeId| self.machines[index_of(node)].standing == Standing::Gone;
+        let is_gone = |node: NodeId| self.histories[index_of(node)].standing == Standing::Gone;
         let is_removed =
             |node: NodeId| layout.is_dead(node) || layout.staged.contains(&Staged::Remove(node));
         let members = || record.members.iter().map(|member| member.id);
@@ -35,14 +36,14 @@ impl World {
         if members().any(|node| is_gone(node) || layout.is_dead(node)) {
             if let Some(datacenter) = self.datacenter_in_need(None) {
                 return Some(Command::Join {
-                    node: self.spare_machine(datacenter, &layout),
+                    node: self.spare_machine(cluster, datacenter, &layout),
                     capacity: 1,
                 });
             }
             if let Some(table) =
                 record.tables.iter().find(|table| self.needs_lost_replicas(&record, table))
             {
-                self.lower_levels(table.id, table.name.clone());
+                self.lower_levels(cluster, table.id, table.name.clone());
                 return None;
             }
         }
@@ -61,15 +62,15 @@ impl World {
     }
 
     /// Stops the removed nodes that cannot hear of their removal, because all members that they know are gone.
-    pub(super) fn stop_stranded_nodes(&mut self) {
-        for at in 0..self.machines.len() {
-            let record = self.machines[at].process.as_ref().and_then(|it| it.core.record());
-            let is_gone = |node| self.machines[index_of(node)].standing == Standing::Gone;
+    pub(super) fn stop_stranded_nodes(&mut self, cluster: &mut SimulatedCluster) {
+        for at in 0..self.histories.len() {
+            let record = cluster.machines[at].process.as_ref().and_then(|it| it.core.record());
+            let is_gone = |node| self.histories[index_of(node)].standing == Standing::Gone;
             let is_stranded = record.is_some_and(|record| {
                 record.members.iter().all(|it| it.id == node_id(at) || is_gone(it.id))
             });
             if is_stranded && !self.is_member(at) {
-                self.lose(at);
+                self.lose(cluster, at);
             }
         }
     }
@@ -117,9 +118,9 @@ impl World {
                     record.member(node).is_some() && !layout.is_leaving(node)
                 }
             };
-            is_meant_to && going != Some(*at) && self.machines[*at].standing != Standing::Gone
+            is_meant_to && going != Some(*at) && self.histories[*at].standing != Standing::Gone
         };
-        (0..self.machines.len()).filter(stays).map(|at| self.datacenter_of(node_id(at))).collect()
+        (0..self.histories.len()).filter(stays).map(|at| self.datacenter_of(node_id(at))).collect()
     }
 
     /// Whether a table has a level that is a number, and greater than its N in each datacenter that stays, or than the number
@@ -138,17 +139,22 @@ impl World {
     }
 
     /// A machine in a datacenter that is outside of the cluster, and whose join is not staged. Adds one if there is none.
-    fn spare_machine(&mut self, datacenter: u32, layout: &Layout) -> u32 {
+    fn spare_machine(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        datacenter: u32,
+        layout: &Layout,
+    ) -> u32 {
         let is_spare = |at: &usize| {
             let node = node_id(*at);
-            self.machines[*at].standing == Standing::Outside
+            self.histories[*at].standing == Standing::Outside
                 && self.datacenter_of(node) == datacenter
                 && layout.staged.iter().all(|staged| staged.node() != node)
         };
-        let count = self.machines.len();
+        let count = self.histories.len();
         let spare = (0..count).find(is_spare).unwrap_or(count);
         if spare == count {
-            self.add_machine(datacenter);
+            self.add_machine(cluster, datacenter);
         }
         spare as u32
     }

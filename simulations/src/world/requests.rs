@@ -4,7 +4,8 @@
 //! their own.
 
 use quoit_ring::Level;
-use quoit_session::{Event as SessionEvent, Instant, Operation, OperationId, Request, Retry};
+use quoit_session::{Instant, Operation, OperationId, Request, Retry};
+use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
 
@@ -26,16 +27,17 @@ impl World {
     /// Submits a request to a client's session. Without a `level` the level of the table applies.
     pub(super) fn ask(
         &mut self,
+        cluster: &mut SimulatedCluster,
         client: usize,
         id: u64,
         request: Request,
         level: Option<Level>,
         for_us: u64,
     ) {
-        let deadline = Instant(self.time_us + for_us);
+        let deadline = Instant(cluster.time_us() + for_us);
         let retry = Retry::default();
         let what =
             Operation { request, level, may_leave_datacenter: false, deadline, retry, trace: None };
-        self.client(client, SessionEvent::Submitted { operation: OperationId(id), what });
+        cluster.submit(client, OperationId(id), what, self);
     }
 }

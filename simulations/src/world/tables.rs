@@ -11,6 +11,7 @@ use quoit_ring::{
     ClusterRecord, ConflictPolicy, Epoch, Level, Placement, TableAlteration, TableId, TableOptions,
 };
 use quoit_session::{Answer, OperationError, Request};
+use quoit_simulated_cluster::{SimulatedCluster, node_id};
 
 use super::World;
 use super::recovery;
@@ -133,7 +134,7 @@ impl World {
 
     /// Gives numbers to the new tables of the newest record, whether a client has heard of them or not.
     /// A table may also be gone without a drop, if only lost voters knew it.
-    pub(super) fn note_new_tables(&mut self) {
+    pub(super) fn note_new_tables(&mut self, cluster: &mut SimulatedCluster) {
         let is_gone = |id: &TableId| {
             self.record.as_ref().is_some_and(|record| record.table_by_id(*id).is_none())
         };
@@ -160,7 +161,7 @@ impl World {
                 placement: table.placement(),
                 levels,
             });
-            self.expose_to_earlier_losses(self.tables.len() as u32 - 1);
+            self.expose_to_earlier_losses(cluster, self.tables.len() as u32 - 1);
         }
     }
 
@@ -174,20 +175,25 @@ impl World {
     }
 
     /// Lowers the levels of a table to one replica, as an operator must before its other replicas can be given up.
-    pub(super) fn lower_levels(&mut self, id: TableId, name: String) {
+    pub(super) fn lower_levels(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        id: TableId,
+        name: String,
+    ) {
         let number =
             self.tables.number_of(id).expect("the tables of the newest record have numbers");
         self.tables.made[number as usize].levels =
             Some(Levels { read: Level::One, write: Level::One });
         let one = Some(Level::One);
         let alteration = TableAlteration { read_level: one, write_level: one, ttl: None };
-        self.next_connection += 1;
         let request = Request::new(ChangeTables::new(TableChange::Alter { name, alteration }));
-        self.ask(0, RECORDS_FROM + self.next_connection, request, None, PATIENCE_US);
+        let id = RECORDS_FROM + cluster.new_id();
+        self.ask(cluster, 0, id, request, None, PATIENCE_US);
     }
 
     /// Sends a planned change of a table.
-    pub(super) fn change_table(&mut self, at: usize) {
+    pub(super) fn change_table(&mut self, cluster: &mut SimulatedCluster, at: usize) {
         let change = self.schedule.changes[at].clone();
         let position = change.table as usize;
         if position >= self.schedule.tables.len() {
@@ -203,25 +209,35 @@ impl World {
                 alteration,
             })),
         };
-        let client = change.client as usize % self.clients.len();
-        self.ask(client, CHANGES_FROM + at as u64, request, None, PATIENCE_US);
+        let client = change.client as usize % cluster.client_count();
+        self.ask(cluster, client, CHANGES_FROM + at as u64, request, None, PATIENCE_US);
     }
 
-    pub(super) fn on_changed(&mut self, at: usize, outcome: &Result<Answer, OperationError>) {
+    pub(super) fn on_changed(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        at: usize,
+        outcome: &Result<Answer, OperationError>,
+    ) {
         let change = &self.schedule.changes[at];
         if let (TableAction::Create, Ok(Answer::Record(record))) = (change.action, outcome)
             && self.on_made(change.table as usize, record)
         {
-            self.refresh_clients();
+            self.refresh_clients(cluster);
         }
     }
 
     /// Records a request to drop a table. It concerns the table that the node knows by this name. A
     /// new record counts from the moment when the node begins to save it.
-    pub(super) fn note_change(&mut self, node: usize, change: &TableChange) {
+    pub(super) fn note_change(
+        &mut self,
+        cluster: &SimulatedCluster,
+        node: usize,
+        change: &TableChange,
+    ) {
         let TableChange::Drop { name } = change else { return };
-        let Some(process) = &self.machines[node].process else { return };
-        let record = process.adopting.as_ref().or_else(|| process.core.record());
+        let Some(process) = &cluster.machines[node].process else { return };
+        let record = self.histories[node].adopting.as_ref().or_else(|| process.core.record());
         if let Some(id) = self.checks.tables.on_drop(record, name) {
             self.tables.dropped.insert(id);
         }
@@ -237,24 +253,23 @@ impl World {
         if is_decided && epoch > self.saved_record.0 {
             self.saved_record = (epoch, bytes.clone());
         }
-        let process = self.machines[node].process.as_mut().expect("the process runs");
-        process.adopting = state.record;
+        self.histories[node].adopting = state.record;
     }
 
     /// Checks that all floors have reached the end of the last bucket, in runs with a limit for
     /// that.
-    pub(crate) fn check_floors_advance(&mut self) {
+    pub(crate) fn check_floors_advance(&mut self, cluster: &SimulatedCluster) {
         let Some(within_ms) = self.schedule.bounds.settles_within_ms else { return };
         let Some(record) = &self.record else { return };
-        let least = super::machine::last_bucket_end(
-            self.time_us / 1_000,
+        let least = super::layout::last_bucket_end(
+            cluster.time_us() / 1_000,
             self.schedule.bucket_ends_ms,
             within_ms,
         );
         let Some(least) = least else { return };
-        for (node, machine) in self.machines.iter().enumerate() {
+        for (node, machine) in cluster.machines.iter().enumerate() {
             let Some(process) = &machine.process else { continue };
-            let own = super::node_id(node);
+            let own = node_id(node);
             for vnode in record.vnodes.all().filter(|vnode| record.is_primary(own, *vnode, 3)) {
                 let floor = process.worker.reader.floor(vnode);
                 settling::check(&mut self.checks.settling, (node, vnode), floor, least);

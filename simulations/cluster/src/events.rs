@@ -1,0 +1,222 @@
+//! The main loop: takes the next event and gives it to the part of the cluster that handles it.
+
+use bytes::BytesMut;
+use quoit_core::event::{StorageRequest, Tag};
+use quoit_core::{ConnectionId, Event as CoreEvent};
+use quoit_session::LinkId;
+
+use crate::{SimulatedCluster, Watcher};
+
+/// Names a moment that the watcher has asked to be told of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Alarm(u64);
+
+/// A scheduled event. Nodes and clients are given by their index.
+pub(crate) enum Event {
+    /// A frame arrives at a node.
+    ///
+    /// `pair` is the connection (dialler, acceptor) and `number` tells which of their successive
+    /// connections it is. Direction 0 goes from the dialler to the acceptor, 1 back.
+    Deliver {
+        pair: (u16, u16),
+        number: u64,
+        direction: u8,
+        frame: BytesMut,
+    },
+    /// A node tries to connect to another.
+    Dial {
+        from: u16,
+        to: u16,
+    },
+    /// The dialler notices that its connection is broken.
+    Noticed {
+        from: u16,
+        to: u16,
+        number: u64,
+    },
+    /// The idle timeout of a blocked connection has passed.
+    Idle {
+        from: u16,
+        to: u16,
+        number: u64,
+    },
+    /// A task for one process of a node.
+    InProcess {
+        node: u16,
+        life: u64,
+        task: Task,
+    },
+    /// The planned end of a pause.
+    Wake {
+        node: u16,
+    },
+    /// A client's request arrives at a node.
+    ToNode {
+        connection: ConnectionId,
+        frame: BytesMut,
+    },
+    /// An answer arrives at a client.
+    ToClient {
+        connection: ConnectionId,
+        frame: BytesMut,
+    },
+    ClientTick {
+        client: u16,
+    },
+    /// An attempt of a client to connect ends.
+    ClientOpened {
+        client: u16,
+        link: LinkId,
+    },
+    /// A client notices that a connection is broken.
+    ClientLost {
+        client: u16,
+        link: LinkId,
+    },
+    Alarm(Alarm),
+}
+
+/// A task of a process.
+pub(crate) enum Task {
+    /// The core handles an event.
+    Event(Box<CoreEvent>),
+    /// The core's next deadline has come.
+    Tick,
+    /// A read of the disk is finished.
+    Read(Box<(Tag, StorageRequest, Option<quoit_core::Instant>)>),
+    /// The reads that were held up go on.
+    EndSlowReads,
+    /// The storage thread takes the next batch.
+    Work,
+    /// The fsync of the current batch is finished.
+    Commit,
+    /// Maintenance looks for memtables to flush.
+    Maintain,
+    /// The commit log is synced, if commits do not sync it.
+    Sync,
+    /// Latest moment for a planned power failure during a commit.
+    Tear,
+    /// The node has left the cluster.
+    Leave,
+}
+
+impl SimulatedCluster {
+    /// Has [`Watcher::on_alarm`] called at a time, after the events that are already scheduled for that time.
+    pub fn set_alarm(&mut self, at_us: u64) -> Alarm {
+        self.alarms += 1;
+        self.queue.push(at_us, Event::Alarm(Alarm(self.alarms)));
+        Alarm(self.alarms)
+    }
+
+    /// Whether an event is scheduled at or before a time.
+    pub fn has_event_by(&self, at_us: u64) -> bool {
+        self.queue.next_at().is_some_and(|next_us| next_us <= at_us)
+    }
+
+    /// Lets time pass in which nothing happens.
+    ///
+    /// # Panics
+    /// An event is scheduled until then.
+    pub fn skip_to(&mut self, at_us: u64) {
+        assert!(!self.has_event_by(at_us), "an event would be skipped");
+        self.time_us = at_us;
+    }
+
+    /// Goes to the time of the next event, and handles it.
+    ///
+    /// # Panics
+    /// No event is scheduled. A running node always has one.
+    pub fn step(&mut self, watcher: &mut dyn Watcher) {
+        let (at_us, event) = self.queue.pop().expect("running nodes always schedule a tick");
+        self.time_us = at_us;
+        self.events += 1;
+        let node = match &event {
+            Event::Deliver { pair, direction: 0, .. } => Some(pair.1),
+            Event::Deliver { pair, .. } => Some(pair.0),
+            Event::InProcess { node, .. } => Some(*node),
+            Event::ToNode { connection, .. } => {
+                let at = self.connections.get(connection);
+                at.map(|(client, link)| self.clients[*client].node_of(*link) as u16)
+            }
+            _ => None,
+        };
+        if let Some(node) = node {
+            let machine = &mut self.machines[usize::from(node)];
+            // A paused process handles nothing. Its events wait in order, also behind events that
+            // are still waiting when the pause has ended.
+            if machine.paused_until_us > at_us || !machine.held.is_empty() {
+                return machine.held.push_back(event);
+            }
+        }
+        self.dispatch(event, watcher);
+    }
+
+    fn dispatch(&mut self, event: Event, watcher: &mut dyn Watcher) {
+        match event {
+            Event::Deliver { pair, number, direction, frame } => {
+                self.deliver((pair.0.into(), pair.1.into()), number, direction, frame, watcher);
+            }
+            Event::Dial { from, to } => self.on_dial(from.into(), to.into()),
+            Event::Noticed { from, to, number } => self.on_noticed(from.into(), to.into(), number),
+            Event::Idle { from, to, number } => self.on_idle(from.into(), to.into(), number),
+            Event::InProcess { node, life, task } => {
+                let node = usize::from(node);
+                if self.machines[node].process.as_ref().is_some_and(|it| it.life == life) {
+                    self.run_task(node, task, watcher);
+                }
+            }
+            Event::Wake { node } => self.wake(node.into(), watcher),
+            Event::ToNode { connection, frame } => self.on_request(connection, frame, watcher),
+            Event::ToClient { connection, frame } => self.on_response(connection, frame, watcher),
+            Event::ClientTick { client } => self.on_client_tick(client.into(), watcher),
+            Event::ClientOpened { client, link } => {
+                self.on_client_opened(client.into(), link, watcher)
+            }
+            Event::ClientLost { client, link } => self.on_client_lost(client.into(), link, watcher),
+            Event::Alarm(alarm) => watcher.on_alarm(self, alarm),
+        }
+    }
+
+    /// Schedules a task for the process that a node runs, if there is one. The task is dropped if this process ends
+    /// before.
+    pub(crate) fn schedule_task(&mut self, delay_us: u64, node: usize, task: Task) {
+        if let Some(process) = &self.machines[node].process {
+            let event = Event::InProcess { node: node as u16, life: process.life, task };
+            self.queue.push(self.time_us + delay_us, event);
+        }
+    }
+
+    fn run_task(&mut self, node: usize, task: Task, watcher: &mut dyn Watcher) {
+        match task {
+            Task::Event(event) => self.handle(node, *event, watcher),
+            Task::Tick => {
+                // An earlier tick may have handled this deadline already.
+                let process = self.machines[node].running_mut();
+                if process.tick_at.take_if(|at_us| *at_us <= self.time_us).is_some() {
+                    self.handle(node, CoreEvent::Tick, watcher);
+                }
+            }
+            Task::Read(asked) => self.on_read(node, *asked, watcher),
+            Task::EndSlowReads => self.end_slow_reads(node, self.time_us, watcher),
+            Task::Work => self.work(node, watcher),
+            Task::Commit => self.commit(node, watcher),
+            Task::Maintain => self.maintain(node, watcher),
+            Task::Sync => self.sync(node),
+            Task::Tear => self.tear(node, watcher),
+            Task::Leave => watcher.on_left(self, node),
+        }
+    }
+
+    pub(crate) fn is_paused(&self, node: usize) -> bool {
+        self.machines[node].paused_until_us > self.time_us
+    }
+
+    /// Handles the events that have waited during a pause.
+    pub(crate) fn wake(&mut self, node: usize, watcher: &mut dyn Watcher) {
+        if !self.is_paused(node) {
+            while let Some(event) = self.machines[node].held.pop_front() {
+                self.dispatch(event, watcher);
+            }
+        }
+    }
+}

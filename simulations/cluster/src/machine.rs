@@ -1,0 +1,174 @@
+//! A machine: its clocks, its disk, its sorted tables, and the process that runs on it.
+
+use std::collections::VecDeque;
+
+use quoit_core::random::Random;
+use quoit_core::{Instant, NodeCore, Now};
+use quoit_ring::{NodeId, WallTime};
+use quoit_storage::store::BootId;
+use quoit_storage::twin::disk::TwinDisk;
+use quoit_storage::twin::engine::TwinTables;
+
+use crate::events::Event;
+use crate::{MachineLayout, Worker, stream};
+
+const MILLION: i128 = 1_000_000;
+
+/// A machine, on which one node runs or not.
+pub struct Machine {
+    /// Place, clocks and speed. Changes of `store` hold from the next start on, and all others at once.
+    pub layout: MachineLayout,
+    /// The disk with the log and the documents.
+    pub disk: TwinDisk,
+    /// The sorted tables.
+    pub tables: TwinTables,
+    /// `None` while the node does not run.
+    pub process: Option<Process>,
+    /// The correct wall clock time at which virtual time began.
+    born: WallTime,
+    /// The random stream of the disk's latency.
+    pub(crate) latency: Random,
+    /// Offset of the wall clock by faults.
+    pub(crate) jumped_ms: i64,
+    /// Offset that the wall clock has half of the time, during a strobe.
+    pub(crate) strobe_ms: i64,
+    /// Additional duration of an fsync on a slow disk.
+    pub(crate) more_sync_us: u64,
+    /// Number of faults that keep writes to the disk from returning.
+    pub(crate) hangs: u32,
+    /// Number of faults that keep clients away.
+    pub(crate) client_cuts: u32,
+    /// Whether the power fails during the next commit.
+    pub(crate) tears: bool,
+    pub(crate) paused_until_us: u64,
+    /// Events that wait for the end of a pause, in order.
+    pub(crate) held: VecDeque<Event>,
+    pub(crate) starts: u64,
+    /// A power failure changes this id, and a crash of the process does not.
+    pub(crate) boot: BootId,
+}
+
+/// A running process of a node.
+pub struct Process {
+    /// The node's core.
+    pub core: NodeCore,
+    /// The node's store and storage thread.
+    pub worker: Worker,
+    /// Number of this process among all processes of the cluster. It tells events for an earlier process of the same
+    /// node apart.
+    pub life: u64,
+    /// When the process started.
+    pub started_us: u64,
+    /// Number of hints that the store held at the start.
+    pub hints_recovered: u64,
+    /// Time of the next scheduled tick.
+    pub(crate) tick_at: Option<u64>,
+    /// The members that the node's clients know from it.
+    pub(crate) announced: Vec<NodeId>,
+}
+
+/// A copy of a disk and its sorted tables.
+pub struct DiskCopy {
+    pub(crate) disk: TwinDisk,
+    pub(crate) tables: TwinTables,
+}
+
+impl Clone for DiskCopy {
+    fn clone(&self) -> Self {
+        // Clones of the disk and of the tables would share their contents.
+        Self { disk: self.disk.copy(), tables: self.tables.copy() }
+    }
+}
+
+impl Machine {
+    pub(crate) fn new(layout: MachineLayout, born: WallTime, seed: u64, at: usize) -> Self {
+        Self {
+            layout,
+            disk: TwinDisk::new(stream(seed, "disk", at as u64).draw()),
+            tables: TwinTables::new(),
+            process: None,
+            born,
+            latency: stream(seed, "latency", at as u64),
+            jumped_ms: 0,
+            strobe_ms: 0,
+            more_sync_us: 0,
+            hangs: 0,
+            client_cuts: 0,
+            tears: false,
+            paused_until_us: 0,
+            held: VecDeque::new(),
+            starts: 0,
+            boot: BootId(1),
+        }
+    }
+
+    /// Number of attempts to start the node.
+    pub fn starts(&self) -> u64 {
+        self.starts
+    }
+
+    /// Whether requests wait for the storage thread.
+    pub fn is_behind(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.worker.is_behind())
+    }
+
+    /// The clocks of the machine at a time of the cluster. The monotonic clock drifts but never runs backwards. The wall
+    /// clock also jumps.
+    pub fn now(&self, at_us: u64) -> Now {
+        let drifted = at_us as i128 * (MILLION + self.layout.drift_ppm as i128) / MILLION;
+        let local_us = u64::try_from(drifted).expect("time is positive");
+        let strobe_ms = if (at_us / 10_000).is_multiple_of(2) { 0 } else { self.strobe_ms };
+        let off_ms = self.layout.offset_ms + self.jumped_ms + strobe_ms;
+        let wall = (self.born.0 + local_us / 1_000).saturating_add_signed(off_ms);
+        Now { instant: Instant(local_us), wall: WallTime(wall) }
+    }
+
+    /// The time of the cluster at which the monotonic clock shows `instant`, rounded up: a tick must not come before its
+    /// deadline.
+    pub(crate) fn when(&self, instant: Instant) -> u64 {
+        let rate = MILLION + self.layout.drift_ppm as i128;
+        let at_us = (instant.0 as i128 * MILLION + rate - 1) / rate;
+        u64::try_from(at_us).unwrap_or(u64::MAX)
+    }
+
+    /// Copies all data of the machine. The node may run.
+    pub fn copy(&self) -> DiskCopy {
+        DiskCopy { disk: self.disk.copy(), tables: self.tables.copy() }
+    }
+
+    /// Replaces all data by a copy. What was not synced when the copy was made may be missing.
+    ///
+    /// # Panics
+    /// The node runs.
+    pub fn restore(&mut self, copy: DiskCopy) {
+        assert!(self.process.is_none(), "the disk of a running node is replaced");
+        self.disk.restore(&copy.disk);
+        self.disk.crash();
+        self.tables = copy.tables;
+    }
+
+    /// Deletes all data.
+    ///
+    /// # Panics
+    /// The node runs.
+    pub fn wipe(&mut self) {
+        assert!(self.process.is_none(), "the disk of a running node is wiped");
+        for path in self.disk.paths() {
+            self.disk.lose(&path);
+        }
+        self.tables = TwinTables::new();
+    }
+
+    /// The process of a node that is known to run.
+    ///
+    /// # Panics
+    /// The node does not run.
+    pub fn running(&self) -> &Process {
+        self.process.as_ref().expect("the process runs")
+    }
+
+    /// Like [`Machine::running`], for changes.
+    pub fn running_mut(&mut self) -> &mut Process {
+        self.process.as_mut().expect("the process runs")
+    }
+}

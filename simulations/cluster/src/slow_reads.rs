@@ -1,0 +1,87 @@
+//! Reads that run beside the writer, as the reading threads of a real node do: a read begins, is held up between two
+//! accesses to the store, and ends after further commits.
+
+use quoit_core::Event as CoreEvent;
+use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
+use quoit_storage::store::Reader;
+
+use crate::events::Task;
+use crate::{SimulatedCluster, SlowAnswer, Watcher};
+
+/// Maximum time for which a read is held up, in microseconds.
+const HELD_US_MAX: u64 = 300_000;
+/// The same for reads that others have asked of a store which is being refilled. They may span the end of the refill.
+const REFILL_HELD_US_MAX: u64 = 4_000_000;
+/// One of this number of reads is held up: while the store trusts all its data, and while it does not.
+const ONE_IN: (u64, u64) = (16, 2);
+
+/// A read that has begun.
+pub(crate) struct SlowRead {
+    tag: Tag,
+    request: StorageRequest,
+    reader: Reader,
+    /// The answer that the read would have got at once.
+    at_first: StorageAnswer,
+    /// When the read ends at the latest.
+    until_us: u64,
+}
+
+impl SimulatedCluster {
+    /// Whether to hold up the read that begins now.
+    pub(crate) fn holds_read(&mut self, node: usize) -> bool {
+        let Some(process) = self.machines[node].process.as_ref().filter(|_| self.slow_reads > 0)
+        else {
+            return false;
+        };
+        let one_in =
+            if process.worker.reader.distrusted().is_empty() { ONE_IN.0 } else { ONE_IN.1 };
+        self.machines[node].latency.below(one_in) == 0
+    }
+
+    /// Begins a read and holds it up.
+    pub(crate) fn begin_slow_read(&mut self, node: usize, tag: Tag, request: StorageRequest) {
+        let machine = &mut self.machines[node];
+        let accesses = [0, 1, 1, 1, 2, 3][machine.latency.below(6) as usize];
+        let worker = &mut machine.process.as_mut().expect("the process runs").worker;
+        let is_served =
+            matches!(request, StorageRequest::Read { .. } | StorageRequest::Reconcile { .. });
+        let held_us = machine.latency.below(match worker.reader.distrusted().is_empty() {
+            false if is_served => REFILL_HELD_US_MAX,
+            _ => HELD_US_MAX,
+        });
+        let until_us = self.time_us + held_us;
+        let reader = worker.reader.delayed(&machine.tables, accesses);
+        let at_first = request.clone().read(&worker.reader);
+        worker.slow_reads.push(SlowRead { tag, request, reader, at_first, until_us });
+        self.schedule_task(held_us, node, Task::EndSlowReads);
+    }
+
+    /// Ends the reads that a node would hold up until `by_us` at most. A read ends after a while, or just after the store
+    /// has trusted a virtual node or raised a floor: then a mix of the earlier and the later state does the most harm.
+    pub(crate) fn end_slow_reads(&mut self, node: usize, by_us: u64, watcher: &mut dyn Watcher) {
+        let Some(process) = &mut self.machines[node].process else { return };
+        let ending: Vec<SlowRead> =
+            process.worker.slow_reads.extract_if(.., |read| read.until_us <= by_us).collect();
+        for SlowRead { tag, request, reader, at_first, .. } in ending {
+            let Some(process) = &self.machines[node].process else { return };
+            let at_last = request.clone().read(&process.worker.reader);
+            let answer = request.read(&reader);
+            let answers = SlowAnswer { answer: &answer, at_first: &at_first, at_last: &at_last };
+            watcher.on_slow_read(node, answers);
+            self.handle(node, CoreEvent::Storage { tag, answer }, watcher);
+        }
+    }
+}
+
+/// Whether a request only looks at keys, so that it can be made three times for a comparison.
+pub(crate) fn may_be_slow(request: &StorageRequest) -> bool {
+    matches!(
+        request,
+        StorageRequest::Read { .. }
+            | StorageRequest::Page { .. }
+            | StorageRequest::Survey { .. }
+            | StorageRequest::Reconcile { .. }
+            | StorageRequest::Gather { .. }
+            | StorageRequest::ReadStandIns { .. }
+    )
+}

@@ -1,0 +1,48 @@
+//! Several cores together, with simulated disks and connections that may fail in every way. There is a file for each
+//! subject; [`world`] has the steps that their scripts consist of.
+
+#![allow(unreachable_pub, reason = "one test program: its modules are seen by nobody else")]
+
+mod alterations;
+mod anti_entropy;
+mod bounds;
+mod clients;
+mod clocks;
+mod closings;
+mod configurations;
+mod continuity;
+mod damage;
+mod datacenters;
+mod distant_repair;
+mod expiry;
+mod faults;
+mod floors;
+mod former_owners;
+mod forwards;
+mod handovers;
+mod hints;
+mod large_siblings;
+mod large_values;
+mod latest;
+mod membership;
+mod openings;
+mod pages;
+mod power;
+mod power_and_registers;
+mod reads;
+mod record;
+mod recovery;
+mod registers;
+mod relays;
+mod removals;
+mod renumbering;
+mod scrub;
+mod sessions;
+mod settle;
+mod siblings;
+mod sloppy;
+mod storage;
+mod waits;
+mod wider_tables;
+mod world;
+mod writes;

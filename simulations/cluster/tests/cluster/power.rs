@@ -1,0 +1,120 @@
+//! Power failures of nodes with the durability `periodic`: a replica counts only after it has got back the acknowledged
+//! writes that it has lost.
+
+use quoit_core::CoreConfig;
+use quoit_ring::{ConflictPolicy, Level, TableId};
+use quoit_storage::store::Durability;
+
+use crate::world::{Put, World, node, options, put};
+
+const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+
+fn often(config: &mut CoreConfig) {
+    config.repair_interval_ms = 2_000;
+}
+
+/// Three nodes with two durable tables. All later writes stay unsynced.
+fn world(seed: u64) -> (World, TableId, TableId) {
+    let mut world = World::with(seed, 3, often);
+    world.form();
+    let table = world.table("t", options(ConflictPolicy::Latest));
+    let one = quoit_ring::TableOptions { replication: 1, ..options(ConflictPolicy::Latest) };
+    let alone = world.table("alone", one);
+    for id in world.ids() {
+        world.crash(id, false);
+        world.machine_mut(id).layout.store.durability = Durability::Periodic;
+    }
+    world.recover_all();
+    world.run_ms(5_000);
+    (world, table, alone)
+}
+
+/// Number of keys that a replica has lost.
+fn lost(world: &mut World, id: u64, table: TableId) -> usize {
+    let mut holds = |key| world.stored(node(id), table, key).is_some_and(|set| !set.is_empty());
+    KEYS.into_iter().filter(|key| !holds(key)).count()
+}
+
+#[test]
+fn no_read_misses_writes_that_one_replica_lost_in_a_power_failure() {
+    let mut total = 0;
+    for seed in 0..5 {
+        let (mut world, table, _) = world(seed);
+        world.isolate(node(1));
+        for key in KEYS {
+            world.put(node(2), table, put(key, "v")).expect("two are up");
+        }
+        world.crash(node(2), true);
+        world.recover_all();
+        total += lost(&mut world, 2, table);
+        // Only node 3 still has the writes, so a majority without it would miss them.
+        world.pause(node(3), 1_500);
+        for key in KEYS {
+            let request = world.send_get(node(1), table, key, Level::Quorum);
+            let got = world.got(request).map(|got| got.siblings.len());
+            assert!(got.is_err() || got == Ok(1), "{key}: {got:?}");
+        }
+        world.run_ms(15_000);
+        assert_eq!((world.distrusted(node(2)), lost(&mut world, 2, table)), (0, 0));
+        world.end();
+    }
+    assert!(total > 0, "no power failure has taken anything");
+}
+
+#[test]
+fn a_cluster_recovers_by_itself_after_a_power_failure() {
+    let (mut world, table, alone) = world(1);
+    for key in KEYS {
+        let all = Put { level: Some(Level::All), ..put(key, "v") };
+        world.put(node(1), table, all).expect("all are up");
+    }
+    for id in world.ids() {
+        world.crash(id, true);
+    }
+    // One node does not return.
+    world.start(node(1));
+    world.start(node(2));
+    world.run_ms(30_000);
+    for id in [1, 2] {
+        assert_eq!(world.distrusted(node(id)), 0, "n{id}");
+    }
+    world.put(node(1), table, put("a", "new")).expect("two are up");
+    assert_eq!(world.read(node(2), table, "a"), ["new"]);
+    let mine = |world: &World, key: &str| world.primaries(alone, key) == [node(1)];
+    let key = KEYS.into_iter().find(|key| mine(&world, key)).expect("one of them is node 1's");
+    world.put(node(2), alone, put(key, "v")).expect("a table without other replicas counts, too");
+    world.recover_all();
+    world.end();
+}
+
+#[test]
+fn a_damaged_key_at_another_replica_does_not_keep_a_replica_from_counting_again() {
+    for powerless in [&[1][..], &[1, 3]] {
+        let (mut world, table, _) = world(1);
+        world.put(node(1), table, put("a", "old")).expect("all are up");
+        world.isolate(node(1));
+        world.isolate(node(3));
+        // Exchanges meet the damage only if the replicas differ there.
+        let one = Put { level: Some(Level::One), ..put("a", "lost") };
+        world.put(node(2), table, one).expect("one is enough");
+        world.damage(node(2), table, "a");
+        powerless.iter().for_each(|id| world.crash(node(*id), true));
+        world.recover_all();
+        world.run_ms(40_000);
+        for id in powerless {
+            assert_eq!(world.distrusted(node(*id)), 0, "n{id} of {powerless:?}");
+        }
+        world.put(node(1), table, put("a", "new")).expect("all are up");
+        assert_eq!(world.read(node(2), table, "a"), ["new"]);
+    }
+}
+
+#[test]
+fn a_killed_process_loses_no_write() {
+    let (mut world, table, _) = world(1);
+    world.put(node(1), table, put("a", "v")).expect("all are up");
+    world.crash(node(1), false);
+    world.recover_all();
+    assert_eq!(world.distrusted(node(1)), 0);
+    world.end();
+}

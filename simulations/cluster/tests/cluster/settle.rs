@@ -1,0 +1,438 @@
+//! Settled time: deleted data is garbage-collected after every replica has seen the deletion, and not before.
+
+use quoit_core::event::Event;
+use quoit_core::peer::{
+    AskPromise, MergeAnswer, PeerHead, PeerMerge, PeerMessage, Promised, Refusal, Settle,
+};
+use quoit_core::{CoreConfig, Effect};
+use quoit_ring::{
+    ConflictPolicy, Epoch, HybridTime, Level, NodeId, TableId, TableOptions, VnodeIndex,
+};
+use quoit_storage::codec;
+use quoit_storage::version::SiblingSet;
+
+use crate::record::drop_table;
+use crate::world::{Put, World, delete, key, node, options, put};
+
+const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
+const MINUTE_MS: u64 = 60_000;
+/// Time after which a deletion has been settled and garbage-collected: two buckets and two rounds.
+const COLLECTED_MS: u64 = 40 * MINUTE_MS;
+
+fn often(config: &mut CoreConfig) {
+    config.repair_interval_ms = 20_000;
+}
+
+fn world(seed: u64, policy: ConflictPolicy) -> (World, TableId) {
+    let mut world = World::with(seed, 3, often);
+    world.form();
+    let table = world.table("t", options(policy));
+    (world, table)
+}
+
+fn held(world: &mut World, id: u64, table: TableId, name: &str) -> SiblingSet {
+    world.stored(node(id), table, name).expect("the key is complete")
+}
+
+/// Writes a key on all replicas, and deletes it on a quorum. Returns the set from before the deletion.
+fn write_and_delete(world: &mut World, table: TableId, name: &'static str) -> SiblingSet {
+    world
+        .put(node(1), table, Put { level: Some(Level::All), ..put(name, "v") })
+        .expect("all are up");
+    world.run_ms(1_000);
+    let before = held(world, 1, table, name);
+    let context = world.get(node(1), table, name).expect("a quorum is up").context;
+    let delete = Put { level: Some(Level::Quorum), context, ..delete(name) };
+    world.put(node(1), table, delete).expect("a quorum is up");
+    before
+}
+
+fn collected(world: &World) -> u64 {
+    let running = world.ids().into_iter().filter(|id| world.is_running(*id));
+    running.map(|id| world.core(id).counters().collected).sum()
+}
+
+/// Sends a write-back that is late: a reader has merged its set before the deletion.
+fn write_back(
+    world: &mut World,
+    at: NodeId,
+    table: TableId,
+    name: &str,
+    set: &SiblingSet,
+) -> MergeAnswer {
+    let record = world.record(node(1)).clone();
+    let vnode = record.vnodes.vnode_of(record.token(name.as_bytes()));
+    let head = PeerHead {
+        table,
+        vnode,
+        configuration: record.configuration(vnode),
+        time: HybridTime::ZERO,
+        deadline_ms: 10_000,
+        trace: None,
+    };
+    let (set, values) = (codec::encode(set), Vec::new());
+    let merge = PeerMerge {
+        head,
+        key: key(name),
+        set,
+        rebuild: false,
+        values,
+        stands_in_for: None,
+        floor: None,
+    };
+    world.seen = Some(Vec::new());
+    world.pass_event(at, Event::Peer { from: node(2), request: 99, message: merge.into() });
+    world.run_ms(100);
+    let answer =
+        world.seen.take().unwrap_or_default().into_iter().find_map(|(_, effect)| match effect {
+            Effect::ToPeer { request: 99, message: PeerMessage::MergeAnswer(it), .. } => Some(it),
+            _ => None,
+        });
+    answer.expect("it is answered")
+}
+
+#[test]
+fn deleted_data_is_garbage_collected_and_does_not_return() {
+    for policy in POLICIES {
+        let (mut world, table) = world(1, policy);
+        let before = write_and_delete(&mut world, table, "k");
+        world
+            .put(node(1), table, Put { level: Some(Level::All), ..put("kept", "v") })
+            .expect("all are up");
+        world.run_ms(COLLECTED_MS);
+        for id in 1..=3 {
+            assert_eq!(
+                held(&mut world, id, table, "k"),
+                SiblingSet::default(),
+                "{policy} at n{id}"
+            );
+            assert_eq!(held(&mut world, id, table, "kept").versions().len(), 1);
+        }
+        let answer = write_back(&mut world, node(1), table, "k", &before);
+        assert!(matches!(answer.merged, Err(Refusal::Older(_))), "{answer:?}");
+        assert_eq!(world.read(node(2), table, "k"), Vec::<String>::new());
+        // The floor survives a restart.
+        for id in [1, 2, 3].map(node) {
+            world.crash(id, true);
+        }
+        world.recover_all();
+        world.run_ms(5_000);
+        let answer = write_back(&mut world, node(1), table, "k", &before);
+        assert!(matches!(answer.merged, Err(Refusal::Older(_))), "{answer:?}");
+        world.put(node(1), table, put("k", "new")).expect("all are up");
+        assert_eq!(world.read(node(2), table, "k"), ["new"]);
+        world.end();
+    }
+}
+
+#[test]
+fn deletions_are_kept_until_an_absent_replica_has_seen_them() {
+    for policy in POLICIES {
+        let (mut world, table) = world(2, policy);
+        world
+            .put(node(1), table, Put { level: Some(Level::All), ..put("k", "v") })
+            .expect("all are up");
+        world.crash(node(3), true);
+        world.run_ms(100);
+        let context = world.get(node(1), table, "k").expect("a quorum is up").context;
+        world.put(node(1), table, Put { context, ..delete("k") }).expect("two are up");
+        world.run_ms(2 * COLLECTED_MS);
+        assert_eq!(collected(&world), 0);
+        assert!(
+            !held(&mut world, 1, table, "k").versions().is_empty(),
+            "the tombstone is still stored"
+        );
+        world.recover_all();
+        world.run_ms(COLLECTED_MS);
+        for id in 1..=3 {
+            assert_eq!(
+                held(&mut world, id, table, "k"),
+                SiblingSet::default(),
+                "{policy} at n{id}"
+            );
+        }
+        assert_eq!(world.read(node(3), table, "k"), Vec::<String>::new());
+        world.end();
+    }
+}
+
+#[test]
+fn expired_values_are_garbage_collected() {
+    let (mut world, table) = world(3, ConflictPolicy::Latest);
+    let short = Put { level: Some(Level::All), ttl_ms: Some(5_000), ..put("short", "v") };
+    world.put(node(1), table, short).expect("all are up");
+    let day = Put { level: Some(Level::All), ttl_ms: Some(86_400_000), ..put("day", "v") };
+    world.put(node(1), table, day).expect("all are up");
+    world.run_ms(COLLECTED_MS);
+    for id in 1..=3 {
+        assert_eq!(held(&mut world, id, table, "short"), SiblingSet::default(), "n{id}");
+        assert_eq!(held(&mut world, id, table, "day").versions().len(), 1, "n{id}");
+    }
+    world.end();
+}
+
+#[test]
+fn settled_time_advances_after_a_restart_during_a_round() {
+    let (mut world, table) = world(4, ConflictPolicy::Siblings);
+    write_and_delete(&mut world, table, "k");
+    for round in 0..60 {
+        world.run_ms(MINUTE_MS);
+        if round < 20 {
+            let victim = node(1 + world.random.below(3));
+            world.crash(victim, true);
+            world.recover_all();
+        }
+    }
+    for id in 1..=3 {
+        assert_eq!(held(&mut world, id, table, "k"), SiblingSet::default(), "n{id}");
+    }
+    world.end();
+}
+
+/// Lets a second pass. Returns the numbers of the requests in which node 1 asks node 3 for a promise, and of those that
+/// node 3 answers with a promise.
+fn asked_and_promised(world: &mut World) -> (Vec<u64>, Vec<u64>) {
+    world.seen = Some(Vec::new());
+    world.run_ms(1_000);
+    let (mut asked, mut promised) = (Vec::new(), Vec::new());
+    for (from, effect) in world.seen.take().unwrap_or_default() {
+        let Effect::ToPeer { to, request, message } = effect else { continue };
+        match message {
+            PeerMessage::AskPromise(_) if (from, to) == (node(1), node(3)) => asked.push(request),
+            PeerMessage::Promised(Promised { result: Ok(()), .. })
+                if (from, to) == (node(3), node(1)) =>
+            {
+                promised.push(request);
+            }
+            _ => {}
+        }
+    }
+    (asked, promised)
+}
+
+#[test]
+fn a_promise_counts_although_the_node_was_asked_again_before_it_answered() {
+    let (mut world, _) = world(9, ConflictPolicy::Latest);
+    // A promise waits for an fsync, which takes 8 to 24 seconds on this disk.
+    world.machine_mut(node(3)).layout.sync_us = 16_000_000;
+    let (mut asked, mut promised) = (Vec::new(), Vec::new());
+    while asked.is_empty() || promised.is_empty() {
+        assert!(world.time_us() < COLLECTED_MS * 1_000, "it never promises");
+        let (more, answered) = asked_and_promised(&mut world);
+        asked.extend(more);
+        promised = answered;
+    }
+    let last = asked.last().expect("it was asked");
+    assert!(!promised.contains(last), "it was asked again before it answered");
+    for _ in 0..20 {
+        let (again, _) = asked_and_promised(&mut world);
+        assert!(again.is_empty(), "it has promised already");
+    }
+    world.end();
+}
+
+#[test]
+fn settled_time_advances_while_tables_are_created_and_dropped() {
+    let (mut world, table) = world(6, ConflictPolicy::Latest);
+    write_and_delete(&mut world, table, "k");
+    // Two changes a minute, each with a new version of the record.
+    for (replication, sloppy) in
+        [(2, false), (3, true), (1, false), (3, false)].into_iter().cycle().take(40)
+    {
+        let other = TableOptions { replication, sloppy, ..options(ConflictPolicy::Latest) };
+        world.table("other", other);
+        world.run_ms(MINUTE_MS / 2);
+        let request = world.send(node(2), drop_table("other"));
+        world.wait(request);
+        world.run_ms(MINUTE_MS / 2);
+    }
+    for id in 1..=3 {
+        assert_eq!(held(&mut world, id, table, "k"), SiblingSet::default(), "n{id}");
+    }
+    world.end();
+}
+
+#[test]
+fn promises_and_settled_time_stay_valid_under_other_versions_of_the_record() {
+    let (mut world, _) = world(7, ConflictPolicy::Latest);
+    let first = world.record(node(1)).epoch;
+    world.run_ms(2_000);
+    world.table("of-the-same-kind", options(ConflictPolicy::Latest));
+    let record = world.record(node(1)).clone();
+    let led_by_2 = |vnode: &VnodeIndex| record.primaries(*vnode, 1).next() == Some(node(2));
+    let vnode = record.vnodes.all().find(led_by_2).expect("node 2 leads some");
+    let mut settle = |epoch: Epoch, until: u64| {
+        let (time, until) = (HybridTime::ZERO, HybridTime(until));
+        world.seen = Some(Vec::new());
+        let ask = AskPromise { epoch, time, until, is_clear: false };
+        world.pass_event(node(1), Event::Peer { from: node(2), request: 99, message: ask.into() });
+        world.run_ms(100);
+        let seen = world.seen.take().unwrap_or_default().into_iter();
+        let promised = seen.filter_map(|(_, effect)| match effect {
+            Effect::ToPeer { request: 99, message: PeerMessage::Promised(it), .. } => Some(it),
+            _ => None,
+        });
+        assert!(matches!(&promised.collect::<Vec<_>>()[..], [Promised { result: Ok(()), .. }]));
+        let (vnodes, configurations) = (vec![vnode], Vec::new());
+        let settle = Settle { epoch, time, until, vnodes, configurations };
+        world
+            .pass_event(node(1), Event::Peer { from: node(2), request: 0, message: settle.into() });
+        world.run_ms(100);
+        world.floor(node(1), vnode) == until
+    };
+    assert!(settle(record.epoch, 1 << 40));
+    assert!(settle(first, 2 << 40), "that record had tables with every N");
+    assert!(settle(Epoch(record.epoch.0 + 1), 3 << 40));
+    assert!(!settle(Epoch(first.0 - 1), 4 << 40), "that record had no table with this N");
+    assert_eq!(world.disconnected, []);
+}
+
+/// The floor of a key's virtual node.
+fn floor_of(world: &mut World, at: NodeId, name: &str) -> HybridTime {
+    let record = world.record(node(1));
+    let vnode = record.vnodes.vnode_of(record.token(name.as_bytes()));
+    world.floor(at, vnode)
+}
+
+#[test]
+fn a_refilled_replica_has_the_floor_of_the_others_before_it_counts() {
+    for policy in POLICIES {
+        let (mut world, table) = world(8, policy);
+        world
+            .put(node(1), table, Put { level: Some(Level::All), ..put("k", "v") })
+            .expect("all are up");
+        world.run_ms(15_000);
+        world.flush(node(3));
+        let copy = world.copy(node(3));
+        let before = write_and_delete(&mut world, table, "k");
+        world.run_ms(COLLECTED_MS);
+        assert_eq!(held(&mut world, 1, table, "k"), SiblingSet::default());
+        let floor = floor_of(&mut world, node(1), "k");
+        world.restore(node(3), &copy);
+        world.recover_all();
+        assert!(floor_of(&mut world, node(3), "k") < floor);
+        // Late write-backs bring the deleted value meanwhile.
+        for _ in 0..1_000 {
+            write_back(&mut world, node(3), table, "k", &before);
+            if let Some(set) = world.stored(node(3), table, "k") {
+                assert_eq!(set.versions(), [], "{policy}: it counts, and knows of no deletion");
+                break;
+            }
+        }
+        assert!(world.stored(node(3), table, "k").is_some(), "{policy}: it counts again");
+        assert_eq!(floor_of(&mut world, node(3), "k"), floor);
+        world.run_ms(60_000);
+        for id in 1..=3 {
+            assert_eq!(held(&mut world, id, table, "k"), SiblingSet::default(), "{policy}: n{id}");
+        }
+        world.end();
+    }
+}
+
+#[test]
+fn replicas_that_are_refilled_together_do_not_bring_deleted_data_back() {
+    for seed in 0..4 {
+        let policy = POLICIES[seed as usize % 2];
+        let mut world = World::with(seed, 5, often);
+        world.form();
+        let five = TableOptions { replication: 5, ..options(policy) };
+        let table = world.table("t", five);
+        let all = Put { level: Some(Level::All), ..put("k", "v") };
+        world.put(node(1), table, all).expect("all are up");
+        world.run_ms(15_000);
+        let lost = [node(4), node(5)];
+        lost.iter().for_each(|id| world.flush(*id));
+        let copies = lost.map(|id| world.copy(id));
+        write_and_delete(&mut world, table, "k");
+        world.run_ms(COLLECTED_MS);
+        lost.iter().zip(&copies).for_each(|(id, copy)| world.restore(*id, copy));
+        world.recover_all();
+        for _ in 0..1_000 {
+            world.run_ms(100);
+            for id in lost {
+                let held = world.stored(id, table, "k").unwrap_or_default();
+                assert_eq!(held.versions(), [], "seed {seed}: {id} counts with what was deleted");
+            }
+        }
+        for id in 1..=5 {
+            assert_eq!(held(&mut world, id, table, "k"), SiblingSet::default(), "n{id}");
+        }
+        world.end();
+    }
+}
+
+#[test]
+fn settled_time_from_a_node_that_is_not_the_leader_closes_the_connection() {
+    let (mut world, _) = world(5, ConflictPolicy::Latest);
+    let record = world.record(node(1)).clone();
+    let led_by_2 = |vnode: &VnodeIndex| record.primaries(*vnode, 1).next() == Some(node(2));
+    let (led, others): (Vec<_>, Vec<_>) = record.vnodes.all().partition(led_by_2);
+    let until = HybridTime(u64::MAX / 2);
+    let settle = |vnodes| Settle {
+        epoch: record.epoch,
+        time: HybridTime::ZERO,
+        until,
+        vnodes,
+        configurations: Vec::new(),
+    };
+    for bad in [settle(others), settle(vec![VnodeIndex(8)]), settle(vec![led[0]; 5_000])] {
+        world.pass_event(node(1), Event::Peer { from: node(2), request: 0, message: bad.into() });
+        world.run_ms(10);
+        assert_eq!(std::mem::take(&mut world.disconnected).len(), 1);
+    }
+    // Time that the replica has not promised is not settled.
+    world.pass_event(
+        node(1),
+        Event::Peer { from: node(2), request: 0, message: settle(led).into() },
+    );
+    world.run_ms(100);
+    world.put(node(1), TableId(1), put("k", "v")).expect("all are up");
+    assert_eq!(world.read(node(1), TableId(1), "k"), ["v"]);
+    world.end();
+}
+
+fn often_with_scrub(config: &mut CoreConfig) {
+    often(config);
+    config.scrub_period_ms = 5_000;
+}
+
+/// A cluster with a value in one table, and a deleted key next to it on the disk in another table.
+fn beside_a_deleted_one(configure: fn(&mut CoreConfig)) -> (World, TableId, TableId) {
+    let mut world = World::with(10, 3, configure);
+    world.form();
+    let kept = world.table("kept", options(ConflictPolicy::Latest));
+    let other = world.table("other", options(ConflictPolicy::Latest));
+    let value = Put { level: Some(Level::All), ..put("k", "v") };
+    world.put(node(1), kept, value).expect("all are up");
+    write_and_delete(&mut world, other, "k");
+    (world, kept, other)
+}
+
+#[test]
+fn garbage_hidden_by_damage_is_collected_after_the_repair() {
+    for configure in [often, often_with_scrub] {
+        let (mut world, ..) = beside_a_deleted_one(configure);
+        while collected(&world) == 0 {
+            world.run_ms(1_000);
+        }
+        let first_ms = world.time_us() / 1_000;
+        // Run the same again, and stop when one node has collected the garbage and another has not.
+        let (mut world, kept, other) = beside_a_deleted_one(configure);
+        world.run_ms(first_ms - 1_000 - world.time_us() / 1_000);
+        while collected(&world) == 0 {
+            world.run_us(20);
+        }
+        let holds =
+            |world: &mut World, id| world.stored(id, other, "k") != Some(SiblingSet::default());
+        let late = world.ids().into_iter().find(|id| holds(&mut world, *id)).expect("one is later");
+        world.damage(late, kept, "k");
+        world.run_ms(100);
+        assert!(holds(&mut world, late), "the damage hides the garbage");
+        for _ in 0..20 {
+            world.run_ms(1_000);
+            assert_eq!(world.read(late, kept, "k"), ["v"]);
+        }
+        assert!(!holds(&mut world, late));
+        world.end();
+    }
+}

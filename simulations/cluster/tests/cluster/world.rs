@@ -1,0 +1,258 @@
+//! The simulated cluster as the tests script it: nodes are named by their ids, requests go straight to a node, and each
+//! step of a script has happened when its method returns.
+//!
+//! This file builds the cluster, lets time pass, and collects what the nodes do. `processes` starts and ends nodes,
+//! `links` cuts and restores connections, `stores` looks into the stores, and `clients` has requests and answers.
+
+mod clients;
+mod links;
+mod processes;
+mod stores;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use quoit_core::handshake::{Genesis, PEER_VERSION};
+use quoit_core::random::Random;
+use quoit_core::{CoreConfig, Effect, Event, NodeCore};
+use quoit_protocol::ClientResponse;
+use quoit_ring::{ClusterId, Member, NodeId, VnodeCount, WallTime, Zone};
+use quoit_simulated_cluster::{
+    Layout, Machine, MachineLayout, NetworkLayout, SimulatedCluster, Watcher, index_of, node_id,
+};
+use quoit_storage::store::StoreOptions;
+
+pub use clients::*;
+
+/// The datacenters of a cluster for [`World::placed`]: nodes 1 to 3 are in `west`, and 4 to 6 in `east`.
+pub const WEST_AND_EAST: [&str; 6] = ["west", "west", "west", "east", "east", "east"];
+
+const BORN: WallTime = WallTime(1_700_000_000_000);
+const SECOND_US: u64 = 1_000_000;
+
+/// A cluster, and what its nodes have done.
+pub struct World {
+    /// For the random choices of a test.
+    pub random: Random,
+    /// If set to `Some`, collects all effects with their nodes.
+    pub seen: Option<Vec<(NodeId, Effect)>>,
+    /// Connections that were closed because of an invalid message: the node, its peer, and the reason.
+    pub disconnected: Vec<(NodeId, NodeId, String)>,
+    cluster: SimulatedCluster,
+    genesis: Genesis,
+    /// Changes the configuration of each core at each start.
+    configure: fn(&mut CoreConfig),
+    /// All nodes, with the number of starts that each disk remembers. A real node has this number from gossip.
+    boot_counts: BTreeMap<NodeId, u64>,
+    /// The links that are cut, with the lower id first.
+    cuts: BTreeSet<(NodeId, NodeId)>,
+    answers: BTreeMap<u64, ClientResponse>,
+    next_request: u64,
+}
+
+pub fn node(number: u64) -> NodeId {
+    NodeId(number)
+}
+
+impl World {
+    /// A cluster of `nodes` nodes, all running and connected.
+    pub fn new(seed: u64, nodes: u64) -> Self {
+        Self::with(seed, nodes, |_| {})
+    }
+
+    /// A cluster like that of [`World::new`], with a changed configuration.
+    pub fn with(seed: u64, nodes: u64, configure: fn(&mut CoreConfig)) -> Self {
+        Self::sized(seed, nodes, 8, configure)
+    }
+
+    /// A cluster like that of [`World::with`], with this number of virtual nodes.
+    pub fn sized(seed: u64, nodes: u64, vnodes: u32, configure: fn(&mut CoreConfig)) -> Self {
+        Self::placed(seed, &vec!["d"; nodes as usize], vnodes, configure)
+    }
+
+    /// A cluster like that of [`World::sized`], with a node in each of these datacenters.
+    pub fn placed(
+        seed: u64,
+        datacenters: &[&str],
+        vnodes: u32,
+        configure: fn(&mut CoreConfig),
+    ) -> Self {
+        let member = |(at, datacenter): (usize, &&str)| Member {
+            id: node_id(at),
+            address: SocketAddr::from(([127, 0, 0, 1], 7_000)),
+            zone: Zone { datacenter: (*datacenter).to_owned(), rack: format!("r{}", at + 1) },
+            capacity: 1,
+        };
+        let genesis = Genesis {
+            cluster: ClusterId(7),
+            vnodes: VnodeCount::new(vnodes).expect("a power of two"),
+            replication: u8::try_from(datacenters.len().min(3)).expect("small"),
+            members: datacenters.iter().enumerate().map(member).collect(),
+        };
+        let layout = Layout {
+            cluster: genesis.cluster,
+            born: BORN,
+            machines: vec![machine_layout(genesis.vnodes); datacenters.len()],
+            network: NetworkLayout { delay_us_min: 50, delay_us_mean: 1_000, ..Default::default() },
+            clients: Vec::new(),
+        };
+        let mut world = Self {
+            random: Random::new(seed),
+            seen: None,
+            disconnected: Vec::new(),
+            cluster: SimulatedCluster::new(layout, seed),
+            boot_counts: genesis.members.iter().map(|member| (member.id, 0)).collect(),
+            genesis,
+            configure,
+            cuts: BTreeSet::new(),
+            answers: BTreeMap::new(),
+            next_request: 0,
+        };
+        for id in world.ids() {
+            world.start(id);
+        }
+        world
+    }
+
+    pub fn ids(&self) -> Vec<NodeId> {
+        self.boot_counts.keys().copied().collect()
+    }
+
+    pub fn machine(&self, id: NodeId) -> &Machine {
+        &self.cluster.machines[index_of(id)]
+    }
+
+    pub fn machine_mut(&mut self, id: NodeId) -> &mut Machine {
+        &mut self.cluster.machines[index_of(id)]
+    }
+
+    pub fn core(&self, id: NodeId) -> &NodeCore {
+        &self.machine(id).running().core
+    }
+
+    pub fn core_mut(&mut self, id: NodeId) -> &mut NodeCore {
+        &mut self.machine_mut(id).running_mut().core
+    }
+
+    pub fn is_running(&self, id: NodeId) -> bool {
+        self.machine(id).process.is_some()
+    }
+
+    /// A hash of all messages so far, and of their times.
+    pub fn trace(&self) -> u64 {
+        self.cluster.trace.hash()
+    }
+
+    /// Waits for 10 s, and checks that all operations have ended and that no message was invalid.
+    pub fn end(&mut self) {
+        self.run_ms(10_000);
+        assert_eq!(self.disconnected, [], "no node has sent an invalid message");
+        for id in self.ids() {
+            if self.is_running(id) {
+                assert_eq!(self.core(id).operation_count(), 0, "every operation ends at {id}");
+            }
+        }
+    }
+
+    /// The present time.
+    pub fn time_us(&self) -> u64 {
+        self.cluster.time_us()
+    }
+
+    /// Passes an event to a node, after all earlier ones. Does nothing if the node is not running.
+    pub fn pass_event(&mut self, id: NodeId, event: Event) {
+        self.cluster.notify(index_of(id), event);
+    }
+
+    /// Lets this time pass.
+    pub fn run_ms(&mut self, milliseconds: u64) {
+        self.run_us(milliseconds * 1_000);
+    }
+
+    /// Lets this time pass.
+    pub fn run_us(&mut self, microseconds: u64) {
+        let until = self.time_us() + microseconds;
+        while self.cluster.has_event_by(until) {
+            self.watched(SimulatedCluster::step);
+        }
+        self.cluster.skip_to(until);
+    }
+
+    /// Lets time pass until a condition holds, which must be the case within 30 s.
+    pub fn run_until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
+        let limit = self.time_us() + 30 * SECOND_US;
+        while !holds(self) {
+            assert!(self.time_us() < limit, "this has not happened within 30 s: {what}");
+            self.watched(SimulatedCluster::step);
+        }
+    }
+
+    /// Does something with the cluster, and collects what the nodes do meanwhile.
+    fn watched<T>(&mut self, act: impl FnOnce(&mut SimulatedCluster, &mut dyn Watcher) -> T) -> T {
+        let Self { cluster, configure, boot_counts, answers, seen, disconnected, .. } = self;
+        act(
+            cluster,
+            &mut Collector { configure: *configure, boot_counts, answers, seen, disconnected },
+        )
+    }
+}
+
+/// A fast machine with a correct clock.
+fn machine_layout(vnodes: VnodeCount) -> MachineLayout {
+    MachineLayout {
+        datacenter: 0,
+        offset_ms: 0,
+        drift_ppm: 0,
+        sync_us: 500,
+        read_us: 120,
+        reported_step_us: None,
+        // Without dots in memory, damage on the disk has an effect at once.
+        store: StoreOptions {
+            vnodes,
+            segment_bytes: 256 << 10,
+            heads_bytes_max: 0,
+            ..StoreOptions::default()
+        },
+        // With periodic durability, a power failure may take any write.
+        sync_interval_us: None,
+        batch_requests_max: usize::MAX,
+        peer_version: PEER_VERSION,
+    }
+}
+
+/// The fields of a [`World`] that its cluster reports to.
+struct Collector<'a> {
+    configure: fn(&mut CoreConfig),
+    boot_counts: &'a BTreeMap<NodeId, u64>,
+    answers: &'a mut BTreeMap<u64, ClientResponse>,
+    seen: &'a mut Option<Vec<(NodeId, Effect)>>,
+    disconnected: &'a mut Vec<(NodeId, NodeId, String)>,
+}
+
+impl Watcher for Collector<'_> {
+    fn configure(&mut self, node: usize, config: &mut CoreConfig) {
+        config.boot_count = self.boot_counts[&node_id(node)];
+        // Background repair would hide what a test wants to see, so tests turn on what they need of it.
+        config.repair_interval_ms = 0;
+        config.hint_bytes_max = 0;
+        config.scrub_period_ms = 0;
+        (self.configure)(config);
+    }
+
+    fn on_effect(&mut self, _: &mut SimulatedCluster, node: usize, effect: &Effect) {
+        let id = node_id(node);
+        if let Some(seen) = self.seen {
+            seen.push((id, effect.clone()));
+        }
+        match effect {
+            Effect::ToClient { request, message, .. } => {
+                let before = self.answers.insert(*request, message.clone());
+                assert_eq!(before, None, "a request is answered once");
+            }
+            Effect::Disconnect { node, reason } => {
+                self.disconnected.push((id, *node, reason.clone()));
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The life of the nodes: starts, crashes, pauses, and copies of their disks.
+
+use std::sync::Arc;
+
+use quoit_core::handshake::Genesis;
+use quoit_core::record::RECORD_FILE;
+use quoit_ring::NodeId;
+use quoit_simulated_cluster::{DiskCopy, Fault, Machine, index_of};
+use quoit_storage::disk::Disk;
+use quoit_storage::small_file::SmallFile;
+
+use super::{World, machine_layout};
+
+/// A copy of a machine's disk.
+pub struct Copy {
+    data: DiskCopy,
+    boot_count: u64,
+}
+
+impl World {
+    /// Starts the node of a new machine, which has joined the cluster. It gets the cluster record from a contact, whose
+    /// record has it as a member.
+    pub fn add(&mut self, id: NodeId, contact: NodeId) {
+        let file = |machine: &Machine| {
+            let disk: Arc<dyn Disk> = Arc::new(machine.disk.clone());
+            SmallFile::new(disk, RECORD_FILE)
+        };
+        assert!(self.boot_counts.insert(id, 0).is_none(), "{id} is new");
+        while self.cluster.machines.len() <= index_of(id) {
+            self.cluster.add_machine(machine_layout(self.genesis.vnodes));
+        }
+        let record = file(self.machine(contact)).load().expect("loads");
+        let record = record.expect("the contact has a record");
+        file(self.machine(id)).save(&record.bytes).expect("the disk is well");
+        self.start(id);
+    }
+
+    /// What the configuration of a node says about the initial members. A member that joined later knows only itself.
+    fn genesis_of(&self, id: NodeId) -> Genesis {
+        let mut genesis = self.genesis.clone();
+        if genesis.members.iter().all(|member| member.id != id) {
+            genesis.members.truncate(1);
+            genesis.members[0].id = id;
+        }
+        genesis
+    }
+
+    /// Starts a node that is not running, and connects it.
+    pub fn start(&mut self, id: NodeId) {
+        *self.boot_counts.get_mut(&id).expect("a node of this world") += 1;
+        let genesis = self.genesis_of(id);
+        let started =
+            self.watched(|cluster, watcher| cluster.start(index_of(id), genesis, watcher));
+        started.expect("the store opens");
+        self.connect_all();
+    }
+
+    /// Ends a node's process. With `power`, its machine loses power, and unsynced writes may be lost.
+    pub fn crash(&mut self, id: NodeId, power: bool) {
+        self.inject(Fault::Crash { node: index_of(id), power });
+        for other in self.ids().into_iter().filter(|other| *other != id) {
+            self.disconnect(id, other);
+        }
+    }
+
+    /// Ends a node's process and gives its machine an empty disk.
+    pub fn wipe(&mut self, id: NodeId) {
+        self.crash(id, false);
+        self.machine_mut(id).wipe();
+        self.boot_counts.insert(id, 0);
+    }
+
+    /// Copies a node's disk.
+    pub fn copy(&self, id: NodeId) -> Copy {
+        Copy { data: self.machine(id).copy(), boot_count: self.boot_counts[&id] }
+    }
+
+    /// Ends a node's process and replaces its disk by a copy.
+    pub fn restore(&mut self, id: NodeId, copy: &Copy) {
+        self.crash(id, false);
+        self.machine_mut(id).restore(copy.data.clone());
+        self.boot_counts.insert(id, copy.boot_count);
+    }
+
+    /// Stops a process for a while. It does nothing meanwhile, but its connections stay open.
+    pub fn pause(&mut self, id: NodeId, milliseconds: u64) {
+        self.inject(Fault::Pause { node: index_of(id), for_us: milliseconds * 1_000 });
+    }
+
+    /// Sets the error of a node's wall clock.
+    pub fn skew(&mut self, id: NodeId, milliseconds: i64) {
+        self.inject(Fault::JumpClock { node: index_of(id), by_ms: milliseconds });
+    }
+}

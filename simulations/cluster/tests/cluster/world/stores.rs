@@ -1,0 +1,94 @@
+//! What the stores of the nodes hold, and damage to it.
+
+use bytes::Bytes;
+use quoit_ring::{HybridTime, NodeId, TableId, VnodeIndex};
+use quoit_simulated_cluster::Worker;
+use quoit_storage::codec;
+use quoit_storage::store::{Distrust, Found};
+use quoit_storage::version::SiblingSet;
+
+use super::World;
+
+impl World {
+    fn worker(&mut self, id: NodeId) -> &mut Worker {
+        &mut self.machine_mut(id).running_mut().worker
+    }
+
+    /// The durable set of a key on a replica; `None` if the key is incomplete there.
+    pub fn stored(&mut self, id: NodeId, table: TableId, name: &str) -> Option<SiblingSet> {
+        let key = self.stored_key(self.running(), table, name);
+        let record = self.record(self.running());
+        let replication = record.table_by_id(table).map_or(0, |table| table.options.replication);
+        match self.worker(id).reader.for_placement(replication.into()).read(&key) {
+            Found::Set(set) => Some(codec::decode(&set).expect("it was checked")),
+            Found::Unreadable => None,
+        }
+    }
+
+    /// Replaces the stored record of a key on a replica by that of another key.
+    pub fn misplace(&mut self, id: NodeId, table: TableId, name: &str, other: &str) {
+        self.flush(id);
+        let [key, other] = [name, other].map(|name| self.stored_key(self.running(), table, name));
+        self.machine(id).tables.misplace(key.bytes(), other.bytes());
+    }
+
+    /// Damages an out-of-line value of a key on a replica.
+    pub fn damage_value(&mut self, id: NodeId, table: TableId, name: &str) {
+        self.flush(id);
+        let key = self.stored_key(self.running(), table, name);
+        let set = self.stored(id, table, name).expect("it is readable");
+        let dot = set.out_of_line().next().expect("an out-of-line value").dot;
+        self.machine(id).tables.damage(key.value_key(dot).bytes());
+    }
+
+    /// Damages the stored record of a key on a replica.
+    pub fn damage(&mut self, id: NodeId, table: TableId, name: &str) {
+        self.flush(id);
+        let key = self.stored_key(self.running(), table, name);
+        self.machine(id).tables.damage(key.bytes());
+    }
+
+    /// Whether a replica may give up a block of its tables that contains this key.
+    pub fn may_give_up(&mut self, id: NodeId, table: TableId, name: &str) -> bool {
+        let first = self.stored_key(self.running(), table, name).bytes().clone();
+        let end = Bytes::from([&first[..], &[0]].concat());
+        let now = self.machine(id).now(self.time_us());
+        self.core_mut(id).may_give_up(&[first..end], now)
+    }
+
+    /// Makes a node's store distrust all its data, as after a loss of unknown extent.
+    pub fn distrust(&mut self, id: NodeId) {
+        let writer = &mut self.worker(id).writer;
+        writer.begin_era();
+        writer.commit().expect("the disk is well");
+    }
+
+    /// Makes a node's store give up a key, as if a block of its tables could not be read.
+    pub fn give_up(&mut self, id: NodeId, table: TableId, name: &str) {
+        let key = self.stored_key(id, table, name).bytes().clone();
+        let lost = [key.clone()..[&key[..], &[0]].concat().into()];
+        let writer = &mut self.worker(id).writer;
+        writer.distrust_ranges(&lost);
+        writer.commit().expect("the disk is well");
+        writer.report_loss(&lost);
+    }
+
+    /// Number of virtual nodes that a node's store distrusts for all tables.
+    pub fn distrusted(&mut self, id: NodeId) -> usize {
+        let distrusted = self.worker(id).reader.distrusted().into_iter();
+        distrusted.filter(|(_, distrust)| *distrust == Distrust::All).count()
+    }
+
+    /// The floor of a virtual node in a node's store.
+    pub fn floor(&mut self, id: NodeId, vnode: VnodeIndex) -> HybridTime {
+        self.worker(id).reader.floor(vnode)
+    }
+
+    /// Flushes a node's tables, as its maintenance does.
+    pub fn flush(&mut self, id: NodeId) {
+        let worker = self.worker(id);
+        worker.writer.rotate();
+        // A full disk refuses the checkpoint. The next flush tries again.
+        let _ = worker.maintainer.flush();
+    }
+}
