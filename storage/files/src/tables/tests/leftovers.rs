@@ -135,11 +135,11 @@ fn readers_find_every_file_while_flushes_and_compactions_fail() {
                 if round % 3 == 0 {
                     // A flush that fails, sometimes at the same time as a compaction.
                     let next = tables.tree.current_version().id() + 1;
-                    let planted = tables.paths.directory.join(format!("v{next}"));
-                    let is_planted = fs::create_dir(&planted).is_ok();
+                    let obstacle = tables.paths.directory.join(format!("v{next}"));
+                    let is_blocked = fs::create_dir(&obstacle).is_ok();
                     let _ = tables.flush();
-                    if is_planted {
-                        fs::remove_dir(planted).unwrap();
+                    if is_blocked {
+                        fs::remove_dir(obstacle).unwrap();
                     }
                 }
                 while tables.flush().is_err() {}
