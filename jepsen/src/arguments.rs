@@ -156,7 +156,7 @@ pub(crate) struct CommonArguments {
     /// Folder for the results, which must be new or empty [default: a new one in target/jepsen].
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
-    /// The bug to activate in a faulty build of the program (built with `--features planted-bugs`).
+    /// The planted bug to activate, such as SkipSync. Without --quoit, this builds a faulty copy of the program.
     #[arg(long, value_name = "BUG")]
     pub(crate) plant: Option<String>,
 }

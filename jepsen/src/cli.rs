@@ -42,12 +42,14 @@ const NOT_RUN: u8 = 2;
 pub fn run() -> ExitCode {
     let done = match Arguments::parse().command {
         Command::Test(arguments) => test(arguments),
-        Command::All(arguments) => {
+        Command::All(mut arguments) => {
             let seed = arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
             let time = Duration::from_secs(arguments.time);
             // Check the rights before the first test, so that a problem is reported once and not for
             // every test.
-            check_rights(&arguments.common).and_then(|()| matrix::run(time, seed, &arguments))
+            check_rights(&arguments.common)
+                .and_then(|()| planted::choose_program(&mut arguments.common))
+                .and_then(|_| matrix::run(time, seed, &arguments))
         }
         Command::Planted(PlantedArguments { time, only, seed, common }) => check_rights(&common)
             .and_then(|()| planted::run(Duration::from_secs(time), &only, seed, &common)),
@@ -110,7 +112,7 @@ fn check(path: &Path, model: Model) -> Result<bool, Box<dyn Error>> {
     Ok(verdict.is_valid())
 }
 
-fn test(arguments: TestArguments) -> Result<bool, Box<dyn Error>> {
+fn test(mut arguments: TestArguments) -> Result<bool, Box<dyn Error>> {
     match (arguments.nemesis, &arguments.old) {
         (Nemesis::Upgrade, None) => {
             return Err(
@@ -121,6 +123,7 @@ fn test(arguments: TestArguments) -> Result<bool, Box<dyn Error>> {
         (_, Some(_)) => return Err("--old is only for the nemesis upgrade: leave it out".into()),
     }
     let datacenters = arguments.datacenters()?;
+    let faulty_program = planted::choose_program(&mut arguments.common)?;
     let common = &arguments.common;
     let is_outside = !namespaces::is_inside();
     let disks = arguments.nemesis.disks();
@@ -128,7 +131,9 @@ fn test(arguments: TestArguments) -> Result<bool, Box<dyn Error>> {
         Disk::check()?;
     }
     if is_outside && (common.network == NetworkKind::Namespaces || disks != DiskKind::Plain) {
-        namespaces::enter()?;
+        // Cargo has no network in the namespaces, so the program is built before, and named there.
+        let named = faulty_program.into_iter().flat_map(|path| ["--quoit".into(), path.into()]);
+        namespaces::enter(&Vec::from_iter(named))?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(test_inside(arguments, datacenters))

@@ -140,8 +140,8 @@ impl Cluster {
         match self.inside().iter().find(|at| !self.nodes[**at].has_requested_bug()) {
             None => Ok(()),
             Some(_) => Err(ClusterError::Program(
-                "the program has no bugs to plant: build one with `cargo build --release -p quoit-node \
-                 --features planted-bugs`, in a target directory of its own, and name it with --quoit"
+                "the program has no bugs to plant: leave out --quoit, or name the program that \
+                 `cargo run -p quoit-planted -- build-node` builds"
                     .to_owned(),
             )),
         }

@@ -124,34 +124,10 @@
 //!
 //! # Planted bugs
 //!
-//! `planted` runs a faulty build of the node
-//! (`cargo build --release -p quoit-node --features planted-bugs` in a target directory of its own,
-//! named with `--quoit`) with one bug at a time. Each must be found:
-//!
-//! | planted bug | test |
-//! |---|---|
-//! | a merge of three or more siblings drops one | `register` + `none` |
-//! | a coordinator sends only the new value instead of the whole set | `register` + `partition` |
-//! | a write is acknowledged after W-1 replicas | `register` + `partition` |
-//! | a fallback counts as a primary in a strict quorum | `register` + `partition` |
-//! | a write does not replace what its context covers | `register` + `partition` |
-//! | a write of unknown outcome is reported as failed | `register` + `partition` |
-//! | a read returns less than its client's session has seen | `session` + `partition` |
-//! | a quorum read does not repair replicas that differ | `latest` + `slow-fsync` |
-//! | a `latest` table treats an older dot as merged already | `latest` + `clock` |
-//! | a write is acknowledged without its fsync | `register` + `power-cut` |
-//! | a write whose fsync failed is acknowledged | `scan` + `fail-fsync` |
-//! | a restarted node uses its old actor again | `blind` + `power-blink` |
-//! | a replica that lost its disk counts in quorums at once | `register` + `last-copy` |
-//! | a replica that lost its disk counts after a refill from one other | `insert` + `last-copy` |
-//! | a damaged record is treated as absent | `insert` + `last-copy-rot` |
-//! | a merge does not update the digests | `insert` + `last-copy` |
-//! | a hint is dropped before its delivery | `sloppy` + `hints` |
-//! | tombstones are collected before all replicas agreed | `insert` + `age` |
-//! | a write of a `register` table is acknowledged without its fsync | `append` + `power-cut` |
-//! | a replica that lost its disk takes part in rounds at once | `lock` + `last-copy` |
-//! | a read returns a state that no majority holds | `cas` + `slow-fsync` |
-//! | a repeated addition is made again without a search for it | `add` + `slow-fsync` |
+//! `planted` builds the node from a faulty copy of the workspace, and runs it with one bug at a time. Each file in
+//! `simulations/planted/bugs` describes a bug, and its entry `suite` names the workloads and nemeses that must find
+//! the bug. `test --plant NAME` runs any test with one bug. With `--quoit`, both commands build nothing, and use
+//! that program, which `quoit-planted build-node` must have built.
 //!
 //! The simulator finds these bugs too. The suite has no tests for the other planted bugs, among them those of several
 //! datacenters. Some of them it cannot find: no value expires here, no client sends the context of another key or a

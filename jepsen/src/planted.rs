@@ -1,13 +1,16 @@
 //! The suite's own test: bugs that are planted in a faulty build of the node, one at a time, must be
 //! found.
 //!
-//! The names are those of `PlantedBug` in `quoit-storage`. The docs of the crate say which bugs the suite
-//! cannot find.
+//! The files in `simulations/planted/bugs` name the tests that must find each bug. The docs of the crate say which
+//! bugs the suite cannot find.
 
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use clap::ValueEnum;
+use quoit_planted::{Catalog, FaultyCopy, Program};
 
 use crate::arguments::CommonArguments;
 use crate::matrix;
@@ -16,42 +19,13 @@ use crate::workload::Workload;
 
 /// A planted bug, and the test that finds it.
 #[derive(Debug)]
-struct Case {
-    bug: &'static str,
+struct Case<'a> {
+    bug: &'a str,
     workload: Workload,
     nemesis: Nemesis,
     /// Number of nodes. With three, each node is a replica of every key.
     nodes: u16,
 }
-
-const fn case(bug: &'static str, workload: Workload, nemesis: Nemesis, nodes: u16) -> Case {
-    Case { bug, workload, nemesis, nodes }
-}
-
-const CASES: [Case; 22] = [
-    case("DropSibling", Workload::Register, Nemesis::None, 5),
-    case("ForgetContext", Workload::Register, Nemesis::Partition, 5),
-    case("AcknowledgeEarly", Workload::Register, Nemesis::Partition, 5),
-    case("UnknownIsNotDone", Workload::Register, Nemesis::Partition, 5),
-    case("SendOnlyNew", Workload::Register, Nemesis::Partition, 5),
-    case("CountFallback", Workload::Register, Nemesis::Partition, 5),
-    case("SkipWriteBack", Workload::Latest, Nemesis::SlowFsync, 3),
-    case("ForgetSession", Workload::Session, Nemesis::Partition, 5),
-    case("SkipOlder", Workload::Latest, Nemesis::Clock, 5),
-    case("SkipSync", Workload::Register, Nemesis::PowerCut, 5),
-    case("SkipSync", Workload::Append, Nemesis::PowerCut, 3),
-    case("IgnoreFailedSync", Workload::Scan, Nemesis::FailFsync, 3),
-    case("KeepActor", Workload::Blind, Nemesis::PowerBlink, 3),
-    case("CountAtOnce", Workload::Register, Nemesis::LastCopy, 3),
-    case("CountAtOnce", Workload::Lock, Nemesis::LastCopy, 3),
-    case("RefillFromOne", Workload::Insert, Nemesis::LastCopy, 5),
-    case("CorruptIsAbsent", Workload::Insert, Nemesis::LastCopyRot, 3),
-    case("SkipDigest", Workload::Insert, Nemesis::LastCopy, 3),
-    case("DropHint", Workload::Sloppy, Nemesis::Hints, 5),
-    case("SettleWithoutPromises", Workload::Insert, Nemesis::Age, 5),
-    case("ReadWithoutMajority", Workload::Cas, Nemesis::SlowFsync, 3),
-    case("RepeatWithoutSearch", Workload::Add, Nemesis::SlowFsync, 3),
-];
 
 /// Plants the named bugs, or all of them, one after another. Returns whether all were found. The results
 /// go to the folder of the arguments, or to a new one in `target/jepsen`.
@@ -64,20 +38,27 @@ pub(crate) fn run(
     seed: u64,
     common: &CommonArguments,
 ) -> Result<bool, Box<dyn Error>> {
-    if let Some(unknown) = only.iter().find(|name| !CASES.iter().any(|case| case.bug == **name)) {
-        let mut known: Vec<&str> = CASES.iter().map(|case| case.bug).collect();
+    let catalog = Catalog::load()?;
+    let cases = cases(&catalog)?;
+    if let Some(unknown) = only.iter().find(|name| !cases.iter().any(|case| case.bug == **name)) {
+        let mut known: Vec<&str> = cases.iter().map(|case| case.bug).collect();
         known.dedup();
         return Err(format!("no test finds {unknown:?}: choose from {}", known.join(", ")).into());
     }
+    let quoit = match &common.quoit {
+        Some(path) => path.clone(),
+        None => build(&catalog)?,
+    };
     let mut lines = Vec::new();
     let mut missed = 0;
     let is_wanted = |case: &&Case| only.is_empty() || only.iter().any(|name| name == case.bug);
-    for Case { bug, workload, nemesis, nodes } in CASES.iter().filter(is_wanted) {
+    for Case { bug, workload, nemesis, nodes } in cases.iter().filter(is_wanted) {
         println!("== {bug}");
         let out = folder(common, bug);
         let own_arguments = CommonArguments {
             plant: Some((*bug).to_owned()),
             out: Some(out.clone()),
+            quoit: Some(quoit.clone()),
             ..common.clone()
         };
         let extra_arguments = ["--nodes".to_owned(), nodes.to_string(), "--until-found".to_owned()];
@@ -99,6 +80,48 @@ pub(crate) fn run(
     Ok(missed == 0)
 }
 
+/// With `--plant` and without `--quoit`: builds the faulty program, and names it in the arguments. Returns its path
+/// then.
+///
+/// # Errors
+/// If there is no such bug, or if the build fails.
+pub(crate) fn choose_program(
+    common: &mut CommonArguments,
+) -> Result<Option<PathBuf>, Box<dyn Error>> {
+    let (Some(bug), None) = (&common.plant, &common.quoit) else { return Ok(None) };
+    let catalog = Catalog::load()?;
+    let exact = &catalog.named(bug)?.name;
+    if exact != bug {
+        return Err(format!("write the name of the bug as {exact}").into());
+    }
+    common.quoit = Some(build(&catalog)?);
+    Ok(common.quoit.clone())
+}
+
+fn build(catalog: &Catalog) -> Result<PathBuf, Box<dyn Error>> {
+    Ok(FaultyCopy::update(catalog)?.build(Program::Node)?)
+}
+
+/// The tests of the suite that the files of the bugs name.
+fn cases(catalog: &Catalog) -> Result<Vec<Case<'_>>, String> {
+    let mut cases = Vec::new();
+    for bug in catalog.bugs() {
+        let wrong = |error: String| {
+            let file = bug.file_name();
+            format!("simulations/planted/bugs/{file}: {error}: choose from `quoit-jepsen list`")
+        };
+        for test in &bug.found_by.suite {
+            cases.push(Case {
+                bug: &bug.name,
+                workload: ValueEnum::from_str(&test.workload, false).map_err(wrong)?,
+                nemesis: ValueEnum::from_str(&test.nemesis, false).map_err(wrong)?,
+                nodes: test.nodes,
+            });
+        }
+    }
+    Ok(cases)
+}
+
 fn folder(common: &CommonArguments, bug: &str) -> PathBuf {
     let id = std::process::id();
     let beside = || Path::new("target/jepsen").join(format!("planted-{id}"));
@@ -117,4 +140,15 @@ fn found(out: &Path) -> Option<String> {
         .collect();
     let is_found = !names.is_empty();
     is_found.then(|| format!("after {} s: {}", results["first_shown_s"], names.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_workloads_and_nemeses_that_planted_bugs_name_exist() {
+        let catalog = Catalog::load().unwrap_or_else(|error| panic!("{error}"));
+        assert!(!cases(&catalog).unwrap().is_empty());
+    }
 }

@@ -64,7 +64,7 @@ pub(crate) struct StoryOptions {
 pub(crate) fn run(options: &StoryOptions) -> Result<bool, Box<dyn Error>> {
     let Some(number) = options.only else { return play_all(options) };
     if !namespaces::is_inside() {
-        namespaces::enter()?;
+        namespaces::enter(&[])?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(play(number, options))

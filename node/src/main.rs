@@ -268,8 +268,6 @@ fn serve(options: &ServeArguments) -> Result<(), Failure> {
             command::suggest_client(command::client_in(&client));
         }
     }
-    #[cfg(feature = "planted-bugs")]
-    plant()?;
     let serve_options = ServeOptions {
         config_path: options.config.clone(),
         log_level: Some(log_level),
@@ -321,26 +319,6 @@ fn check_node(config: &Config) -> Result<(), Failure> {
     checked
         .map_err(|error| if error.is_temporary() { not_done(error) } else { bad_input(error) })?;
     check_files(config).map_err(bad_input)
-}
-
-/// Plants the bug that the environment variable PLANTED_BUG names into this node.
-#[cfg(feature = "planted-bugs")]
-fn plant() -> Result<(), Failure> {
-    use quoit_storage::planted::{PlantedBug, plant_everywhere};
-
-    let Ok(name) = std::env::var("PLANTED_BUG") else { return Ok(()) };
-    let all = [
-        &PlantedBug::ALL[..],
-        &PlantedBug::OF_MEMBERSHIP,
-        &PlantedBug::OF_REGISTERS,
-        &PlantedBug::OF_DATACENTERS,
-    ]
-    .concat();
-    let bug = all.iter().copied().find(|bug| format!("{bug:?}") == name);
-    let bug = bug.ok_or_else(|| bad_input(format!("PLANTED_BUG is one of {all:?}")))?;
-    tracing::warn!(?bug, "this node is faulty on purpose");
-    plant_everywhere(bug);
-    Ok(())
 }
 
 fn up(arguments: UpArguments) -> Result<(), Failure> {

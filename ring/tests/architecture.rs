@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 22] = [
+const ARROWS: [(&str, &str, &[&str]); 23] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -91,7 +91,7 @@ const ARROWS: [(&str, &str, &[&str]); 22] = [
             "quoit-http",
         ],
     ),
-    ("quoit-jepsen", "jepsen", &["quoit-ring", "quoit-protocol", "quoit-client"]),
+    ("quoit-jepsen", "jepsen", &["quoit-ring", "quoit-protocol", "quoit-client", "quoit-planted"]),
     (
         "quoit-simulations",
         "simulations",
@@ -102,6 +102,7 @@ const ARROWS: [(&str, &str, &[&str]); 22] = [
             "quoit-protocol",
             "quoit-session",
             "quoit-core",
+            "quoit-planted",
             "quoit-simulated-cluster",
         ],
     ),
@@ -110,6 +111,8 @@ const ARROWS: [(&str, &str, &[&str]); 22] = [
         "simulations/cluster",
         &["quoit-ring", "quoit-storage", "quoit-protocol", "quoit-session", "quoit-core"],
     ),
+    // It edits the sources of other packages as text.
+    ("quoit-planted", "simulations/planted", &[]),
 ];
 
 /// The folders of the pure packages, and the packages from crates.io that each may depend on. Dependencies of tests are
@@ -452,6 +455,20 @@ fn the_log_lines_of_the_node_name_their_targets() {
                     path.display(),
                 );
             }
+        }
+    }
+}
+
+/// The switches exist only in the copy that `quoit-planted` makes, so no build of the product can contain a planted bug.
+#[test]
+fn the_sources_have_no_switches_of_planted_bugs() {
+    for (_, folder, _) in ARROWS {
+        for path in rust_files(&top().join(folder).join("src")) {
+            assert!(
+                folder == "simulations/planted" || !read(&path).contains("is_planted"),
+                "{}: describe the bug as an edit, in a file in simulations/planted/bugs",
+                path.display(),
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! A checker must never report a violation that is none, because a failing seed stops all work. So
 //! each one judges only what must hold under the faults of its run, and its documentation says what
-//! it leaves out. `tests/planted.rs` shows that the checkers still find real bugs.
+//! it leaves out. The bugs in `planted/` show that the checkers still find real bugs.
 
 pub(crate) mod acknowledged;
 pub(crate) mod actors;

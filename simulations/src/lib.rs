@@ -35,14 +35,10 @@
 //! some runs, so that branches for full queues and expired leases run often ([`plan::Rarities`]). The
 //! core contains no code for the simulator.
 //!
-//! **Planted bugs** test the simulator itself: `tests/planted.rs` shows that each bug in
-//! [`PlantedBug::ALL`](quoit_storage::planted::PlantedBug::ALL) violates an invariant within 2,000 seeds.
-//! It also looks for those bugs in changes of members (`PlantedBug::OF_MEMBERSHIP`) that few runs are
-//! enough to find, and for those in `register` tables (`PlantedBug::OF_REGISTERS`). To try one bug, use
-//! `run --plant NAME --seeds 2000` with `--profile swarm`, for those in changes of members with
-//! `--kind members` or `recovery`,
-//! for those in `register` tables with `--kind registers`, and for those in clusters over several
-//! datacenters with `--kind datacenters`.
+//! **Planted bugs** test the simulator itself. Each file in `planted/bugs` describes a bug, and names the runs
+//! that must find it within 2,000 seeds. `cargo run -p quoit-planted -- find` checks that in a faulty copy of the
+//! workspace. To try one bug, use `run --plant NAME --seeds 2000` with the profile or kind from its file: the
+//! program then builds the copy, and continues there.
 //!
 //! **Not simulated:**
 //! - the files and compactions of the sorted tables (an in-memory double has the same contract);

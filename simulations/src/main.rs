@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
+use quoit_planted::{Catalog, Program, switch_to_copy};
 use quoit_simulations::experiments::{Experiment, Setting};
 use quoit_simulations::features::{Feature, Pairs};
 use quoit_simulations::plan::{self, Profile};
 use quoit_simulations::report::{Report, Violation};
 use quoit_simulations::run::run;
 use quoit_simulations::shrink::shrink;
-use quoit_storage::planted::{PlantedBug, plant};
 
 /// Runs spend much of their time on memory, and this allocator is faster than the system's.
 #[global_allocator]
@@ -131,35 +131,23 @@ struct Selection {
     /// Length of an endurance run, in virtual minutes.
     #[arg(long, default_value_t = 60)]
     minutes: u64,
-    /// Plant a known bug, such as skip-sync, to see whether the simulator finds it.
+    /// Plant a known bug, such as skip-sync, to see whether the simulator finds it. This builds a faulty copy
+    /// of the simulator.
     #[arg(long, value_parser = bug_of)]
-    plant: Option<PlantedBug>,
+    plant: Option<String>,
 }
 
-/// The planted bug with this name; the error lists all names.
-fn bug_of(name: &str) -> Result<PlantedBug, String> {
-    let (all, of_membership) = (PlantedBug::ALL, PlantedBug::OF_MEMBERSHIP);
-    let (of_registers, of_datacenters) = (PlantedBug::OF_REGISTERS, PlantedBug::OF_DATACENTERS);
-    let found = named(name, all).or_else(|| named(name, of_membership));
-    let found = found.or_else(|| named(name, of_registers));
-    found.or_else(|| named(name, of_datacenters)).ok_or_else(|| {
-        format!(
-            "the bugs are {all:?}, with --kind members or recovery {of_membership:?}, with --kind \
-             registers {of_registers:?}, and with --kind datacenters {of_datacenters:?}"
-        )
-    })
+/// The exact name of a planted bug; the error lists all names.
+fn bug_of(name: &str) -> Result<String, String> {
+    let exact = Catalog::load().and_then(|catalog| Ok(catalog.named(name)?.name.clone()));
+    exact.map_err(|error| error.to_string())
 }
 
-/// The kind of runs with this name; the error lists all names.
+/// The kind of runs with this name, regardless of case and hyphens; the error lists all names.
 fn kind_of(name: &str) -> Result<plan::Kind, String> {
-    let all = plan::Kind::ALL;
-    named(name, all).ok_or_else(|| format!("the kinds are {all:?}"))
-}
-
-/// The value with this name, regardless of case and hyphens.
-fn named<T: std::fmt::Debug, const N: usize>(name: &str, all: [T; N]) -> Option<T> {
-    let plain = |name: &str| name.replace('-', "").to_lowercase();
-    all.into_iter().find(|it| plain(&format!("{it:?}")) == plain(name))
+    let (all, plain) = (plan::Kind::ALL, name.replace('-', ""));
+    let kind = all.into_iter().find(|kind| format!("{kind:?}").eq_ignore_ascii_case(&plain));
+    kind.ok_or_else(|| format!("the kinds are {all:?}"))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -197,20 +185,28 @@ impl Selection {
             ProfileName::Calm => " --profile calm".to_owned(),
             ProfileName::Endurance => format!(" --profile endurance --minutes {}", self.minutes),
         };
-        let bug = self.plant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));
+        let bug = self.plant.as_ref().map_or(String::new(), |bug| format!(" --plant {bug}"));
         let kind = self.only.map_or(String::new(), |kind| format!(" --kind {kind:?}"));
         profile + &kind + &bug
     }
 
-    /// Plays the run of a seed in this thread. Bugs are planted for one thread only.
+    /// Plays the run of a seed in this thread.
     fn play(&self, seed: u64, wants_trace: bool) -> Report {
-        plant(self.plant);
         run(&plan::draw(seed, self.profile()), wants_trace)
     }
 }
 
 fn main() -> ExitCode {
-    match Options::parse().command {
+    let command = Options::parse().command;
+    if let Command::Run(RunOptions { selection, .. })
+    | Command::Shrink(ShrinkOptions { selection, .. }) = &command
+        && let Some(bug) = &selection.plant
+        && let Err(error) = switch_to_copy(Program::Simulator, bug)
+    {
+        eprintln!("error: {error}");
+        return ExitCode::from(2);
+    }
+    match command {
         Command::Run(options) => match options.seeds {
             Some(seeds) if options.hashes => print_hashes(&options, seeds),
             Some(seeds) => play_batch(&options, seeds),
@@ -350,7 +346,6 @@ fn play_batch(options: &RunOptions, seeds: u64) -> ExitCode {
 
 fn play_shrink(options: &ShrinkOptions) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
-    plant(options.selection.plant);
     let schedule = plan::draw(options.seed, options.selection.profile());
     let Some(shrunk) = shrink(&schedule, options.runs) else {
         println!("seed {} does not fail", options.seed);
@@ -359,4 +354,21 @@ fn play_shrink(options: &ShrinkOptions) -> ExitCode {
     println!("{}", shrunk.report.schedule.to_rust());
     println!("{}after {} runs", shrunk.report, shrunk.runs);
     ExitCode::FAILURE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_profiles_and_kinds_that_planted_bugs_name_exist() {
+        for bug in Catalog::load().unwrap_or_else(|error| panic!("{error}")).bugs() {
+            for runs in &bug.found_by.simulator {
+                let [flag, value] = runs.selection();
+                if let Err(error) = Options::try_parse_from(["simulator", "run", flag, value]) {
+                    panic!("correct simulations/planted/bugs/{}: {error}", bug.file_name());
+                }
+            }
+        }
+    }
 }

@@ -17,7 +17,6 @@ pub mod disk;
 pub mod engine;
 pub mod layout;
 pub mod log;
-pub mod planted;
 pub mod prefetch;
 pub mod small_file;
 pub mod store;

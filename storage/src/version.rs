@@ -21,8 +21,6 @@ use quoit_ring::{ConflictPolicy, HybridTime, Token, WallTime};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::planted::{PlantedBug, is_planted};
-
 /// The maker of dots: 64 random bits, which a running node draws for a virtual node. It draws new ones after each
 /// start, and after it has lost data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -400,9 +398,6 @@ impl SiblingSet {
             }
         }
         versions.sort_by_key(|version| version.dot);
-        if versions.len() > 2 && is_planted(PlantedBug::DropSibling) {
-            versions.pop();
-        }
         let mut vector = self.vector.clone();
         vector.join(&other.vector);
         Self { vector, versions }
@@ -432,9 +427,7 @@ impl SiblingSet {
         let mut versions: Versions =
             self.versions.iter().filter(|stored| !context.has_seen(stored.dot)).cloned().collect();
         let mut vector = self.vector.clone();
-        if !is_planted(PlantedBug::ForgetContext) {
-            vector.join(context);
-        }
+        vector.join(context);
         vector.add(version.dot);
         versions.push(version);
         Ok(Self { vector, versions })

@@ -5,6 +5,7 @@
 //! visible outside, so tests that run at the same time cannot disturb each other.
 
 use std::convert::Infallible;
+use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -37,11 +38,12 @@ pub(crate) fn check() -> Result<(), ClusterError> {
     }
 }
 
-/// Replaces this process by the same program inside new namespaces. Returns only if that fails.
+/// Replaces this process by the same program inside new namespaces, and appends `extra_arguments` to its arguments.
+/// Returns only if that fails.
 ///
 /// # Errors
 /// [`ClusterError::Rights`].
-pub(crate) fn enter() -> Result<Infallible, ClusterError> {
+pub(crate) fn enter(extra_arguments: &[OsString]) -> Result<Infallible, ClusterError> {
     check()?;
     let program = std::env::current_exe();
     let program = program.map_err(|error| ClusterError::Rights(error.to_string()))?;
@@ -50,6 +52,7 @@ pub(crate) fn enter() -> Result<Infallible, ClusterError> {
         .args(["--propagation", "private"])
         .arg(program)
         .args(std::env::args_os().skip(1))
+        .args(extra_arguments)
         .env(INSIDE, "1")
         .exec();
     Err(ClusterError::Rights(format!("`unshare` cannot be run: {error}")))

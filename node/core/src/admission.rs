@@ -217,7 +217,7 @@ pub(crate) fn route_write(
 
 /// The replicas of a write. A round of a `register` table determines them itself, for each attempt.
 pub(crate) fn write_tally(routed: &RoutedWrite, cluster: &Cluster) -> Result<Tally, Failure> {
-    Ok(tally_of(routed.routing, &routed.options, routed.level, cluster)?.for_write())
+    tally_of(routed.routing, &routed.options, routed.level, cluster)
 }
 
 /// Checks a write that this node will coordinate.

@@ -7,7 +7,6 @@ use quoit_ring::layout::RunningMove;
 use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, NodeId, Table, VnodeIndex};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{
     Change, FallbackWrite, Found, Mutation, MutationOutcome, PageRow, Portion, Promised, ReadResult,
 };
@@ -206,7 +205,7 @@ pub fn admit(
         }
         ReplicaRequest::Promise(PeerPromise { epoch, .. })
         | ReplicaRequest::Accept(PeerAccept { epoch, .. })
-            if *epoch != record.epoch && !is_planted(PlantedBug::ServeOtherEpoch) =>
+            if *epoch != record.epoch =>
         {
             Err(Refusal::WrongConfiguration)
         }
@@ -310,17 +309,13 @@ pub(crate) fn verify_ballot(
 /// here, under which the learner had left this configuration.
 pub(crate) fn fenced(fence: Fence, answer: ReplicaAnswer, cluster: &Cluster) -> ReplicaAnswer {
     let consensus = &cluster.consensus;
-    if fence.epoch.is_some_and(|epoch| epoch != consensus.epoch())
-        && !is_planted(PlantedBug::ServeOtherEpoch)
-    {
+    if fence.epoch.is_some_and(|epoch| epoch != consensus.epoch()) {
         return answer.refused_as(Refusal::WrongConfiguration);
     }
     let Some(record) = consensus.current().filter(|record| record.layout.is_some()) else {
         return answer;
     };
-    if record.configuration(fence.vnode) != fence.configuration
-        && !is_planted(PlantedBug::AnswerOutdated)
-    {
+    if record.configuration(fence.vnode) != fence.configuration {
         return answer.refused_as(Refusal::WrongConfiguration);
     }
     let is_of_learner = |table| is_learner(record, cluster.own(), fence.vnode, table);
@@ -328,7 +323,7 @@ pub(crate) fn fenced(fence: Fence, answer: ReplicaAnswer, cluster: &Cluster) -> 
     if !learns {
         return answer;
     }
-    if !consensus.is_named() && !is_planted(PlantedBug::LearnAfterLoss) {
+    if !consensus.is_named() {
         return answer.refused_as(Refusal::Recovering);
     }
     match answer {
@@ -378,7 +373,7 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
             ReplicaAnswer::Read(Err(Refusal::Storage(reason)), HybridTime::ZERO)
         }
         StorageAnswer::Found(read) => {
-            let floor = floor_sent(read.floor);
+            let floor = read.floor;
             ReplicaAnswer::Read(wire_set(read).ok_or(Refusal::Unreadable), floor)
         }
         StorageAnswer::Page(None, _) => {
@@ -387,7 +382,7 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
         StorageAnswer::Page(Some((mut rows, more)), floor) => {
             rows.iter_mut().for_each(|row| cut(&mut row.read));
             let rows = rows.into_iter().map(wire_row).collect();
-            ReplicaAnswer::Page(Ok((rows, more)), floor_sent(floor))
+            ReplicaAnswer::Page(Ok((rows, more)), floor)
         }
         StorageAnswer::Promised(Ok(promised)) => {
             let Promised { set, values, floor } = *promised;
@@ -421,11 +416,6 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
             return None;
         }
     })
-}
-
-/// The floor that an answer carries.
-fn floor_sent(floor: HybridTime) -> HybridTime {
-    if is_planted(PlantedBug::RebuildByOwnFloor) { HybridTime::ZERO } else { floor }
 }
 
 fn is_too_large(read: &ReadResult) -> bool {

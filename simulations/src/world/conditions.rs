@@ -8,7 +8,6 @@ use quoit_protocol::{Get, Got, Head, Seen, Written};
 use quoit_ring::{HybridTime, Level, TableOptions};
 use quoit_session::Request;
 use quoit_simulated_cluster::SimulatedCluster;
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::World;
 use super::requests::{CONFIRM, PATIENCE_US, READ};
@@ -98,10 +97,7 @@ impl World {
             ..TableOptions::default()
         };
         let own = (Level::Exactly(handle.read), Level::Exactly(handle.write));
-        let (read, write) = match condition::levels(&options, own.0, own.1) {
-            Ok(levels) if !is_planted(PlantedBug::ConditionByOwnLevels) => levels,
-            Ok(_) | Err(_) => own,
-        };
+        let (read, write) = condition::levels(&options, own.0, own.1).unwrap_or(own);
         (Some(read), Some(write))
     }
 
@@ -125,11 +121,10 @@ impl World {
             // An empty context says that the key had never been written. Later writes and deletions
             // may have been garbage-collected since, and then the key looks unchanged. So such a
             // context is valid only as long as all traces must still exist.
-            let is_certain = condition.given.as_ref().is_none_or(|given| {
-                !given.context.is_empty()
-                    || is_traced(given, got.time)
-                    || is_planted(PlantedBug::ConditionForgetsCollected)
-            });
+            let is_certain = condition
+                .given
+                .as_ref()
+                .is_none_or(|given| !given.context.is_empty() || is_traced(given, got.time));
             let is_met = is_certain && wanted.is_met(State::from(got));
             condition.before =
                 Reading { context: got.context.clone(), time: got.time, at_us: cluster.time_us() };

@@ -11,7 +11,6 @@ use quoit_protocol::members::{AskMembers, Members, MembersChange};
 use quoit_ring::layout::{recover, recover_accepted};
 use quoit_ring::{ClusterRecord, NodeId};
 use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::history::Standing;
 use super::operator::ask_all_nodes;
@@ -212,10 +211,5 @@ fn recovered(answers: &[Members]) -> Option<Box<ClusterRecord>> {
         None => recover(latest, &lost, &incarnations),
         Some(_) => recover_accepted(latest, &lost, &incarnations),
     };
-    let mut record = record.ok()?;
-    if is_planted(PlantedBug::RecoverKeepsNumbers) {
-        record.configurations.clone_from(&latest.configurations);
-        record.table_id_next = latest.table_id_next;
-    }
-    Some(Box::new(record))
+    record.ok().map(Box::new)
 }

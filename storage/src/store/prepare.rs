@@ -24,7 +24,6 @@ use crate::codec;
 use crate::digest;
 use crate::engine::{EngineError, Pressure};
 use crate::layout::StoredKey;
-use crate::planted::{PlantedBug, is_planted};
 use crate::stored::{Era, Standing};
 use crate::version::{Dot, Older, OutOfLineValue, SiblingSet, Version, VersionVector};
 use merging::Incoming;
@@ -270,8 +269,7 @@ impl Writer {
     /// Reads an out-of-line value as it is after all mutations that were prepared: this batch may have written or
     /// removed it since the last commit.
     pub(super) fn value(&self, at: &StoredKey) -> Result<Option<Bytes>, EngineError> {
-        let prepared = self.batch.values.get(at);
-        match prepared.filter(|_| !is_planted(PlantedBug::RebuildOverBatch)) {
+        match self.batch.values.get(at) {
             Some(value) => Ok(value.clone()),
             None => self.engine.get(at.bytes()),
         }
@@ -330,11 +328,7 @@ impl Writer {
     }
 
     /// As [`Writer::held`], but as the key was after the last commit.
-    pub(super) fn held_in_tables(
-        &self,
-        key: &StoredKey,
-        placement: Placement,
-    ) -> Result<Held, EngineError> {
+    fn held_in_tables(&self, key: &StoredKey, placement: Placement) -> Result<Held, EngineError> {
         let vnodes = self.pending_vnodes();
         let held = match self.engine.get(key.bytes()) {
             Ok(None) => Held::nothing(false, vnodes.absent_era(key, placement)),

@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use quoit_ring::HybridTime;
 
 use crate::layout::StoredKey;
-use crate::planted::{PlantedBug, is_planted};
 use crate::version::{Actor, Dot};
 
 /// Maximum number of keys with a promise of their own.
@@ -62,9 +61,6 @@ impl Promise {
 impl Promises {
     /// The promises after a start that has found this lease. `is_lease_lost`: there was a later one.
     pub(super) fn recovered(lease: HybridTime, is_lease_lost: bool) -> Self {
-        if is_planted(PlantedBug::ForgetPromises) {
-            return Self::default();
-        }
         Self { found_lease: lease, is_lease_lost, ..Self::default() }
     }
 

@@ -18,7 +18,6 @@ use crate::codec;
 use crate::digest::TableFigures;
 use crate::engine::{Engine, EngineError, EngineSize};
 use crate::layout::StoredKey;
-use crate::planted::{PlantedBug, is_planted};
 use crate::stored::{Era, Stored};
 use crate::version::{Dot, OutOfLineValue, Version};
 
@@ -154,7 +153,6 @@ impl Reader {
             Ok(Some(sealed)) => open(key, &sealed, trust),
             Ok(None) if trust.trusted_from(key, self.placement) > Era(0) => Found::Unreadable,
             Ok(None) => Found::Set(Bytes::new()),
-            Err(_) if is_planted(PlantedBug::CorruptIsAbsent) => Found::Set(Bytes::new()),
             Err(error) => {
                 self.note_damage(&error);
                 Found::Unreadable
@@ -383,7 +381,6 @@ fn open(key: &StoredKey, sealed: &Bytes, trust: &Trust) -> Found {
         {
             Found::Set(set)
         }
-        Err(_) if is_planted(PlantedBug::CorruptIsAbsent) => Found::Set(Bytes::new()),
         Ok(_) | Err(_) => Found::Unreadable,
     }
 }

@@ -23,7 +23,6 @@ use super::{Change, Mutation, MutationOutcome, Writer};
 use crate::codec;
 use crate::engine::EngineError;
 use crate::layout::StoredKey;
-use crate::planted::{PlantedBug, is_planted};
 use crate::stored::Era;
 use crate::version::{Dot, OutOfLineValue, SiblingSet};
 
@@ -67,10 +66,7 @@ impl Writer {
         learns: bool,
     ) -> Result<Promised, MutationOutcome> {
         self.check_serving()?;
-        let held = match is_planted(PlantedBug::PromiseOverBatch) {
-            true => self.held_in_tables(key, placement).map_err(unreadable)?,
-            false => self.held_after_damage(key, placement)?,
-        };
+        let held = self.held_after_damage(key, placement)?;
         let floor = self.pending_vnodes().floor_of(key.token());
         let closed = floor.max(self.promises.found_lease());
         let greatest = self.promises.greatest(key, ballot.actor).max(held.set.ballot());
@@ -203,9 +199,7 @@ impl Writer {
     ) -> Result<(), MutationOutcome> {
         let Some(until) = until else { return Ok(()) };
         self.extend_lease_beyond(until)?;
-        if !is_planted(PlantedBug::ForgetReservation) {
-            self.promises.reserve(key, ballot, until);
-        }
+        self.promises.reserve(key, ballot, until);
         Ok(())
     }
 
@@ -228,13 +222,9 @@ impl Writer {
         held: &Held,
         ballot: Dot,
     ) -> Result<(), MutationOutcome> {
-        let floor = match is_planted(PlantedBug::AcceptUnderFloor) {
-            true => HybridTime::ZERO,
-            false => self.pending_vnodes().floor_of(key.token()),
-        };
+        let floor = self.pending_vnodes().floor_of(key.token());
         let closed = floor.max(self.promises.found_lease());
         let promised = self.promises.greatest(key, ballot.actor);
-        let promised = promised.filter(|_| !is_planted(PlantedBug::AcceptBelowPromise));
         let greatest = promised.max(held.set.ballot());
         if ballot.time <= closed || greatest > Some(ballot) {
             return Err(older(closed, greatest));
@@ -275,7 +265,7 @@ impl Writer {
     /// the lease stands for this ballot.
     fn extend_lease_beyond(&mut self, ballot: HybridTime) -> Result<(), MutationOutcome> {
         let lease = self.pending_lease();
-        if ballot < lease || is_planted(PlantedBug::PromiseAboveLease) {
+        if ballot < lease {
             return Ok(());
         }
         if ballot > lease.plus_ms(BALLOT_AHEAD_MS_MAX) {

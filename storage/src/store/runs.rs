@@ -21,7 +21,6 @@ use quoit_ring::VnodeIndex;
 
 use super::vnodes::Vnodes;
 use super::{CommitError, Durability, Writer};
-use crate::planted::{PlantedBug, is_planted};
 use crate::small_file::SmallFile;
 use crate::stored::Era;
 
@@ -94,8 +93,7 @@ impl Writer {
         let unknown = Note { boot: if is_upgraded { UNKNOWN_BOOT } else { 0 }, era: Era(0) };
         let last = self.last_run().unwrap_or(unknown);
         let mut era = last.era;
-        if last.boot != 0 && last.boot != boot.0 && !is_planted(PlantedBug::TrustAfterPowerFailure)
-        {
+        if last.boot != 0 && last.boot != boot.0 {
             // If virtual nodes are still distrusted for another reason, the power failure is not the only loss.
             let is_first_loss = !has_lost(&self.vnodes) || last.era == self.vnodes.era();
             era = if is_first_loss { Era(self.vnodes.era().0 + 1) } else { Era(0) };

@@ -27,7 +27,6 @@ use crate::disk::{Disk, is_full};
 use crate::engine::{self, Engine, Pressure, Sequence};
 use crate::layout::StoredKey;
 use crate::log::{Log, LogError};
-use crate::planted::{PlantedBug, is_planted};
 use crate::small_file::{SmallFile, SmallFileError};
 use crate::stored::Era;
 use crate::trees::Trees;
@@ -269,9 +268,7 @@ impl Writer {
         // After a failed sync the kernel may mark the pages as clean, so a second sync would succeed without having
         // written them. Nothing may be acknowledged any more: only a restart finds out what the disk holds.
         if (self.options.durability == Durability::Group || batch.must_sync())
-            && !is_planted(PlantedBug::SkipSync)
             && let Err(error) = self.sync_log()
-            && !is_planted(PlantedBug::IgnoreFailedSync)
         {
             return Err(self.poison(&error));
         }
@@ -406,9 +403,7 @@ impl Writer {
         let leaf = |entry: &BatchEntry| Some((entry.key.token(), entry.digest_change.as_ref()?.0));
         self.digests.prefetch(batch.entries.iter().filter_map(leaf));
         for entry in &batch.entries {
-            if let Some((placement, change)) = &entry.digest_change
-                && !is_planted(PlantedBug::SkipDigest)
-            {
+            if let Some((placement, change)) = &entry.digest_change {
                 let vnode = self.options.vnodes.vnode_of(entry.key.token());
                 self.digests.apply(&entry.key, *placement, &change.delta);
                 self.trees.on_changed(*placement, vnode);

@@ -25,7 +25,6 @@ use quoit_ring::HybridTime;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Actor, Dot, SiblingSet, Version, VersionVector};
-use crate::planted::{PlantedBug, is_planted};
 
 /// Maximum number of entries in the list of a state. Nodes let up to 64 changes wait for a key, and the list must still go
 /// back to when the last of them was begun: otherwise its client would have to begin it again.
@@ -74,11 +73,7 @@ impl SiblingSet {
     /// The state after a write that does not depend on the state before it. `names` are the changes that it makes,
     /// except one that has no id and is made under its first dot.
     pub fn blind(version: Version, names: &[ChangeName]) -> Self {
-        let before = match is_planted(PlantedBug::BlindListIsWhole) {
-            true => HybridTime::ZERO,
-            false => version.dot.time.previous(),
-        };
-        Self::default().with_base(before).after(version, names)
+        Self::default().with_base(version.dot.time.previous()).after(version, names)
     }
 
     /// The state after changes that were computed from this state. `version` is its new content, under a ballot above

@@ -2,7 +2,6 @@
 
 use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::{ConflictPolicy, Level, NodeId, Preference, Quorum, QuorumError, TableOptions};
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use crate::cluster::Cluster;
 use crate::coordinator::operation::{Routing, not_done};
@@ -59,10 +58,6 @@ pub(super) fn primaries_tally(
 ) -> Result<Tally, Failure> {
     let record = cluster.record()?;
     let Routing { vnode, placement, .. } = routing;
-    if is_planted(PlantedBug::CountFallback) {
-        let count = record.replica_count(vnode, placement) + 1;
-        return Ok(Tally::strict(record.preference_list(vnode, placement).take(count), quorum));
-    }
     Ok(Tally::strict(record.primaries(vnode, placement).map(Preference::Primary), quorum))
 }
 

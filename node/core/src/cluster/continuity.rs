@@ -37,7 +37,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quoit_ring::{ClusterRecord, NodeId, VnodeIndex, WallTime};
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 pub use accepted_losses::AcceptedLosses;
 pub use document::{CONTINUITY_FILE, ContinuityState, Life};
@@ -330,11 +329,7 @@ impl Continuity {
             // of the disk.
             Stage::Asking if self.is_noted && self.has_heard_enough(members) => match self.loss() {
                 Some(remembered) => {
-                    let step = self.begin_era(remembered, self.held, instant, wall);
-                    if !is_planted(PlantedBug::CountAtOnce) {
-                        return Some(step);
-                    }
-                    self.on_era_begun(&Ok(()), instant);
+                    return Some(self.begin_era(remembered, self.held, instant, wall));
                 }
                 // The wait is limited, because the later record may be one that this node cannot follow.
                 None if self.is_behind && !self.has_listened_far => {}
@@ -391,9 +386,7 @@ impl Continuity {
         let is_awaited = |node: &&NodeId| self.near.contains(node) && self.is_awaited(**node);
         let near = members.iter().filter(is_awaited);
         let answered = near.clone().filter(|node| self.has_answered(**node)).count();
-        answered > 0
-            && answered >= Self::needed(near.count())
-            && (!is_disk_new || is_planted(PlantedBug::ConfirmNearAlways))
+        answered > 0 && answered >= Self::needed(near.count()) && !is_disk_new
     }
 
     /// Number of awaited members that have answered, and number of awaited members.

@@ -31,7 +31,6 @@ use std::collections::{BTreeMap, VecDeque};
 use quoit_protocol::SharedRecord;
 use quoit_ring::layout::Change;
 use quoit_ring::{ClusterRecord, Epoch, NodeId, voter_count};
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{BootId, CommitError, Writer};
 
 pub use acceptor::Vote;
@@ -424,10 +423,7 @@ impl<O: Clone> RecordConsensus<O> {
         }
         // A former member never serves again. It could not even begin an era, because the members do not answer it.
         let is_member = record.member(self.node).is_some();
-        if is_member
-            && self.has_followed_lost_versions(&record)
-            && !is_planted(PlantedBug::RecoverKeepsTrust)
-        {
+        if is_member && self.has_followed_lost_versions(&record) {
             return self.follow_after_era(record);
         }
         if !is_member {

@@ -5,7 +5,6 @@
 //! progress, or one whose coordinator has failed. It counts only once a majority holds it.
 
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::version::{Dot, SiblingSet};
 
 use crate::coordinator::quorum::Tally;
@@ -20,14 +19,7 @@ type Answer = (NodeId, HybridTime, SiblingSet);
 /// Replicas garbage-collect deletions at different times. So a replica with a tombstone and another one that has
 /// forgotten it agree that the key is absent. The result is then the merged set of the two, which may have no version.
 pub(crate) fn agreed(answers: &[Answer], tally: &Tally) -> Option<SiblingSet> {
-    if is_planted(PlantedBug::ReadWithoutMajority) {
-        return Some(merged(answers.iter()));
-    }
     let ballots = ballots(answers);
-    if is_planted(PlantedBug::CountLaterBallot) {
-        let least = answers.iter().zip(&ballots).min_by_key(|(_, ballot)| *ballot);
-        return least.map(|((.., set), _)| set.clone());
-    }
     // Two majorities have a replica in common, so at most one state is found.
     ballots.iter().find_map(|ballot| {
         let holders = answers.iter().zip(&ballots).filter(|(_, other)| *other == ballot);

@@ -6,7 +6,6 @@
 
 use quoit_protocol::{ClientResponse, Expiry, Failure, FailureCode, Sibling, Write};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableOptions, WallTime};
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::operation::not_done;
 use crate::cluster::Cluster;
@@ -66,17 +65,11 @@ impl ValueExpiry {
 /// The reading of the corrected clock. No floor may be later, because values up to the floor may be
 /// garbage-collected.
 pub(crate) fn corrected_time(turn: &Turn<'_>) -> HybridTime {
-    if is_planted(PlantedBug::ExpireByHybrid) {
-        return turn.time();
-    }
     HybridTime::at(turn.cluster.clocks.corrected.read(turn.instant().0 / 1_000))
 }
 
 /// The time at which what a read returns is judged to be live or expired.
 pub(crate) fn judging_time(policy: ConflictPolicy, turn: &Turn<'_>) -> HybridTime {
-    if is_planted(PlantedBug::ExpireByWall) {
-        return HybridTime::at(turn.now.wall);
-    }
     match policy {
         // A round deletes an expired value, so no node with a slower clock can return it.
         ConflictPolicy::Register => corrected_time(turn),
@@ -125,6 +118,5 @@ pub(crate) fn expiry_problem(response: &ClientResponse, cluster: &Cluster) -> Op
         ClientResponse::Page(page) => page.items.iter().any(|item| expires(&item.siblings)),
         _ => false,
     };
-    (is_judged && !is_planted(PlantedBug::ExpireByHybrid))
-        .then(|| not_done(FailureCode::NotServing, problem.clone()))
+    is_judged.then(|| not_done(FailureCode::NotServing, problem.clone()))
 }

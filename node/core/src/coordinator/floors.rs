@@ -20,7 +20,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::version::may_be_floor;
 
 use crate::cluster::Cluster;
@@ -76,8 +75,7 @@ impl Floors {
 /// the replica of a `latest` table holds a later write, which replaces the merged set. If both are possible, the
 /// answer is `true`: the replica is then read again, which is never wrong.
 pub(super) fn is_refused_by_floor(policy: ConflictPolicy, time: HybridTime) -> bool {
-    (policy == ConflictPolicy::Siblings || may_be_floor(time))
-        && !is_planted(PlantedBug::RebuildByOwnFloor)
+    policy == ConflictPolicy::Siblings || may_be_floor(time)
 }
 
 /// Whether a node understands messages with floors.

@@ -13,7 +13,6 @@
 mod parts;
 
 use quoit_ring::{JointLists, NodeId, Preference, Quorum};
-use quoit_storage::planted::{PlantedBug, is_planted};
 use smallvec::SmallVec;
 
 /// The state of one replica's answer.
@@ -57,8 +56,6 @@ struct Joint {
     quorum: Quorum,
     /// The replicas of the new list that must hold what a read returns.
     holders: Quorum,
-    /// Whether the request is a write. Only planted bugs distinguish this.
-    is_write: bool,
 }
 
 impl Tally {
@@ -89,22 +86,9 @@ impl Tally {
         let replicas = staying.chain(source).chain(learner).map(|node| Preference::Primary(*node));
         let (old, new) = (old.into(), new.into());
         let holders = old.for_holders(lists.old.len());
-        let joint = Joint {
-            lists: lists.clone(),
-            holders: new.for_holders(lists.new.len()),
-            quorum: new,
-            is_write: false,
-        };
+        let joint =
+            Joint { lists: lists.clone(), holders: new.for_holders(lists.new.len()), quorum: new };
         Self { joint: Some(joint), holders, ..Self::strict(replicas, old) }
-    }
-
-    /// Marks the tally as that of a write.
-    #[must_use]
-    pub fn for_write(mut self) -> Self {
-        if let Some(joint) = &mut self.joint {
-            joint.is_write = true;
-        }
-        self
     }
 
     /// A sloppy quorum: this one of the nodes of a preference list must answer, primaries or fallbacks.
@@ -233,7 +217,7 @@ impl Tally {
     pub fn primaries(&self) -> impl Iterator<Item = NodeId> + Clone {
         self.replicas.iter().filter_map(|(preference, _)| match preference {
             Preference::Primary(node) => Some(*node),
-            Preference::Fallback(node) => is_planted(PlantedBug::CountFallback).then_some(*node),
+            Preference::Fallback(_) => None,
         })
     }
 
@@ -374,7 +358,7 @@ impl Tally {
     fn counts(&self, preference: Preference) -> bool {
         match preference {
             Preference::Primary(_) => true,
-            Preference::Fallback(_) => self.is_sloppy || is_planted(PlantedBug::CountFallback),
+            Preference::Fallback(_) => self.is_sloppy,
         }
     }
 
@@ -383,13 +367,7 @@ impl Tally {
         let is_enough_old = self.is_met(&self.quorum, self.count_old(answers), answers);
         let Some(joint) = &self.joint else { return is_enough_old };
         let count_new = self.count_in(&joint.lists.new, answers);
-        let is_enough_new = self.is_met(&joint.quorum, count_new, answers);
-        match joint.is_write {
-            true if is_planted(PlantedBug::JointWriteNewOnly) => is_enough_new,
-            true if is_planted(PlantedBug::JointWriteOldOnly) => is_enough_old,
-            false if is_planted(PlantedBug::JointReadOldOnly) => is_enough_old,
-            _ => is_enough_old && is_enough_new,
-        }
+        is_enough_old && self.is_met(&joint.quorum, count_new, answers)
     }
 
     /// Number of answers that count and are in one of the given states; in a joint configuration, from the old list.

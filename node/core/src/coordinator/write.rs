@@ -26,9 +26,8 @@ use quoit_protocol::{Failure, FailureCode, Key, WriteId, Written};
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::MutationOutcome;
-use quoit_storage::version::{Content, Dot, OutOfLineValue, SiblingSet, VersionVector};
+use quoit_storage::version::{Content, Dot, OutOfLineValue, VersionVector};
 use smallvec::{SmallVec, smallvec};
 
 use super::expiry::ValueExpiry;
@@ -264,12 +263,6 @@ impl WriteOperation {
         // them. So the client gets its old context back, and must read before it can replace the siblings.
         let alone = merged.versions().len() == 1;
         self.new_context = Some(if alone { merged.vector().clone() } else { self.context.clone() });
-        if is_planted(PlantedBug::SendOnlyNew) {
-            let dot = merged.versions().iter().find(|version| Some(version.dot) == self.dot);
-            let alone = codec::encode(&SiblingSet::of(dot.expect("just merged").clone()));
-            self.replicate(&alone, turn);
-            return self.conclude(turn);
-        }
         self.replicate(&set, turn);
         self.conclude(turn)
     }
@@ -421,9 +414,7 @@ impl WriteOperation {
             return Progress::Continue;
         }
         self.ask_fallbacks(false, turn);
-        let early = is_planted(PlantedBug::AcknowledgeEarly)
-            && self.tally.counted() + 1 >= self.tally.required();
-        if (self.tally.is_reached() || early)
+        if self.tally.is_reached()
             && let (Some(new_context), Some(dot)) = (&self.new_context, self.dot)
         {
             let written = Written {
@@ -463,7 +454,7 @@ impl WriteOperation {
             "nothing was written"
         };
         let failure = Failure {
-            unknown: self.was_sent && !is_planted(PlantedBug::UnknownIsNotDone),
+            unknown: self.was_sent,
             ..shortage
                 .failure(format!("{shortage} acknowledged the write ({trouble}); {consequence}"))
         };

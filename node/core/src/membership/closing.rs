@@ -21,7 +21,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::{Change, Closing};
 use quoit_ring::{ClusterRecord, NodeId, Placement, Preference, Quorum, VnodeIndex};
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::learner::{COMPLETE_AGAIN_MS, ENTER_AGAIN_MS, JOINT_AFTER_START_MS_MAX, JOINT_MS_MAX};
 use super::version::Version;
@@ -255,9 +254,6 @@ impl Progress {
 
     /// The owners that lack the last comparison, in tables with this N.
     fn to_share(&self, record: &ClusterRecord, placement: Placement, own: NodeId) -> Vec<NodeId> {
-        if is_planted(PlantedBug::CloseWithoutSharing) {
-            return Vec::new();
-        }
         let closed = record.closed_owners(&self.closing);
         let mut staying = self.others(record, placement, own);
         staying

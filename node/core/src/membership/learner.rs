@@ -31,7 +31,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::Change;
 use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{Distrust, PlacementSet};
 
 use self::progress::Progress;
@@ -393,17 +392,11 @@ impl Learner {
 
 /// Whether the store distrusts the virtual node of a move for all tables.
 fn is_distrusted(progress: &Progress, recovery: &Recovery) -> bool {
-    let keeps_trust = match progress.was_abandoned {
-        true => is_planted(PlantedBug::EnterWithoutDistrust),
-        false => is_planted(PlantedBug::KeepEarlierTrust),
-    };
-    keeps_trust || recovery.distrust(progress.running.vnode) == Some(Distrust::All)
+    recovery.distrust(progress.running.vnode) == Some(Distrust::All)
 }
 
 /// Replaces the actor of a virtual node of which this node was no owner for a while. It may have forgotten dots of that
 /// actor.
 pub(super) fn forget_actor(vnode: VnodeIndex, dots: &mut Dots) {
-    if !is_planted(PlantedBug::KeepActorOfFormerOwner) {
-        dots.actors.remove(vnode);
-    }
+    dots.actors.remove(vnode);
 }

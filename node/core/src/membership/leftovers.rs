@@ -25,7 +25,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quoit_ring::{ClusterRecord, Epoch, HybridTime, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::vnode_range;
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{Distrust, Range};
 
 use super::waits::Wait;
@@ -228,14 +227,8 @@ impl Leftovers {
         let is_free =
             |vnode: &VnodeIndex| !self.occupied.contains(vnode) && !self.moving.contains(vnode);
         let distrusted = recovery.distrusted().filter(|(_, distrust)| *distrust == Distrust::All);
-        let mut to_delete: BTreeSet<VnodeIndex> =
-            distrusted.map(|(vnode, _)| vnode).filter(is_free).collect();
-        to_delete.retain(|vnode| self.is_sent(*vnode));
-        if is_planted(PlantedBug::DeleteBeforeDistrust) {
-            let done = self.held.iter().filter(|(_, leftover)| leftover.done_at.is_some());
-            to_delete.extend(done.map(|(vnode, _)| *vnode).filter(is_free));
-        }
-        to_delete
+        let free = distrusted.map(|(vnode, _)| vnode).filter(is_free);
+        free.filter(|vnode| self.is_sent(*vnode)).collect()
     }
 
     /// Begins searches for keys, up to [`LOOKS_MAX`].
@@ -312,9 +305,6 @@ impl Leftovers {
         let (now, kinds) = (turn.instant(), record.placements());
         for (&vnode, leftover) in &mut self.held {
             leftover.to_send.retain(|placement| kinds.contains(placement));
-            if is_planted(PlantedBug::SkipFinalExchange) {
-                leftover.to_send.clear();
-            }
             if leftover.to_send.is_empty() {
                 leftover.done_at.get_or_insert(now);
                 continue;
@@ -343,9 +333,8 @@ impl Leftovers {
     /// A final exchange has ended.
     pub(super) fn on_ended(&mut self, ended: &Ended, now: Instant) {
         let Some(leftover) = self.held.get_mut(&ended.id.vnode) else { return };
-        let counts = |is_trusted| is_trusted || is_planted(PlantedBug::FinalExchangeWithDistrusted);
         match &ended.result {
-            Ok(result) if result.is_scattered && counts(result.is_trusted) => {
+            Ok(result) if result.is_scattered && result.is_trusted => {
                 leftover.to_send.remove(&ended.id.placement);
             }
             Ok(_) | Err(_) => {

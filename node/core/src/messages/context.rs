@@ -13,7 +13,6 @@ use quoit_protocol::{Failure, FailureCode, Seen};
 use quoit_ring::{ClusterId, HybridTime, RingKey};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::version::{Actor, Dot, VersionVector};
 use siphasher::sip::SipHasher13;
 
@@ -61,9 +60,7 @@ pub fn open(
     }
     let end = context.len().checked_sub(CONTEXT_HASH_BYTES).ok_or(ContextError)?;
     let mut tail = &context[end..];
-    if tail.get_u64_le() != hash(cluster, ring_key, key, &context[..end])
-        && !is_planted(PlantedBug::ContextForAnyKey)
-    {
+    if tail.get_u64_le() != hash(cluster, ring_key, key, &context[..end]) {
         return Err(ContextError);
     }
     Seen::of_context(context).map(vector_of).ok_or(ContextError)

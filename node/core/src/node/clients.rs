@@ -4,7 +4,6 @@ use quoit_protocol::{
     ChangeTables, ClientRequest, Failure, FailureCode, Get, RecordAnswer, StageKind, Write,
 };
 use quoit_ring::NodeId;
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::{NodeCore, turn};
 use crate::admission::{self, KeyMessage, RoutedWrite};
@@ -146,7 +145,6 @@ impl NodeCore {
     /// Whether the maximum number of operations is in progress.
     pub(super) fn is_full(&self) -> bool {
         self.operation_count() >= self.cluster.config.operations_max
-            && !is_planted(PlantedBug::UnboundedQueue)
     }
 
     /// The failure for every new operation while the node is stopping, departing or full; `None` if operations may begin.

@@ -2,7 +2,6 @@
 
 use quoit_protocol::{ClientResponse, Failure};
 use quoit_ring::NodeId;
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::{NodeCore, turn};
 use crate::admission::KeyMessage;
@@ -252,11 +251,6 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        if is_planted(PlantedBug::RelayAnswersForAll) {
-            for (node, number) in self.shard.pending.relays.behind(from, request) {
-                self.on_merge_answer(node, number, merged.clone(), now, effects);
-            }
-        }
         let is_relayed = self.shard.pending.relays.on_answer(from, request);
         self.observer.counters.relayed_writes += u64::from(is_relayed);
         self.on_answer(from, request, ReplicaAnswer::Merge(merged), now, effects);

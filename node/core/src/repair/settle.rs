@@ -64,7 +64,6 @@ mod round;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, Table, VnodeIndex, WallTime};
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::Distrust;
 use quoit_storage::version::BUCKET_MS_BITS;
 
@@ -393,10 +392,7 @@ impl Settling {
             };
             is_right(vnode) && is_current && !record.is_joint(*vnode)
         });
-        let knew_all = match is_planted(PlantedBug::SettleAgainEachEpoch) {
-            true => is_same,
-            false => epoch >= self.kinds.since,
-        };
+        let knew_all = epoch >= self.kinds.since;
         // Promises from before a restart still hold, but this node has forgotten to whom it gave them.
         let is_promised = self.promised.get(&from).is_some_and(|promised| until <= *promised);
         if knew_all && is_promised && !vnodes.is_empty() {

@@ -12,7 +12,6 @@
 use std::collections::BTreeMap;
 
 use quoit_ring::{NodeId, VnodeIndex};
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::version::Actor;
 
 use crate::random::Random;
@@ -29,29 +28,16 @@ pub(crate) struct Actors {
 
 impl Actors {
     /// The actor for a virtual node that this node is a replica of.
-    pub(crate) fn of_replica(
-        &mut self,
-        vnode: VnodeIndex,
-        own: NodeId,
-        random: &mut Random,
-    ) -> Actor {
-        let kept = Actor(own.0 << 32 | u64::from(vnode.0));
-        let draw = || match is_planted(PlantedBug::KeepActor) {
-            true => kept,
-            false => Actor(random.draw()),
-        };
+    pub(crate) fn of_replica(&mut self, vnode: VnodeIndex, random: &mut Random) -> Actor {
         let index = vnode.0 as usize;
         if index >= self.replicas.len() {
             self.replicas.resize(index + 1, None);
         }
-        *self.replicas[index].get_or_insert_with(draw)
+        *self.replicas[index].get_or_insert_with(|| Actor(random.draw()))
     }
 
     /// The actor for writes that this node takes as the fallback for `primary`.
     pub(crate) fn of_stand_in(&mut self, primary: NodeId, random: &mut Random) -> Actor {
-        if is_planted(PlantedBug::ActorPerStandIn) {
-            return Actor(random.draw());
-        }
         *self.stand_ins.entry(primary).or_insert_with(|| Actor(random.draw()))
     }
 
@@ -81,9 +67,9 @@ mod tests {
     #[test]
     fn an_actor_stays_until_a_dot_of_it_may_be_forgotten() {
         let (mut actors, mut random) = (Actors::default(), Random::new(1));
-        let (vnode, own, primary) = (VnodeIndex(3), NodeId(1), NodeId(2));
+        let (vnode, primary) = (VnodeIndex(3), NodeId(2));
         let mut draw = |actors: &mut Actors| {
-            let replica = actors.of_replica(vnode, own, &mut random);
+            let replica = actors.of_replica(vnode, &mut random);
             [replica, actors.of_stand_in(primary, &mut random)]
         };
         let first = draw(&mut actors);

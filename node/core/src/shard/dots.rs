@@ -43,7 +43,7 @@ impl Dots {
         }
         let actor = match stands_in_for {
             Some(primary) => self.actors.of_stand_in(primary, &mut self.random),
-            None => self.actors.of_replica(vnode, turn.own(), &mut self.random),
+            None => self.actors.of_replica(vnode, &mut self.random),
         };
         Ok(Dot { time, actor })
     }

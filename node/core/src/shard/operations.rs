@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::{HybridTime, NodeId, VnodeIndex};
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::dots::Dots;
 use super::hedge_delay::HedgeDelays;
@@ -221,13 +220,8 @@ impl Operations {
     pub(crate) fn oldest_dot(&self) -> Option<HybridTime> {
         let dots = self.running.values().filter_map(|(operation, _)| match operation {
             Operation::Write(write) => write.dot_time(),
-            Operation::Register(round) if !is_planted(PlantedBug::SettleOverBallots) => {
-                round.oldest_ballot()
-            }
-            Operation::Register(_)
-            | Operation::Read(_)
-            | Operation::Scan(_)
-            | Operation::Forward(_) => None,
+            Operation::Register(round) => round.oldest_ballot(),
+            Operation::Read(_) | Operation::Scan(_) | Operation::Forward(_) => None,
         });
         dots.min()
     }

@@ -137,13 +137,6 @@ impl Relays {
         }
         late
     }
-
-    /// The replicas behind a relay that has answered, for the planted bug that counts them as well.
-    pub(crate) fn behind(&self, relay: NodeId, number: u64) -> Vec<(NodeId, u64)> {
-        let mut crossings = self.crossings.values();
-        let crossing = crossings.find(|crossing| crossing.relay == (relay, number));
-        crossing.map(|crossing| crossing.others.clone()).unwrap_or_default()
-    }
 }
 
 impl Crossing {

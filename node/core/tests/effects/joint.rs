@@ -13,7 +13,6 @@ use quoit_core::{Effect, Event, Instant, Now};
 use quoit_protocol::{ClientResponse, FailureCode, Get, Head, Scan, Seen};
 use quoit_ring::{ConflictPolicy, Epoch, HybridTime, Level, NodeId};
 use quoit_storage::codec;
-use quoit_storage::planted::{PlantedBug, check_finds};
 use quoit_storage::store::{Found, MutationOutcome, ReadResult};
 
 use crate::bench::{Bench, NOW, TIME, found, found_here, key, merged, ping, read_of};
@@ -73,14 +72,6 @@ fn a_replica_refuses_a_request_if_it_follows_another_configuration_when_it_answe
     assert_eq!(answer, ReplicaAnswer::Merge(Err(refusal)));
 }
 
-/// The log of a source may still sync a write when the learner copies the data. If the source then acknowledged the
-/// write under the old number, the new owners would lack it.
-#[test]
-fn an_answer_under_an_outdated_configuration_is_found() {
-    let scenario = a_replica_refuses_a_request_if_it_follows_another_configuration_when_it_answers;
-    check_finds(PlantedBug::AnswerOutdated, scenario);
-}
-
 #[test]
 fn a_learner_counts_for_writes_and_says_that_it_cannot_answer_reads() {
     let mut bench = Bench::new(ConflictPolicy::Siblings);
@@ -101,16 +92,14 @@ fn a_learner_counts_for_writes_and_says_that_it_cannot_answer_reads() {
 /// the present number would help a read to miss them.
 #[test]
 fn a_learner_that_has_lost_its_disk_does_not_count_until_a_record_names_it() {
-    check_finds(PlantedBug::LearnAfterLoss, || {
-        let mut bench = Bench::new(ConflictPolicy::Siblings);
-        bench.follow_move(4, 1);
-        bench.lose_data();
-        let read = read_of(bench.peer_head(TIME));
-        let (tag, _) = serve(&mut bench, read);
-        let unreadable = StorageAnswer::Found(ReadResult::without_values(Found::Unreadable));
-        let answer = answer_of(&bench.storage(tag, unreadable));
-        assert_eq!(answer, ReplicaAnswer::Read(Err(Refusal::Recovering), HybridTime::ZERO));
-    });
+    let mut bench = Bench::new(ConflictPolicy::Siblings);
+    bench.follow_move(4, 1);
+    bench.lose_data();
+    let read = read_of(bench.peer_head(TIME));
+    let (tag, _) = serve(&mut bench, read);
+    let unreadable = StorageAnswer::Found(ReadResult::without_values(Found::Unreadable));
+    let answer = answer_of(&bench.storage(tag, unreadable));
+    assert_eq!(answer, ReplicaAnswer::Read(Err(Refusal::Recovering), HybridTime::ZERO));
 }
 
 /// Node 1 with three connected peers. The fourth has no seat yet.
@@ -292,29 +281,20 @@ fn a_read_is_answered_only_after_a_learner_without_data_has_stored_the_result() 
     assert_eq!(got.siblings.len(), 1);
 }
 
-/// Only one replica of the new owners would have the result, so a later read could miss it and return an older state.
-#[test]
-fn a_read_that_writes_back_to_old_owners_only_is_found() {
-    let scenario = a_read_is_answered_only_after_a_learner_without_data_has_stored_the_result;
-    check_finds(PlantedBug::WriteBackOldOnly, scenario);
-}
-
 /// The move may have finished, although this node and the source n3 do not know it yet. Then n2 and n4 may have
 /// acknowledged a write of the key, and a read without any of them would miss it.
 #[test]
 fn a_read_needs_the_answer_of_another_new_owner_although_the_old_ones_agree() {
-    check_finds(PlantedBug::JointReadOldOnly, || {
-        let mut bench = bench(ConflictPolicy::Latest);
-        bench.follow_move(3, 4);
-        bench.handle(Event::PeerDisconnected { node: NodeId(2) });
-        let asked = get(&mut bench);
-        let absent = StorageAnswer::Found(ReadResult::without_values(Found::Set(Bytes::new())));
-        assert_eq!(response(&bench.storage(own_tag(&asked), absent)), None);
-        let (to, request) = reads(&asked)[0];
-        let found = Ok((Bytes::new(), Vec::new()));
-        let absent = ReadAnswer { time: HybridTime::ZERO, found, floor: None };
-        assert_eq!((to, response(&bench.peer(3, request, absent))), (3, None));
-    });
+    let mut bench = bench(ConflictPolicy::Latest);
+    bench.follow_move(3, 4);
+    bench.handle(Event::PeerDisconnected { node: NodeId(2) });
+    let asked = get(&mut bench);
+    let absent = StorageAnswer::Found(ReadResult::without_values(Found::Set(Bytes::new())));
+    assert_eq!(response(&bench.storage(own_tag(&asked), absent)), None);
+    let (to, request) = reads(&asked)[0];
+    let found = Ok((Bytes::new(), Vec::new()));
+    let absent = ReadAnswer { time: HybridTime::ZERO, found, floor: None };
+    assert_eq!((to, response(&bench.peer(3, request, absent))), (3, None));
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Requests for keys of a `register` table: which node coordinates them, which of them wait, and what a new version of
 //! the cluster record means for them.
 
-mod planted;
 mod reads;
 
 use std::collections::{BTreeSet, VecDeque};

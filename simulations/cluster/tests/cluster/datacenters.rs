@@ -6,7 +6,6 @@ use quoit_core::peer::PeerMessage;
 use quoit_core::{CoreConfig, Effect};
 use quoit_protocol::{AcceptLoss, ClientResponse, Failure, FailureCode, Seen};
 use quoit_ring::{ConflictPolicy, Epoch, Level, NodeId, TableId};
-use quoit_storage::planted::{PlantedBug, check_finds, plant};
 use quoit_storage::version::Version;
 
 use crate::world::{Put, WEST_AND_EAST, World, node, options, put, values};
@@ -252,6 +251,7 @@ fn nodes_whose_disks_were_all_wiped_do_not_count_before_other_datacenters_have_a
 }
 
 /// A write at the level quorum may be on the lost replica and on far ones only.
+#[test]
 fn a_refilled_replica_waits_for_another_datacenter() {
     let (mut world, _) = world(10, ConflictPolicy::Latest, often);
     world.run_ms(3_000);
@@ -270,28 +270,21 @@ fn a_refilled_replica_waits_for_another_datacenter() {
 }
 
 #[test]
-fn a_replica_that_counts_after_its_neighbours_alone_is_found() {
-    check_finds(PlantedBug::RefillNearOnly, a_refilled_replica_waits_for_another_datacenter);
+fn answers_of_another_datacenter_do_not_count_at_a_local_level() {
+    check_read_fails(Level::LocalQuorum, &[1, 4, 5, 6]);
 }
 
 #[test]
-fn answers_of_the_wrong_datacenter_are_found() {
-    for (bug, level, nodes) in [
-        (PlantedBug::LocalCountsAll, Level::LocalQuorum, [1, 4, 5, 6]),
-        (PlantedBug::EachCountsTotal, Level::EachQuorum, [1, 2, 3, 4]),
-    ] {
-        let finds = |is_planted: bool| {
-            plant(None);
-            let (mut world, table) = world(11, ConflictPolicy::Latest, |_| {});
-            write(&mut world, 1, table, Level::All).expect("all are up");
-            let_run(&mut world, &nodes);
-            plant(is_planted.then_some(bug));
-            let result = read(&mut world, 1, table, level);
-            plant(None);
-            result.is_ok()
-        };
-        assert!(finds(true) && !finds(false), "{bug:?}");
-    }
+fn answers_of_one_datacenter_do_not_count_for_another_one_at_each_quorum() {
+    check_read_fails(Level::EachQuorum, &[1, 2, 3, 4]);
+}
+
+/// Checks that a read through node 1 fails while only these nodes run.
+fn check_read_fails(level: Level, nodes: &[u64]) {
+    let (mut world, table) = world(11, ConflictPolicy::Latest, |_| {});
+    write(&mut world, 1, table, Level::All).expect("all are up");
+    let_run(&mut world, nodes);
+    assert!(read(&mut world, 1, table, level).is_err());
 }
 
 #[test]

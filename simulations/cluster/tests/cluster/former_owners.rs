@@ -2,7 +2,6 @@
 //! although all others are out of reach.
 
 use quoit_ring::{ConflictPolicy, Level, NodeId, TableId, TableOptions};
-use quoit_storage::planted::{PlantedBug, check_finds};
 
 use crate::membership::{finish, move_seat, vnode_of};
 use crate::world::{Put, World, named, node, options, put, values};
@@ -64,30 +63,26 @@ fn with_write_of_former_owner() -> (World, Key) {
 /// other data of the former owner.
 #[test]
 fn an_acknowledged_write_that_only_a_former_owner_had_is_not_lost() {
-    check_finds(PlantedBug::SkipFinalExchange, || {
-        let (mut world, key) = with_write_of_former_owner();
-        assert_eq!(key.read(&mut world), ["x"]);
-        world.end();
-    });
+    let (mut world, key) = with_write_of_former_owner();
+    assert_eq!(key.read(&mut world), ["x"]);
+    world.end();
 }
 
 /// A version vector claims all earlier dots of an actor. If the member wrote under its former actor again, "y" would
 /// claim "x", which the member has forgotten, and so delete it.
 #[test]
 fn a_member_that_gets_its_seat_back_does_not_delete_what_it_has_forgotten() {
-    check_finds(PlantedBug::KeepActorOfFormerOwner, || {
-        let (mut world, key) = with_write_of_former_owner();
-        // The final exchange was with the first owner. While this one is down, nobody can give "x" back.
-        let counts = [key.first, key.second].map(|id| key.count(&mut world, id));
-        assert_eq!(counts, [Some(1), Some(0)]);
-        world.crash(key.first, false);
-        let vnode = vnode_of(&world, key.name);
-        move_seat(&mut world, vnode, key.former);
-        finish(&mut world);
-        world.recover_all();
-        world.run_ms(5_000);
-        key.put(&mut world, "y", Level::All);
-        assert_eq!(key.read(&mut world), ["x", "y"]);
-        world.end();
-    });
+    let (mut world, key) = with_write_of_former_owner();
+    // The final exchange was with the first owner. While this one is down, nobody can give "x" back.
+    let counts = [key.first, key.second].map(|id| key.count(&mut world, id));
+    assert_eq!(counts, [Some(1), Some(0)]);
+    world.crash(key.first, false);
+    let vnode = vnode_of(&world, key.name);
+    move_seat(&mut world, vnode, key.former);
+    finish(&mut world);
+    world.recover_all();
+    world.run_ms(5_000);
+    key.put(&mut world, "y", Level::All);
+    assert_eq!(key.read(&mut world), ["x", "y"]);
+    world.end();
 }

@@ -3,7 +3,6 @@
 use quoit_core::Effect;
 use quoit_core::peer::PeerMessage;
 use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
-use quoit_storage::planted::{PlantedBug, check_finds};
 
 use crate::world::{Put, WEST_AND_EAST, World, node, options, put};
 
@@ -98,6 +97,7 @@ fn a_write_succeeds_at_once_if_the_relay_dies_before_or_after_it_has_handed_it_o
 }
 
 /// The relay cannot reach its neighbours, so the coordinator sends them the write itself after a while.
+#[test]
 fn an_acknowledged_write_is_on_all_replicas() {
     let (mut world, table) = world(5, ConflictPolicy::Latest);
     for (one, two) in [(4, 5), (4, 6), (5, 6)] {
@@ -110,11 +110,6 @@ fn an_acknowledged_write_is_on_all_replicas() {
         assert_eq!(versions(&mut world, id, table), 1, "{id}");
     }
     assert_eq!(world.core(node(1)).counters().repeated_relays, 2);
-}
-
-#[test]
-fn a_relay_that_answers_for_its_neighbours_is_found() {
-    check_finds(PlantedBug::RelayAnswersForAll, an_acknowledged_write_is_on_all_replicas);
 }
 
 #[test]

@@ -4,7 +4,6 @@ use quoit_ring::Placement;
 
 use super::{Held, NewState, UNREADABLE, Writer};
 use crate::layout::StoredKey;
-use crate::planted::{PlantedBug, is_planted};
 use crate::store::Distrust;
 use crate::version::SiblingSet;
 
@@ -21,7 +20,7 @@ impl Writer {
         self.check_writable()?;
         let vnodes = self.pending_vnodes();
         let is_distrusted = vnodes.distrust(vnodes.vnode_of(key.token())) == Some(Distrust::All);
-        if key.is_for_others() || !is_distrusted && !is_planted(PlantedBug::DeleteBeforeDistrust) {
+        if key.is_for_others() || !is_distrusted {
             return Err("this node still trusts its data there");
         }
         if key.is_out_of_line() {

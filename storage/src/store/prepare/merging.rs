@@ -10,7 +10,6 @@ use quoit_ring::{ConflictPolicy, HybridTime};
 use super::{Held, MutationOutcome, NewState, Writer};
 use crate::codec;
 use crate::layout::StoredKey;
-use crate::planted::{PlantedBug, is_planted};
 use crate::version::{Dot, OutOfLineValue, SiblingSet, Version};
 
 /// Maximum size of a merged set, which must fit into one record of the log.
@@ -48,7 +47,7 @@ impl Incoming<'_> {
     /// not held was deleted here.
     fn seen_here(&self, held: &Held) -> HybridTime {
         // An incomplete key may lack anything, and a sender with the same or a higher floor knows as much or more.
-        let is_behind = self.authority >= self.floor || is_planted(PlantedBug::TakeUnderFloor);
+        let is_behind = self.authority >= self.floor;
         if held.is_incomplete || is_behind { HybridTime::ZERO } else { self.floor }
     }
 
@@ -69,8 +68,7 @@ impl Incoming<'_> {
             let dot = version.dot;
             dot.time <= self.floor && !held.set.holds(dot) && !held.set.vector().has_entry_for(dot)
         };
-        let is_trusted_merge =
-            self.rebuild || self.authority >= self.floor || is_planted(PlantedBug::TakeUnderFloor);
+        let is_trusted_merge = self.rebuild || self.authority >= self.floor;
         held.is_incomplete && !is_trusted_merge && self.set.versions().iter().any(is_unseen)
     }
 }
@@ -129,8 +127,7 @@ impl Writer {
         merged: &SiblingSet,
         incoming: &Incoming<'_>,
     ) -> bool {
-        if incoming.policy != ConflictPolicy::Register || is_planted(PlantedBug::RepairOverPromise)
-        {
+        if incoming.policy != ConflictPolicy::Register {
             return false;
         }
         let new = merged.ballot().filter(|ballot| !held.set.holds(*ballot));
@@ -146,9 +143,6 @@ impl Writer {
         merged: &SiblingSet,
         brought: &[Dot],
     ) -> Result<bool, MutationOutcome> {
-        if is_planted(PlantedBug::RebuildOverBatch) {
-            return Ok(true);
-        }
         let is_old = |dot: Dot| dot.time.plus_ms(self.options.forget_after_ms) < self.lease;
         let is_young = |dot: Dot| !brought.contains(&dot) && !is_old(dot);
         self.has_values(key, merged, is_young)
@@ -175,7 +169,6 @@ fn merge(
         && greatest > new
         && greatest.time > seen_by_sender
         && !held.is_incomplete
-        && !is_planted(PlantedBug::SkipOlder)
     {
         return Err(MutationOutcome::Older(greatest.time.max(seen_here)));
     }

@@ -1,9 +1,8 @@
 //! Promises and accepted states of `register` tables. What a replica has promised or accepted holds after crashes,
 //! damage, repair and garbage collection.
 
-#[cfg(feature = "planted-bugs")]
-mod planted;
 mod replicas;
+mod schedules;
 
 use super::*;
 use crate::version::OutOfLineValue;

@@ -1,7 +1,5 @@
 //! Starts of one node, with what its disk holds and what its peers remember.
 
-use quoit_storage::planted::check_finds;
-
 use super::*;
 
 const MEMBERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -317,5 +315,5 @@ fn is_confirmed_by_neighbours(state: Option<ContinuityState>) -> bool {
 #[test]
 fn the_neighbours_are_enough_after_a_while_unless_the_disk_is_new() {
     assert!(is_confirmed_by_neighbours(Node::confirmed(100).saved));
-    check_finds(PlantedBug::ConfirmNearAlways, || assert!(!is_confirmed_by_neighbours(None)));
+    assert!(!is_confirmed_by_neighbours(None));
 }

@@ -4,7 +4,6 @@ use quoit_ring::{ClusterRecord, Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{RecordConsensus, VOTE_FILE};
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use crate::event::{CoreTask, Effect, Effects, StorageRequest, Tag};
 use crate::messages::document::write_file;
@@ -87,8 +86,7 @@ impl<O: Clone> RecordConsensus<O> {
         {
             return;
         }
-        let accepted =
-            accept.ballot >= self.vote.promised || is_planted(PlantedBug::AcceptAnyBallot);
+        let accepted = accept.ballot >= self.vote.promised;
         if accepted {
             self.vote.promised = accept.ballot;
             self.vote.accepted = Some((accept.ballot, accept.record));

@@ -24,7 +24,6 @@ use quoit_ring::{
     ClusterRecord, ConflictPolicy, DatacentersError, Epoch, Level, REPLICAS_MAX, Table,
     TableAlteration, TableId, TableOptions,
 };
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::change_result::ChangeResult;
 use super::members::{OperatorChange, RecordId};
@@ -373,21 +372,16 @@ impl<O> PendingChange<O> {
                 next.tables[at] = altered(record, &record.tables[at], alteration)?;
             }
             Meaning::Drop { table, name } => {
-                let namesake = record.table(name).map(|table| table.id);
-                let doomed = match is_planted(PlantedBug::DropByName) {
-                    true => namesake,
-                    false => record.table_by_id(*table).map(|table| table.id),
-                };
-                let Some(doomed) = doomed else {
+                let Some(doomed) = record.table_by_id(*table) else {
                     let may_be_done = self.is_proposed;
-                    return Err(match namesake {
+                    return Err(match record.table(name) {
                         Some(_) => ChangeResult::Replaced { may_be_done },
                         None if may_be_done => ChangeResult::Done,
                         None => ChangeResult::UnknownTable,
                     });
                 };
-                next.tables.retain(|table| table.id != doomed);
-                next = narrow(&next, record.table_by_id(doomed).expect("just found"));
+                next.tables.retain(|table| table.id != doomed.id);
+                next = narrow(&next, doomed);
             }
             Meaning::Operator(change) => {
                 return change.next_record(record, self.is_proposed).map(Some);

@@ -10,7 +10,6 @@ use std::cmp::Ordering;
 use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::layout::{Change, Rejected, apply};
 use quoit_ring::{ClusterRecord, Epoch, WallTime};
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::RecordEvent;
 use super::change_result::ChangeResult;
@@ -89,7 +88,7 @@ impl OperatorChange {
     fn is_contained_in(&self, record: &ClusterRecord) -> bool {
         match &self.subject {
             Subject::Members(change) => {
-                matches!(change_members(record, change), Err(Rejected::NothingToDo))
+                matches!(apply(record, change), Err(Rejected::NothingToDo))
             }
             // The record may have been outdated before the request came: then equal rules prove nothing.
             Subject::Access { .. } => false,
@@ -105,7 +104,7 @@ impl OperatorChange {
     ) -> Result<ClusterRecord, ChangeResult> {
         match &self.subject {
             Subject::Members(change) => {
-                change_members(record, change).map_err(|rejected| match rejected {
+                apply(record, change).map_err(|rejected| match rejected {
                     // Another operator has made the same change meanwhile.
                     Rejected::NothingToDo if is_proposed => ChangeResult::Done,
                     rejected => ChangeResult::Invalid(rejected.to_string()),
@@ -121,13 +120,4 @@ impl OperatorChange {
                 .map_err(|error| ChangeResult::Invalid(error.to_string())),
         }
     }
-}
-
-fn change_members(record: &ClusterRecord, change: &Change) -> Result<ClusterRecord, Rejected> {
-    if is_planted(PlantedBug::ReuseNodeId) {
-        let mut forgetful = record.clone();
-        forgetful.layout.iter_mut().for_each(|layout| layout.former.clear());
-        return apply(&forgetful, change);
-    }
-    apply(record, change)
 }

@@ -8,7 +8,6 @@
 //! for nobody can fill any part.
 
 use quoit_ring::{NodeId, Preference, Quorum, QuorumPart};
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::{ASKED, Answer, Tally};
 
@@ -28,7 +27,7 @@ impl Tally {
 
     /// Whether the answers in the given states are enough for a quorum. `count` is their number.
     pub(super) fn is_met(&self, quorum: &Quorum, count: usize, answers: &[Answer]) -> bool {
-        let parts = counted_parts(quorum);
+        let parts = &quorum.parts;
         count >= quorum.count
             && (parts.is_empty()
                 || self.count_lacking(parts, answers) <= self.count_free_fallbacks(answers))
@@ -64,7 +63,7 @@ impl Tally {
     }
 
     fn is_lacking(&self, quorum: &Quorum, node: NodeId, count: usize, answers: &[Answer]) -> bool {
-        let parts = counted_parts(quorum);
+        let parts = &quorum.parts;
         let is_short = |part: &&QuorumPart| self.count_part(part, answers) < part.count;
         let may_fill = |part: &QuorumPart| part.nodes.contains(&node) || self.is_fallback(node);
         parts.iter().filter(is_short).any(may_fill)
@@ -156,7 +155,7 @@ impl Tally {
     /// replicas, nobody has to hold the set: such reads may go back, and replicas are repaired in the background.
     pub fn is_held(&self, holders: &[NodeId], slow: usize) -> bool {
         // Sloppy quorums need not intersect, so waiting would promise nothing.
-        if self.is_sloppy || is_planted(PlantedBug::SkipWriteBack) {
+        if self.is_sloppy {
             return true;
         }
         let new = self.joint.as_ref().map(|joint| &joint.holders);
@@ -198,20 +197,9 @@ impl Tally {
             quorum.parts.iter().all(is_filled) && held.clone().count() >= quorum.count + slow
         };
         let Some(joint) = &self.joint else { return is_enough(old, None) };
-        let is_held_by_new = || new.is_none_or(|new| is_enough(new, Some(&joint.lists.new)));
         is_enough(old, Some(&joint.lists.old))
-            && (is_planted(PlantedBug::WriteBackOldOnly) || is_held_by_new())
+            && new.is_none_or(|new| is_enough(new, Some(&joint.lists.new)))
     }
-}
-
-/// The parts of a quorum that count. Only planted bugs leave any out.
-fn counted_parts(quorum: &Quorum) -> &[QuorumPart] {
-    let is_left_out = match quorum.parts.len() {
-        0 => false,
-        1 => is_planted(PlantedBug::LocalCountsAll),
-        _ => is_planted(PlantedBug::EachCountsTotal),
-    };
-    if is_left_out { &[] } else { &quorum.parts }
 }
 
 #[cfg(test)]

@@ -201,7 +201,7 @@ fn in_a_joint_configuration_nodes_count_in_the_list_in_which_fewer_of_them_are()
     let lists = lists(3);
     for set in 0..16 {
         let nodes = nodes(set);
-        let mut tally = Tally::joint(&lists, 2, 2).for_write();
+        let mut tally = Tally::joint(&lists, 2, 2);
         assert!(nodes.iter().all(|node| tally.count(*node)));
         assert_eq!(tally.counted(), tally.count_nodes(nodes.iter().copied()));
         assert_eq!(tally.is_reached(), tally.count_nodes(nodes.iter().copied()) >= 2);

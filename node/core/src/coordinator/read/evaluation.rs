@@ -5,7 +5,6 @@ use bytes::Bytes;
 use quoit_protocol::Got;
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::version::{Dot, SiblingSet};
 
 use super::super::{encode_to_send, live_siblings, portion};
@@ -50,10 +49,6 @@ impl ReadOperation {
             );
         }
         self.last_returned = self.last_returned(&merged, turn);
-        if self.is_partial() && is_planted(PlantedBug::AllSiblingsOrNone) {
-            self.trouble = Some("the key's siblings together are too large".to_owned());
-            return self.give_up(turn);
-        }
         // The client's next write erases the values in a partial answer. A sibling that did not fit into the answer may
         // have replaced one of them. If only one replica held that sibling, its loss would lose both, so a majority
         // must hold it (see `portion`).
@@ -84,7 +79,7 @@ impl ReadOperation {
     /// answer, the version was garbage-collected, so it counts as included. In a sloppy table it may be missing for
     /// another reason: a fallback may hand a write over, and forget it, between two answers.
     fn includes_session(&self, merged: &Bytes, floors: &RaisedFloors) -> bool {
-        if self.at_least.is_empty() || is_planted(PlantedBug::ForgetSession) {
+        if self.at_least.is_empty() {
             return true;
         }
         let own = floors.of(self.routing.vnode).unwrap_or_default();

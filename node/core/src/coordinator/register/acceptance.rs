@@ -4,7 +4,6 @@ use quoit_protocol::change::Changed;
 use quoit_protocol::{ClientResponse, Failure, FailureCode, Got, Written};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{Change, Mutation};
 use quoit_storage::version::{Dot, SiblingSet};
 use smallvec::SmallVec;
@@ -99,10 +98,7 @@ impl RegisterOperation {
         let mut computed = basis.compute(&self.requests)?;
         if self.continues_from_memory() && !computed.must_be_written(self.ballot) {
             // Another coordinator may have changed the reserved key. Only a new state would show that.
-            return match is_planted(PlantedBug::FalseFromMemory) {
-                true => Ok((computed.outcomes, None)),
-                false => Err(Missing::Promises),
-            };
+            return Err(Missing::Promises);
         }
         // A change that was found in the latest state is done. Writing the state again under a new ballot would only make
         // it look as if somebody had replaced the result.
@@ -114,7 +110,7 @@ impl RegisterOperation {
             && results.any(|(waiting, it)| !waiting.request.task.may_change() || is_found(it));
         if !computed.must_be_written(self.ballot)
             && !may_be_missed
-            && (!may_take_effect || is_planted(PlantedBug::FalseAfterAccept))
+            && !may_take_effect
             && let Some(latest) = latest
         {
             if self.is_agreed(latest) {
@@ -155,9 +151,6 @@ impl RegisterOperation {
         self.step = Step::Acceptance;
         (self.wake_at, self.patience_ends) = (None, None);
         self.tally.restart();
-        if self.tally.is_joint() {
-            self.tally = self.tally.clone().for_write();
-        }
         let (set, values) = (codec::encode(&next.set), wire_values(next.value.clone()));
         let reserved_until = self.reserve(&set, turn, lent.register_keys);
         self.may_be_overtaken = may_be_overtaken(set.len(), next.value.is_some(), turn.cluster);

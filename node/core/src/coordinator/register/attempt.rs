@@ -2,7 +2,6 @@
 
 use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::{HybridTime, Level, NodeId};
-use quoit_storage::planted::{PlantedBug, is_planted};
 use smallvec::SmallVec;
 
 use super::super::OTHER_RECORD_MS;
@@ -98,11 +97,9 @@ impl RegisterOperation {
             self.ask_unasked(&[], turn);
         }
         let is_reached = self.tally.is_reached();
-        let is_promised = is_reached
-            || (is_planted(PlantedBug::PromiseOfOldList) && self.tally.is_reached_in_old_list());
         match self.step {
             Step::Lease | Step::Pause => Progress::Continue,
-            Step::Promises if is_promised => self.on_majority_promised(turn, lent),
+            Step::Promises if is_reached => self.on_majority_promised(turn, lent),
             Step::Acceptance if is_reached => self.answer_all(turn, lent.hints, lent.register_keys),
             Step::Promises | Step::Acceptance if self.tally.can_be_reached() => Progress::Continue,
             Step::Promises if self.can_rebuild_from(self.promised()) => {

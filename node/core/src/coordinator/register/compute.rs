@@ -11,7 +11,6 @@
 use bytes::Bytes;
 use quoit_protocol::{Sibling, value_checksum};
 use quoit_ring::{HybridTime, Token};
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::version::{
     Actor, ChangeFate, ChangeName, Content, Dot, OutOfLineValue, SiblingSet, Version,
 };
@@ -138,7 +137,7 @@ impl Basis<'_> {
         may_be_done: bool,
     ) -> Option<Outcome> {
         let (latest, name) = (self.latest?, waiting.request.name?);
-        if !waiting.request.task.may_change() || is_planted(PlantedBug::RepeatWithoutSearch) {
+        if !waiting.request.task.may_change() {
             return None;
         }
         // Two nodes may draw ballots of the same time. A blind write replaces an earlier change of its own time without
@@ -351,7 +350,6 @@ impl Computed {
 /// Whether a version is a value that has expired at the time `judged_at`, so that a round must delete it.
 pub(crate) fn has_expired(version: &Version, judged_at: HybridTime) -> bool {
     version.expires.is_some_and(|end| end <= judged_at)
-        && !is_planted(PlantedBug::ExpireWithoutRound)
 }
 
 /// What a key holds between the expiry of a value and the next state. No node has drawn this dot, so no earlier

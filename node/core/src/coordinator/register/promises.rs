@@ -9,7 +9,6 @@
 
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::version::{OutOfLineValue, SiblingSet};
 
 use super::super::agreement::agreed;
@@ -207,6 +206,5 @@ impl RegisterOperation {
         let latest = latest.clone().without_collectible(floor);
         let is_latest = |set: SiblingSet| set.without_collectible(floor).has_same_pairs(&latest);
         agreed(&self.promises, &self.tally).is_some_and(is_latest)
-            || is_planted(PlantedBug::FalseOfMinority)
     }
 }

@@ -1,7 +1,7 @@
 mod joint;
-mod planted;
 mod replicas;
 mod reserving;
+mod schedules;
 
 use quoit_protocol::change::Changed;
 use quoit_protocol::{ClientResponse, Failure, FailureCode};

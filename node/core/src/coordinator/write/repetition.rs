@@ -36,7 +36,7 @@ impl WriteOperation {
         };
         let (has_counted, is_waiting) = (self.tally.has_counted(own), self.tally.is_waiting(own));
         self.routing = routing;
-        self.tally = tally.for_write();
+        self.tally = tally;
         // This node's own replica is not asked again: a write that it has stored, or is storing, stays there under the
         // new configuration.
         if has_counted {

@@ -1,6 +1,5 @@
 use quoit_ring::ConfigurationNumber;
 use quoit_ring::layout::{Move, PlannedMove};
-use quoit_storage::planted::check_finds;
 
 use super::super::version::VERSION_MS;
 use super::*;
@@ -96,14 +95,6 @@ fn the_owners_that_stay_get_everything_before_the_others_lose_their_seats() {
     assert_eq!(node.advance(), [], "n3 lacks something");
     node.compared(&[3], EQUAL);
     assert_eq!(node.advance(), [Change::Finish(vec![(VNODE, JOINT)])]);
-}
-
-/// A write at the level quorum may have been on n1, n2 and one owner that stays. With more replicas, a later quorum among
-/// those that stay could miss it.
-#[test]
-fn a_removal_after_which_only_the_driver_has_everything_is_found() {
-    let scenario = the_owners_that_stay_get_everything_before_the_others_lose_their_seats;
-    check_finds(PlantedBug::CloseWithoutSharing, scenario);
 }
 
 #[test]

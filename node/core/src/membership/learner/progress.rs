@@ -8,7 +8,6 @@ use quoit_ring::layout::RunningMove;
 use quoit_ring::{
     ClusterRecord, ConfigurationNumber, ConflictPolicy, HybridTime, NodeId, Placement, Table,
 };
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use self::fill::{FILL_AGAIN_MS, LastPass, Pass};
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId};
@@ -37,8 +36,6 @@ pub(super) struct Progress {
     pub(super) running: RunningMove,
     /// When this node gives up the joint configuration, unless it can finish.
     pub(super) give_up_at: Instant,
-    /// Whether a joint configuration of this move was abandoned.
-    pub(super) was_abandoned: bool,
     /// Whether this node was started in the present joint configuration. Then it has forgotten the promises that it made
     /// there for keys of `register` tables.
     pub(super) has_restarted: bool,
@@ -77,7 +74,6 @@ impl Progress {
         Self {
             running: it,
             give_up_at: now.plus_ms(JOINT_AFTER_START_MS_MAX),
-            was_abandoned: false,
             has_restarted: it.is_joint,
             is_trusting: false,
             refilling: BTreeSet::new(),
@@ -105,7 +101,6 @@ impl Progress {
         }
         let is_abandoned = before.is_joint && !it.is_joint;
         if is_abandoned {
-            self.was_abandoned = true;
             self.enter_at = now.plus_ms(ENTER_AGAIN_MS);
         }
         if is_abandoned || before.rank != it.rank {
@@ -179,7 +174,7 @@ impl Progress {
             self.pass = None;
             return self.wait(None, again_ms, now);
         };
-        let has_floor = result.catches_up_to.is_none() || is_planted(PlantedBug::TrustBeforeFloor);
+        let has_floor = result.catches_up_to.is_none();
         let is_complete = result.is_gathered && result.is_trusted && has_floor;
         if is_complete {
             self.merged.insert((placement, peer), ended.configuration);
@@ -200,7 +195,6 @@ impl Progress {
     /// Whether no other move of the virtual node comes first.
     fn is_next(&self, record: &ClusterRecord) -> bool {
         record.is_next(self.running.vnode, self.running.seat)
-            || is_planted(PlantedBug::OpenOutOfOrder)
     }
 
     /// Whether the joint configuration may begin, provided that the store distrusts the virtual node.
@@ -311,12 +305,8 @@ impl Progress {
         }
         let required = RequiredMerges::of(record);
         let RunningMove { vnode, source, learner, .. } = self.running;
-        let is_one_enough = is_planted(PlantedBug::MergeOneForDeadSource)
-            || (source.is_none() && is_planted(PlantedBug::OpenAfterOneMerge));
-        self.kinds(record).all(|placement| match is_one_enough {
-            true => self.others(record, placement).any(|peer| is_merged(peer, placement)),
-            false => required.is_met(record, vnode, placement, learner, source, &is_merged),
-        })
+        self.kinds(record)
+            .all(|placement| required.is_met(record, vnode, placement, learner, source, &is_merged))
     }
 
     /// The owners whose data completes the copy while the source is alive.
@@ -342,19 +332,11 @@ impl Progress {
     }
 
     fn has_merged(&self, peer: NodeId, placement: Placement) -> bool {
-        let under = self.merged.get(&(placement, peer));
-        match is_planted(PlantedBug::CompleteUnfenced) {
-            true => under.is_some(),
-            false => under == Some(&self.running.configuration),
-        }
+        self.merged.get(&(placement, peer)) == Some(&self.running.configuration)
     }
 
     /// Whether this node may get the seat now.
     pub(super) fn may_finish(&self) -> bool {
-        self.running.is_joint
-            && match is_planted(PlantedBug::FinishWithoutNumber) {
-                true => self.taken_over.is_some(),
-                false => self.taken_over == Some(self.running.configuration),
-            }
+        self.running.is_joint && self.taken_over == Some(self.running.configuration)
     }
 }

@@ -2,7 +2,6 @@ mod openings;
 
 use quoit_ring::layout::{MOVES_PER_CHANGE_MAX, PlannedMove};
 use quoit_ring::{ConflictPolicy, HybridTime, Member, Placement};
-use quoit_storage::planted::check_finds;
 
 use super::super::version::VERSION_MS;
 use super::progress::JOINT_MS_MAX;
@@ -177,14 +176,6 @@ fn only_a_whole_copy_from_a_trusted_source_without_a_higher_floor_is_trusted() {
     }
 }
 
-/// The source has collected the traces of deleted items. With a lower floor, the new owner would accept such an item
-/// when it arrives late, and the item would be back.
-#[test]
-fn a_learner_that_trusts_its_copy_before_it_raises_its_floor_is_found() {
-    let scenario = only_a_whole_copy_from_a_trusted_source_without_a_higher_floor_is_trusted;
-    check_finds(PlantedBug::TrustBeforeFloor, scenario);
-}
-
 #[test]
 fn copies_from_before_a_joint_configuration_do_not_complete_it() {
     let mut node = Node::new(moving(BEFORE));
@@ -199,13 +190,6 @@ fn copies_from_before_a_joint_configuration_do_not_complete_it() {
     node.copied(Purpose::Complete, SOURCE, 5, WHOLE);
     node.advance();
     assert!(node.is_trusting());
-}
-
-/// The source may have acknowledged a write after that copy began, under the old number. The new owners would lack it.
-#[test]
-fn a_learner_that_completes_a_move_with_earlier_copies_is_found() {
-    let scenario = copies_from_before_a_joint_configuration_do_not_complete_it;
-    check_finds(PlantedBug::CompleteUnfenced, scenario);
 }
 
 #[test]
@@ -257,14 +241,6 @@ fn if_the_source_is_dead_all_data_of_several_owners_is_needed() {
     node.copied(Purpose::Complete, NodeId(2), 5, WHOLE);
     node.advance();
     assert!(node.is_trusting());
-}
-
-/// The source and the owner that was not merged may be the only ones with an acknowledged write. The new owner would
-/// take the seat of the source without it.
-#[test]
-fn a_learner_that_copies_only_one_owner_instead_of_a_dead_source_is_found() {
-    let scenario = if_the_source_is_dead_all_data_of_several_owners_is_needed;
-    check_finds(PlantedBug::MergeOneForDeadSource, scenario);
 }
 
 #[test]
@@ -377,6 +353,7 @@ fn after_an_abandoned_move_the_store_distrusts_the_copy_again() {
 
 /// A learner that has all data wants the seat, but an owner has abandoned the move just before. Until the next joint
 /// configuration begins, the learner gets no writes. So it must copy them before it can have the seat.
+#[test]
 fn a_learner_copies_again_after_an_abandoned_move() {
     let mut node = completed();
     node.advance();
@@ -393,19 +370,6 @@ fn a_learner_copies_again_after_an_abandoned_move() {
     node.bench.at_ms += VERSION_MS;
     assert_eq!(node.advance(), []);
     assert!(node.is_copying_from(SOURCE));
-}
-
-/// The learner would end the second joint configuration because it has completed the first one.
-#[test]
-fn a_learner_that_finishes_another_joint_configuration_than_it_completed_is_found() {
-    check_finds(PlantedBug::FinishWithoutNumber, a_learner_copies_again_after_an_abandoned_move);
-}
-
-/// The store would still trust the copy of the first joint configuration, so the learner would not copy what it has
-/// missed.
-#[test]
-fn a_learner_that_trusts_an_abandoned_copy_is_found() {
-    check_finds(PlantedBug::EnterWithoutDistrust, a_learner_copies_again_after_an_abandoned_move);
 }
 
 #[test]

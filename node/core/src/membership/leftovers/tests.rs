@@ -1,6 +1,5 @@
 use quoit_ring::TableId;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::planted::check_finds;
 use quoit_storage::store::Survey;
 
 use super::*;
@@ -100,21 +99,6 @@ fn a_former_owner_deletes_its_data_only_after_the_present_owners_have_it() {
     node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
     assert_eq!(node.advance(), []);
     assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::from([VNODE]));
-}
-
-/// The former owner may have items that were deleted long ago. An owner that is being refilled accepts them, because it
-/// does not know of the deletion, and later counts with them.
-#[test]
-fn a_final_exchange_with_an_owner_that_is_refilled_is_found() {
-    let scenario = a_former_owner_deletes_its_data_only_after_the_present_owners_have_it;
-    check_finds(PlantedBug::FinalExchangeWithDistrusted, scenario);
-}
-
-/// A source may have acknowledged a write of a sloppy table that no other owner has. It would delete the only copy.
-#[test]
-fn a_deletion_without_a_final_exchange_is_found() {
-    let scenario = a_former_owner_deletes_its_data_only_after_the_present_owners_have_it;
-    check_finds(PlantedBug::SkipFinalExchange, scenario);
 }
 
 #[test]

@@ -13,7 +13,6 @@ use quoit_ring::{
 };
 use quoit_storage::codec;
 use quoit_storage::layout::{StoredKey, vnode_range};
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{
     self, Change, Distrust, Mutation, MutationOutcome, Range, Reconciliation, Root, Row,
 };
@@ -309,8 +308,7 @@ pub(crate) fn mutation_of(
 /// result for each row.
 fn skipped(record: &ClusterRecord, placement: Placement, key: &Bytes) -> Option<Mutation> {
     let key = StoredKey::from_bytes(key.clone()).ok()?;
-    let is_skipped = record.is_dropped(key.table()) && !is_planted(PlantedBug::RefuseDroppedRows);
-    is_skipped.then(|| Mutation {
+    record.is_dropped(key.table()).then(|| Mutation {
         key,
         placement,
         // In a table with this policy, merging an empty set removes nothing.

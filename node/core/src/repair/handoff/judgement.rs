@@ -6,7 +6,6 @@
 
 use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, Quorum};
 use quoit_storage::layout::{HintKind, StoredKey};
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::Hint;
 
 use crate::cluster::Cluster;
@@ -39,7 +38,6 @@ pub(super) enum Relay {
 pub(super) fn is_of_dropped_table(key: &StoredKey, cluster: &Cluster) -> bool {
     let record = cluster.consensus.current();
     record.is_some_and(|record| record.is_dropped(key.table()))
-        && !is_planted(PlantedBug::RefuseDroppedRows)
 }
 
 /// How much longer a hint with this time is kept, in milliseconds. Stand-ins never expire.

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 
 use quoit_ring::{NodeId, Placement};
 use quoit_storage::layout::HintKind;
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{Hint, Mutation, Row};
 
 use super::Handoff;
@@ -141,10 +140,6 @@ impl Handoff {
         let now = turn.instant();
         let pass =
             self.deliveries.get_mut(&queue).and_then(Delivery::pass).expect("a pass goes on");
-        if is_planted(PlantedBug::DropHint) {
-            turn.observer.counters.hints.delivered += batch.len() as u64;
-            return pass.delivered.extend(batch);
-        }
         let bytes: usize = rows.iter().map(Row::bytes).sum();
         self.bucket.charge(bytes);
         pacing.charge_distance(to, bytes, turn);

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use quoit_ring::{
     ClusterRecord, ConflictPolicy, Level, NodeId, Placement, Quorum, QuorumError, VnodeIndex,
 };
-use quoit_storage::planted::{PlantedBug, is_planted};
 use quoit_storage::store::{Distrust, PlacementSet};
 
 /// For each placement in use, the levels at which the replicas that were not merged must not be able to
@@ -34,8 +33,7 @@ impl RequiredMerges {
             // In a `register` table, the replica has lost its promises as well. Others may take part in rounds that rely
             // on them until they follow the record that names the loss. A replica that was merged follows it (see
             // `anti_entropy::serve`).
-            let is_register = options.policy == ConflictPolicy::Register
-                && !is_planted(PlantedBug::CountPartlyRefilled);
+            let is_register = options.policy == ConflictPolicy::Register;
             let of_table = match (is_register, table.is_altered) {
                 (true, _) => [level; 2],
                 (false, true) => [Level::One; 2],
@@ -66,9 +64,7 @@ impl RequiredMerges {
         };
         let lacking: Vec<Placement> = self.0.keys().copied().filter(is_lacking).collect();
         let unmet: Vec<Placement> = lacking.iter().copied().filter(|it| !is_met(*it)).collect();
-        if !unmet.is_empty()
-            && (unmet.len() == lacking.len() || is_planted(PlantedBug::TrustAllOrNothing))
-        {
+        if !unmet.is_empty() && unmet.len() == lacking.len() {
             return None;
         }
         // Placements that no table uses become trusted too, because tables that are created
@@ -94,15 +90,7 @@ impl RequiredMerges {
         if !replicas.iter().any(|node| is_merged(*node)) {
             return false;
         }
-        if is_planted(PlantedBug::RefillFromOne) {
-            return true;
-        }
         let near = record.datacenter(copy).unwrap_or_default();
-        if is_planted(PlantedBug::RefillNearOnly) && record.is_separate() {
-            let is_near = |node: &&NodeId| record.datacenter(**node) == Some(near);
-            let mut neighbours = replicas.iter().filter(is_near);
-            return neighbours.all(|node| lost == Some(*node) || is_merged(*node));
-        }
         let is_excluded = |level: &Level| {
             let quorum = match record.quorum(*level, placement, &replicas, near) {
                 Ok(quorum) => quorum,

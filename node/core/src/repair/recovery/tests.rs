@@ -3,7 +3,6 @@ use quoit_ring::{
     ClusterId, ConflictPolicy, HybridTime, Level, Member, RingKey, Table, TableId, TableOptions,
     VnodeCount, assignment,
 };
-use quoit_storage::planted::{PlantedBug, check_finds};
 
 use super::*;
 use crate::turn::bench::member;
@@ -148,13 +147,6 @@ fn all_others_must_be_merged_for_register_tables() {
     check(&record, &others, Some(3));
     record.tables[0].options.policy = ConflictPolicy::Register;
     check(&record, &others, Some(4));
-}
-
-/// The replica that was not merged may still follow the record from before the loss. Then it lets a round finish that
-/// relies on a lost promise.
-#[test]
-fn a_replica_counts_too_early_if_register_tables_are_refilled_like_others() {
-    check_finds(PlantedBug::CountPartlyRefilled, all_others_must_be_merged_for_register_tables);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 //! them, and gives them.
 
 use quoit_ring::{HybridTime, NodeId};
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use super::{Request, Settling};
 use crate::coordinator::expiry;
@@ -36,9 +35,6 @@ impl Settling {
         }
         round.ask_at = now.plus_ms(ASK_AGAIN_MS);
         let (epoch, until) = (round.epoch, round.until);
-        if is_planted(PlantedBug::SettleWithoutPromises) {
-            return;
-        }
         let (missing, is_clear) = round.promises.missing();
         // The nodes that have not answered get a new request, because the old one may be lost. If it is not, its answer
         // still counts: a promise waits for the node's disk, and with a slow disk every answer comes after the pause.
@@ -122,10 +118,7 @@ impl Settling {
         hints: &Hints,
         leftover_vnodes: &LeftoverVnodes,
     ) {
-        let is_served = match is_planted(PlantedBug::SettleAgainEachEpoch) {
-            true => turn.cluster.consensus.epoch() == ask.epoch,
-            false => turn.cluster.consensus.current().is_some(),
-        };
+        let is_served = turn.cluster.consensus.current().is_some();
         let answer = match is_served {
             _ if !turn.cluster.continuity.is_confirmed() => Err(Refusal::Recovering),
             true if ask.is_clear => {

@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use quoit_ring::{
     ClusterRecord, ConfigurationNumber, Epoch, HybridTime, NodeId, Placement, TableId, VnodeIndex,
 };
-use quoit_storage::planted::{PlantedBug, is_planted};
 
 use crate::repair::anti_entropy::Merged;
 use crate::time::Instant;
@@ -122,7 +121,7 @@ impl Round {
             && record.incarnations == self.incarnations
             && record.members.len() == members.len()
             && record.members.iter().all(|member| members.contains(&member.id));
-        if !has_same_replicas || is_planted(PlantedBug::SettleAgainEachEpoch) {
+        if !has_same_replicas {
             return false;
         }
         self.epoch = record.epoch;
@@ -194,7 +193,7 @@ impl Round {
                 progress.get(kind).is_some_and(|it| {
                     it.is_scattered() && self.promises.last_promise(*kind, &it.others).is_some()
                 })
-            }) || is_planted(PlantedBug::SettleWithoutPromises)
+            })
         };
         let settled = self.vnodes.iter().filter(|(_, progress)| is_settled(progress));
         let settled: Vec<VnodeIndex> = settled.map(|(vnode, _)| *vnode).collect();
@@ -219,7 +218,7 @@ impl Promises {
             wanted.iter().copied().filter(|node| !given.contains_key(node)).collect::<Vec<_>>()
         };
         let promises = missing(&self.wanted, &self.given);
-        if promises.is_empty() && self.needs_clearance() {
+        if promises.is_empty() && self.is_sloppy {
             return (missing(&self.members, &self.cleared), true);
         }
         (promises, false)
@@ -236,10 +235,6 @@ impl Promises {
         self.wanted.contains(&node) || self.given.contains_key(&node)
     }
 
-    fn needs_clearance(&self) -> bool {
-        self.is_sloppy && !is_planted(PlantedBug::SettleOverStandIns)
-    }
-
     /// When the last promise arrived that concerns this kind of table, from this node and the other replicas; `None`
     /// if one is missing.
     fn last_promise(&self, kind: TableKind, others: &BTreeSet<NodeId>) -> Option<Instant> {
@@ -248,7 +243,7 @@ impl Promises {
             last = last.max(*self.given.get(node)?);
         }
         // A stand-in reaches a primary when it is handed over, so it is gathered only by later exchanges.
-        if kind.is_sloppy && self.needs_clearance() {
+        if kind.is_sloppy {
             for node in &self.fallbacks {
                 last = last.max(*self.given.get(node)?);
             }

@@ -92,7 +92,7 @@ fn a_local_read_that_needs_more_may_go_on_to_other_datacenters() {
 fn the_lists_of_a_joint_configuration_may_differ_in_length() {
     let lists = JointLists { old: nodes([1, 2, 3]), new: nodes([1, 2, 3, 4]) };
     let old = || quorum([(2, &[1, 2, 3])]);
-    let mut tally = Tally::joint(&lists, old(), quorum([(2, &[1, 2, 3]), (1, &[4])])).for_write();
+    let mut tally = Tally::joint(&lists, old(), quorum([(2, &[1, 2, 3]), (1, &[4])]));
     assert!(tally.is_learner(NodeId(4)) && tally.replica_count() == 3);
     assert_eq!(asked(&mut tally, 3), [1, 2, 4]);
     nodes([1, 2]).into_iter().for_each(|node| assert!(tally.count(node)));

@@ -107,7 +107,8 @@ fn a_change_that_another_coordinator_has_made_since_is_not_lost() {
 }
 
 /// A client asks for a change of the value that another coordinator has just written.
-fn a_condition_is_true_for_the_latest_value_only() {
+#[test]
+fn a_condition_of_a_reserved_key_is_false_only_once_a_majority_agrees() {
     let mut key = Coordinator::reserved();
     key.take_over("free");
     key.begin_alone(replace("free", "ann"));
@@ -118,15 +119,4 @@ fn a_condition_is_true_for_the_latest_value_only() {
         }
     }
     assert!(changed(key.response(0)).is_done);
-}
-
-#[test]
-fn a_condition_of_a_reserved_key_is_false_only_once_a_majority_agrees() {
-    a_condition_is_true_for_the_latest_value_only();
-}
-
-#[test]
-fn a_true_condition_is_reported_as_false_if_it_is_judged_from_memory() {
-    use quoit_storage::planted::{PlantedBug, check_finds};
-    check_finds(PlantedBug::FalseFromMemory, a_condition_is_true_for_the_latest_value_only);
 }

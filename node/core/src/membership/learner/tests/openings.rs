@@ -47,12 +47,6 @@ fn a_joint_configuration_ends_at_once_if_it_needs_an_owner_that_is_being_refille
     assert_eq!(node.advance(), [Change::Abandon(vec![(VNODE, JOINT)])]);
 }
 
-#[test]
-fn a_new_seat_that_counts_after_one_copy_is_found() {
-    let scenario = a_new_seat_counts_after_the_data_of_several_owners_was_copied;
-    check_finds(PlantedBug::OpenAfterOneMerge, scenario);
-}
-
 /// A table with N = 1 uses the first seat of each datacenter. The member with the second one has no data of such tables.
 #[test]
 fn the_seats_of_a_datacenter_open_in_their_order() {
@@ -69,11 +63,6 @@ fn the_seats_of_a_datacenter_open_in_their_order() {
     record.layout.as_mut().expect("it has one").moves.remove(0);
     node.bench.follow(record);
     assert_eq!(node.advance(), [Change::Enter(vec![(second, AFTER)])]);
-}
-
-#[test]
-fn a_later_seat_that_opens_first_is_found() {
-    check_finds(PlantedBug::OpenOutOfOrder, the_seats_of_a_datacenter_open_in_their_order);
 }
 
 #[test]

@@ -1,6 +1,4 @@
-//! Planted bugs: short schedules in which a coordinator with the bug causes a wrong result, and the right one does not.
-
-use quoit_storage::planted::{PlantedBug, check_finds};
+//! Short schedules in which a coordinator that answers too early would cause a wrong result.
 
 use super::joint::joint_record;
 use super::*;
@@ -28,7 +26,8 @@ fn read(key: &mut Coordinator, majority: [NodeId; 2]) -> Bytes {
 
 /// Only this node's replica holds "free", and then gets "ann" in its place. The next attempt finds "taken" at B and C,
 /// so the client learns that nothing was changed. From then on, nobody may read "ann".
-fn a_condition_is_false_after_the_new_state_was_sent() {
+#[test]
+fn a_change_that_was_reported_as_not_done_never_appears() {
     let mut key = Coordinator::holding(&state(10, "taken"));
     key.replica(OWN).set = state(20, "free");
     key.send_and_refuse(replace("free", "ann"));
@@ -40,15 +39,11 @@ fn a_condition_is_false_after_the_new_state_was_sent() {
     assert_eq!(read(&mut key, [OWN, B]), "taken");
 }
 
-#[test]
-fn a_change_that_was_reported_as_not_done_appears_if_a_false_condition_is_answered_too_early() {
-    check_finds(PlantedBug::FalseAfterAccept, a_condition_is_false_after_the_new_state_was_sent);
-}
-
 /// The seat of B moves to a learner. The own replica and B promise a ballot for an addition, and then a write with a
 /// lower ballot reaches C and the learner. After the move these two are a majority, so the write is read. An addition
 /// that was computed without this write must not replace it.
-fn the_learner_has_not_promised() {
+#[test]
+fn a_round_in_a_joint_configuration_needs_promises_of_the_new_owners_too() {
     let (joint, learner) = joint_record();
     let mut moved = joint.clone();
     moved.owners = vec![vec![3, 2, 1]];
@@ -68,9 +63,4 @@ fn the_learner_has_not_promised() {
     key.bench.follow(moved);
     assert_eq!(read(&mut key, [C, learner]), "8");
     assert_eq!(read(&mut key, [OWN, C]), "8");
-}
-
-#[test]
-fn a_write_is_lost_after_a_move_if_only_the_old_owners_have_promised() {
-    check_finds(PlantedBug::PromiseOfOldList, the_learner_has_not_promised);
 }
