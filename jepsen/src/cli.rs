@@ -123,6 +123,8 @@ fn test(mut arguments: TestArguments) -> Result<bool, Box<dyn Error>> {
         (_, Some(_)) => return Err("--old is only for the nemesis upgrade: leave it out".into()),
     }
     let datacenters = arguments.datacenters()?;
+    // A build takes minutes, so missing rights are reported before.
+    check_rights(&arguments.common)?;
     let faulty_program = planted::choose_program(&mut arguments.common)?;
     let common = &arguments.common;
     let is_outside = !namespaces::is_inside();
