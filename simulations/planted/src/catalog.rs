@@ -102,8 +102,8 @@ impl Catalog {
     /// The files that differ in the faulty copy, by their paths from the top of the workspace.
     ///
     /// # Errors
-    /// [`CatalogError::Invalid`] with all anchors that do not occur exactly once, all edits that touch each other, and all
-    /// tests that do not exist.
+    /// [`CatalogError::Invalid`] with all anchors that do not occur exactly once, all edits that touch each other, and
+    /// all tests that do not exist.
     pub fn faulty_sources(&self) -> Result<BTreeMap<String, String>, CatalogError> {
         let mut problems = Vec::new();
         for bug in &self.bugs {

@@ -55,7 +55,7 @@ fn a_round_in_a_joint_configuration_needs_promises_of_the_new_owners_too() {
     key.begin([add_one()]);
     key.serve([OWN, B]);
     [C, learner].into_iter().for_each(|node| key.replica(node).set = state(20, "8"));
-    // With the bug, the sum was sent already.
+    // A coordinator that is content with the old owners has sent the sum already.
     if key.waits_for() == Some(Step::Acceptance) {
         key.serve([OWN]);
     }
