@@ -3,7 +3,7 @@
 //!
 //! `cargo run --release -p quoit-client --example cost -- [in flight] [seconds] [client threads]`
 
-#[path = "../tests/fake/mod.rs"]
+#[path = "../tests/cluster/fake.rs"]
 #[expect(dead_code, reason = "the tests use all of it")]
 mod fake;
 

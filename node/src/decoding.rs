@@ -2,7 +2,7 @@
 //!
 //! Each function in [`TARGETS`] panics if a decoder violates such a property: it never panics itself, encoding
 //! reverses decoding, and memory is bounded by the input. The fuzz targets in `node/fuzz` call these functions with
-//! generated inputs, and `node/tests/corpus.rs` calls them with the inputs that fuzzing has kept. The product does
+//! generated inputs, and `node/tests/program/corpus.rs` calls them with the inputs that fuzzing has kept. The product does
 //! not use them.
 
 use std::collections::BTreeMap;

@@ -434,9 +434,9 @@ fn a_planted_reach_for_more_state_is_found() {
 }
 
 #[test]
-fn the_modules_of_the_node_are_files_beside_their_folders() {
-    for folder in ["src", "core", "certificates", "server", "gateway", "http"] {
-        for path in rust_files(&top().join("node").join(folder)) {
+fn modules_are_files_beside_their_folders() {
+    for folder in ["ring", "gossip", "storage", "client", "node", "jepsen", "simulations"] {
+        for path in rust_files(&top().join(folder)) {
             assert!(!path.ends_with("mod.rs"), "{}: use name.rs beside name/", path.display());
         }
     }
@@ -477,7 +477,8 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display())) {
         let path = entry.expect("an entry").path();
-        if path.is_dir() {
+        // The packages outside of the workspace may have a build folder of their own.
+        if path.is_dir() && !path.ends_with("target") {
             files.extend(rust_files(&path));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             files.push(path);

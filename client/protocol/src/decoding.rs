@@ -1,5 +1,5 @@
 //! Properties that must hold for any bytes that a client or a node may receive. The fuzz targets in `node/fuzz`
-//! check them, and so does a test over the inputs that the fuzzers have kept (`node/tests/corpus.rs`).
+//! check them, and so does a test over the inputs that the fuzzers have kept (`node/tests/program/corpus.rs`).
 //!
 //! The product does not call these functions. Each one panics if a decoder violates its property.
 

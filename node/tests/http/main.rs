@@ -3,7 +3,7 @@
 //! Everything stays on loopback and in a temporary directory. Tests end only processes that they started, by process
 //! id.
 
-#[path = "../ports/mod.rs"]
+#[path = "../program/ports.rs"]
 mod ports;
 
 mod authentication;

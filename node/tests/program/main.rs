@@ -4,16 +4,21 @@
 //! id.
 
 mod backup;
+mod bench;
 mod catching_up;
 mod cluster;
 mod commands;
 mod copies;
+mod corpus;
+mod dashboards;
 mod datacenters;
 mod disks;
 mod items;
 mod library;
 mod members;
-#[path = "../ports/mod.rs"]
+mod modes;
 mod ports;
 mod registers;
+mod reload;
+mod security;
 mod up;

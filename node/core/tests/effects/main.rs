@@ -6,6 +6,7 @@ mod access;
 mod bench;
 mod joint;
 mod membership;
+mod messages;
 mod reads;
 mod registers;
 mod replica;

@@ -1,13 +1,11 @@
 //! The encoding of table changes, which must stay as released nodes know it.
 
-mod requests;
-
 use quoit_protocol::{
     ChangeTables, ClientRequest, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, TableChange,
 };
 use quoit_ring::{DefaultTtl, Level, TableAlteration, TableOptions};
 
-use requests::{check_damaged, frame_of};
+use crate::requests::{check_damaged, frame_of};
 
 /// Table changes with their encoding and the client protocol that introduced them.
 fn samples() -> [(TableChange, &'static [u8], u16); 4] {

@@ -4,7 +4,6 @@
 //! This needs root, systemd-nspawn and namespaces. Where one is missing, the tests print this and pass, unless
 //! `QUOIT_SYSTEMD_TEST=required`.
 
-#[path = "systemd/container.rs"]
 mod container;
 
 use std::fs;

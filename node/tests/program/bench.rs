@@ -1,10 +1,5 @@
 //! `quoit bench` against a real cluster: all workloads, several processes, an open loop, the comparison of results,
 //! and interruptions.
-//!
-//! Everything stays on loopback and in a temporary directory. Tests end only processes that they started, by process
-//! id.
-
-mod ports;
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -14,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use ports::free_base_port;
+use crate::ports::free_base_port;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quoit");
 /// How long a test waits for something before it fails.
@@ -184,7 +179,7 @@ fn results_of_an_open_loop_with_two_processes_can_be_compared() {
 }
 
 /// For a test at full size, run `QUOIT_MEMORY_KEYS=1000000 QUOIT_MEMORY_MIB=256 cargo test --release -p quoit-node
-/// --test bench memory`.
+/// --test program memory_limit`.
 #[test]
 fn a_node_keeps_to_its_memory_limit() {
     let setting = |name: &str, usual: u64| {

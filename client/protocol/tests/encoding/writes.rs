@@ -1,7 +1,5 @@
 //! The encoding of writes, which nodes with client protocol 5 must be able to read.
 
-mod requests;
-
 use bytes::Bytes;
 use quoit_protocol::expiry::{fields, version_min};
 use quoit_protocol::{
@@ -9,7 +7,7 @@ use quoit_protocol::{
 };
 use quoit_ring::{ConfigurationNumber, HybridTime, TableId, VnodeIndex, WallTime};
 
-use requests::{check_damaged, frame_of};
+use crate::requests::{check_damaged, frame_of};
 
 fn request_of(stated: Expiry) -> ClientRequest {
     let (ttl_ms, expiry) = fields(stated);

@@ -1,15 +1,13 @@
 //! File modes do not depend on the umask. Only the program's user can use data, snapshots, exports and keys;
 //! everybody can read the files that others need.
 
-mod ports;
-
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use ports::free_base_port;
+use crate::ports::free_base_port;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quoit");
 

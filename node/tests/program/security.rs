@@ -1,7 +1,5 @@
 //! Roles of clients, revocation, and the replacement of certificates, tokens and authorities while a cluster serves.
 
-mod ports;
-#[path = "security/recorded.rs"]
 mod recorded;
 
 use std::fs;
@@ -15,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use quoit_client::{ClientBuilder, ReadError, WriteError, blocking, with_sources};
 
-use ports::free_base_port;
+use crate::ports::free_base_port;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quoit");
 /// How long a test waits for something before it fails.

@@ -1,0 +1,6 @@
+//! The bytes of messages, which must stay as released programs know them.
+
+mod changes;
+mod members;
+mod requests;
+mod writes;
