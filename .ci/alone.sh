@@ -1,10 +1,29 @@
 #!/usr/bin/env bash
-# Checks a program outside the workspace whose only dependency is the client library. Inside the workspace, other
-# packages turn on features of dependencies, and hide those that the library fails to name.
+# Compiles what a build of the whole workspace does not cover:
+# - each published package alone, and a program outside the workspace whose only dependency is the client library. In
+#   the workspace, other packages turn on features of dependencies, and hide those that a package fails to name;
+# - the comparison and the fuzz targets, which are workspaces of their own.
+#
+# The comparison needs protoc (Debian: protobuf-compiler and libprotobuf-dev), and the fuzz targets a C++ compiler.
 set -euo pipefail
 top="$(cd "$(dirname "$0")/.." && pwd)"
+cd "$top"
 scratch="$(mktemp -d)"
 trap 'rm -rf "$scratch"' EXIT
+
+# A folder of its own, so that this can run beside other builds. Nothing here is run, so nothing is optimised.
+CARGO_TARGET_DIR="$(realpath -m "${CARGO_TARGET_DIR:-target}")/alone"
+export CARGO_TARGET_DIR CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+
+mapfile -t members < <(cargo tree --workspace --depth 0 --prefix none | sed -n 's/ v.* (\(.*\))$/ \1/p')
+[ "${#members[@]}" -gt 0 ]
+for member in "${members[@]}"; do
+    read -r package folder <<<"$member"
+    if ! grep -qx 'publish = false' "$folder/Cargo.toml"; then
+        echo "$package alone"
+        cargo check --quiet --locked --package "$package"
+    fi
+done
 
 mkdir "$scratch/src"
 cat >"$scratch/Cargo.toml" <<TOML
@@ -23,6 +42,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 RUST
 # The workspace's versions of the dependencies are downloaded already.
-cp "$top/Cargo.lock" "$scratch"
-cd "$top"
-cargo check --offline --manifest-path "$scratch/Cargo.toml" --target-dir "${CARGO_TARGET_DIR:-target}/alone"
+cp Cargo.lock "$scratch"
+echo "a program with the client library alone"
+cargo check --quiet --offline --manifest-path "$scratch/Cargo.toml"
+
+for folder in client/cli/compare node/fuzz; do
+    echo "$folder"
+    cargo fmt --manifest-path "$folder/Cargo.toml" --check
+    cargo build --quiet --locked --manifest-path "$folder/Cargo.toml"
+done
+echo "all compile"

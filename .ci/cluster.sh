@@ -1,10 +1,11 @@
+# shellcheck shell=bash
 # For other scripts, which read this file with `source`. Starts three nodes of `$program` on loopback, and stops them
 # and all other background jobs at the end. Sets `port`, the port of the first node, and `scratch`, a folder with the
 # cluster's `data` and with the output of `quoit up` in `up.txt`.
 
 scratch="$(mktemp -d)"
 finish() {
-    kill $(jobs -p) 2>/dev/null || true
+    jobs -p | xargs -r kill 2>/dev/null || true
     wait
     rm -rf "$scratch"
 }
@@ -24,7 +25,7 @@ def is_free(port):
 print(next(p for p in iter(lambda: random.randrange(10_000, 30_000), None) if all(is_free(p + i) for i in range(3))))
 PYTHON
 )"
-"$program" up --dir "$scratch/data" --base-port "$port" --vnodes 64 >"$scratch/up.txt" 2>&1 &
+"${program:?}" up --dir "$scratch/data" --base-port "$port" --vnodes 64 >"$scratch/up.txt" 2>&1 &
 up=$!
 for _ in $(seq 600); do
     grep -q 'Ctrl-C stops' "$scratch/up.txt" && break
