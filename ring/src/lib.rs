@@ -23,6 +23,7 @@ mod placement;
 mod quorum;
 mod record;
 mod registers;
+mod size_text;
 mod spelling;
 mod table;
 mod token;
@@ -38,7 +39,7 @@ pub use hybrid::{HybridClock, HybridTime, LeaseExhausted, WallTime};
 pub use level::{Level, LevelError, ParseLevelError};
 pub use node::{
     ClusterId, Member, NodeId, ParseClusterIdError, ParseNodeIdError, ParseZoneError, Zone,
-    canonical,
+    canonical, source_of,
 };
 pub use odd_characters::odd_character_hint;
 pub use placement::{DatacentersError, Placement};
@@ -47,6 +48,7 @@ pub use record::{
     ClusterRecord, Extension, JointLists, Preference, REPLICAS_MAX, RecordError, VOTERS_MAX,
     voter_count,
 };
+pub use size_text::bytes_text;
 pub use spelling::{Misspelling, check_spelling};
 pub use table::{
     ConflictPolicy, DefaultTtl, ParsePolicyError, Table, TableAlteration, TableId, TableOptions,

@@ -1,7 +1,7 @@
 //! The members of a cluster: their ids, addresses and zones.
 
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -145,6 +145,18 @@ pub fn canonical(address: SocketAddr) -> SocketAddr {
         IpAddr::V4(ip) => (ip, address.port()).into(),
         // Unchanged, with its scope.
         IpAddr::V6(_) => address,
+    }
+}
+
+/// The address by which the connections of a client are counted. IPv6 addresses count by their first 64 bits, since one
+/// customer usually has all addresses that share them.
+pub fn source_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => {
+            let [a, b, c, d, ..] = address.segments();
+            Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0).into()
+        }
+        v4 => v4,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Formats counts, sizes, durations and lists of names for messages.
 
 use quoit_ring::NodeId;
+pub use quoit_ring::bytes_text;
 
 /// Formats a count with commas between thousands: `34,924`.
 pub fn count_text(count: u64) -> String {
@@ -18,22 +19,6 @@ pub fn count_text(count: u64) -> String {
 /// Formats a count with its noun: `1 key`, `34,924 keys`.
 pub fn count_of(count: u64, noun: &str) -> String {
     format!("{} {noun}{}", count_text(count), if count == 1 { "" } else { "s" })
-}
-
-/// Formats a size in the largest unit that leaves at least one: `1.5 MiB`.
-pub fn bytes_text(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
-    if bytes < 1_024 {
-        return format!("{bytes} B");
-    }
-    let mut value = bytes as f64 / 1_024.0;
-    let mut unit = 0;
-    // 1023.95 and more would be shown as 1024.0.
-    while value >= 1_023.95 && unit + 1 < UNITS.len() {
-        value /= 1_024.0;
-        unit += 1;
-    }
-    format!("{value:.1} {}", UNITS[unit])
 }
 
 /// Formats a duration in its two largest units: `3d4h`, `5m12s`, `0s`.

@@ -4,25 +4,18 @@
 //! client that opens many connections, and sends nothing on them or sends very slowly, does not lock out others.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-/// The address by which connections are counted. IPv6 addresses count by their first 64 bits, since one customer usually
-/// has all addresses that share them.
+/// The address by which connections are counted: see [`quoit_ring::source_of`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Source(IpAddr);
 
 impl Source {
     pub(crate) fn of(address: IpAddr) -> Self {
-        Self(match address.to_canonical() {
-            IpAddr::V6(address) => {
-                let [a, b, c, d, ..] = address.segments();
-                Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0).into()
-            }
-            v4 => v4,
-        })
+        Self(quoit_ring::source_of(address))
     }
 }
 

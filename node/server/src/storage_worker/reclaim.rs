@@ -113,7 +113,7 @@ impl Reclaim {
         let needed = self.sizes.needed_bytes(files);
         if disk_space::measure(&self.directory).is_some_and(|space| space.free_bytes < needed) {
             self.look_at = began + NO_ROOM_PAUSE;
-            return Err(format!("that needs {} of free space", disk_space::bytes_text(needed)));
+            return Err(format!("that needs {} of free space", quoit_ring::bytes_text(needed)));
         }
         let reclaimed = Self::run(freezer);
         self.look_at = Instant::now() + LOOK_INTERVAL.max(began.elapsed() * PAUSE_FACTOR);

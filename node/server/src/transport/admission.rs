@@ -10,7 +10,7 @@
 //! - Members of the cluster have a queue of their own, which is served first.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
@@ -27,21 +27,14 @@ const BUSY_SHARE: u32 = 10;
 pub(super) enum Source {
     /// A member of the cluster, at an address that the cluster record or the configuration gives it.
     Member,
-    /// Any other address. IPv6 addresses count by their first 64 bits, since one customer usually has all
-    /// addresses that share them.
+    /// Any other address, as [`quoit_ring::source_of`] counts it.
     Address(IpAddr),
 }
 
 impl Source {
     /// The source of an address that belongs to no member.
     pub(super) fn of(address: IpAddr) -> Self {
-        Self::Address(match address.to_canonical() {
-            IpAddr::V6(address) => {
-                let [a, b, c, d, ..] = address.segments();
-                Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0).into()
-            }
-            v4 => v4,
-        })
+        Self::Address(quoit_ring::source_of(address))
     }
 }
 
