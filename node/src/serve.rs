@@ -1,26 +1,21 @@
 //! `quoit serve`: lets a new node join its cluster (module `join`), opens the data directory (module `data`), starts
-//! all parts of a node, and runs the event loop until the node is told to stop.
+//! all parts of a node (module `parts`), and runs the event loop until the node is told to stop.
 
 mod data;
 mod directory;
+mod error;
 mod join;
+mod parts;
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use quoit_certificates::material::TlsMaterial;
-use quoit_core::handshake::Genesis;
-use quoit_core::record::StateError;
-use quoit_core::{CoreConfig, NodeCore};
+use quoit_core::NodeCore;
 use quoit_gateway::{Authentication, HttpError};
-use quoit_gossip::{Gossip, GossipConfig, GossipError, Link};
-use quoit_quic::Distance;
 use quoit_ring::ClusterRecord;
-use quoit_server::audit::{AuditError, AuditLog};
+use quoit_server::audit::AuditLog;
 use quoit_server::clock::Clock;
 use quoit_server::event_loop::{self, EventLoop};
 use quoit_server::file_rules::FileRules;
@@ -31,25 +26,20 @@ use quoit_server::service_manager::ServiceManager;
 use quoit_server::snapshots::SnapshotService;
 use quoit_server::storage_worker::{self, StorageWorker};
 use quoit_server::telemetry::Telemetry;
-use quoit_server::transport::{
-    self, InboundQueue, Transport, TransportConfig, TransportError, check_material,
-};
+use quoit_server::transport::{TransportError, check_material};
 use quoit_storage::disk::Disk;
-use quoit_storage::small_file::SmallFileError;
-use quoit_storage::store::OpenError;
-use quoit_storage_files::tables::TablesError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinError;
 
 pub use crate::relocation::RelocationError;
 pub use directory::DirectoryError;
+pub use error::ServeError;
 pub use join::{JoinClusterError, WAITS_TO_JOIN};
 pub use quoit_server::file_rules::SecretError;
 
 use crate::config::Config;
-use crate::credentials::{CredentialFileError, expiry_times, read_credentials};
+use crate::credentials::{expiry_times, read_credentials};
 use crate::endpoints::{GatewayFollower, NodeHost, open_http};
-use crate::identity::IdentityError;
 use crate::log::LogLevel;
 use crate::reload::{self, Reloader};
 use crate::relocation;
@@ -57,98 +47,12 @@ use crate::stop::{StopReason, StopSignals};
 use data::{Data, has_record, open_data, open_disk, stored_record};
 use directory::{Presence, check_rights};
 use join::Candidate;
+use parts::{bind_transport, core_config, distance, start_gossip};
 
-/// Maximum number of gossip messages that wait in either direction. Further ones are dropped, because gossip repeats
-/// itself.
-const GOSSIP_QUEUE: usize = 1_024;
-/// Maximum number of answered writes whose last acknowledgements the core still waits for. Beyond it, hints are
-/// stored for the missing replicas at once.
-const UNACKNOWLEDGED_WRITES_MAX: usize = 8_192;
 /// The status of a node until its data directory is open.
 const RECOVERING: &str = "recovering: opening the tables and replaying the log";
 /// Number of storage threads that read.
 const READER_COUNT: usize = 2;
-/// How long a former owner keeps its data while the present owners are up, in milliseconds. The nodes begin their parts of
-/// a snapshot within 5 s.
-const LEFTOVER_MS: u64 = 15_000;
-
-/// Why a node did not start, or had to stop.
-#[derive(Debug, thiserror::Error)]
-pub enum ServeError {
-    /// The node's folders are a copy of a cluster that runs.
-    #[error(transparent)]
-    Relocation(#[from] RelocationError),
-    /// The node may not use its data directory, or the directory has gone.
-    #[error(transparent)]
-    Directory(#[from] DirectoryError),
-    /// The data directory cannot be used: another process uses it, or the system refuses access.
-    #[error("cannot use the data directory {path}")]
-    DataDirectory {
-        /// The directory.
-        path: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// The data directory does not belong to this node.
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    /// Both copies of a small file are damaged: the cluster record, the vote, or what this node remembers of its
-    /// peers' lives.
-    #[error(transparent)]
-    SmallFile(#[from] SmallFileError),
-    /// The node cannot join the cluster with its present configuration.
-    #[error(transparent)]
-    Join(#[from] JoinClusterError),
-    /// A small file is intact, but its content is not understood.
-    #[error(transparent)]
-    State(#[from] StateError),
-    /// The tables cannot be opened.
-    #[error("cannot open the tables")]
-    Tables(#[from] TablesError),
-    /// The store cannot be opened.
-    #[error("cannot open the store")]
-    Store(#[from] OpenError),
-    /// A certificate or key file cannot be read.
-    #[error(transparent)]
-    CredentialFile(#[from] CredentialFileError),
-    /// The cluster secret cannot be used.
-    #[error(transparent)]
-    Secret(#[from] SecretError),
-    /// The file with the offset of a test clock cannot be used.
-    #[error("cannot read clock.offset_file, {}: leave this setting out, it is only for tests", path.display())]
-    ClockFile {
-        /// The file.
-        path: PathBuf,
-        /// The reason.
-        source: io::Error,
-    },
-    /// The node cannot listen for peers and clients, or its certificates are refused.
-    #[error(transparent)]
-    Transport(#[from] TransportError),
-    /// The audit log cannot be opened.
-    #[error(transparent)]
-    Audit(#[from] AuditError),
-    /// The HTTP server cannot start.
-    #[error(transparent)]
-    Http(#[from] HttpError),
-    /// Gossip did not start, or has stopped.
-    #[error("gossip does not run")]
-    Gossip(#[from] GossipError),
-    /// The system refuses a thread, a runtime or signals.
-    #[error("the system refuses a thread or a signal handler that the node needs")]
-    System(#[source] io::Error),
-}
-
-impl ServeError {
-    /// Whether the configuration is wrong, so that another start with it would fail too.
-    pub fn is_bad_input(&self) -> bool {
-        matches!(
-            self,
-            Self::Join(_)
-                | Self::Relocation(RelocationError::Copy { .. } | RelocationError::Unlisted(_))
-        )
-    }
-}
 
 /// Options of `quoit serve` that are not in the configuration.
 #[derive(Debug, Clone)]
@@ -428,106 +332,4 @@ async fn until_stopped<T>(
             }
         }
     }
-}
-
-/// The distance to other datacenters that the configuration adds for tests.
-fn distance(config: &Config) -> Option<Arc<Distance>> {
-    let distance_ms = config.node.distance_ms;
-    if distance_ms == 0 {
-        return None;
-    }
-    tracing::warn!(distance_ms, "this node delays its packets to other datacenters, for tests");
-    Some(Distance::new(Duration::from_millis(distance_ms)))
-}
-
-fn bind_transport(
-    config: &Config,
-    tls: TlsMaterial,
-    distance: Option<Arc<Distance>>,
-) -> Result<(Transport, InboundQueue), ServeError> {
-    let memory = config.limits.memory;
-    Ok(Transport::bind(TransportConfig {
-        listen: config.node.listen,
-        node: config.node.id,
-        cluster: config.cluster.id,
-        tls,
-        limits: transport::Limits {
-            accept: config.limits.accept,
-            queued_bytes_max: memory.queued,
-            queued_bytes_total_max: memory.queued_total,
-            inbound_bytes_max: memory.inbound,
-            large_bytes_max: memory.large,
-            ..transport::Limits::default()
-        },
-        distance,
-    })?)
-}
-
-fn core_config(config: &Config, data: &Data) -> CoreConfig {
-    let defaults = CoreConfig::new(config.node.id, genesis(config, data), random());
-    CoreConfig {
-        boot_count: data.identity.boot_count,
-        incarnation: data.identity.incarnation,
-        limits: config.limits.data,
-        operations_max: config.limits.in_flight_max,
-        unacknowledged_writes_max: UNACKNOWLEDGED_WRITES_MAX,
-        operations_per_client_max: config.limits.in_flight_per_client_max,
-        clock_offset_ms_max: config.clock.offset_bound_ms,
-        repair_interval_ms: config.repair.interval_ms,
-        repair_bytes_per_second: config.repair.bytes_per_second,
-        repair_busy_bytes_per_second: config.repair.busy_bytes_per_second,
-        leftover_beside_owners_ms: LEFTOVER_MS,
-        copy_busy_bytes_per_second: defaults.copy_bytes_per_second,
-        foreground_wait_ms: config.repair.foreground_wait_ms,
-        hint_age_ms_max: config.repair.hint_age_ms,
-        hint_bytes_max: config.repair.hint_bytes,
-        scrub_period_ms: config.repair.scrub_period_ms,
-        datacenter_interval_ms: config.repair.datacenter_interval_ms,
-        datacenter_bytes_per_second: config.repair.datacenter_bytes_per_second,
-        ..defaults
-    }
-}
-
-/// The settings of a new cluster. The configuration of a node that has joined has none, so they are taken from the
-/// record.
-fn genesis(config: &Config, data: &Data) -> Genesis {
-    match &data.recovered.record.record {
-        Some(record) if !config.cluster.contacts.is_empty() => {
-            let replication = record.owners.first().map_or(1, Vec::len);
-            let replication = u8::try_from(replication).unwrap_or(u8::MAX);
-            Genesis { vnodes: record.vnodes, replication, ..config.genesis() }
-        }
-        _ => config.genesis(),
-    }
-}
-
-/// A random number that nobody can guess.
-fn random() -> u64 {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes).expect("the system gives random numbers");
-    u64::from_le_bytes(bytes)
-}
-
-/// Passes gossip messages from other nodes to the gossip task.
-type GossipInlet = mpsc::Sender<(SocketAddr, Bytes)>;
-
-/// Starts gossip, which sends its messages through the connections between nodes.
-async fn start_gossip(
-    config: &Config,
-    transport: &Transport,
-    generation: u64,
-) -> Result<(Gossip, mpsc::Receiver<quoit_gossip::GossipEvent>, GossipInlet), ServeError> {
-    let (outgoing, mut sent) = mpsc::channel::<(SocketAddr, Bytes)>(GOSSIP_QUEUE);
-    let (to_gossip, incoming) = mpsc::channel(GOSSIP_QUEUE);
-    let mut gossip_config =
-        GossipConfig::new(config.cluster.id, config.node.id, generation, config.node.advertise);
-    gossip_config.seeds = config.known_addresses().collect();
-    let (gossip, events) = Gossip::start(gossip_config, Link { outgoing, incoming }).await?;
-    let transport = transport.clone();
-    tokio::spawn(async move {
-        while let Some((to, body)) = sent.recv().await {
-            transport.send_gossip(to, &body);
-        }
-    });
-    Ok((gossip, events, to_gossip))
 }

@@ -1,0 +1,130 @@
+//! Translates the configuration into the settings of the core, the transport and gossip.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quoit_certificates::material::TlsMaterial;
+use quoit_core::CoreConfig;
+use quoit_core::handshake::Genesis;
+use quoit_gossip::{Gossip, GossipConfig, Link};
+use quoit_quic::Distance;
+use quoit_server::transport::{self, InboundQueue, Transport, TransportConfig};
+use tokio::sync::mpsc;
+
+use super::ServeError;
+use super::data::Data;
+use crate::config::Config;
+
+/// Maximum number of gossip messages that wait in either direction. Further ones are dropped, because gossip repeats
+/// itself.
+const GOSSIP_QUEUE: usize = 1_024;
+/// Maximum number of answered writes whose last acknowledgements the core still waits for. Beyond it, hints are
+/// stored for the missing replicas at once.
+const UNACKNOWLEDGED_WRITES_MAX: usize = 8_192;
+/// How long a former owner keeps its data while the present owners are up, in milliseconds. The nodes begin their parts of
+/// a snapshot within 5 s.
+const LEFTOVER_MS: u64 = 15_000;
+
+/// The distance to other datacenters that the configuration adds for tests.
+pub(super) fn distance(config: &Config) -> Option<Arc<Distance>> {
+    let distance_ms = config.node.distance_ms;
+    if distance_ms == 0 {
+        return None;
+    }
+    tracing::warn!(distance_ms, "this node delays its packets to other datacenters, for tests");
+    Some(Distance::new(Duration::from_millis(distance_ms)))
+}
+
+pub(super) fn bind_transport(
+    config: &Config,
+    tls: TlsMaterial,
+    distance: Option<Arc<Distance>>,
+) -> Result<(Transport, InboundQueue), ServeError> {
+    let memory = config.limits.memory;
+    Ok(Transport::bind(TransportConfig {
+        listen: config.node.listen,
+        node: config.node.id,
+        cluster: config.cluster.id,
+        tls,
+        limits: transport::Limits {
+            accept: config.limits.accept,
+            queued_bytes_max: memory.queued,
+            queued_bytes_total_max: memory.queued_total,
+            inbound_bytes_max: memory.inbound,
+            large_bytes_max: memory.large,
+            ..transport::Limits::default()
+        },
+        distance,
+    })?)
+}
+
+pub(super) fn core_config(config: &Config, data: &Data) -> CoreConfig {
+    let defaults = CoreConfig::new(config.node.id, genesis(config, data), random());
+    CoreConfig {
+        boot_count: data.identity.boot_count,
+        incarnation: data.identity.incarnation,
+        limits: config.limits.data,
+        operations_max: config.limits.in_flight_max,
+        unacknowledged_writes_max: UNACKNOWLEDGED_WRITES_MAX,
+        operations_per_client_max: config.limits.in_flight_per_client_max,
+        clock_offset_ms_max: config.clock.offset_bound_ms,
+        repair_interval_ms: config.repair.interval_ms,
+        repair_bytes_per_second: config.repair.bytes_per_second,
+        repair_busy_bytes_per_second: config.repair.busy_bytes_per_second,
+        leftover_beside_owners_ms: LEFTOVER_MS,
+        copy_busy_bytes_per_second: defaults.copy_bytes_per_second,
+        foreground_wait_ms: config.repair.foreground_wait_ms,
+        hint_age_ms_max: config.repair.hint_age_ms,
+        hint_bytes_max: config.repair.hint_bytes,
+        scrub_period_ms: config.repair.scrub_period_ms,
+        datacenter_interval_ms: config.repair.datacenter_interval_ms,
+        datacenter_bytes_per_second: config.repair.datacenter_bytes_per_second,
+        ..defaults
+    }
+}
+
+/// The settings of a new cluster. The configuration of a node that has joined has none, so they are taken from the
+/// record.
+fn genesis(config: &Config, data: &Data) -> Genesis {
+    match &data.recovered.record.record {
+        Some(record) if !config.cluster.contacts.is_empty() => {
+            let replication = record.owners.first().map_or(1, Vec::len);
+            let replication = u8::try_from(replication).unwrap_or(u8::MAX);
+            Genesis { vnodes: record.vnodes, replication, ..config.genesis() }
+        }
+        _ => config.genesis(),
+    }
+}
+
+/// A random number that nobody can guess.
+fn random() -> u64 {
+    let mut bytes = [0; 8];
+    getrandom::fill(&mut bytes).expect("the system gives random numbers");
+    u64::from_le_bytes(bytes)
+}
+
+/// Passes gossip messages from other nodes to the gossip task.
+type GossipInlet = mpsc::Sender<(SocketAddr, Bytes)>;
+
+/// Starts gossip, which sends its messages through the connections between nodes.
+pub(super) async fn start_gossip(
+    config: &Config,
+    transport: &Transport,
+    generation: u64,
+) -> Result<(Gossip, mpsc::Receiver<quoit_gossip::GossipEvent>, GossipInlet), ServeError> {
+    let (outgoing, mut sent) = mpsc::channel::<(SocketAddr, Bytes)>(GOSSIP_QUEUE);
+    let (to_gossip, incoming) = mpsc::channel(GOSSIP_QUEUE);
+    let mut gossip_config =
+        GossipConfig::new(config.cluster.id, config.node.id, generation, config.node.advertise);
+    gossip_config.seeds = config.known_addresses().collect();
+    let (gossip, events) = Gossip::start(gossip_config, Link { outgoing, incoming }).await?;
+    let transport = transport.clone();
+    tokio::spawn(async move {
+        while let Some((to, body)) = sent.recv().await {
+            transport.send_gossip(to, &body);
+        }
+    });
+    Ok((gossip, events, to_gossip))
+}
