@@ -51,6 +51,8 @@ pub(crate) struct Load {
     pub(crate) in_flight: usize,
     pub(crate) warm_up: Duration,
     pub(crate) measured: Duration,
+    /// Whether a second cluster shows, after the measurement, what a longer warm-up changes.
+    pub(crate) checks_warm_up: bool,
 }
 
 /// The results of a measurement.
@@ -321,6 +323,7 @@ mod tests {
         in_flight: 7,
         warm_up: Duration::from_secs(30),
         measured: Duration::from_secs(20),
+        checks_warm_up: true,
     };
 
     #[test]

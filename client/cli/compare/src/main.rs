@@ -1,18 +1,10 @@
 //! Measures Quoit, etcd, Garage and Redis on the same machine. Each store is started, loaded, measured and
-//! stopped, one after the other, with the same closed loop of the same operations on the same keys. The figures
-//! and their meaning are in `node/docs/performance.md`.
+//! stopped, one after the other, with the same closed loop of the same operations on the same keys. The README of this
+//! package has the commands and the method, and `node/docs/performance.md` has figures.
 //!
 //! Every store runs each mix of operations for the same time before it is measured. The default warm-up is that long
 //! because Garage with `metadata_fsync` writes fewer pages for an operation in its first minutes than later. The
 //! default measured time is twice as long, so that the warm-up is checked against one of three times its length.
-//!
-//! ```console
-//! $ apt-get install etcd-server redis-server
-//! $ apt-get install protobuf-compiler libprotobuf-dev     # etcd's client is built with them
-//! $ cargo install garage --locked --no-default-features --features bundled-libs,lmdb,k2v
-//! $ cargo build --release
-//! $ cargo run --release --manifest-path client/cli/compare/Cargo.toml
-//! ```
 
 mod garage;
 mod load;
@@ -33,7 +25,7 @@ use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 
 use load::{Load, Mix};
-use report::{Row, render};
+use report::{Row, render, render_json};
 use round::{Round, RoundError};
 use setup::Setup;
 
@@ -67,6 +59,13 @@ struct Arguments {
     /// Measure only this mix of operations. May be repeated.
     #[arg(long)]
     mix: Vec<Mix>,
+    /// Do not check whether the warm-up is long enough. The check takes a second warm-up and 4 to 10 minutes for each
+    /// store and mix.
+    #[arg(long)]
+    no_warm_up_check: bool,
+    /// Print the figures of each round as a line of JSON, instead of tables.
+    #[arg(long)]
+    json: bool,
 }
 
 /// Why a comparison failed. All processes that were started have been stopped.
@@ -93,6 +92,10 @@ enum CompareError {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     match compare(&arguments) {
+        Ok(rows) if arguments.json => {
+            print!("{}", render_json(&rows));
+            ExitCode::SUCCESS
+        }
         Ok(rows) => {
             print!("{}", render(&rows, arguments.warm_up(), arguments.measured()));
             ExitCode::SUCCESS
@@ -174,6 +177,7 @@ async fn measure(row: &mut Row, arguments: &Arguments) -> Result<(), CompareErro
         in_flight: arguments.in_flight.into(),
         warm_up: arguments.warm_up(),
         measured: arguments.measured(),
+        checks_warm_up: !arguments.no_warm_up_check,
     };
     for (mix, rounds) in &mut row.mixes {
         let round = Round::run(setup, *mix, load, &arguments.quoit).await;

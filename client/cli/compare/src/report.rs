@@ -1,10 +1,12 @@
-//! The results, as Markdown: a table for each mix of operations.
+//! The results, as Markdown with a table for each mix of operations, or as JSON.
 //!
 //! A rate means little without its promise, so each rate has beside it where an acknowledged write is. The tables also
 //! show what a longer warm-up changes, and the rate in each minute.
 
 use std::fmt::Write;
 use std::time::Duration;
+
+use serde_json::json;
 
 use crate::load::{Figures, Mix};
 use crate::round::Round;
@@ -43,6 +45,9 @@ impl Row {
                         figures.by_minute.iter().map(|rate| format!("{rate:.0}")).collect();
                     let _ = write!(line, " (by minute: {})", rates.join(", "));
                 }
+                if cycles.is_empty() {
+                    continue;
+                }
                 let _ = write!(line, ", {} after a longer warm-up", percent(Change::of(cycles)));
                 let rates = |cycle: &Cycle| format!("{:.0}/{:.0}", cycle.older, cycle.younger);
                 let rates: Vec<_> = cycles.iter().map(rates).collect();
@@ -74,6 +79,27 @@ pub(crate) fn render(rows: &[Row], warm_up: Duration, measured: Duration) -> Str
     text
 }
 
+/// Returns a line of JSON for each round of each store and mix. Latencies are pairs of p50 and p99.
+pub(crate) fn render_json(rows: &[Row]) -> String {
+    let mut text = String::new();
+    for row in rows {
+        for (mix, rounds) in &row.mixes {
+            for Round { figures, .. } in rounds {
+                let round = json!({
+                    "store": row.setup.to_string(),
+                    "mix": mix.to_string(),
+                    "per_second": figures.per_second,
+                    "read_us": figures.read_us,
+                    "write_us": figures.write_us,
+                    "errors": figures.errors,
+                });
+                let _ = writeln!(text, "{round}");
+            }
+        }
+    }
+    text
+}
+
 impl Row {
     fn rounds(&self, mix: Mix) -> Option<&[Round]> {
         let found = self.mixes.iter().find(|(other, _)| *other == mix);
@@ -98,7 +124,7 @@ fn table(mix: Mix, rows: &[(Setup, &[Round])]) -> String {
         if has_writes {
             cells.push(latency(rounds, |figures| figures.write_us));
         }
-        cells.push(percent(change(rounds)));
+        cells.push(change(rounds).map_or_else(|| "not checked".to_owned(), percent));
         cells.push(rounds.iter().map(|round| round.figures.errors).sum::<u64>().to_string());
         text.push_str(&line(&cells));
     }
@@ -139,6 +165,9 @@ fn line<T: AsRef<str>>(cells: &[T]) -> String {
 
 /// Says whether a longer warm-up would change the rates, and of which stores.
 fn verdict(rows: &[Row], warm_up: Duration, measured: Duration) -> String {
+    if rows.iter().flat_map(|row| &row.mixes).all(|(_, rounds)| change(rounds).is_none()) {
+        return "Whether the warm-up was long enough was not checked.\n".to_owned();
+    }
     let (short, long) = (warm_up.as_secs(), (warm_up + measured).as_secs());
     let mut text = format!(
         "\"After a longer warm-up\" is how much faster a cluster with {long} s of load behind it was than another one \
@@ -171,8 +200,7 @@ fn list(rows: &[Row], verdict: Verdict) -> String {
     let mut text = String::new();
     for row in rows {
         for (mix, rounds) in &row.mixes {
-            let change = change(rounds);
-            if change.verdict() == verdict {
+            if let Some(change) = change(rounds).filter(|change| change.verdict() == verdict) {
                 let _ = writeln!(text, "- {}, {mix}: {}", row.setup, percent(change));
             }
         }
@@ -180,10 +208,10 @@ fn list(rows: &[Row], verdict: Verdict) -> String {
     text
 }
 
-/// Returns what a longer warm-up changes, by the cycles of all rounds.
-fn change(rounds: &[Round]) -> Change {
+/// Returns what a longer warm-up changes, by the cycles of all rounds. `None` if the warm-up was not checked.
+fn change(rounds: &[Round]) -> Option<Change> {
     let cycles: Vec<_> = rounds.iter().flat_map(|round| &round.cycles).copied().collect();
-    Change::of(&cycles)
+    (!cycles.is_empty()).then(|| Change::of(&cycles))
 }
 
 fn percent(change: Change) -> String {
@@ -305,6 +333,36 @@ Operations/s in each minute, from the beginning of the warm-up:
 ";
         let text = render(&[row], WARM_UP, MEASURED);
         assert!(text.contains(expected), "{text}");
+    }
+
+    #[test]
+    fn a_warm_up_that_was_not_checked_gets_no_verdict() {
+        let mut row = row(Setup::Garage, &[(100.0, 1.0)]);
+        row.mixes.truncate(1);
+        row.mixes[0].1[0].cycles.clear();
+        assert!(row.last_round().ends_with("100/s"), "{}", row.last_round());
+        let text = render(&[row], WARM_UP, MEASURED);
+        assert!(text.contains("| not checked |") && text.ends_with("was not checked.\n"), "{text}");
+    }
+
+    #[test]
+    fn json_has_a_line_for_each_round() {
+        let mut row = row(Setup::Etcd, &[(300.0, 1.0), (100.0, 1.0)]);
+        row.mixes.truncate(1);
+        let text = render_json(&[row]);
+        let rounds: Vec<serde_json::Value> =
+            text.lines().map(|line| line.parse().expect("each line is JSON")).collect();
+        let expected = [300.0, 100.0].map(|per_second| {
+            json!({
+                "store": "etcd, 3 nodes",
+                "mix": "half reads, half writes",
+                "per_second": per_second,
+                "read_us": [1_400, 6_100],
+                "write_us": [2_000, 7_700],
+                "errors": 1,
+            })
+        });
+        assert_eq!(rounds, expected);
     }
 
     #[test]

@@ -18,6 +18,7 @@ use crate::turns::{Age, Cycle, TURN, take_turns};
 pub(crate) struct Round {
     /// The figures of the first cluster. The errors also include all of the second cluster, and those of the turns.
     pub(crate) figures: Figures,
+    /// Empty if the warm-up was not checked.
     pub(crate) cycles: Vec<Cycle>,
 }
 
@@ -42,6 +43,10 @@ impl Round {
     ) -> Result<Self, RoundError> {
         let mut older = Cluster::start(setup, mix, load, quoit).await?;
         let mut figures = older.slots.run(load.warm_up, load.measured).await;
+        if !load.checks_warm_up {
+            older.stop().await;
+            return Ok(Self { figures, cycles: Vec::new() });
+        }
         let mut younger = Cluster::start(setup, mix, load, quoit).await?;
         figures.errors += younger.slots.run(Duration::ZERO, load.warm_up).await.errors;
         let cycles = take_turns(async |age| {
