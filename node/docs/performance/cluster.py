@@ -87,10 +87,7 @@ def stop(process: "subprocess.Popen[str]") -> None:
 
 def output_of(process: "subprocess.Popen[str]", timeout: float | None = None) -> str:
     """Waits until a program has ended with success, and returns its output."""
-    try:
-        output, errors = process.communicate(timeout=timeout)
-    except subprocess.TimeoutExpired as error:
-        raise MeasurementError(str(error)) from error
+    output, errors = process.communicate(timeout=timeout)
     if process.returncode != 0:
         raise MeasurementError(f"{process.args!r} has failed: {errors[-2000:]}")
     return output
@@ -180,12 +177,23 @@ class Cluster:
         run([*self.client, "apply", "--wait"], JOIN_TIMEOUT_SECONDS)
         return round(time.monotonic() - began, 1)
 
-    def join_under_load(self, options: str, warm_up: int) -> tuple[float, Figures]:
-        """Returns the seconds of a join, and the figures of a load during this time."""
-        times = f"--warm-up={warm_up} --seconds={2 * JOIN_TIMEOUT_SECONDS}"
+    def join_under_load(
+        self, options: str, warm_up: int, seconds_max: int
+    ) -> tuple[float | None, Figures]:
+        """Returns the seconds of a join, and the figures of a load during this time.
+
+        The seconds are `None` if the join has not ended after `seconds_max`.
+        """
+        times = f"--warm-up={warm_up} --seconds={seconds_max}"
         with running(self.bench_command(f"{options} {times}")) as bench:
             time.sleep(warm_up)
-            seconds = self.join()
+            began = time.monotonic()
+            with running([*self.client, "apply", "--wait"]) as apply:
+                try:
+                    output_of(apply, seconds_max)
+                except subprocess.TimeoutExpired:
+                    return None, Figures.parse(output_of(bench, STOP_TIMEOUT_SECONDS))
+            seconds = time.monotonic() - began
             # At SIGINT, the benchmark ends and prints its results until then.
             bench.send_signal(signal.SIGINT)
             return seconds, Figures.parse(output_of(bench, STOP_TIMEOUT_SECONDS))

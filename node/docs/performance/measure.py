@@ -31,6 +31,14 @@ FOLDER = Path(__file__).resolve().parent
 PAGE = FOLDER.with_suffix(".md")
 REPOSITORY = FOLDER.parents[2]
 WORK = REPOSITORY / "target" / "performance"
+# Errors that end one part. The last two come from output that cannot be parsed.
+FAILURES = (
+    MeasurementError,
+    subprocess.TimeoutExpired,
+    OSError,
+    ValueError,
+    LookupError,
+)
 
 
 def named(text: str) -> tuple[str, str]:
@@ -228,7 +236,7 @@ def measure(name: str, setup: Setup, recorder: Recorder) -> bool:
             print(f"{name}: {json.dumps(row)}", flush=True)
             part["rows"].append(row)
             recorder.record(name, part)
-    except (MeasurementError, OSError, ValueError, LookupError):
+    except FAILURES:
         traceback.print_exc()
         return False
     part["complete"] = True

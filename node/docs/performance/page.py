@@ -48,8 +48,8 @@ def conditions(results: Results) -> str:
     parts = results.values()
     commits = " and ".join(sorted({f"`{part['commit']}`" for part in parts}))
     dates = " and ".join(sorted({part["date"] for part in parts}))
-    hosts = " and on ".join(sorted({part["host"] for part in parts}))
-    return f"Commit {commits}, measured on {dates} on {hosts}."
+    hosts = "; and ".join(sorted({part["host"] for part in parts}))
+    return f"Commit {commits}, measured on {dates}. Host: {hosts}."
 
 
 def quoit(part: Part, _: Results) -> str:
@@ -68,7 +68,7 @@ def quoit(part: Part, _: Results) -> str:
     return (
         f"Profile `release`, {sizes['keys']:,} keys. Each workload runs for "
         f"{sizes['warm_up']} s, and is then measured for {sizes['seconds']} s, "
-        "or during the whole join.\n\n"
+        "or longer in the join.\n\n"
     ) + table("workload | in flight | operations/s | p50 | p99 | failed", rows)
 
 

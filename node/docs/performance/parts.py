@@ -77,8 +77,14 @@ def quoit(setup: Setup) -> Iterator[Row]:
         cluster.invite()
         cluster.wait_until_idle()
         load = f"{MIXED} --keys={keys} --in-flight=128"
-        seconds, figures = cluster.join_under_load(load, setup.sizes.warm_up)
-        name = f"half and half, during a join of {seconds:.0f} s"
+        seconds_max = setup.sizes.join_seconds_max
+        seconds, figures = cluster.join_under_load(
+            load, setup.sizes.warm_up, seconds_max
+        )
+        if seconds is None:
+            name = f"half and half, in the first {seconds_max} s of a join"
+        else:
+            name = f"half and half, during a join of {seconds:.0f} s"
         yield {"name": name, "in_flight": 128, **asdict(figures)}
 
 

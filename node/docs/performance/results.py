@@ -21,10 +21,12 @@ class Sizes:
     keys: int = 100_000
     warm_up: int = 2
     seconds: int = 8
+    join_seconds_max: int = 60
     growth_keys: tuple[int, ...] = (100_000, 300_000, 1_000_000)
     turn: int = 2
     turns: int = 18
-    peer_keys: int = 20_000
+    # Few keys, because Garage with syncs takes long to load them.
+    peer_keys: int = 5_000
     peer_warm_up: int = 8
     peer_seconds: int = 15
 
@@ -33,6 +35,7 @@ class Sizes:
             self,
             warm_up=self.warm_up * factor,
             seconds=self.seconds * factor,
+            join_seconds_max=self.join_seconds_max * factor,
             turns=self.turns * factor,
             peer_warm_up=self.peer_warm_up * factor,
             peer_seconds=self.peer_seconds * factor,
@@ -43,6 +46,7 @@ TRIAL_SIZES = Sizes(
     keys=1_000,
     warm_up=1,
     seconds=1,
+    join_seconds_max=5,
     growth_keys=(1_000, 3_000),
     turn=1,
     turns=2,
@@ -89,10 +93,12 @@ def commit_of(program: Path) -> str:
 
 
 def describe_host(data: Path) -> str:
-    found = re.search(r"model name\s*: (.+)", Path("/proc/cpuinfo").read_text())
+    processors = Path("/proc/cpuinfo").read_text()
+    found = re.search(r"model name\s*: (.+)", processors)
     model = found[1] if found else platform.machine()
-    cores = len(os.sched_getaffinity(0))
+    kind = "virtual cores" if " hypervisor" in processors else "cores"
+    cores = f"{len(os.sched_getaffinity(0))} {kind}"
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     kernel = ".".join(re.findall(r"\d+", platform.release())[:2])
     file_system = run(["df", "--output=fstype", str(data)]).split()[-1]
-    return f"{cores} cores ({model}), {memory:.0f} GiB, Linux {kernel}, {file_system}"
+    return f"{cores} ({model}), {memory:.0f} GiB, Linux {kernel}, {file_system}"
