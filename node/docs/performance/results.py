@@ -22,7 +22,7 @@ class Sizes:
     warm_up: int = 2
     seconds: int = 8
     join_seconds_max: int = 60
-    growth_keys: tuple[int, ...] = (100_000, 300_000, 1_000_000)
+    growth_keys: tuple[int, ...] = (100_000, 1_000_000)
     turn: int = 2
     turns: int = 18
     # Few keys, because Garage with syncs takes long to load them.
