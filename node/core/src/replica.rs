@@ -158,6 +158,8 @@ pub fn admit(
     bytes_max: usize,
 ) -> Result<StorageRequest, Refusal> {
     let head = request.head();
+    // The coordinator has chosen its replicas by this number. Under any other number, an answer could count in a list
+    // of replicas that is not in force here (invariant 9).
     if head.vnode.0 >= record.vnodes.get() || head.configuration != record.configuration(head.vnode)
     {
         return Err(Refusal::WrongConfiguration);
@@ -184,6 +186,7 @@ pub fn admit(
                 let write = Box::new(FallbackWrite { primary, time: HybridTime::ZERO, mutation });
                 Ok(StorageRequest::FallbackWrite { write, wants_prepared: false })
             }
+            // Values without a set: a merge that is too large for one message sends its out-of-line values ahead.
             None if !stands_in && merge.set.is_empty() && !merge.values.is_empty() => {
                 let mutation = mutation_of(record, table, merge)?;
                 let mutation = Box::new(Mutation { change: Change::KeepValues, ..mutation });
@@ -196,6 +199,7 @@ pub fn admit(
                     false => StorageRequest::Apply { mutation, wants_prepared: false },
                 })
             }
+            // The coordinator and this node have the same configuration number, so they must agree on who is a primary.
             Some(_) | None => Err(Refusal::Invalid),
         },
         ReplicaRequest::Promise(_) | ReplicaRequest::Accept(_)
@@ -203,6 +207,8 @@ pub fn admit(
         {
             Err(Refusal::Invalid)
         }
+        // The loss of a disk changes the epoch, but no configuration number. So the epoch is checked too: that ends the
+        // rounds that rely on a promise which another replica has lost (invariant 27).
         ReplicaRequest::Promise(PeerPromise { epoch, .. })
         | ReplicaRequest::Accept(PeerAccept { epoch, .. })
             if *epoch != record.epoch =>
@@ -234,6 +240,8 @@ pub fn admit(
         // Coordinators never ask a learner for a page, because a part of the rows may be missing.
         ReplicaRequest::Page(_) if learns => Err(Refusal::Learning),
         ReplicaRequest::Page(page) => {
+            // The configuration number and the trust of this replica hold for one virtual node, so the range must not
+            // leave it.
             let (first, end) = quoit_storage::layout::vnode_range(record.vnodes, head.vnode);
             let inside = page.from >= first
                 && end.as_ref().is_none_or(|end| page.to.as_ref().is_some_and(|to| to <= end));
@@ -281,6 +289,7 @@ pub(crate) fn verify_ballot(
         StorageRequest::Promise { ballot, .. } => Some(ballot.time),
         StorageRequest::Accept { mutation, reserved_until, .. } => match &mutation.change {
             Change::Merge { set, .. } => {
+                // A reservation is a promise of the ballot at its end, so that time must be within the limit too.
                 set.ballot().map(|ballot| ballot.time).max(*reserved_until)
             }
             _ => None,
@@ -312,6 +321,7 @@ pub(crate) fn fenced(fence: Fence, answer: ReplicaAnswer, cluster: &Cluster) -> 
     if fence.epoch.is_some_and(|epoch| epoch != consensus.epoch()) {
         return answer.refused_as(Refusal::WrongConfiguration);
     }
+    // Without a layout no owner has ever changed, so the configuration number needs no second check.
     let Some(record) = consensus.current().filter(|record| record.layout.is_some()) else {
         return answer;
     };
@@ -358,6 +368,8 @@ fn mutation_of(
 
 fn stored_key(record: &ClusterRecord, head: &PeerHead, key: &Key) -> Result<StoredKey, Refusal> {
     let token = record.token(&key.partition);
+    // `admit` has checked the configuration number of the virtual node in the head. That check says nothing about a key
+    // of another virtual node.
     if record.vnodes.vnode_of(token) != head.vnode {
         return Err(Refusal::Invalid);
     }

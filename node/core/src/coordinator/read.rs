@@ -300,6 +300,8 @@ impl ReadOperation {
         }
         match answer {
             ReplicaAnswer::Read(Ok(set), floor) if slot < WRITE_BACK_SLOT => {
+                // `on_read` keeps only a replica's first set. A set must be merged under the floor that it was read
+                // under, so a repeated answer must not change the floor.
                 if !self.tally.has_counted(from) {
                     self.floors.note(from, floor);
                 }
@@ -361,6 +363,8 @@ impl ReadOperation {
         turn: &mut Turn<'_>,
         floors: &RaisedFloors,
     ) -> Progress {
+        // A learner without data counts in the new list, because its answer shows that it follows this configuration.
+        // The data comes from the old list, which needs its own quorum.
         if *refusal == Refusal::Learning && self.tally.learn(node) {
             return match self.phase {
                 Phase::Fetching { from } if from == Some(node) => self.evaluate(turn, floors),
@@ -394,6 +398,8 @@ impl ReadOperation {
         }
         match &self.phase {
             Phase::Collecting if self.tally.is_reached() => self.evaluate(turn, floors),
+            // `can_be_reached` includes replicas that were not asked, perhaps because they cannot be reached. Without
+            // an outstanding request, no answer will come.
             Phase::Collecting if self.tally.can_be_reached() && self.tally.has_waiting() => {
                 Progress::Continue
             }
@@ -452,6 +458,8 @@ impl ReadOperation {
             && (asked.contains(&node) || holders.contains(&node))
         {
             asked.retain(|other| *other != node);
+            // The peer may have lost its disk, and the merged set with it. If it still counted as a holder, a later
+            // read could return an earlier state (invariant 6).
             holders.retain(|other| *other != node);
             self.order.retain(|other| *other != node);
             self.write_back_to_others(0, turn);

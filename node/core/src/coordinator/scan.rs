@@ -169,6 +169,8 @@ impl ScanOperation {
             from: self.parts.from.clone(),
             to: self.parts.to.clone(),
             rows_max: self.stretch_rows,
+            // Out-of-line values are large, so one replica sends them: the first one, or one that is asked when no
+            // other answer is outstanding.
             with_values: self.wants_all_values || !tally.has_waiting(),
             takes_floor: understands_floors(node, turn.cluster),
         };
@@ -214,6 +216,8 @@ impl ScanOperation {
         page: Result<(Vec<WireRow>, bool), Refusal>,
         turn: &mut Turn<'_>,
     ) -> Progress {
+        // The rows are merged already, and a late page cannot be added to them. Its replica is left to later reads and
+        // to anti-entropy.
         if self.writing_back {
             return Progress::Continue;
         }
@@ -286,6 +290,8 @@ impl ScanOperation {
         if short.peek().is_none() {
             return self.answer_client(turn);
         }
+        // Each row needs its own quorum of holders. One row that lacks holders and awaits no answer fails the whole
+        // page.
         if short.all(|row| row.unanswered > 0) { Progress::Continue } else { self.give_up(turn) }
     }
 
@@ -418,6 +424,7 @@ impl ScanOperation {
 
     /// Begins the next stretch, because the last one contained no item.
     fn stretch(&mut self, after: &Bytes, turn: &mut Turn<'_>) -> Progress {
+        // The key with a zero byte appended is the least key after it.
         self.parts.from = [&after[..], &[0]].concat().into();
         let rows_max = u32::try_from(PAGE_ROWS_MAX).expect("a small number");
         self.stretch_rows = self.stretch_rows.saturating_mul(STRETCH_GROWTH).min(rows_max);

@@ -196,6 +196,8 @@ impl WriteOperation {
         let missed: Vec<NodeId> = others().filter(missed).collect();
         let waiting_own = [own].into_iter().filter(waiting);
         let waiting: SmallVec<_> = waiting_own.chain(others().filter(waiting)).collect();
+        // A hint is only a reference: its delivery sends what this replica holds. So a hint is of use only if the write
+        // is durable here, or may still become so.
         let is_durable = self.tally.has_counted(own);
         let has_copy = is_durable || waiting.contains(&own);
         let have_all = missed.is_empty() && waiting.is_empty();
@@ -363,6 +365,7 @@ impl WriteOperation {
                 if self.greater_dots < GREATER_DOTS_MAX {
                     return self.next_round(turn, dots, hints);
                 }
+                // The write gives up on this replica only. The others may still be enough under the present dot.
                 self.trouble = Some("each attempt met a later write of the key".to_owned());
                 self.tally.refuse(from);
             }
@@ -410,6 +413,7 @@ impl WriteOperation {
 
     /// Decides how the write goes on, after every event: it succeeds, fails, or waits.
     fn conclude(&mut self, turn: &mut Turn<'_>) -> Progress {
+        // The next round has not drawn its dot, and has asked no replica. The test below would take that for a failure.
         if self.waits_for_lease {
             return Progress::Continue;
         }
@@ -454,6 +458,8 @@ impl WriteOperation {
             "nothing was written"
         };
         let failure = Failure {
+            // A replica that has not answered may have the write, and repair would spread it from there. So too few
+            // acknowledgements never show that the write is not done (invariant 7).
             unknown: self.was_sent,
             ..shortage
                 .failure(format!("{shortage} acknowledged the write ({trouble}); {consequence}"))

@@ -340,6 +340,7 @@ impl NodeCore {
     /// Begins the next round of a key. A round that ends at once is followed by another one.
     fn begin_rounds(&mut self, key: &StoredKey, now: Now, effects: &mut Effects) {
         self.refuse_late_requests(now, effects);
+        // A loop, and no recursion through `on_round_ended`: many rounds in a row may end at once.
         while let Some(asked) = self.shard.key_queues.begin(key) {
             if self.begin_round(asked, now, effects) == Progress::Continue {
                 return;
@@ -357,6 +358,8 @@ impl NodeCore {
     ) -> Progress {
         let turn = turn!(self, now, effects);
         let all = asked.as_ref();
+        // A round has one routing for all its requests. That of a traced request is preferred, so that the trace shows
+        // the round.
         let traced = all.iter().find(|it| it.routing.trace.is_some()).unwrap_or(&all[0]);
         let routing = admission::coordinated_routing(traced.routing, turn.cluster);
         let mut asked = asked.into_iter();

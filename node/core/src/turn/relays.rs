@@ -260,6 +260,7 @@ pub(crate) fn hand_on(
     let own = turn.own();
     let record = turn.cluster.consensus.current().filter(|record| record.is_separate());
     let Some(record) = record.filter(|_| request.head().deadline_ms > 0) else { return };
+    // The list comes from a peer. Whatever it names, the request goes only to a bounded number of neighbours.
     let is_neighbour = |(node, _): &(NodeId, u64)| {
         ![own, coordinator].contains(node)
             && record.member(*node).is_some()

@@ -32,6 +32,8 @@ impl ReadOperation {
         // Fallbacks are not repaired: they hold only what they took for a primary, and hand it over.
         let is_primary = |answer: &&(NodeId, Bytes)| !self.tally.is_fallback(answer.0);
         let behind: Vec<_> = behind.into_iter().filter(is_primary).collect();
+        // Equal answers are not enough in a joint configuration. A learner that has answered without data holds
+        // nothing, so a read after the move could miss the result.
         let lacks_holders = self.tally.is_joint() && !self.is_held(&holders, 0);
         if behind.is_empty() && !lacks_holders {
             return self.answer_client(merged, false, turn);
@@ -105,6 +107,7 @@ impl ReadOperation {
         turn: &mut Turn<'_>,
         floors: &RaisedFloors,
     ) -> Progress {
+        // If another message follows, the replica has stored only a part of the merge, and is no holder yet.
         if merged.is_ok() && self.send_next(node, turn) {
             return Progress::Continue;
         }
@@ -113,6 +116,7 @@ impl ReadOperation {
             let is_answered = matches!(self.phase, Phase::Answered { .. });
             return if is_answered { self.conclude(turn, floors) } else { Progress::Continue };
         };
+        // The values are sent once only, so that a replica that still lacks some cannot keep the read in a loop.
         if merged == Err(Refusal::Lacks) && !self.sent_all_values.contains(&node) {
             let set = set.clone();
             self.sent_all_values.push(node);
@@ -137,6 +141,8 @@ impl ReadOperation {
             Err(refusal) => {
                 self.is_other_record |= refusal == Refusal::WrongConfiguration;
                 self.trouble = Some(describe_refusal(node, &refusal));
+                // The replica has left `asked`, so `write_back_to_others` would choose it again if it stayed in the
+                // order.
                 self.order.retain(|other| *other != node);
                 self.write_back_to_others(0, turn);
             }
@@ -153,6 +159,8 @@ impl ReadOperation {
                 Some(format!("{node} counts values as deleted that other replicas hold"));
             return self.give_up(turn);
         }
+        // The next merge may give another set. A new round has new slots, so that acknowledgements of the present set
+        // do not count for it.
         self.round += 1;
         self.sent_all_values.clear();
         self.split_merges.clear();

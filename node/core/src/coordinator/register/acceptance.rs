@@ -54,6 +54,8 @@ impl RegisterOperation {
             Err(Missing::Promises) => return self.ask_for_promises(turn, lent),
             Err(Missing::Agreement) => return self.wait_for_agreement(turn),
         };
+        // The client begins such a change again. A plain write without promises would cut the list of changes once
+        // more, so plain writes of this key take both steps for a while.
         if outcomes.iter().any(|outcome| outcome.verdict == Verdict::Outdated) {
             lent.register_keys.two_step.add(&self.stored_key, turn.now.instant);
         }
@@ -144,12 +146,15 @@ impl RegisterOperation {
         turn: &mut Turn<'_>,
         lent: &mut LentToRound<'_>,
     ) -> Progress {
+        // From here on a single replica may hold the state, and a later round may continue from it. So no failure may
+        // report these changes as not done (invariant 7).
         for waiting in &mut self.requests {
             waiting.note_sent(self.ballot);
         }
         self.first_sent.get_or_insert(self.ballot.time);
         self.step = Step::Acceptance;
         (self.wake_at, self.patience_ends) = (None, None);
+        // The promises do not count as acceptances. Any majority may accept, also with replicas that have not promised.
         self.tally.restart();
         let (set, values) = (codec::encode(&next.set), wire_values(next.value.clone()));
         let reserved_until = self.reserve(&set, turn, lent.register_keys);
@@ -198,6 +203,7 @@ impl RegisterOperation {
         hints: &mut Hints,
         register_keys: &mut RegisterKeys,
     ) -> Progress {
+        // Only now is the state known to be on a majority, so only now may the next round continue from it.
         if let Some(reserved) = self.reserving.take() {
             register_keys.reserved.remember(&self.stored_key, reserved);
         }
@@ -215,6 +221,7 @@ impl RegisterOperation {
             return Progress::Done;
         }
         self.note_states_in_transit(turn, register_keys);
+        // A hint delivers what this replica holds, so the state must be durable here first.
         if self.tally.has_counted(turn.own()) {
             let replicas = self.tally.old_list();
             let missed: Vec<_> =

@@ -36,6 +36,8 @@ impl RegisterOperation {
         };
         self.has_all_replicas = tally.replica_count() == replica_count;
         let own = turn.own();
+        // The owners may have changed since the last attempt. A learner is not in the old list, and coordinates no
+        // round.
         if !tally.old_list().any(|node| node == own) {
             let reason = "the owners of the key have changed: ask for the cluster record";
             return self.refuse_all(&not_done(FailureCode::WrongConfiguration, reason), turn);
@@ -50,6 +52,7 @@ impl RegisterOperation {
             self.trouble = Some(format!("only {reachable} of {replicas} can be reached"));
             return self.give_up(turn, lent);
         }
+        // A replica promises each ballot only once, so each attempt needs a new ballot.
         for waiting in &mut self.requests {
             let Ok(dot) = lent.dots.draw(self.routing.vnode, None, turn) else {
                 self.step = Step::Lease;
@@ -61,6 +64,7 @@ impl RegisterOperation {
         self.attempt += 1;
         self.attempt_began = turn.instant();
         turn.observer.counters.round_attempts += 1;
+        // Promises hold for one ballot. The states that came with earlier promises may have been replaced since.
         self.promises.clear();
         self.values.clear();
         self.incomplete.clear();
@@ -102,6 +106,8 @@ impl RegisterOperation {
             Step::Promises if is_reached => self.on_majority_promised(turn, lent),
             Step::Acceptance if is_reached => self.answer_all(turn, lent.hints, lent.register_keys),
             Step::Promises | Step::Acceptance if self.tally.can_be_reached() => Progress::Continue,
+            // No majority can promise any more. But a rebuild needs only half of the replicas, so the round goes on
+            // with the promises that it has, or waits for those that may still come.
             Step::Promises if self.can_rebuild_from(self.promised()) => {
                 self.rebuild_from_promised(turn, lent)
             }
@@ -143,6 +149,7 @@ impl RegisterOperation {
     /// Begins another attempt after a pause, because too many replicas have refused this one. Gives up if another attempt
     /// would not help. The random pause lets one of two competing coordinators finish.
     pub(super) fn repeat(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
+        // Three causes are expected to pass: a higher ballot, another version of the record, and a lost connection.
         let may_succeed =
             self.older > HybridTime::ZERO || self.is_other_record || self.has_lost_peer;
         if !may_succeed || self.attempt >= ATTEMPTS_MAX {
@@ -150,6 +157,7 @@ impl RegisterOperation {
         }
         if self.older > HybridTime::ZERO {
             turn.observer.counters.older += 1;
+            // The next ballot is drawn from this clock, so it will be above the ballot that has caused the refusal.
             turn.outbox.clock.observe(self.older);
         }
         let pause_ms = match self.is_other_record {

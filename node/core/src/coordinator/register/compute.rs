@@ -119,6 +119,8 @@ impl Basis<'_> {
                 outcome
             } else {
                 let outcome = computed.carry_out(waiting, self)?;
+                // Another node may still have this change, and may find its condition true later. The listed refusal
+                // keeps that node from making a change that the client was told is not done.
                 let refused = name.filter(|_| may_be_done && outcome.made_at.is_none());
                 computed.names.extend(refused.map(ChangeName::of_refusal));
                 outcome
@@ -146,6 +148,8 @@ impl Basis<'_> {
         let begun = tried_since.unwrap_or_default().previous();
         match latest.fate(name, begun) {
             ChangeFate::Done(made_at) => Some(Self::found(latest, waiting, made_at)),
+            // The list of changes does not go back far enough, so the change may be in the state. Making it now could
+            // make it twice (invariant 25).
             ChangeFate::Unknown if may_be_done => Some(Outcome::of(Verdict::Forgotten)),
             ChangeFate::Unknown if tried_since.is_some() => Some(Outcome::of(Verdict::Outdated)),
             ChangeFate::Unknown | ChangeFate::NotDone => None,
@@ -209,6 +213,8 @@ impl Computed {
             false => None,
         };
         let before = self.version.as_ref().map(|version| version.dot);
+        // The state is stored under the ballot, not under the dot of a request. A context with the earlier dot would
+        // not fit the key, although nobody has changed it.
         for outcome in self.outcomes.iter_mut().filter(|outcome| outcome.version == before) {
             outcome.version = Some(dot);
             if let Some(value) = &mut outcome.value {
@@ -217,6 +223,7 @@ impl Computed {
         }
         let version = match self.version.take() {
             Some(version) => Version { dot, ..version },
+            // An absent key is written as a tombstone: a state needs a pair to carry its ballot.
             None => Version { dot, content: Content::Tombstone, expires: None },
         };
         // A single change needs no entry if the ballot names it. With several changes, each needs one: otherwise a later
@@ -244,6 +251,8 @@ impl Computed {
                 if !self.fits(condition, basis)? {
                     return self.report(Verdict::ConditionFalse, basis);
                 }
+                // The condition is true now, but the client may have been told that it was false. So the change must
+                // not be made.
                 if basis.was_refused(waiting) {
                     return Ok(Outcome::of(Verdict::Forgotten));
                 }

@@ -166,6 +166,8 @@ impl RegisterOperation {
         if let Some(held) = set.ballot().filter(|held| *held >= self.ballot) {
             return self.on_refused(node, &Refusal::Older(held.time), turn, lent);
         }
+        // The promise counts even if its value is damaged or missing. Another replica may send the value, or no request
+        // may need it.
         if let Some(version) = set.out_of_line().next() {
             let is_intact = |value: &OutOfLineValue| {
                 value.dot == version.dot && version.is_value(&value.bytes, token)
@@ -185,6 +187,8 @@ impl RegisterOperation {
         lent: &mut LentToRound<'_>,
     ) -> Progress {
         let states = self.promises.iter().map(|(_, floor, set)| (*floor, set.clone()));
+        // Each state is judged under the floor of its replica. Otherwise an old state would win against a replica that
+        // has garbage-collected the key's deletion.
         let latest = SiblingSet::merge_under_floors(states, ConflictPolicy::Register);
         let latest = match latest.ballot() {
             Some(_) => latest,

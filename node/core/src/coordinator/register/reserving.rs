@@ -15,6 +15,8 @@ impl RegisterOperation {
     /// The latest state of the key, if the replicas have reserved the key for this node until after the ballot of this
     /// attempt.
     pub(super) fn take_reserved(&mut self, register_keys: &mut RegisterKeys) -> Option<SiblingSet> {
+        // The state is taken out, and comes back only if the round succeeds. After a failed attempt the replicas may
+        // hold another state.
         let reserved = register_keys.reserved.take(&self.stored_key)?;
         // After a loss of data, this node has another actor, for which nothing is reserved.
         let is_in_force = reserved.epoch == self.epoch
@@ -63,6 +65,7 @@ impl RegisterOperation {
         let (now, ballot) = (expiry::corrected_time(turn), self.ballot);
         let state = state.clone();
         let duration_ms = ReservedKeys::duration_ms(turn.cluster.config.lease_ms);
+        // With more than half of its time left, the reservation is not renewed. Only the state in memory changes.
         if let Some(reserved) = reserved.filter(|it| it.until > now.plus_ms(duration_ms / 2)) {
             self.reserving = Some(Reserved { state, ballot, ..reserved });
             return None;

@@ -78,6 +78,7 @@ impl WriteOperation {
         if !is_possible {
             return false;
         }
+        // A trial on a copy: waiting is of use only if the write succeeds once these replicas acknowledge it.
         let mut tally = self.tally.clone();
         self.other_record.iter().for_each(|node| tally.ask_again(*node));
         if tally.can_be_reached() {

@@ -34,6 +34,8 @@ impl WriteOperation {
                 self.tally.stand_in(own, primary);
             }
         }
+        // A fallback forgets its dots when it hands the data over. So it draws them under an actor for this primary,
+        // and not under the actor of the virtual node (invariant 2).
         let dot = dots.draw(self.routing.vnode, self.tally.stands_in_for(own), turn)?;
         let expires = expiry::expires(self.expiry, turn);
         let version = Version { dot, content: self.content.clone(), expires };
@@ -102,6 +104,8 @@ impl WriteOperation {
         dots: &mut Dots,
         hints: &mut Hints,
     ) -> Progress {
+        // After a change of the configuration, the tally has the former replicas, and this node may be no owner any
+        // more.
         if !turn.cluster.is_current(self.routing) {
             self.trouble = Some("the owners of the key have changed".to_owned());
             return self.give_up(turn);
