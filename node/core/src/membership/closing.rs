@@ -116,8 +116,12 @@ impl Closings {
         };
         let Some(progress) = self.running.values_mut().find(is_compared) else { return };
         let which = (placement, peer);
+        // What a comparison counts for was decided when it began. One that began before everything was gathered may
+        // have passed keys that arrived here later, so it cannot count as shared.
         let is_sharing = progress.sharing.remove(&which);
         match &ended.result {
+            // An owner that is being refilled may lack acknowledged writes, and its refill cannot go on in a joint
+            // configuration. So waiting would not help.
             Ok(result) if !result.is_trusted => progress.is_in_vain = true,
             Ok(result) if is_sharing && result.is_scattered => {
                 progress.shared.insert(which);
@@ -236,6 +240,8 @@ impl Progress {
         let is_abandoned = before.is_joint && !closing.is_joint;
         let pause_ms = if is_abandoned { ENTER_AGAIN_MS } else { 0 };
         let enter_at = self.enter_at.max(now.plus_ms(pause_ms));
+        // Under another configuration number, owners may have acknowledged writes that the comparisons have not seen.
+        // So all progress is dropped.
         *self = Self { enter_at, give_up_at: now.plus_ms(JOINT_MS_MAX), ..Self::new(closing, now) };
         is_abandoned
     }

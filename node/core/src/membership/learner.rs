@@ -145,6 +145,8 @@ impl Learner {
             if progress.is_trusting || recovery.distrust(vnode).is_none() {
                 continue;
             }
+            // The restart has forgotten the promises that this learner made in the joint configuration. The move is
+            // given up, and begins again later.
             if progress.has_restarted && record.has_registers() {
                 progress.give_up_at = turn.instant();
                 continue;
@@ -199,6 +201,8 @@ impl Learner {
         let mut asked: BTreeMap<NodeId, Vec<(VnodeIndex, ConfigurationNumber)>> = BTreeMap::new();
         for progress in self.moves.values_mut().filter(|progress| progress.running.is_joint) {
             let (vnode, configuration) = (progress.running.vnode, progress.running.configuration);
+            // The learner takes over only once its store trusts the copy durably. An incomplete replica coordinates no
+            // writes.
             if progress.taken_over == Some(configuration)
                 || progress.is_trusting
                 || recovery.distrust(vnode).is_some()
@@ -340,6 +344,8 @@ impl Learner {
         let joint = moves.values().filter(|progress| progress.running.is_joint).count();
         let mut bytes = 0;
         let enter = moves.values().filter(|progress| may_enter(progress)).enumerate();
+        // Clients may wait for the end of a joint configuration, so the data that is left to copy in it is limited. The
+        // first virtual node enters in any case: otherwise a large one would never move.
         let enter = enter.take_while(|(at, progress)| {
             bytes += progress.bytes();
             *at == 0 || bytes <= ENTER_BYTES_MAX

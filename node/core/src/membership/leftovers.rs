@@ -104,10 +104,13 @@ impl Leftovers {
         };
         let has_more_to_look = self.follow(&record, turn.own());
         let is_distrusted = |vnode: &VnodeIndex| recovery.distrust(*vnode) == Some(Distrust::All);
+        // Distrusted data of a virtual node that is moving here is the learner's copy, which must not be given up.
         let is_copy = |vnode: &VnodeIndex| is_distrusted(vnode) && self.moving.contains(vnode);
         self.to_look.retain(|vnode| !is_copy(vnode));
         self.held.retain(|vnode, _| !is_copy(vnode));
         if has_more_to_look && !self.to_look.is_empty() {
+            // A write under the former configuration may still wait in the storage worker. A search that overtook the
+            // write could find the virtual node empty, and leave the key behind (invariant 24).
             let number = transfers.number(turn);
             let until = turn.instant().plus_ms(LOOK_MS_MAX);
             turn.outbox.ask_storage(Tag::Transfer(number), StorageRequest::Barrier, until);
@@ -120,6 +123,7 @@ impl Leftovers {
             || !self.looks.is_empty()
             || !leftover_vnodes.unsent.is_empty();
         let (now, config) = (turn.instant(), &turn.cluster.config);
+        // While an owner is down, this copy may still be needed, so it is kept for the longer time.
         let is_over = |vnode: VnodeIndex, leftover: &Leftover| {
             let are_owners_up =
                 || record.primaries(vnode, u8::MAX).all(|it| turn.cluster.liveness.is_up(it));
@@ -154,6 +158,7 @@ impl Leftovers {
         let was_moving = std::mem::replace(&mut self.moving, moving);
         let is_lost = |vnode: &VnodeIndex| {
             let is_cancelled = was_moving.contains(vnode) && !self.moving.contains(vnode);
+            // A start does not know which seats this node had before, so it searches all virtual nodes without a seat.
             is_first || before.contains(vnode) || is_cancelled
         };
         let lost: BTreeSet<VnodeIndex> = others.iter().copied().filter(is_lost).collect();
@@ -286,6 +291,7 @@ impl Leftovers {
             self.to_look.insert(look.vnode);
             return false;
         };
+        // Damaged keys count too. Otherwise a virtual node with nothing else would never be deleted.
         let unknown = &survey.unknown;
         let has_keys = !survey.items.is_empty() || !unknown.keys.is_empty() || unknown.hides_keys;
         look.from = survey.until.filter(|_| !has_keys);
@@ -304,6 +310,7 @@ impl Leftovers {
     fn send(&mut self, record: &ClusterRecord, transfers: &mut Transfers, turn: &mut Turn<'_>) {
         let (now, kinds) = (turn.instant(), record.placements());
         for (&vnode, leftover) in &mut self.held {
+            // Keys of dropped tables need not be sent, so they must not keep this node from giving up the virtual node.
             leftover.to_send.retain(|placement| kinds.contains(placement));
             if leftover.to_send.is_empty() {
                 leftover.done_at.get_or_insert(now);
@@ -323,6 +330,7 @@ impl Leftovers {
             let owners = record.primaries(vnode, placement);
             let owners: Vec<NodeId> =
                 owners.filter(|owner| turn.cluster.is_alive(*owner)).collect();
+            // Each failure moves on to the next owner, so one owner that refuses does not block the exchange.
             if let Some(&peer) = owners.get(leftover.failures % owners.len().max(1)) {
                 let id = TransferId { vnode, placement, peer };
                 transfers.begin(id, Purpose::GiveUp, record.configuration(vnode), turn);

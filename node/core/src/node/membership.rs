@@ -32,6 +32,7 @@ impl NodeCore {
             self.cluster.process.draining = true;
             return effects.push(Effect::LeftCluster);
         }
+        // A node that may have lost data without knowing it must take no step of a move.
         if !self.cluster.continuity.is_confirmed() {
             return;
         }
@@ -278,6 +279,7 @@ impl NodeCore {
                 (it.source, it.learner, it.configuration) == (Some(own), learner, configuration)
             })
         };
+        // All virtual nodes are checked before any is handed over, so an outdated request has no effect.
         if !vnodes.iter().all(is_present) {
             return Err(Refusal::WrongConfiguration);
         }

@@ -339,6 +339,7 @@ impl AntiEntropy {
         turn: &mut Turn<'_>,
         pacing: &mut Pacing,
     ) {
+        // An answer from another node than the one that was asked must not use up the request.
         let requester = match self.requests.get(&number) {
             Some((id, requester)) if *id == from => *requester,
             Some(_) | None => return,
@@ -413,6 +414,8 @@ impl AntiEntropy {
         let failure = match result {
             Ok(()) if !exchange.is_over() => return,
             Ok(()) => {
+                // The pause is between 3/4 and 5/4 of the interval, so that the exchanges of different nodes drift
+                // apart.
                 let jitter = self.random.below(interval / 2 + 1);
                 let pause_ms = interval - interval / 4 + jitter;
                 peer.next_at = now.plus_ms(match exchange.is_blocked() {
@@ -441,6 +444,7 @@ impl AntiEntropy {
         let asked = exchange.wanted();
         peer.on_ended(asked, failure.is_some(), now);
         peer.exchange = None;
+        // Late answers must not reach the next exchange with this peer, which would take them for its own.
         self.requests.retain(|_, (peer, _)| *peer != id);
         let failure = failure.map(|failure| failure.to_string());
         if let Some(peer) = self.peers.get_mut(&id) {

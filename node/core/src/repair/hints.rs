@@ -218,6 +218,7 @@ impl Hints {
         }
         self.bytes += bytes;
         self.noted_bytes += bytes;
+        // Only after the check of the limits: a key whose hint was dropped must get one with its next write.
         self.recent.add(target, key);
         self.changes.added.push(hint);
         Noted::New

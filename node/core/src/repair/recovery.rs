@@ -232,6 +232,8 @@ impl Recovery {
 
     /// Handles a new record. `is_new` is whether the record names the loss.
     pub(crate) fn on_record(&mut self, is_new: bool, now: Instant) {
+        // The time of the first record that names the loss is kept. A later time would discard exchanges that are under
+        // way.
         self.since = self.since.or(Some(now)).filter(|_| is_new);
     }
 
@@ -260,6 +262,8 @@ impl Recovery {
             // failure: all deletions below the peer's floor were durable here.
             self.merged_damaged.entry(vnode).or_default().entry((placement, peer)).or_insert(began);
         } else if catches_up_to.is_none() {
+            // Only a merge with a peer whose floor was not higher counts. Otherwise a late message could still bring
+            // back a value that the peer has deleted and garbage-collected (invariant 14).
             let merges = match is_trusted || self.power_failed.is_some() {
                 true => &mut self.merged,
                 false => &mut self.merged_distrusted,
@@ -379,6 +383,7 @@ impl Recovery {
             .others()
             .partition(|peer| replica.is_in(&self.merged, *peer) || stays_damaged(*peer));
         let count = replica.record.replica_count(replica.vnode, replica.placement);
+        // Half of the replicas, rounded down, are a majority together with this one.
         merged.len() >= count / 2 && !left.into_iter().any(is_awaited)
     }
 

@@ -262,6 +262,8 @@ impl Settling {
     /// here.
     fn catch_up(&mut self, merged: Merged, floor: HybridTime, record: &ClusterRecord, own: NodeId) {
         let (until, merged_for) = self.catching_up.entry((merged.vnode, merged.peer)).or_default();
+        // All placements must have been compared under the same floor of the peer. Merges under an earlier floor do not
+        // show what the peer has deleted since.
         if std::mem::replace(until, floor) != floor {
             merged_for.clear();
         }
@@ -295,6 +297,8 @@ impl Settling {
         }
         for (floor, vnodes) in by_floor {
             if may_promise(floor, oldest_dot, turn) {
+                // As with a promise: from now on the clock gives only times above the floor, which replicas do not
+                // refuse.
                 turn.outbox.clock.observe(floor);
                 self.caught_up.retain(|vnode, _| !vnodes.contains(vnode));
                 self.raise(vnodes, floor, turn);

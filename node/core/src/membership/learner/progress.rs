@@ -174,6 +174,8 @@ impl Progress {
             self.pass = None;
             return self.wait(None, again_ms, now);
         };
+        // The peer has garbage-collected deletions up to its floor. With a lower floor, this node would accept a
+        // deleted item that arrives late (invariant 14). So the copy counts only if this node had the peer's floor.
         let has_floor = result.catches_up_to.is_none();
         let is_complete = result.is_gathered && result.is_trusted && has_floor;
         if is_complete {
@@ -332,11 +334,14 @@ impl Progress {
     }
 
     fn has_merged(&self, peer: NodeId, placement: Placement) -> bool {
+        // A copy under an earlier number does not count: the peer may have acknowledged writes afterwards that did not
+        // have to reach this node (invariant 10).
         self.merged.get(&(placement, peer)) == Some(&self.running.configuration)
     }
 
     /// Whether this node may get the seat now.
     pub(super) fn may_finish(&self) -> bool {
+        // A handover holds for one joint configuration. After an abandoned one, the source coordinates writes again.
         self.running.is_joint && self.taken_over == Some(self.running.configuration)
     }
 }

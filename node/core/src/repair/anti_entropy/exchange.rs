@@ -90,6 +90,7 @@ impl Exchange {
         wanted: Option<Wanted>,
         turn: &mut Turn<'_>,
     ) -> Option<Self> {
+        // Taken before anything is read: the reports of this exchange vouch only for what the peer held at this time.
         let since = turn.time();
         let own = turn.own();
         let record = turn.cluster.consensus.current()?;
@@ -198,6 +199,8 @@ impl Exchange {
                 self.read_roots(chunk, context, turn);
                 continue;
             }
+            // Jobs are known by their virtual node alone, and report under the first placement. So the next placement
+            // begins only when no work of this one is left.
             if self.comparing.is_some() || !self.jobs.is_empty() {
                 break;
             }
@@ -217,6 +220,7 @@ impl Exchange {
     ) -> Result<(), Failure> {
         let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
         let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
+        // The owners may have changed while the virtual node waited for a job. Then it is left to the next exchange.
         if !self.is_current(vnode, record) {
             self.done += 1;
             return Ok(());
@@ -369,6 +373,7 @@ impl Exchange {
             }
             Step::Peer { message, is_paced } => {
                 let now = turn.instant();
+                // The time is taken before this message is charged, so its own bytes delay only the messages after it.
                 let ready = match is_paced {
                     true => context.ready_at(turn),
                     false => now,

@@ -380,6 +380,7 @@ impl Transfers {
             Purpose::Close => Role::Owner,
         };
         let is_former = role == Role::FormerOwner;
+        // The result if the roots are equal. Otherwise the job begins with it, and takes back what it cannot achieve.
         let result = JobResult {
             is_gathered: true,
             lacks_only_damaged: false,
@@ -415,6 +416,7 @@ impl Transfers {
     ) -> Result<(), Failure> {
         let bytes_max = self.bytes_max(id, turn, pacing);
         let Some(transfer) = self.running.get_mut(&id) else { return Ok(()) };
+        // Checked before the job sees the answer, so that an outdated transfer stores no more rows.
         if !transfer.is_current(id, turn) {
             return Err(Failure::OtherRecord);
         }

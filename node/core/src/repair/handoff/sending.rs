@@ -67,6 +67,7 @@ impl Handoff {
             .into_iter()
             .for_each(|hint| pass.drop_hint(DropReason::TableDropped, hint, turn, hints));
         let (mut sent, mut to_send) = (Vec::new(), Vec::new());
+        // The rows are in the order of the hints, and a key that holds nothing has no row.
         while let Some(hint) = batch.pop_front() {
             match rows.front() {
                 Some(row) if row.key != hint.key => {

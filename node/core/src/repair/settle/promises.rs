@@ -100,6 +100,8 @@ impl Settling {
         if !may_promise(until, oldest_dot, turn) {
             return Err(Refusal::Overloaded);
         }
+        // First the clock, so that no further dot is at or before `until`. Then the barrier, which makes the writes
+        // with earlier dots durable before the promise is sent.
         turn.outbox.clock.observe(until);
         let number = self.number(Request::Promise { until, to });
         turn.outbox.ask_storage_settling(number, StorageRequest::Barrier);

@@ -177,6 +177,8 @@ impl Round {
     /// promises.
     pub(super) fn on_merged(&mut self, merged: &Merged, now: Instant) {
         for (kind, progress) in self.vnodes.get_mut(&merged.vnode).into_iter().flatten() {
+            // An exchange that began before the last promise may have missed a dot that a replica created just before
+            // it promised.
             if kind.placement == merged.placement
                 && let Some(promised_at) = self.promises.last_promise(*kind, &progress.others)
                 && merged.began > promised_at
@@ -191,6 +193,8 @@ impl Round {
         let is_settled = |progress: &BTreeMap<TableKind, Progress>| {
             self.kinds.iter().all(|kind| {
                 progress.get(kind).is_some_and(|it| {
+                    // With N = 1 there is nothing to scatter, so only the test of the promises keeps the round from
+                    // ending at once.
                     it.is_scattered() && self.promises.last_promise(*kind, &it.others).is_some()
                 })
             })
@@ -218,6 +222,8 @@ impl Promises {
             wanted.iter().copied().filter(|node| !given.contains_key(node)).collect::<Vec<_>>()
         };
         let promises = missing(&self.wanted, &self.given);
+        // A node that has not promised may still create dots up to the round's time, and leave them with any fallback.
+        // So the handover is asked for only after all promises.
         if promises.is_empty() && self.is_sloppy {
             return (missing(&self.members, &self.cleared), true);
         }
@@ -227,6 +233,7 @@ impl Promises {
     /// Adds a node's promise, or with `is_clear` that it has handed over its stand-ins.
     pub(super) fn add(&mut self, node: NodeId, is_clear: bool, now: Instant) {
         let given = if is_clear { &mut self.cleared } else { &mut self.given };
+        // The first answer counts. With the time of a repeated answer, exchanges that began in between would not count.
         given.entry(node).or_insert(now);
     }
 

@@ -100,6 +100,7 @@ impl Job {
         };
         let Surveyed { items, floor: own_floor, from, to } = surveyed;
         let until = differences.until;
+        // An end that is not after the beginning would make the job compare the same range for ever.
         let is_progress = until
             .as_ref()
             .is_none_or(|until| *until > from && to.as_ref().is_none_or(|to| until < to));
