@@ -165,6 +165,7 @@ pub fn delta(key: &StoredKey, before: &SiblingSet, after: &SiblingSet) -> Delta 
         bytes: bytes(after) - bytes(before),
         ..Delta::default()
     };
+    // XOR is its own inverse, so the same hash adds a pair and removes it. Only the count needs a sign.
     let gone = before.versions().iter().filter(|version| !after.holds(version.dot));
     let new = after.versions().iter().filter(|version| !before.holds(version.dot));
     for (version, pairs) in gone.map(|version| (version, -1)).chain(new.map(|version| (version, 1)))
@@ -268,6 +269,8 @@ impl Digests {
         let leaves = self.leaves.entry(placement).or_insert_with(Leaves::new);
         leaves.permanent[usize::from(index)] ^= delta.permanent;
         for change in &delta.buckets {
+            // The delta has the end that follows from the pair alone. Rounding it here finds the bucket of a removed
+            // pair also after the grid has become coarser.
             let end = on_grid(change.end, self.grid_bits);
             let more = leaves.change(index, BucketDelta { end, ..*change });
             self.bucket_count = self.bucket_count.saturating_add_signed(more);
@@ -290,6 +293,8 @@ impl Digests {
 
     /// Merges buckets while there are too many of them, by rounding up their ends.
     fn bound_buckets(&mut self) {
+        // The grid can become finer only without buckets. Otherwise the removal of a pair would miss the bucket that
+        // has it.
         if self.bucket_count == 0 {
             self.grid_bits = GRID_BITS_MIN;
         }
@@ -297,6 +302,8 @@ impl Digests {
             self.grid_bits += 1;
             self.bucket_count = 0;
             for buckets in self.leaves.values_mut().flat_map(|leaves| leaves.buckets.values_mut()) {
+                // Rounding up keeps the order, so buckets with the same end are neighbours. It only delays garbage
+                // collection.
                 buckets.iter_mut().for_each(|it| it.end = on_grid(it.end, self.grid_bits));
                 buckets.dedup_by(|next, kept| {
                     let is_same = next.end == kept.end;
@@ -314,6 +321,7 @@ impl Digests {
     /// Replaces a leaf by that of other digests, for every placement.
     pub fn replace_leaf(&mut self, leaf: usize, other: &Self) {
         let index = index_of(leaf);
+        // The placements of both sides: if the other digests lack a placement, its leaf here must become empty.
         let known = other.placements().chain(self.placements());
         for placement in known.collect::<std::collections::BTreeSet<_>>() {
             let theirs = other.leaves.get(&placement);

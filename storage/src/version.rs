@@ -276,6 +276,7 @@ impl SiblingSet {
     pub(crate) fn from_parts(vector: VersionVector, mut versions: Versions) -> Option<Self> {
         versions.sort_by_key(|version| version.dot);
         let distinct = versions.windows(2).all(|pair| pair[0].dot != pair[1].dot);
+        // Time zero is at or below every base, so even an empty vector would seem to claim such a dot.
         let is_claimed = |dot: Dot| dot.time > HybridTime::ZERO && vector.has_seen(dot);
         let claimed = versions.iter().all(|version| is_claimed(version.dot));
         (distinct && claimed).then_some(Self { vector, versions })
@@ -365,6 +366,7 @@ impl SiblingSet {
     fn merge_latest(&self, other: &Self) -> Self {
         let (here, there) = (self.vector.base, other.vector.base);
         let mut merged = self.greater_pair(here, other, there);
+        // `greater_pair` builds a new vector. Without the base, the result would accept the deleted pairs again.
         merged.vector.raise_base(here.max(there));
         merged
     }
@@ -393,6 +395,7 @@ impl SiblingSet {
             }
         }
         for version in &other.versions {
+            // Pairs that both sets hold were taken above. A pair that this side has seen and lacks was replaced here.
             if !self.holds(version.dot) && !self.vector.has_seen(version.dot) {
                 versions.push(version.clone());
             }
@@ -415,6 +418,8 @@ impl SiblingSet {
         context: &VersionVector,
         version: Version,
     ) -> Result<Self, Older> {
+        // A dot that is not later than every claimed time may be claimed already, and would then count as replaced. In
+        // a `latest` table it could lose to the pair that it is to replace.
         let greatest = self.vector.greatest().max(context.greatest());
         if greatest >= version.dot.time {
             return Err(Older(greatest));
@@ -427,8 +432,11 @@ impl SiblingSet {
         let mut versions: Versions =
             self.versions.iter().filter(|stored| !context.has_seen(stored.dot)).cloned().collect();
         let mut vector = self.vector.clone();
+        // The context may cover pairs that have not reached this replica. The vector must claim them, so that they
+        // count as replaced when they arrive, and at the replicas that hold them.
         vector.join(context);
         vector.add(version.dot);
+        // The new dot is the greatest, so the pairs stay in order.
         versions.push(version);
         Ok(Self { vector, versions })
     }

@@ -250,6 +250,8 @@ impl Writer {
         values: &[OutOfLineValue],
         rebuild: bool,
     ) -> Result<Vec<OutOfLineValue>, MutationOutcome> {
+        // If the key is incomplete or is being rebuilt, a dot in the stored set does not prove that its value is
+        // intact.
         let is_held = |dot: Dot| !held.is_incomplete && held.set.holds(dot) && !rebuild;
         let mut new = Vec::new();
         for version in set.out_of_line().filter(|version| brought.contains(&version.dot)) {
@@ -305,6 +307,7 @@ impl Writer {
         let set = set.without_collectible(floor).packed(floor);
         let set = self.check_limits(held, set, *placement)?;
         if claims {
+            // If a full disk drops the batch, `commit` retires this actor.
             self.batch.actors.insert(actor);
         }
         Ok(set)
@@ -418,6 +421,8 @@ impl Writer {
         }
         let is_marked = before.is_marked && !completes;
         let mut delta = digest::delta(&key, &before.set, &set);
+        // The mark is a part of the digest, so anti-entropy finds an incomplete key even if its pairs equal those of
+        // the peer.
         if is_marked != before.counts_mark {
             delta.permanent ^= digest::mark_digest(&key);
         }

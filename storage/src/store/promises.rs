@@ -92,6 +92,7 @@ impl Promises {
     /// `is_complete`: the replica has lost no state of the key's virtual node. Otherwise only the key's own promise counts.
     /// The replica has to copy old states then, and answers no coordinator before it has merged all other replicas.
     pub(super) fn forbid_merge(&self, key: &StoredKey, ballot: Dot, is_complete: bool) -> bool {
+        // A restart and an eviction lose the key of a promise, so these bounds stand for promises of every key.
         let may_be_forgotten =
             self.is_lease_lost || ballot.time <= self.found_lease || self.evicted > Some(ballot);
         self.of_key(key, ballot.actor) > Some(ballot) || (is_complete && may_be_forgotten)
@@ -132,6 +133,8 @@ impl Promises {
             // The lowest promise forbids the fewest ballots of other keys.
             let Some((lowest, key)) = self.by_ballot.first().cloned() else { break };
             self.remove(&key);
+            // Forgetting a promise would break invariant 27. Extending it to all keys is safe: it only refuses more
+            // ballots.
             self.evicted = self.evicted.max(Some(lowest));
         }
     }
@@ -163,6 +166,7 @@ impl Promises {
         // key until the other clocks reach it.
         let time = self.greatest_held.min(lease);
         if time > self.found_lease {
+            // With the greatest actor, the promise is not below any ballot of this time.
             self.add(key, Dot { time, actor: Actor(u64::MAX) });
         }
     }

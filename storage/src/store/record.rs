@@ -190,6 +190,7 @@ fn take_delta(input: &mut Bytes) -> Option<Delta> {
         buckets: Vec::new(),
     };
     let count = input.try_get_u32_le().ok()? as usize;
+    // The count is checked against the input before memory is allocated, and before the reads below, which would panic.
     if input.len() / BUCKET_BYTES < count {
         return None;
     }
@@ -208,6 +209,7 @@ fn put_head(kind: u8, key: &[u8], placement: Placement, out: &mut BytesMut) {
     out.put_u16_le(u16::try_from(key.len()).expect("keys are bounded by their layout"));
     out.put_slice(key);
     out.put_u8(placement.to_byte());
+    // The checksum covers all of `out`, so the buffer must have been empty before this record.
     out.put_u32_le(crc32c::crc32c(out));
 }
 
@@ -356,6 +358,8 @@ impl Record {
 impl DamagedRecord {
     /// Recognises a damaged record. Its length is intact, because the log's header has it.
     pub(super) fn read(payload: &Bytes) -> Self {
+        // The length decides, because the byte with the kind may be the damaged one. The length of an era's record has
+        // no case: such a loss counts as unknown.
         match payload.len() {
             LEASE_BYTES => Self::Lease,
             TRUST_BYTES => Self::Trust,

@@ -70,6 +70,7 @@ impl Writer {
         let floor = self.pending_vnodes().floor_of(key.token());
         let closed = floor.max(self.promises.found_lease());
         let greatest = self.promises.greatest(key, ballot.actor).max(held.set.ballot());
+        // An equal ballot is refused too: each ballot is promised only once.
         if ballot.time <= closed || greatest >= Some(ballot) {
             return Err(older(closed, greatest));
         }
@@ -89,6 +90,8 @@ impl Writer {
             // would keep the replica from copying the states of the others for ever.
             Some(_) | None => return Err(MutationOutcome::Incomplete),
         };
+        // The lease comes first. If it cannot be extended, nothing is promised, because a restart would forget the
+        // promise (invariant 27).
         self.extend_lease_beyond(ballot.time)?;
         self.promises.add(key, ballot);
         Ok(promised)
@@ -159,6 +162,7 @@ impl Writer {
         self.check_acceptable(key, &held, ballot)?;
         let new_values = self.new_values(key, &held, &set, &[ballot], values, false)?;
         self.extend_lease_beyond(ballot.time)?;
+        // An acceptance is synced whatever the durability. So a power failure takes no state of a `register` table.
         self.sync_next();
         self.batch.accepting.push(self.options.vnodes.vnode_of(key.token()));
         let vnodes = self.pending_vnodes();

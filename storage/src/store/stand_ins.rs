@@ -63,6 +63,8 @@ impl Writer {
         let Mutation { key, policy, change, values, .. } = mutation;
         self.check_writable().map_err(MutationOutcome::Refused)?;
         let at = key.stand_in_for(primary);
+        // This comes before `incoming_set`: damage that is found here retires the actor, and so refuses a write under
+        // it.
         let kept = self.kept_after_damage(&at, primary)?;
         let is_new = kept.is_none();
         let (held, before) = kept.unwrap_or_default();
@@ -74,6 +76,7 @@ impl Writer {
         let merged = self.merge_within_limits(held, incoming, policy)?;
         let record = merged.encode();
         let after = bytes_of(&at, &record);
+        // The last check that can fail. Nothing is put into the batch before it, so a refused write leaves no record.
         self.count_growth(after - before)?;
         let hint = is_new.then(|| Hint { kind: HintKind::StandIn, target: primary, time, key });
         if let Some(hint) = &hint {
@@ -127,6 +130,7 @@ impl Writer {
         let siblings_before = held.set.versions().len();
         let merged = held.merge(incoming, policy).ok_or(MutationOutcome::Lacks)?;
         let siblings = merged.set.versions().len();
+        // A write that adds no sibling is accepted above the limit too, so that a writer can replace siblings.
         if siblings > self.options.siblings_max && siblings > siblings_before {
             return Err(MutationOutcome::TooManySiblings);
         }
@@ -162,6 +166,8 @@ impl Writer {
 
     /// The data that is kept at a place in the tables after all prepared changes, and its size.
     fn kept(&self, at: &StoredKey) -> Result<Option<(StandInData, i64)>, EngineError> {
+        // The batch comes first: the tables do not have its changes yet, and a second write of the key would replace
+        // the first.
         if let Some(data) = self.batch.stand_ins.overlay.get(at) {
             return Ok(data.clone());
         }
@@ -233,11 +239,14 @@ impl Reader {
         for key in keys {
             let record = match self.engine.get(key.stand_in_for(primary).bytes()) {
                 Ok(record) => record,
+                // Damaged data is lost, and gives no row. After an error of I/O the data may still be there, so the
+                // caller must not take it for lost.
                 Err(EngineError::Damaged(_)) => None,
                 Err(error @ EngineError::Io(_)) => return Err(error),
             };
             let row = record.and_then(StandInData::decode).map(|data| row_of(key.clone(), data));
             bytes += row.as_ref().map_or(0, Row::bytes);
+            // The first row is returned whatever its size. Otherwise a large row could never be handed over.
             if bytes > bytes_max && !rows.is_empty() {
                 break;
             }
@@ -264,6 +273,7 @@ impl Writer {
         let (mut bytes, mut unhinted) = (0, BTreeMap::new());
         scan(&all_stand_ins_prefix(), &mut |at, record| {
             bytes += bytes_of(&at, &record);
+            // Data without a hint would never be handed over, and it never expires (invariant 11).
             if let (Some(of), Some(data)) = (at.stand_in(), StandInData::decode(record)) {
                 unhinted.insert(of, data.set.vector().greatest());
             }

@@ -91,6 +91,8 @@ impl Vnodes {
         let bits = self.count.get();
         let words = bits.div_ceil(WORD_BITS) as usize;
         self.distrusted = vec![u64::MAX; words];
+        // Bits beyond the last virtual node must stay clear: `distrusted_count` counts them, and `trust` waits for all
+        // bits to be zero.
         if bits < WORD_BITS {
             self.distrusted[0] = (1 << bits) - 1;
         }
@@ -107,6 +109,8 @@ impl Vnodes {
         for vnode in vnodes.iter().filter(|vnode| vnode.0 < count) {
             self.distrusted.resize(count.div_ceil(WORD_BITS) as usize, 0);
             self.distrusted[(vnode.0 / WORD_BITS) as usize] |= 1 << (vnode.0 % WORD_BITS);
+            // These three narrow an earlier distrust to some tables, some keys or one cause. The new distrust has no
+            // such limit.
             self.partly.remove(vnode);
             self.lost_keys.remove(*vnode);
             self.lost_power.remove(vnode);
@@ -140,6 +144,7 @@ impl Vnodes {
             self.partly.remove(&vnode);
             self.lost_power.remove(&vnode);
             self.distrusted[(vnode.0 / WORD_BITS) as usize] &= !(1 << (vnode.0 % WORD_BITS));
+            // `has_distrusted` tests only whether the vector is empty.
             if self.distrusted.iter().all(|word| *word == 0) {
                 self.distrusted = Vec::new();
             }
@@ -163,6 +168,7 @@ impl Vnodes {
         lost: &[Range<Bytes>],
     ) -> Option<KeyRanges> {
         let before = match self.is_distrusted(vnode, Some(UNREPLICATED)) {
+            // If the virtual node is distrusted without ranges, any key may be lost already. Ranges would narrow that.
             true => self.lost_keys.of(vnode)?.clone(),
             false => KeyRanges::default(),
         };
@@ -230,6 +236,8 @@ impl Vnodes {
     pub(super) fn absent_era(&self, key: &StoredKey, placement: Placement) -> Era {
         match self.trusted_from(key, Some(placement)) {
             Era(0) => self.era,
+            // One era before the first complete one. An ordinary merge keeps this era, and so leaves the key
+            // incomplete.
             Era(from) => Era(from - 1),
         }
     }
@@ -332,6 +340,8 @@ impl Vnodes {
         let distrusted = input.try_get_u32_le().ok()?;
         let mut vnodes = Self::new(count);
         if distrusted > 0 {
+            // `begin_era` sets all bits, and the stored words clear those of the trusted virtual nodes. It does nothing
+            // for era 0, in which no virtual node can be distrusted.
             vnodes.begin_era(era);
             if vnodes.distrusted.is_empty() {
                 return None;

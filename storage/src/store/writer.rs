@@ -260,6 +260,8 @@ impl Writer {
         let last = match self.append(&batch) {
             Ok(last) => last,
             Err(LogError::Full(error)) => {
+                // The sets with these dots may have gone to other replicas already, and this node now forgets them
+                // (invariant 2).
                 self.lose_actors(batch.actors);
                 return Err(self.on_log_full(&error));
             }

@@ -170,6 +170,7 @@ fn merge(
         && greatest.time > seen_by_sender
         && !held.is_incomplete
     {
+        // The coordinator's next dot must pass the floor as well as the greater dot, or it would be refused once more.
         return Err(MutationOutcome::Older(greatest.time.max(seen_here)));
     }
     // The merge would drop such a pair as deleted. The write must not count as stored, so refuse it.
