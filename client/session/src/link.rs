@@ -155,6 +155,8 @@ impl Session {
         let Some(id) = self.peers.of_link(link) else {
             return; // Closed in the meantime.
         };
+        // The link is unbound and the peer is idle before any operation is dispatched again, so none chooses this
+        // connection.
         self.peers.unbind(link);
         let peer = self.peers.get_mut(id).expect("a link's peer is known");
         peer.failures = peer.failures.saturating_add(1);

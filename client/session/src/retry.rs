@@ -52,6 +52,7 @@ impl Session {
         }
         let in_doubt = is_write && failure.unknown;
         if is_write && !failure.unknown {
+            // The refusal clears this attempt only. Other attempts of the write stay uncertain.
             pending.uncertain -= 1;
             // A node refuses a repeated change as invalid only after it has made sure that the earlier operation has
             // not made it. So that operation is not uncertain any more.
@@ -69,11 +70,15 @@ impl Session {
         // If a node cannot find out any more whether a change was made, it answers with a permanent failure.
         let is_change = pending.operation.request.is_change();
         pending.is_forgotten |= is_change && in_doubt && failure.code == FailureCode::Invalid;
+        // A plain write is not recognised as the repetition of a change. So it may replace the change only if no
+        // attempt can have made it.
         let needs_plain_write = is_change
             && failure.code == FailureCode::Protocol
             && pending.plain_write.is_some()
             && pending.uncertain == 0;
         pending.is_change_unknown_to_nodes |= needs_plain_write;
+        // A write that may be done is sent again only if it is repeatable. A change takes effect once however often it
+        // is sent, so the code alone decides.
         let again = if in_doubt && !is_change {
             pending.operation.request.is_repeatable()
         } else {
@@ -248,6 +253,8 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
+        // The last error does not decide: an earlier attempt may have been carried out although the last one was
+        // refused (invariant 7).
         let error = if pending.uncertain > 0 {
             let trail = std::mem::take(&mut pending.trail);
             error.into_unknown(pending.acknowledged, pending.required, trail)

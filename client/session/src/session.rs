@@ -251,6 +251,8 @@ impl Session {
     ) {
         let in_flight_max = self.configuration.in_flight_max;
         if self.operations.len() >= in_flight_max {
+            // If the caller repeats a change, an earlier operation may have made it. Then even this refusal must not
+            // say that the change is not done (invariant 7).
             let change = what.request.repeated_change();
             let error = OperationError::Overloaded { in_flight_max };
             let outcome = Err(match change {
@@ -265,6 +267,7 @@ impl Session {
         let epoch = self.record.as_ref().map_or(Epoch(0), |record| record.epoch);
         let old = self.operations.insert(id, Box::new(Pending::new(now, epoch, what)));
         assert!(old.is_none(), "the driver used an operation id twice");
+        // `set_operation_timer` only moves a timer, so each operation needs one from its beginning.
         self.timers.insert((deadline, Timer::Operation(id)));
         self.dispatch(now, id, effects);
     }
