@@ -25,8 +25,7 @@
 //!   deleted, a learner counts, or a write is acknowledged;
 //! - `ending`, `quiet`: the final phase, in which the cluster must recover, and then serve all requests;
 //! - `copies`: whether the copies of all disks together have all data;
-//! - `datacenters`: the distance between datacenters, and whether local levels go on while one is cut
-//!   off.
+//! - `datacenters`: whether local levels go on while a datacenter is cut off.
 
 mod access;
 mod bursts;

@@ -1,4 +1,4 @@
-//! Datacenters that count separately: their distance, the place of each operation, and the check that operations at local
+//! Datacenters that count separately: the place of each operation, and the check that operations at local
 //! levels go on while a datacenter is cut off. Also which datacenter may burn.
 
 use std::collections::BTreeMap;

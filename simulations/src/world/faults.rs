@@ -66,11 +66,20 @@ impl World {
                 cluster.notify(node as usize, event);
             }
             Fault::SplitDatacenters { .. } => self.begin_cut(cluster),
+            // Partitions, and the faults of `as_simulated`, have begun already.
+            Fault::Isolate { .. }
+            | Fault::Split { .. }
+            | Fault::SplitZones { .. }
+            | Fault::Ring { .. }
+            | Fault::Bridge { .. }
+            | Fault::OneWay { .. }
+            | Fault::Clog { .. } => {}
+            _ if as_simulated(fault).is_some() => {}
             _ => self.apply_disk_fault(cluster, fault),
         }
     }
 
-    /// Begins a fault that strikes the data of a machine. Does nothing for other faults.
+    /// Begins a fault that strikes the data of a machine.
     fn apply_disk_fault(&mut self, cluster: &mut SimulatedCluster, fault: &Fault) {
         match *fault {
             Fault::FailWrites { node, .. }
@@ -139,7 +148,7 @@ impl World {
                     self.on_disk_lost(cluster, node);
                 }
             }
-            _ => {}
+            _ => unreachable!("not a fault of a disk: {fault:?}"),
         }
     }
 
