@@ -18,7 +18,8 @@ use quoit_storage::store::{self, BootId, OpenError, Opened, StoreOptions};
 use quoit_storage_files::disk::FileDisk;
 use quoit_storage_files::tables::{OpenReport, Tables, TablesOptions, remove_leftovers};
 
-use super::{ServeError, random};
+use super::ServeError;
+use super::parts::random;
 use crate::config::Config;
 use crate::identity::Identity;
 

@@ -99,7 +99,7 @@ fn genesis(config: &Config, data: &Data) -> Genesis {
 }
 
 /// A random number that nobody can guess.
-fn random() -> u64 {
+pub(super) fn random() -> u64 {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes).expect("the system gives random numbers");
     u64::from_le_bytes(bytes)
