@@ -38,6 +38,9 @@ pub struct MachineLayout {
     pub reported_step_us: Option<u64>,
     /// The options with which the store is opened at each start.
     pub store: StoreOptions,
+    /// Whether each start leaves a note by which the next one tells a crash from a power failure, as a real node's does.
+    /// Only periodic durability needs the note, but a machine that changes to it needs the note of the run before.
+    pub notes_runs: bool,
     /// Time from a commit until the log is synced, with periodic durability; `None` if the log is never synced then.
     pub sync_interval_us: Option<u64>,
     /// Maximum number of requests in one batch of the storage thread.

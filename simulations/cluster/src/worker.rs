@@ -11,7 +11,7 @@ use quoit_ring::NodeId;
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
-use quoit_storage::store::{self, CommitError, Durability, Maintainer, Reader, Writer};
+use quoit_storage::store::{self, CommitError, Maintainer, Reader, Writer};
 use quoit_storage::twin::disk::TwinDisk;
 use quoit_storage::twin::engine::TwinTables;
 use quoit_storage::version::Dot;
@@ -95,7 +95,7 @@ impl Worker {
                 store::OpenError::Log(source) => format!("the log: {source}"),
                 other => other.to_string(),
             })?;
-        let lost_power = machine.layout.store.durability == Durability::Periodic
+        let lost_power = machine.layout.notes_runs
             && record
                 .begin_run(node, &mut opened.writer, machine.boot)
                 .map_err(|error| error.to_string())?;

@@ -75,6 +75,7 @@ pub(super) fn machine(at: usize, schedule: &Schedule) -> MachineLayout {
             durability: if is_periodic { Durability::Periodic } else { Durability::Group },
             ..StoreOptions::default()
         },
+        notes_runs: is_periodic,
         sync_interval_us: is_periodic.then_some(schedule.periodic_ms * 1_000),
         batch_requests_max: rarities.batch_requests_max as usize,
         peer_version: PEER_VERSION,

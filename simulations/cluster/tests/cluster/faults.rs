@@ -349,7 +349,11 @@ fn acknowledged_writes_survive_faults_in_many_runs() {
 #[test]
 fn one_seed_gives_one_trace() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
-        let trace = |seed| Run::new(seed, 3, policy).go(200).0;
+        let trace = |seed| {
+            let mut run = Run::new(seed, 3, policy);
+            run.world.seen = Some(Vec::new());
+            run.go(200).0
+        };
         assert_eq!(trace(5), trace(5));
         assert_ne!(trace(5), trace(6));
     }

@@ -25,6 +25,9 @@ fn world(seed: u64) -> (World, TableId, TableId) {
         world.machine_mut(id).layout.store.durability = Durability::Periodic;
     }
     world.recover_all();
+    for id in world.ids() {
+        assert_eq!(world.distrusted(id), 0, "a change of the durability is no loss");
+    }
     world.run_ms(5_000);
     (world, table, alone)
 }

@@ -10,6 +10,7 @@ mod processes;
 mod stores;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 
 use quoit_core::handshake::{Genesis, PEER_VERSION};
@@ -138,9 +139,11 @@ impl World {
         self.machine(id).process.is_some()
     }
 
-    /// A hash of all messages so far, and of their times.
+    /// A hash of all messages so far and of their times, and of the effects in [`World::seen`].
     pub fn trace(&self) -> u64 {
-        self.cluster.trace.hash()
+        let mut hasher = DefaultHasher::new();
+        (self.cluster.trace.hash(), format!("{:?}", self.seen)).hash(&mut hasher);
+        hasher.finish()
     }
 
     /// Waits for 10 s, and checks that all operations have ended and that no message was invalid.
@@ -213,6 +216,7 @@ fn machine_layout(vnodes: VnodeCount) -> MachineLayout {
             heads_bytes_max: 0,
             ..StoreOptions::default()
         },
+        notes_runs: true,
         // With periodic durability, a power failure may take any write.
         sync_interval_us: None,
         batch_requests_max: usize::MAX,

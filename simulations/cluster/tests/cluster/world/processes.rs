@@ -57,6 +57,7 @@ impl World {
 
     /// Ends a node's process. With `power`, its machine loses power, and unsynced writes may be lost.
     pub fn crash(&mut self, id: NodeId, power: bool) {
+        assert!(!power || self.is_running(id), "only a running node can lose its power");
         self.inject(Fault::Crash { node: index_of(id), power });
         for other in self.ids().into_iter().filter(|other| *other != id) {
             self.disconnect(id, other);
