@@ -5,6 +5,7 @@
 # - the comparison and the fuzz targets, which are workspaces of their own.
 #
 # The comparison needs protoc (Debian: protobuf-compiler and libprotobuf-dev), and the fuzz targets a C++ compiler.
+# What cannot be built for lack of these is named in the last line.
 set -euo pipefail
 top="$(cd "$(dirname "$0")/.." && pwd)"
 cd "$top"
@@ -46,9 +47,17 @@ cp Cargo.lock "$scratch"
 echo "a program with the client library alone"
 cargo check --quiet --offline --manifest-path "$scratch/Cargo.toml"
 
-for folder in client/cli/compare node/fuzz; do
-    echo "$folder"
-    cargo fmt --manifest-path "$folder/Cargo.toml" --check
-    cargo build --quiet --locked --manifest-path "$folder/Cargo.toml"
-done
-echo "all compile"
+result="all compile"
+# Builds a workspace, if the program that it needs is installed.
+build() {
+    echo "$1"
+    cargo fmt --manifest-path "$1/Cargo.toml" --check
+    if command -v "$2" >/dev/null; then
+        cargo build --quiet --locked --manifest-path "$1/Cargo.toml"
+    else
+        result+="; NOT CHECKED HERE: $1, because $2 is not installed"
+    fi
+}
+build client/cli/compare protoc
+build node/fuzz c++
+echo "$result"

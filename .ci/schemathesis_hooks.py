@@ -5,4 +5,6 @@ import schemathesis
 
 @schemathesis.serializer("application/x-ndjson")
 def json_lines(context, value):
-    return value if isinstance(value, bytes) else str(value).encode(errors="surrogatepass")
+    return (
+        value if isinstance(value, bytes) else str(value).encode(errors="surrogatepass")
+    )
