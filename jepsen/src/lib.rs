@@ -129,9 +129,9 @@
 //! the bug. `test --plant NAME` runs any test with one bug. With `--quoit`, both commands build nothing, and use
 //! that program, which `quoit-planted build-node` must have built.
 //!
-//! The simulator finds these bugs too. The suite has no tests for the other planted bugs, among them those of several
-//! datacenters. Some of them it cannot find: no value expires here, no client sends the context of another key or a
-//! request above the limits, the tables do not change, and some bugs need a message that is delayed beyond a whole
+//! The simulator finds those bugs too. The suite has no tests for the bugs without such an entry, among them those of
+//! several datacenters. Some of them it cannot find: no value expires here, no client sends the context of another key
+//! or a request above the limits, the tables do not change, and some bugs need a message that is delayed beyond a whole
 //! garbage collection.
 
 mod arguments;

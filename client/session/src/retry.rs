@@ -78,7 +78,7 @@ impl Session {
             && pending.uncertain == 0;
         pending.is_change_unknown_to_nodes |= needs_plain_write;
         // A write that may be done is sent again only if it is repeatable. A change takes effect once however often it
-        // is sent, so the code alone decides.
+        // is sent, so the failure's code alone decides.
         let again = if in_doubt && !is_change {
             pending.operation.request.is_repeatable()
         } else {

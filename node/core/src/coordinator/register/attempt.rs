@@ -149,7 +149,7 @@ impl RegisterOperation {
     /// Begins another attempt after a pause, because too many replicas have refused this one. Gives up if another attempt
     /// would not help. The random pause lets one of two competing coordinators finish.
     pub(super) fn repeat(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
-        // Three causes are expected to pass: a higher ballot, another version of the record, and a lost connection.
+        // Three causes are temporary: a higher ballot, another version of the record, and a lost connection.
         let may_succeed =
             self.older > HybridTime::ZERO || self.is_other_record || self.has_lost_peer;
         if !may_succeed || self.attempt >= ATTEMPTS_MAX {

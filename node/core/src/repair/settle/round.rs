@@ -223,7 +223,7 @@ impl Promises {
         };
         let promises = missing(&self.wanted, &self.given);
         // A node that has not promised may still create dots up to the round's time, and leave them with any fallback.
-        // So the handover is asked for only after all promises.
+        // So the delivery of stand-ins is asked for only after all promises.
         if promises.is_empty() && self.is_sloppy {
             return (missing(&self.members, &self.cleared), true);
         }
