@@ -15,11 +15,12 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 23] = [
+const ARROWS: [(&str, &str, &[&str]); 24] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
     ("quoit-storage-files", "storage/files", &["quoit-ring", "quoit-storage"]),
+    ("quoit-items", "client/items", &[]),
     ("quoit-protocol", "client/protocol", &["quoit-ring"]),
     ("quoit-revocation", "client/revocation", &[]),
     ("quoit-quic", "client/quic", &[]),
@@ -117,7 +118,7 @@ const ARROWS: [(&str, &str, &[&str]); 23] = [
 
 /// The folders of the pure packages, and the packages from crates.io that each may depend on. Dependencies of tests are
 /// not restricted.
-const PURE: [(&str, &[&str]); 5] = [
+const PURE: [(&str, &[&str]); 6] = [
     ("ring", &["serde", "siphasher", "thiserror"]),
     (
         "storage",
@@ -134,6 +135,7 @@ const PURE: [(&str, &[&str]); 5] = [
             "xxhash-rust",
         ],
     ),
+    ("client/items", &["base64", "memchr", "serde", "serde_json", "thiserror"]),
     (
         "client/protocol",
         &["bytes", "crc32c", "rmp-serde", "serde", "serde_bytes", "thiserror", "xxhash-rust"],
