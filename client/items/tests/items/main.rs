@@ -1,0 +1,14 @@
+//! The behaviour of `quoit-items`, through its public interface.
+
+mod conditions;
+mod encodings;
+mod examples;
+mod expression_errors;
+mod generators;
+mod json;
+mod keys;
+mod legacy;
+mod limits;
+mod numbers;
+mod projections;
+mod updates;
