@@ -32,5 +32,7 @@ fn every_kept_input_of_every_fuzz_target_passes() {
     let known: BTreeSet<_> = TARGETS.iter().map(|(name, _)| format!("{name}.rs")).collect();
     let files = fs::read_dir(fuzz.join("fuzz_targets")).unwrap();
     let files = files.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    // `quoit-items` tests its own targets, so that a change of that package needs no build of the node.
+    let files = files.filter(|name| !name.starts_with("items_"));
     assert_eq!(files.collect::<BTreeSet<_>>(), known, "each target is fuzzed and tested");
 }

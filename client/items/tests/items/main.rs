@@ -1,6 +1,7 @@
 //! The behaviour of `quoit-items`, through its public interface.
 
 mod conditions;
+mod corpus;
 mod encodings;
 mod examples;
 mod expression_errors;
