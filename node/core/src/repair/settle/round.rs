@@ -249,8 +249,9 @@ impl Promises {
         for node in others {
             last = last.max(*self.given.get(node)?);
         }
-        // A stand-in reaches a primary when it is handed over, so it is gathered only by later exchanges.
-        if kind.is_sloppy {
+        // A stand-in reaches a primary when it is handed over, so it is gathered only by later exchanges. A kind
+        // outlives its last table in the progress of a round, and then nobody is asked to hand over.
+        if kind.is_sloppy && self.is_sloppy {
             for node in &self.fallbacks {
                 last = last.max(*self.given.get(node)?);
             }
