@@ -38,6 +38,7 @@ pub use layout::{
     ClientLayout, Layout, MachineLayout, NetworkLayout, address_of, index_of, node_id,
 };
 pub use machine::{DiskCopy, Machine, Process};
+pub use processes::ids_of;
 pub use trace::Trace;
 pub use watcher::{Ending, SlowAnswer, Watcher};
 pub use worker::{Stored, Subject, Worker};

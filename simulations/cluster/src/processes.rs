@@ -167,6 +167,7 @@ impl SimulatedCluster {
     }
 }
 
-fn ids_of(record: &ClusterRecord) -> Vec<NodeId> {
+/// The ids of a record's members.
+pub fn ids_of(record: &ClusterRecord) -> Vec<NodeId> {
     record.members.iter().map(|member| member.id).collect()
 }

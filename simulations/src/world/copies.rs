@@ -4,13 +4,12 @@
 use std::collections::BTreeSet;
 
 use quoit_ring::NodeId;
-use quoit_simulated_cluster::{SimulatedCluster, index_of};
+use quoit_simulated_cluster::{SimulatedCluster, ids_of, index_of};
 use quoit_storage::store::Reader;
 use quoit_storage::version::SiblingSet;
 
 use super::World;
 use super::floors::set_of;
-use super::members::ids_of;
 
 impl World {
     /// Checks that a restore would find all data in the copies. Does nothing unless each member has

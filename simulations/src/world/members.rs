@@ -10,8 +10,8 @@ use std::sync::Arc;
 use quoit_core::handshake::Genesis;
 use quoit_core::record::{RECORD_FILE, RecordState};
 use quoit_ring::layout::{Layout, Staged};
-use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
-use quoit_simulated_cluster::{SimulatedCluster, node_id};
+use quoit_ring::{ClusterRecord, Placement, VnodeIndex};
+use quoit_simulated_cluster::{SimulatedCluster, ids_of, node_id};
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
@@ -24,11 +24,6 @@ use super::{Event, World};
 const NOTICED_US: u64 = 1_500_000;
 /// Pause before the next start of a node whose disk could not store the record.
 const RETRY_US: u64 = 500_000;
-
-/// The ids of a record's members.
-pub(super) fn ids_of(record: &ClusterRecord) -> Vec<NodeId> {
-    record.members.iter().map(|member| member.id).collect()
-}
 
 impl World {
     /// Whether the node of a machine is a member in the newest record.

@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::RunningMove;
 use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
-use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
+use quoit_simulated_cluster::{SimulatedCluster, ids_of, index_of, node_id};
 
 use super::history::Standing;
 use super::learners::Joint;
-use super::members::ids_of;
 use super::{Event, World};
 use crate::features::Feature;
 use crate::plan::{Fault, Moment, Role};
