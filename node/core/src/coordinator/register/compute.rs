@@ -148,8 +148,8 @@ impl Basis<'_> {
         let begun = tried_since.unwrap_or_default().previous();
         match latest.fate(name, begun) {
             ChangeFate::Done(made_at) => Some(Self::found(latest, waiting, made_at)),
-            // The list of changes does not go back far enough, so the change may be in the state. Making it now could
-            // make it twice (invariant 25).
+            // The list of changes does not go back far enough, so the change may be in the state. Carried out again,
+            // the change could take effect twice (invariant 25).
             ChangeFate::Unknown if may_be_done => Some(Outcome::of(Verdict::Forgotten)),
             ChangeFate::Unknown if tried_since.is_some() => Some(Outcome::of(Verdict::Outdated)),
             ChangeFate::Unknown | ChangeFate::NotDone => None,
