@@ -35,7 +35,7 @@ use crate::limits::{ITEM_BYTES_MAX, SUBSTITUTED_BYTES_MAX};
 use crate::{AttributeValue, Item, KeyError, ValueError};
 
 mod reading;
-mod shape;
+pub mod shape;
 mod writing;
 
 use reading::{Findings, Members, Value};

@@ -52,7 +52,7 @@ pub const UPDATE_NODES_MAX: usize = 1 << 16;
 const EXCERPT_BYTES_MAX: usize = 1024;
 
 /// The beginning of a client's text, for an error.
-pub(crate) fn excerpt(text: &str) -> String {
+pub fn excerpt(text: &str) -> String {
     if text.len() <= EXCERPT_BYTES_MAX {
         return text.to_owned();
     }

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess};
 
 use super::base64_text;
-use super::shape::{Found, Place, Seed, Shape, required};
+use super::shape::{Found, Place, Seed, Shape, boolean_of_text, required};
 use crate::limits::{LEVELS_MAX, excerpt};
 use crate::value::check_name;
 use crate::{AttributeType, AttributeValue, Item, Number, Set, ValueError};
@@ -123,7 +123,7 @@ impl<'de> Place<'de> for Value<'_> {
     type Output = AttributeValue;
 
     fn shape(&self) -> Shape {
-        Shape::AttributeValue
+        Shape::ATTRIBUTE_VALUE
     }
 
     fn object<A: MapAccess<'de>>(self, mut object: A) -> Result<AttributeValue, A::Error> {
@@ -178,7 +178,7 @@ impl<'de> Place<'de> for Contents<'_> {
             AttributeType::String | AttributeType::Number => Shape::String,
             AttributeType::Binary => Shape::Bytes,
             AttributeType::Bool | AttributeType::Null => Shape::Boolean,
-            AttributeType::Map => Shape::Map,
+            AttributeType::Map => Shape::ITEM,
             AttributeType::List
             | AttributeType::StringSet
             | AttributeType::NumberSet
@@ -187,18 +187,11 @@ impl<'de> Place<'de> for Contents<'_> {
     }
 
     fn string<E: Error>(self, text: &str) -> Result<AttributeValue, E> {
-        let is_one_of = |words: [&str; 3]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
         match self.attribute_type {
             AttributeType::String => Ok(self.findings.string(text).into()),
             AttributeType::Number => Ok(self.findings.number(text).into()),
             AttributeType::Binary => self.findings.binary(text).map(Into::into),
-            AttributeType::Bool | AttributeType::Null => {
-                let is_true = is_one_of(["true", "yes", "1"]);
-                if !is_true && !is_one_of(["false", "no", "0"]) {
-                    return Err(E::custom("Unexpected token received from parser"));
-                }
-                self.boolean(is_true)
-            }
+            AttributeType::Bool | AttributeType::Null => self.boolean(boolean_of_text(text)?),
             _ => Err(self.shape().refuse(Found::STRING)),
         }
     }
@@ -247,7 +240,7 @@ impl<'de> Place<'de> for Members<'_> {
     type Output = Item;
 
     fn shape(&self) -> Shape {
-        Shape::Map
+        Shape::ITEM
     }
 
     fn object<A: MapAccess<'de>>(self, mut object: A) -> Result<Item, A::Error> {
