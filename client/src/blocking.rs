@@ -472,6 +472,20 @@ pub struct Pages {
     runtime: Arc<Runtime>,
 }
 
+impl Pages {
+    /// Reads the range from its end; see [`crate::Pages::descending`].
+    #[must_use]
+    pub fn descending(self) -> Self {
+        Self { pages: self.pages.descending(), ..self }
+    }
+
+    /// Sets the number of items to ask for in each request; see [`crate::Pages::page_items`].
+    #[must_use]
+    pub fn page_items(self, items: u32) -> Self {
+        Self { pages: self.pages.page_items(items), ..self }
+    }
+}
+
 impl Iterator for Pages {
     type Item = Result<Vec<Item>, ReadError>;
 

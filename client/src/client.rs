@@ -65,7 +65,7 @@ pub(crate) struct DriverHandle {
     commands: mpsc::Sender<Command>,
     known: watch::Receiver<Known>,
     clock: Clock,
-    in_flight_max: usize,
+    pub(crate) in_flight_max: usize,
     profile: Profile,
     dropped_count: DroppedCount,
 }

@@ -1,19 +1,23 @@
 //! [`Pages`]: reads of many items, page by page, from one partition key or a whole table.
 
-use std::collections::VecDeque;
+mod export;
+mod read_ahead;
+mod scan;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use quoit_protocol::{Head, Key, Page, Scan};
-use quoit_ring::{VnodeCount, VnodeIndex};
-use quoit_session::{Answer, Request};
+use bytes::Bytes;
+use quoit_protocol::{FailureCode, Key, Page};
+use quoit_ring::VnodeIndex;
+use quoit_session::{Answer, Trail};
 
+use self::export::Export;
+use self::scan::PartitionScan;
 use crate::client::Submission;
 use crate::{Context, ReadError, Table, Value};
 
-/// Maximum number of items per page.
-const PAGE_ITEMS_MAX: u32 = 500;
-/// Number of virtual nodes that an export reads at the same time.
-const EXPORT_VNODES_IN_FLIGHT: usize = 8;
+/// Default for the number of items that a request asks for.
+const PAGE_ITEMS: u32 = 500;
+/// Greatest number of items that a request asks for. Nodes return no more.
+const PAGE_ITEMS_MAX: u32 = 1_000;
 
 /// Range of a partition key's items. The default is all.
 ///
@@ -31,7 +35,7 @@ const EXPORT_VNODES_IN_FLIGHT: usize = 8;
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ScanRange {
-    /// First sort key, inclusive.
+    /// Least sort key, inclusive.
     pub from: Bytes,
     /// End of the sort keys, exclusive; `None` for no end.
     pub to: Option<Bytes>,
@@ -93,75 +97,92 @@ impl From<quoit_protocol::Item> for Item {
 #[derive(Debug)]
 pub struct Pages {
     table: Table,
+    /// Number of items to ask for in each request.
+    page_items: u32,
     state: State,
 }
 
 #[derive(Debug)]
 enum State {
-    Scan { partition: Bytes, range: ScanRange, done: bool },
+    Scan(PartitionScan),
     Export(Export),
-}
-
-/// The progress of an export. A part moves from `waiting` to `in_flight` and back, until its last page was read.
-#[derive(Debug)]
-struct Export {
-    /// Parts with more pages, and parts whose last request failed.
-    waiting: VecDeque<Part>,
-    in_flight: VecDeque<(Part, Submission)>,
-    vnode_next: u32,
-    vnodes: VnodeCount,
-    /// Whether each virtual node is returned whole before the next one.
-    is_ordered: bool,
-}
-
-#[derive(Debug, Clone)]
-struct Part {
-    vnode: VnodeIndex,
-    after: Option<Key>,
+    /// The caller has asked for something impossible, for this reason.
+    Invalid(String),
 }
 
 impl Pages {
     pub(crate) fn scan(table: Table, partition: Bytes, range: ScanRange) -> Self {
-        let done = range.limit == Some(0);
-        Self { table, state: State::Scan { partition, range, done } }
+        Self::new(table, State::Scan(PartitionScan::new(partition, range)))
     }
 
-    pub(crate) fn export(table: Table, vnodes: VnodeCount) -> Self {
-        Self { table, state: State::Export(Export::new(vnodes)) }
+    fn new(table: Table, state: State) -> Self {
+        Self { table, page_items: PAGE_ITEMS, state }
     }
 
-    /// An export in the order of the ring, which begins after a key in this virtual node.
-    pub(crate) fn export_after(
-        table: Table,
-        vnodes: VnodeCount,
-        after: Option<(VnodeIndex, Key)>,
-    ) -> Self {
-        let mut export = Export { is_ordered: true, ..Export::new(vnodes) };
-        if let Some((vnode, key)) = after {
-            export.waiting.push_back(Part { vnode, after: Some(key) });
-            export.vnode_next = vnode.0 + 1;
+    /// Reads the range of a scan from its end, descending by sort key. The range stays the same: `from` is its least
+    /// sort key, and `to` is excluded. The limit counts from the end, and the items before are not read.
+    ///
+    /// An export has no such order, so its [`Pages::next`] fails. So does that of a scan, while a replica of the key
+    /// runs a version without descending scans.
+    ///
+    /// ```
+    /// # quoit_sandbox::with_table(async |diary| {
+    /// use quoit_client::ScanRange;
+    ///
+    /// for day in ["1", "2", "3"] {
+    ///     diary.replace(("alice", day), "rain").await?;
+    /// }
+    /// let one = ScanRange { limit: Some(1), ..ScanRange::default() };
+    /// let latest = diary.scan("alice", one).descending().collect().await?;
+    /// assert_eq!(latest[0].key.sort, "3");
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn descending(mut self) -> Self {
+        match &mut self.state {
+            State::Scan(scan) => scan.is_descending = true,
+            State::Export(_) => {
+                let reason = "an export has no descending order: scan a partition key instead";
+                self.state = State::Invalid(reason.to_owned());
+            }
+            State::Invalid(_) => {}
         }
-        Self { table, state: State::Export(export) }
+        self
     }
 
-    /// Returns the next items, at least one; `None` at the end.
+    /// Sets the number of items to ask for in each request, from 1 to 1,000; the default is 500. Pages may be shorter.
+    /// If you will stop after a few items, name their number: an ordered export then also reads less ahead.
+    #[must_use]
+    pub fn page_items(mut self, items: u32) -> Self {
+        self.page_items = items.clamp(1, PAGE_ITEMS_MAX);
+        self
+    }
+
+    /// The virtual node up to which (included) this export has returned all its items; `None` until the first one is
+    /// finished, and for a scan. It also holds after a call of [`Pages::next`] that has failed or was dropped, so it tells
+    /// how far an export has come that finds no items.
+    pub fn finished_vnodes(&self) -> Option<VnodeIndex> {
+        match &self.state {
+            State::Export(export) => export.finished_vnodes(),
+            State::Scan(_) | State::Invalid(_) => None,
+        }
+    }
+
+    /// Returns the next items, at least one; `None` at the end. No item is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Option<Vec<Item>>, ReadError> {
-        let table = &self.table;
         loop {
             let items = match &mut self.state {
-                State::Scan { partition, range, done } => {
-                    if *done {
-                        return Ok(None);
-                    }
-                    scan_page(table, partition, range, done).await?
+                State::Scan(scan) => scan.next(&self.table, self.page_items).await?,
+                State::Export(export) => export.next(&self.table, self.page_items).await?,
+                State::Invalid(reason) => {
+                    let (message, trail) = (reason.clone(), Trail::default());
+                    return Err(ReadError::Refused { code: FailureCode::Invalid, message, trail });
                 }
-                State::Export(export) => match export.next(table).await? {
-                    Some(items) => items,
-                    None => return Ok(None),
-                },
             };
-            if !items.is_empty() {
-                return Ok(Some(items));
+            match items {
+                Some(items) if items.is_empty() => {}
+                Some(items) => return Ok(Some(items.into_iter().map(Item::from).collect())),
+                None => return Ok(None),
             }
         }
     }
@@ -176,110 +197,10 @@ impl Pages {
     }
 }
 
-async fn scan_page(
-    table: &Table,
-    partition: &Bytes,
-    range: &mut ScanRange,
-    done: &mut bool,
-) -> Result<Vec<Item>, ReadError> {
-    let left = range.limit.unwrap_or(u64::MAX);
-    let limit = u32::try_from(left).unwrap_or(u32::MAX).clamp(1, PAGE_ITEMS_MAX);
-    let request = Request::new(Scan {
-        head: Head::of(table.definition().id),
-        partition: partition.clone(),
-        from: range.from.clone(),
-        to: range.to.clone(),
-        limit,
-    });
-    let page = page(table, table.read(request)?).await?;
-    let left = left.saturating_sub(page.items.len() as u64);
-    match page.after {
-        Some(after) if left > 0 => range.from = just_after(&after.sort),
-        _ => *done = true,
-    }
-    if range.limit.is_some() {
-        range.limit = Some(left);
-    }
-    Ok(page.items.into_iter().map(Item::from).collect())
-}
-
-/// The smallest byte string that is greater than `sort`.
-fn just_after(sort: &[u8]) -> Bytes {
-    let mut next = BytesMut::with_capacity(sort.len() + 1);
-    next.put_slice(sort);
-    next.put_u8(0);
-    next.freeze()
-}
-
-async fn page(table: &Table, submission: Submission) -> Result<Page, ReadError> {
-    match submission.read(table.name()).await?.answer {
+/// Waits for the page that was requested. If the future is dropped before it returns, call this again.
+async fn page(table: &Table, submission: &mut Submission) -> Result<Page, ReadError> {
+    match submission.wait(table.name()).await?.answer {
         Answer::Page(page) => Ok(page),
-        other => unreachable!("the session answers a scan with a page, not {other:?}"),
-    }
-}
-
-impl Export {
-    fn new(vnodes: VnodeCount) -> Self {
-        let (waiting, in_flight) = (VecDeque::new(), VecDeque::new());
-        Self { waiting, in_flight, vnode_next: 0, vnodes, is_ordered: false }
-    }
-
-    /// Returns the next page, which may be empty; `None` at the end of the table.
-    async fn next(&mut self, table: &Table) -> Result<Option<Vec<Item>>, ReadError> {
-        self.fill(table)?;
-        let Some((part, submission)) = self.in_flight.front_mut() else {
-            return Ok(None);
-        };
-        // The submission stays in the queue while it is awaited. So no page is lost if the caller drops this
-        // future.
-        let outcome = submission.wait(table.name()).await.map(|done| done.answer);
-        let part = part.clone();
-        self.in_flight.pop_front();
-        match outcome {
-            Ok(Answer::Page(page)) => {
-                if page.after.is_some() {
-                    self.waiting.push_front(Part { vnode: part.vnode, after: page.after });
-                }
-                Ok(Some(page.items.into_iter().map(Item::from).collect()))
-            }
-            Ok(other) => unreachable!("the session answers an export with a page, not {other:?}"),
-            Err(error) => {
-                self.waiting.push_front(part);
-                Err(error)
-            }
-        }
-    }
-
-    /// Sends requests until [`EXPORT_VNODES_IN_FLIGHT`] are in flight.
-    fn fill(&mut self, table: &Table) -> Result<(), ReadError> {
-        while self.in_flight.len() < EXPORT_VNODES_IN_FLIGHT {
-            let part = match self.waiting.pop_front() {
-                Some(part) => part,
-                None if self.vnode_next < self.vnodes.get() => {
-                    self.vnode_next += 1;
-                    Part { vnode: VnodeIndex(self.vnode_next - 1), after: None }
-                }
-                None => return Ok(()),
-            };
-            let request = Request::new(quoit_protocol::Export {
-                head: Head { vnode: part.vnode, ..Head::of(table.definition().id) },
-                after: part.after.clone(),
-                limit: PAGE_ITEMS_MAX,
-            });
-            let place = match self.is_ordered {
-                true => self.in_flight.partition_point(|(other, _)| other.vnode < part.vnode),
-                false => self.in_flight.len(),
-            };
-            match table.read(request) {
-                Ok(submission) => self.in_flight.insert(place, (part, submission)),
-                Err(error) => {
-                    self.waiting.push_front(part);
-                    // Other requests of this client use up its limit: continue with those that come before this one.
-                    let full = matches!(error, ReadError::Overloaded { .. });
-                    return if full && place > 0 { Ok(()) } else { Err(error) };
-                }
-            }
-        }
-        Ok(())
+        other => unreachable!("the session answers with a page, not {other:?}"),
     }
 }

@@ -325,7 +325,7 @@ impl Table {
         }
     }
 
-    /// Reads the items of a partition key, ascending by sort key, page by page.
+    /// Reads the items of a partition key, ascending by sort key, page by page. See also [`Pages::descending`].
     ///
     /// ```
     /// # quoit_sandbox::with_table(async |diary| {
@@ -341,40 +341,6 @@ impl Table {
     /// ```
     pub fn scan(&self, partition: impl KeyPart, range: ScanRange) -> Pages {
         Pages::scan(self.clone(), partition.into_bytes(), range)
-    }
-
-    /// Reads the whole table, several virtual nodes at a time. Each item is read at the read level. The result is
-    /// not a snapshot of one point in time.
-    ///
-    /// ```
-    /// # quoit_sandbox::with_table(async |carts| {
-    /// for name in ["alice", "bob", "carol"] {
-    ///     carts.replace(name, "3 apples").await?;
-    /// }
-    /// assert_eq!(carts.export().collect().await?.len(), 3);
-    /// # Ok(()) });
-    /// ```
-    pub fn export(&self) -> Pages {
-        Pages::export(self.clone(), self.driver.record().vnodes)
-    }
-
-    /// As [`Table::export`], but in an order that never changes: that of the ring. So a later export can continue after
-    /// the last key of this one, which need not exist any more. `None` begins with the first item.
-    ///
-    /// ```
-    /// # quoit_sandbox::with_table(async |carts| {
-    /// for name in ["alice", "bob", "carol"] {
-    ///     carts.replace(name, "3 apples").await?;
-    /// }
-    /// let all = carts.export_after(None).collect().await?;
-    /// let rest = carts.export_after(Some(all[0].key.clone())).collect().await?;
-    /// assert_eq!(rest, all[1..]);
-    /// # Ok(()) });
-    /// ```
-    pub fn export_after(&self, after: Option<Key>) -> Pages {
-        let record = self.driver.record();
-        let after = after.map(|key| (record.vnodes.vnode_of(record.token(&key.partition)), key));
-        Pages::export_after(self.clone(), record.vnodes, after)
     }
 
     pub(crate) fn read(&self, request: Request) -> Result<Submission, ReadError> {

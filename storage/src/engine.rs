@@ -4,6 +4,8 @@
 //! crash it has at least everything up to the flushed sequence ([`Engine::persisted_sequence`]), and the later
 //! records of the log are inserted again. An insert may be repeated.
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 
 /// The number of a record in the commit log, from 1; 0 is before the first record.
@@ -30,6 +32,41 @@ pub struct Change {
     pub value: Option<Bytes>,
 }
 
+/// The order in which a scan visits the keys of its range. The range itself is the same in both directions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Direction {
+    /// From the least key to the greatest.
+    Ascending,
+    /// From the greatest key to the least.
+    Descending,
+}
+
+impl Direction {
+    /// Both directions.
+    pub const ALL: [Self; 2] = [Self::Ascending, Self::Descending];
+
+    /// Compares two keys. The key that a scan visits first is less.
+    pub fn compare(self, one: &[u8], other: &[u8]) -> Ordering {
+        match self {
+            Self::Ascending => one.cmp(other),
+            Self::Descending => other.cmp(one),
+        }
+    }
+
+    /// Takes the element that is next in this direction from an ascending iterator.
+    pub fn next<I: DoubleEndedIterator>(self, ascending: &mut I) -> Option<I::Item> {
+        match self {
+            Self::Ascending => ascending.next(),
+            Self::Descending => ascending.next_back(),
+        }
+    }
+
+    /// Iterates over an ascending iterator in this direction.
+    pub fn walk<I: DoubleEndedIterator>(self, mut ascending: I) -> impl Iterator<Item = I::Item> {
+        std::iter::from_fn(move || self.next(&mut ascending))
+    }
+}
+
 /// Sorted tables. Readers and the single writer share one by reference; every method may be called
 /// from any thread, but `insert` from one at a time.
 pub trait Engine: Send + Sync {
@@ -39,15 +76,26 @@ pub trait Engine: Send + Sync {
     /// Announces the next gets of this thread, which are then faster. Changes nothing, and never waits for the disk.
     fn prefetch(&self, _keys: &[&[u8]]) {}
 
-    /// Calls `visit` for the keys from `from` (included) to `to` (excluded; `None`: the end), ascending, until it
+    /// Calls `visit` for the keys from `from` (included) to `to` (excluded; `None`: the end), in `direction`, until it
     /// returns `false`. The whole scan sees the state of one moment at its start. If an entry cannot be read, `visit` gets an
     /// error, and the scan ends.
+    fn scan_in(
+        &self,
+        direction: Direction,
+        from: &[u8],
+        to: Option<&[u8]>,
+        visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
+    );
+
+    /// [`Engine::scan_in`], ascending.
     fn scan(
         &self,
         from: &[u8],
         to: Option<&[u8]>,
         visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
-    );
+    ) {
+        self.scan_in(Direction::Ascending, from, to, visit);
+    }
 
     /// Inserts changes atomically: a reader sees all of them or none. The log has them up to `sequence`.
     fn insert(&self, changes: Vec<Change>, sequence: Sequence) -> Result<(), EngineError>;

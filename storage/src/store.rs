@@ -92,7 +92,7 @@ pub use loss::{is_held_by_others, vnodes_of};
 pub use maintainer::Maintainer;
 pub use mutation::{Change, Mutation, MutationOutcome};
 pub use open::{Opened, open};
-pub use reader::{Found, PageRow, Portion, ReadResult, Reader, StoreFigures};
+pub use reader::{Found, PageRange, PageRow, Portion, ReadResult, Reader, StoreFigures};
 pub(crate) use record::check_record;
 pub use registers::Promised;
 pub use report::{OpenError, StoreReport};

@@ -14,8 +14,8 @@ use crate::status::NodeStatus;
 use crate::table_change::ChangeTables;
 use crate::trace::{TraceId, Traced};
 use crate::{
-    AcceptLoss, AskRepair, AskStatus, Body, Export, Failure, Get, Got, Head, Page, Scan, Write,
-    Written,
+    AcceptLoss, AskRepair, AskStatus, Body, Export, Failure, Get, Got, Head, Page, Scan,
+    ScanDescending, Write, Written,
 };
 
 requests! {
@@ -39,6 +39,7 @@ requests! {
         AskTime(AskTime) = 25,
         AskOrigins(AskOrigins) = 26,
         AskAccess(AskAccess) = 27,
+        ScanDescending(ScanDescending) = 29,
     }
 }
 

@@ -32,7 +32,7 @@ pub use frame::{Frame, FrameError};
 pub use get::{Get, Got, Sibling};
 pub use hello::{Hello, Limits, Welcome};
 pub use message::*;
-pub use page::{Export, Item, Page, Scan};
+pub use page::{Export, Item, Page, Scan, ScanDescending};
 pub use record::{AskRecord, RecordAnswer, SharedRecord};
 pub use repair::{AcceptLoss, AskRepair};
 pub use seen::Seen;

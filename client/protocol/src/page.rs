@@ -8,6 +8,9 @@ use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::version::PROTOCOL_VERSION_MIN;
 use crate::{Head, Key, Sibling};
 
+/// The oldest client protocol that has [`ScanDescending`].
+const DESCENDING_SINCE: u16 = 7;
+
 /// Reads a page of one partition key's items, ascending by sort key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scan {
@@ -45,6 +48,28 @@ impl Describe for Scan {
     fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
         report(Part::Key("the partition key"), self.partition.len());
         report(Part::Other, self.from.len() + self.to.as_ref().map_or(0, Bytes::len));
+    }
+}
+
+/// Reads a page of the same range as a [`Scan`], but descending by sort key: the page begins with the last item before
+/// `to`. The request for the next page has the sort key of [`Page::after`] as its `to`. Since protocol 7.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ScanDescending(pub Scan);
+
+impl Describe for ScanDescending {
+    type Answer = Page;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { version_min: DESCENDING_SINCE, ..self.0.facts() }
+    }
+
+    fn blank(&mut self) -> Blank<'_> {
+        self.0.blank()
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        self.0.measure(report);
     }
 }
 
@@ -99,7 +124,7 @@ pub struct Item {
 pub struct Page {
     /// The node's hybrid time.
     pub time: HybridTime,
-    /// The items, in ascending order.
+    /// The items, in the order of the request.
     pub items: Vec<Item>,
     /// Last key of this page, to continue after; `None` on the last page.
     pub after: Option<Key>,

@@ -4,7 +4,8 @@ use quoit_protocol::change::{Changed, KeyCondition};
 use quoit_protocol::facts::Part;
 use quoit_protocol::frame::BODY_BYTES_MAX;
 use quoit_protocol::{
-    ClientRequest, ClientResponse, Got, Limits, Page, Scan, Sibling, value_checksum,
+    ClientRequest, ClientResponse, Got, Item, Limits, Page, Scan, ScanDescending, Sibling,
+    value_checksum,
 };
 use quoit_ring::{ClusterRecord, HybridTime, Token};
 
@@ -90,7 +91,8 @@ pub(crate) fn verify_page(
 ) -> Result<(), AnswerFault> {
     for item in &page.items {
         let token = match request {
-            ClientRequest::Scan(Scan { partition, from, to, .. }) => {
+            ClientRequest::Scan(Scan { partition, from, to, .. })
+            | ClientRequest::ScanDescending(ScanDescending(Scan { partition, from, to, .. })) => {
                 let sort = &item.key.sort;
                 let within = sort >= from && to.as_ref().is_none_or(|to| sort < to);
                 if item.key.partition != *partition || !within {
@@ -111,16 +113,20 @@ pub(crate) fn verify_page(
         }
         verify_siblings(&item.siblings, token)?;
     }
-    if !page
-        .items
-        .is_sorted_by(|a, b| a.key.partition != b.key.partition || a.key.sort < b.key.sort)
-    {
+    let is_in_order = |a: &Item, b: &Item| match request {
+        ClientRequest::ScanDescending(_) => a.key.sort > b.key.sort,
+        _ => a.key.partition != b.key.partition || a.key.sort < b.key.sort,
+    };
+    if !page.items.is_sorted_by(is_in_order) {
         return Err(AnswerFault::Wrong("a page is not in order"));
     }
     let advances = match (request, &page.after) {
         (_, None) => true,
         (ClientRequest::Scan(Scan { partition, from, .. }), Some(after)) => {
             after.partition == *partition && after.sort >= *from
+        }
+        (ClientRequest::ScanDescending(ScanDescending(scan)), Some(after)) => {
+            after.partition == scan.partition && scan.to.as_ref().is_none_or(|to| after.sort < to)
         }
         (ClientRequest::Export(export), after) => export.after != *after,
         _ => false,

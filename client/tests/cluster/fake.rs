@@ -24,7 +24,8 @@ use quoit_protocol::members::{CopyingStatus, Members, MembersChange};
 use quoit_protocol::seen::CONTEXT_HASH_BYTES;
 use quoit_protocol::{
     ALPN_CLIENT, ClientRequest, ClientResponse, Failure, FailureCode, Got, Item, Key,
-    PROTOCOL_VERSION, Page, RecordAnswer, Seen, Sibling, TableChange, Welcome, Write, Written,
+    PROTOCOL_VERSION, Page, RecordAnswer, Scan, Seen, Sibling, TableChange, Welcome, Write,
+    Written,
 };
 use quoit_ring::layout::{Change, apply};
 use quoit_ring::{
@@ -411,14 +412,11 @@ impl State {
                 }
                 Written { time, context, dot: (1, time), acknowledged: 2 }.into()
             }
-            ClientRequest::Scan(scan) => self.page(scan.head.table, scan.limit, |key| {
-                key.partition == scan.partition
-                    && key.sort >= scan.from
-                    && scan.to.as_ref().is_none_or(|to| key.sort < to)
-            }),
+            ClientRequest::Scan(scan) => self.scan(&scan, false),
+            ClientRequest::ScanDescending(scan) => self.scan(&scan.0, true),
             ClientRequest::Export(export) => {
                 let record = self.record.lock().unwrap().clone();
-                self.page(export.head.table, export.limit.min(3), |key| {
+                self.page(export.head.table, export.limit.min(3), false, |key| {
                     record.vnodes.vnode_of(record.token(&key.partition)) == export.head.vnode
                         && export.after.as_ref().is_none_or(|after| key > after)
                 })
@@ -487,9 +485,28 @@ impl State {
         self.members(node)
     }
 
-    fn page(&self, table: TableId, limit: u32, wanted: impl Fn(&Key) -> bool) -> ClientResponse {
+    fn scan(&self, scan: &Scan, is_descending: bool) -> ClientResponse {
+        self.page(scan.head.table, scan.limit, is_descending, |key| {
+            key.partition == scan.partition
+                && key.sort >= scan.from
+                && scan.to.as_ref().is_none_or(|to| key.sort < to)
+        })
+    }
+
+    fn page(
+        &self,
+        table: TableId,
+        limit: u32,
+        is_descending: bool,
+        wanted: impl Fn(&Key) -> bool,
+    ) -> ClientResponse {
         let items = self.items.lock().unwrap();
-        let mut found = items.iter().filter(|((of, key), _)| *of == table && wanted(key));
+        let mut found: Vec<_> =
+            items.iter().filter(|((of, key), _)| *of == table && wanted(key)).collect();
+        if is_descending {
+            found.reverse();
+        }
+        let mut found = found.into_iter();
         let page: Vec<Item> = found
             .by_ref()
             .take(limit as usize)

@@ -12,6 +12,7 @@ use quoit_protocol::{
     PROTOCOL_VERSION_MIN, RecordAnswer, Scan, Seen, Welcome, Write,
 };
 use quoit_ring::{ClusterRecord, HybridTime, Level, Quorum, TableOptions};
+use quoit_storage::engine::Direction;
 use quoit_storage::layout::{StoredKey, after_prefix, partition_prefix, vnode_range};
 
 use crate::cluster::Cluster;
@@ -260,6 +261,7 @@ pub(crate) fn admit_scan(
     id: OperationId,
     origin: Origin,
     scan: Scan,
+    direction: Direction,
     turn: &mut Turn<'_>,
 ) -> Result<ScanParts, Failure> {
     let Admitted { options, routing, deadline } = admit(&scan.head, turn)?;
@@ -288,6 +290,7 @@ pub(crate) fn admit_scan(
         policy: options.policy,
         from: bound(&scan.from),
         to: scan.to.map(|to| bound(&to)).or_else(|| after_prefix(&prefix)),
+        direction,
         limit: rows(scan.limit),
         level,
         tally,
@@ -320,6 +323,7 @@ pub(crate) fn admit_export(
         policy: options.policy,
         from,
         to,
+        direction: Direction::Ascending,
         limit: rows(export.limit),
         level,
         tally,

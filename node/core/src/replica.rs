@@ -6,6 +6,7 @@ use quoit_protocol::Key;
 use quoit_ring::layout::RunningMove;
 use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, NodeId, Table, VnodeIndex};
 use quoit_storage::codec;
+use quoit_storage::engine::Direction;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{
     Change, FallbackWrite, Found, Mutation, MutationOutcome, PageRow, Portion, Promised, ReadResult,
@@ -16,9 +17,9 @@ use crate::cluster::Cluster;
 use crate::event::{Fence, StorageAnswer, StorageRequest};
 use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::{
-    MergeAnswer, PageAnswer, PeerAccept, PeerHead, PeerMerge, PeerMessage, PeerPage, PeerPromise,
-    PeerRead, ReadAnswer, Refusal, RelayedRequest, WireRow, WireSet, out_of_line_values,
-    wire_values,
+    MergeAnswer, PageAnswer, PeerAccept, PeerHead, PeerMerge, PeerMessage, PeerPage,
+    PeerPageDescending, PeerPromise, PeerRead, ReadAnswer, Refusal, RelayedRequest, WireRow,
+    WireSet, out_of_line_values, wire_values,
 };
 use crate::turn::Turn;
 
@@ -35,7 +36,7 @@ pub enum ReplicaRequest {
     /// Merge a set.
     Merge(PeerMerge),
     /// Read a page.
-    Page(PeerPage),
+    Page(PeerPage, Direction),
     /// Promise to accept no lower ballot, and read the key.
     Promise(PeerPromise),
     /// Accept a state.
@@ -70,7 +71,7 @@ impl ReplicaRequest {
         match self {
             Self::Read(read) => &read.head,
             Self::Merge(merge) => &merge.head,
-            Self::Page(page) => &page.head,
+            Self::Page(page, _) => &page.head,
             Self::Promise(promise) => &promise.head,
             Self::Accept(accept) => &accept.head,
         }
@@ -81,7 +82,7 @@ impl ReplicaRequest {
         let epoch = match self {
             Self::Promise(promise) => Some(promise.epoch),
             Self::Accept(accept) => Some(accept.epoch),
-            Self::Read(_) | Self::Merge(_) | Self::Page(_) => None,
+            Self::Read(_) | Self::Merge(_) | Self::Page(..) => None,
         };
         Fence { epoch, ..self.head().fence() }
     }
@@ -91,7 +92,7 @@ impl ReplicaRequest {
         match self {
             Self::Read(_) | Self::Promise(_) => ReplicaAnswer::Read(Err(refusal), HybridTime::ZERO),
             Self::Merge(_) | Self::Accept(_) => ReplicaAnswer::Merge(Err(refusal)),
-            Self::Page(_) => ReplicaAnswer::Page(Err(refusal), HybridTime::ZERO),
+            Self::Page(..) => ReplicaAnswer::Page(Err(refusal), HybridTime::ZERO),
         }
     }
 
@@ -99,7 +100,7 @@ impl ReplicaRequest {
     pub fn takes_floor(&self) -> bool {
         match self {
             Self::Read(read) => read.takes_floor,
-            Self::Page(page) => page.takes_floor,
+            Self::Page(page, _) => page.takes_floor,
             Self::Promise(_) => true,
             Self::Merge(_) | Self::Accept(_) => false,
         }
@@ -110,7 +111,8 @@ impl ReplicaRequest {
         match self {
             Self::Read(read) => read.into(),
             Self::Merge(merge) => merge.into(),
-            Self::Page(page) => page.into(),
+            Self::Page(page, Direction::Ascending) => page.into(),
+            Self::Page(page, Direction::Descending) => PeerPageDescending(page).into(),
             Self::Promise(promise) => promise.into(),
             Self::Accept(accept) => accept.into(),
         }
@@ -238,8 +240,8 @@ pub fn admit(
             Ok(StorageRequest::Accept { mutation: Box::new(mutation), reserved_until, learns })
         }
         // Coordinators never ask a learner for a page, because a part of the rows may be missing.
-        ReplicaRequest::Page(_) if learns => Err(Refusal::Learning),
-        ReplicaRequest::Page(page) => {
+        ReplicaRequest::Page(..) if learns => Err(Refusal::Learning),
+        ReplicaRequest::Page(page, direction) => {
             // The configuration number and the trust of this replica hold for one virtual node, so the range must not
             // leave it.
             let (first, end) = quoit_storage::layout::vnode_range(record.vnodes, head.vnode);
@@ -254,6 +256,7 @@ pub fn admit(
                 placement,
                 from: page.from.clone(),
                 to: page.to.clone(),
+                direction: *direction,
                 rows_max: (page.rows_max as usize).clamp(1, PAGE_ROWS_MAX),
                 bytes_max: PAGE_BYTES_MAX,
                 with_values: page.with_values,

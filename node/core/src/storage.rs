@@ -9,6 +9,7 @@ use std::ops::Range as Span;
 
 use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId, VnodeIndex};
+use quoit_storage::engine::Direction;
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::{
     Collectible, Distrust, FallbackWrite, Hint, Hints, Mutation, MutationOutcome, PageRow,
@@ -58,6 +59,8 @@ pub enum StorageRequest {
         from: Bytes,
         /// Stored bytes of the key at which the page ends (excluded).
         to: Option<Bytes>,
+        /// The order of the rows. A descending page begins with the last key before `to`.
+        direction: Direction,
         /// Maximum number of rows.
         rows_max: usize,
         /// Approximate maximum size of the rows. The first row is returned whatever its size.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use quoit_ring::HybridTime;
 use quoit_storage::codec;
 use quoit_storage::digest::{Digests, LEAVES, item_digest, leaf_of};
-use quoit_storage::store::{Found, Reader};
+use quoit_storage::store::{Found, PageRange, Reader};
 
 use super::Verdict;
 
@@ -21,7 +21,7 @@ impl DigestCheck {
     pub(crate) fn on_end(&mut self, node: usize, reader: &Reader, digests: &Digests) {
         let mut folded: BTreeMap<usize, u64> = BTreeMap::new();
         for (table, figures) in digests.tables() {
-            let page = reader.page(*table, b"", None, usize::MAX, usize::MAX, false);
+            let page = reader.page(*table, PageRange::ALL, usize::MAX, usize::MAX, false);
             let Some((rows, _)) = page else { return };
             let mut live = 0;
             for row in &rows {

@@ -10,7 +10,9 @@ use quoit_ring::{ConflictPolicy, HybridTime, Placement, TableId, Token};
 use quoit_storage::codec;
 use quoit_storage::engine::{Engine, Pressure};
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{self, Change, Found, Mutation, MutationOutcome, Opened, StoreOptions};
+use quoit_storage::store::{
+    self, Change, Found, Mutation, MutationOutcome, Opened, PageRange, StoreOptions,
+};
 use quoit_storage::version::{Actor, Content, Dot, SiblingSet, Version};
 use quoit_storage_files::disk::FileDisk;
 use quoit_storage_files::tables::{OpenReport, Tables, TablesOptions};
@@ -88,7 +90,8 @@ fn check(opened: &Opened, time: u64) {
         assert_eq!(opened.reader.read(&key(number)), expected);
     }
     assert_eq!(opened.reader.read(&key(KEYS)), Found::Set(Bytes::new()));
-    let (rows, more) = opened.reader.page(TableId(1), &[], None, 1_000, 1 << 30, false).unwrap();
+    let (rows, more) =
+        opened.reader.page(TableId(1), PageRange::ALL, 1_000, 1 << 30, false).unwrap();
     assert_eq!((rows.len() as u64, more), (KEYS, false));
     assert_eq!(opened.reader.figures().tables[0].1.live, KEYS);
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::Reader;
 use super::access::Access;
 use super::trust::Published;
-use crate::engine::{Change, Engine, EngineError, EngineSize, Pressure, Sequence};
+use crate::engine::{Change, Direction, Engine, EngineError, EngineSize, Pressure, Sequence};
 use crate::twin::engine::TwinTables;
 
 impl Reader {
@@ -64,13 +64,14 @@ impl Engine for Delayed {
         self.next().get(key)
     }
 
-    fn scan(
+    fn scan_in(
         &self,
+        direction: Direction,
         from: &[u8],
         to: Option<&[u8]>,
         visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
     ) {
-        self.next().scan(from, to, visit);
+        self.next().scan_in(direction, from, to, visit);
     }
 
     fn insert(&self, changes: Vec<Change>, sequence: Sequence) -> Result<(), EngineError> {

@@ -16,7 +16,7 @@ use super::vnodes::token_of;
 use super::{Shared, lock};
 use crate::codec;
 use crate::digest::TableFigures;
-use crate::engine::{Engine, EngineError, EngineSize};
+use crate::engine::{Direction, Engine, EngineError, EngineSize};
 use crate::layout::StoredKey;
 use crate::stored::{Era, Stored};
 use crate::version::{Dot, OutOfLineValue, Version};
@@ -61,6 +61,27 @@ pub struct Portion {
 impl Portion {
     /// All values.
     pub const ALL: Self = Self { after: None, bytes_max: usize::MAX };
+}
+
+/// The range of keys that a page is taken from, and the end at which the page begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PageRange<'a> {
+    /// Stored bytes of the least key (included).
+    pub from: &'a [u8],
+    /// Stored bytes of the upper bound (excluded); `None` for no bound.
+    pub to: Option<&'a [u8]>,
+    /// The order of the rows. A descending page begins with the greatest key of the range.
+    pub direction: Direction,
+}
+
+impl<'a> PageRange<'a> {
+    /// All keys, ascending.
+    pub const ALL: Self = Self::ascending(&[], None);
+
+    /// The keys from `from` (included) to `to` (excluded), ascending.
+    pub const fn ascending(from: &'a [u8], to: Option<&'a [u8]>) -> Self {
+        Self { from, to, direction: Direction::Ascending }
+    }
 }
 
 /// One row of a page.
@@ -228,7 +249,7 @@ impl Reader {
             .collect()
     }
 
-    /// Reads the keys of a table from `from` (included) to `to` (excluded), ascending: at most `rows_max` keys, and
+    /// Reads the keys of a table in a range, in the range's direction: at most `rows_max` keys, and
     /// about `bytes_max` bytes, but at least one key. `with_values` adds the out-of-line values. The second value tells
     /// whether more keys may follow.
     ///
@@ -236,18 +257,17 @@ impl Reader {
     pub fn page(
         &self,
         table: TableId,
-        from: &[u8],
-        to: Option<&[u8]>,
+        range: PageRange<'_>,
         rows_max: usize,
         bytes_max: usize,
         with_values: bool,
     ) -> Option<(Vec<PageRow>, bool)> {
         let (rows, more) = self.with_trust(|trust| {
-            if !trust.covers_range(from, to, self.placement) {
+            if !trust.covers_range(range.from, range.to, self.placement) {
                 return None;
             }
             let limits = (rows_max, bytes_max);
-            let (mut rows, more) = self.scan_rows(table, (from, to), limits, with_values, trust)?;
+            let (mut rows, more) = self.scan_rows(table, range, limits, with_values, trust)?;
             let is_cut = with_values && self.gather_rows(&mut rows, bytes_max, trust);
             Some((rows, more || is_cut))
         })?;
@@ -259,13 +279,13 @@ impl Reader {
     fn scan_rows(
         &self,
         table: TableId,
-        (from, to): (&[u8], Option<&[u8]>),
+        PageRange { from, to, direction }: PageRange<'_>,
         (rows_max, bytes_max): (usize, usize),
         with_values: bool,
         trust: &Trust,
     ) -> Option<(Vec<PageRow>, bool)> {
         let (mut rows, mut bytes, mut more, mut broken) = (Vec::new(), 0, false, false);
-        self.engine.scan(from, to, &mut |entry| match entry {
+        self.engine.scan_in(direction, from, to, &mut |entry| match entry {
             Ok((key, sealed)) => {
                 let Ok(key) = StoredKey::from_bytes(key) else {
                     broken = true;
@@ -273,7 +293,7 @@ impl Reader {
                 };
                 if key.table() != table {
                     // Data for other nodes comes last in the tables, and may be large: stop there.
-                    return !key.is_for_others();
+                    return !key.is_for_others() || direction == Direction::Descending;
                 }
                 let found = open(&key, &sealed, trust);
                 let row_bytes = match &found {

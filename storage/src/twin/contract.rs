@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::engine::{Change, Engine, EngineError, Pressure, Sequence};
+use crate::engine::{Change, Direction, Engine, EngineError, Pressure, Sequence};
 
 /// Opens the same tables again, as after a crash. Drops the engine that was open before, if any.
 pub type Reopen<'a> = dyn FnMut(Option<Box<dyn Engine>>) -> Box<dyn Engine> + 'a;
@@ -204,12 +204,14 @@ fn check_flushes(engine: &dyn Engine) {
     assert_eq!(keys(engine, b"k1", Some(b"k3")), ["k1", "k2"], "from is in, to is out");
     assert_eq!(keys(engine, b"k3", Some(b"k3")), [""; 0]);
     assert_eq!(keys(engine, b"k3", Some(b"k1")), [""; 0]);
-    let mut visits = 0;
-    engine.scan(b"", None, &mut |_| {
-        visits += 1;
-        visits < 2
-    });
-    assert_eq!(visits, 2, "a scan ends when `visit` returns false");
+    for direction in Direction::ALL {
+        let mut visits = 0;
+        engine.scan_in(direction, b"", None, &mut |_| {
+            visits += 1;
+            visits < 2
+        });
+        assert_eq!(visits, 2, "a scan ends when `visit` returns false");
+    }
     assert!(engine.size().keys_estimate >= 6);
     assert!(engine.size().disk_bytes > 0);
 }
@@ -271,13 +273,26 @@ fn compare_range(engine: &dyn Engine, model: &Model, from: &Bytes, to: &Bytes) {
     assert!(read.into_iter().eq(expected));
 }
 
+/// The entries of a range, ascending. Checks that a descending scan finds the same entries.
 fn read_range(
     engine: &dyn Engine,
     from: &[u8],
     to: Option<&[u8]>,
 ) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
+    let ascending = read_in(Direction::Ascending, engine, from, to)?;
+    let descending = read_in(Direction::Descending, engine, from, to)?;
+    assert!(descending.iter().eq(ascending.iter().rev()), "the directions differ");
+    Ok(ascending)
+}
+
+fn read_in(
+    direction: Direction,
+    engine: &dyn Engine,
+    from: &[u8],
+    to: Option<&[u8]>,
+) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
     let mut read = Ok(Vec::new());
-    engine.scan(from, to, &mut |item| match (&mut read, item) {
+    engine.scan_in(direction, from, to, &mut |item| match (&mut read, item) {
         (Ok(read), Ok(item)) => {
             read.push(item);
             true

@@ -15,7 +15,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::engine::{Change, Engine, EngineError, EngineSize, Pressure, Sequence};
+use crate::engine::{Change, Direction, Engine, EngineError, EngineSize, Pressure, Sequence};
 
 /// Number of closed memtables that wait for a flush at which the writer should slow down.
 const SEALED_SLOW: usize = 3;
@@ -214,8 +214,9 @@ impl Engine for TwinEngine {
         }
     }
 
-    fn scan(
+    fn scan_in(
         &self,
+        direction: Direction,
         from: &[u8],
         to: Option<&[u8]>,
         visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
@@ -231,9 +232,11 @@ impl Engine for TwinEngine {
             }
         };
         let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
-        let mut sources: Vec<_> =
-            layers.iter().map(|layer| layer.range::<[u8], _>(bounds).peekable()).collect();
-        while let Some((key, entry)) = next_newest(&mut sources) {
+        let mut sources: Vec<_> = layers
+            .iter()
+            .map(|layer| direction.walk(layer.range::<[u8], _>(bounds)).peekable())
+            .collect();
+        while let Some((key, entry)) = next_newest(&mut sources, direction) {
             let goes_on = match entry {
                 Entry::Value(value) => visit(Ok((key.clone(), value.clone()))),
                 Entry::Removed => true,
@@ -341,15 +344,18 @@ impl Engine for TwinEngine {
 }
 
 /// The smallest key of all layers, and its entry in the newest layer that has one. Moves all layers past this key.
-fn next_newest<'a, I>(sources: &mut [Peekable<I>]) -> Option<(&'a Bytes, &'a Entry)>
+fn next_newest<'a, I>(
+    sources: &mut [Peekable<I>],
+    direction: Direction,
+) -> Option<(&'a Bytes, &'a Entry)>
 where
     I: Iterator<Item = (&'a Bytes, &'a Entry)>,
 {
-    let smallest =
-        sources.iter_mut().filter_map(|source| source.peek().map(|(key, _)| *key)).min()?;
+    let keys = sources.iter_mut().filter_map(|source| source.peek().map(|(key, _)| *key));
+    let next = keys.min_by(|one, other| direction.compare(one, other))?;
     let mut newest = None;
     for source in sources {
-        if let Some(found) = source.next_if(|(key, _)| *key == smallest) {
+        if let Some(found) = source.next_if(|(key, _)| *key == next) {
             newest = newest.or(Some(found));
         }
     }

@@ -52,6 +52,7 @@ fn all_requests_have_the_listed_facts() {
             "5 write Hedged unknown Put -",
         ),
         (write(Some(Bytes::new()), Expiry::Never, false).into(), "6 write Never unknown Put -"),
+        (crate::ScanDescending(scan.clone()).into(), "7 read Hedged - Scan -"),
         (scan.into(), "5 read Hedged - Scan -"),
         (Export { head: head(), after: None, limit: 1 }.into(), "5 read Hedged - Export -"),
         (ChangeTables::new(create).into(), "5 change InSequence unknown Table create_table t"),

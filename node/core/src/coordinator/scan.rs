@@ -15,9 +15,12 @@
 //!
 //! **`register` tables** have no read repair. A key in which the replicas differ is read separately (see `registers`).
 //!
+//! **Descending pages** begin at the end of the range. "First", "next" and "after" then refer to that order.
+//!
 //! **Joint configurations** (see [`crate::coordinator::quorum`]). A learner may lack any row, so it is not asked for a page. If the
 //! staying owners are too few for the new list, the scan waits for the end of the move (see `repetition`).
 
+mod direction;
 mod merging;
 mod read_repair;
 mod registers;
@@ -26,6 +29,7 @@ mod repetition;
 use bytes::Bytes;
 use quoit_protocol::{Got, Item, Key, Page};
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId};
+use quoit_storage::engine::Direction;
 use quoit_storage::layout::StoredKey;
 
 use self::merging::{MergedRow, Merging, Unmerged};
@@ -106,6 +110,7 @@ pub(crate) struct ScanParts {
     pub(crate) policy: ConflictPolicy,
     pub(crate) from: Bytes,
     pub(crate) to: Option<Bytes>,
+    pub(crate) direction: Direction,
     pub(crate) limit: u32,
     pub(crate) level: Level,
     pub(crate) tally: Tally,
@@ -138,6 +143,10 @@ impl ScanOperation {
             is_other_record: false,
             repetition: Repetition::No,
         };
+        if let Some(failure) = scan.parts.outdated_replica(turn.cluster) {
+            turn.refuse(scan.parts.origin, failure);
+            return (scan, Progress::Done);
+        }
         scan.ask_first(turn);
         let progress = scan.conclude(turn);
         (scan, progress)
@@ -159,7 +168,9 @@ impl ScanOperation {
     fn ask_next(&mut self, turn: &mut Turn<'_>) -> bool {
         let tally = &self.parts.tally;
         let is_free = |node: &NodeId| {
-            tally.is_unasked(*node) && !tally.is_learner(*node) && turn.cluster.is_reachable(*node)
+            tally.is_unasked(*node)
+                && !tally.is_learner(*node)
+                && self.parts.can_ask(*node, turn.cluster)
         };
         let free = self.order.iter().copied().filter(is_free);
         let Some(node) = tally.most_helpful(free) else { return false };
@@ -177,7 +188,8 @@ impl ScanOperation {
         self.parts.tally.ask(node);
         let slot = u16::try_from(slot).expect("N has 8 bits");
         let slot = self.round * ROUND_SLOTS + slot;
-        turn.ask(node, self.parts.id.request(slot), ReplicaRequest::Page(page));
+        let page = ReplicaRequest::Page(page, self.parts.direction);
+        turn.ask(node, self.parts.id.request(slot), page);
         true
     }
 
@@ -258,7 +270,7 @@ impl ScanOperation {
         // If the range goes on after the page, the page must have at least one row. Otherwise the scan would not
         // advance.
         let moves = !more || !rows.is_empty();
-        let ordered = rows.is_sorted_by(|a, b| a.0 < b.0);
+        let ordered = rows.is_sorted_by(|a, b| self.parts.direction.compare(&a.0, &b.0).is_lt());
         if !readable {
             Err(Refusal::Unreadable)
         } else if moves && ordered {
@@ -308,6 +320,7 @@ impl ScanOperation {
         let merging = Merging {
             floors: &self.floors,
             policy: self.parts.policy,
+            direction: self.parts.direction,
             items_max: usize::try_from(self.parts.limit).unwrap_or(usize::MAX),
             at: expiry::judging_time(self.parts.policy, turn),
             message_bytes_max: turn.cluster.config.message_bytes_max,
@@ -424,8 +437,7 @@ impl ScanOperation {
 
     /// Begins the next stretch, because the last one contained no item.
     fn stretch(&mut self, after: &Bytes, turn: &mut Turn<'_>) -> Progress {
-        // The key with a zero byte appended is the least key after it.
-        self.parts.from = [&after[..], &[0]].concat().into();
+        self.parts.continue_after(after);
         let rows_max = u32::try_from(PAGE_ROWS_MAX).expect("a small number");
         self.stretch_rows = self.stretch_rows.saturating_mul(STRETCH_GROWTH).min(rows_max);
         self.stretch_began = self.round + 1;

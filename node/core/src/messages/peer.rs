@@ -192,6 +192,12 @@ pub struct PeerPage {
     pub takes_floor: bool,
 }
 
+/// Reads a page of the same range as a [`PeerPage`], but descending: the page begins with the last key before `to`.
+/// Since peer protocol 7.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PeerPageDescending(pub PeerPage);
+
 /// The answer to [`PeerRead`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadAnswer {
@@ -213,12 +219,12 @@ pub struct MergeAnswer {
     pub merged: Result<(), Refusal>,
 }
 
-/// The answer to [`PeerPage`].
+/// The answer to [`PeerPage`] and [`PeerPageDescending`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageAnswer {
     /// The replica's hybrid time.
     pub time: HybridTime,
-    /// The rows in ascending order, and whether more may follow; or the reason for a refusal.
+    /// The rows in the order of the request, and whether more may follow; or the reason for a refusal.
     pub page: Result<(Vec<WireRow>, bool), Refusal>,
     /// Floor of the virtual node when the page was read. Since peer protocol 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -332,6 +338,7 @@ quoit_protocol::messages! {
         ChangeForwarded(Box<ChangeForwarded>) = 165,
         Relay(Box<Relay>) = 166,
         Relayed(Box<Relayed>) = 167,
+        PageDescending(PeerPageDescending) = 170,
     }
 }
 
@@ -356,6 +363,7 @@ impl PeerMessage {
             | Self::Merge(_)
             | Self::MergeAnswer(_)
             | Self::Page(_)
+            | Self::PageDescending(_)
             | Self::PageAnswer(_)
             | Self::Forward(_)
             | Self::Forwarded(_)
@@ -398,7 +406,7 @@ impl PeerMessage {
         match self {
             Self::Read(read) => read.head.trace,
             Self::Merge(merge) => merge.head.trace,
-            Self::Page(page) => page.head.trace,
+            Self::Page(page) | Self::PageDescending(PeerPageDescending(page)) => page.head.trace,
             Self::Forward(forward) => forward.write.head.trace,
             Self::PromiseKey(promise) => promise.head.trace,
             Self::AcceptKey(accept) => accept.head.trace,

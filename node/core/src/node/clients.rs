@@ -1,9 +1,10 @@
 //! Handlers for the requests of clients. Also starts writes that a peer has forwarded.
 
 use quoit_protocol::{
-    ChangeTables, ClientRequest, Failure, FailureCode, Get, RecordAnswer, StageKind, Write,
+    ChangeTables, ClientRequest, Failure, FailureCode, Get, RecordAnswer, Scan, StageKind, Write,
 };
 use quoit_ring::NodeId;
+use quoit_storage::engine::Direction;
 
 use super::{NodeCore, turn};
 use crate::admission::{self, KeyMessage, RoutedWrite};
@@ -105,10 +106,10 @@ impl NodeCore {
             ClientRequest::Write(write) => self.begin_write(origin, write, now, effects),
             ClientRequest::ChangeKey(change) => self.begin_change(origin, *change, now, effects),
             ClientRequest::Scan(scan) => {
-                let id = self.new_id(origin);
-                let mut turn = turn!(self, now, effects);
-                let parts = admission::admit_scan(id, origin, scan, &mut turn);
-                self.begin_scan(origin, parts, now, effects);
+                self.on_scan(origin, scan, Direction::Ascending, now, effects)
+            }
+            ClientRequest::ScanDescending(scan) => {
+                self.on_scan(origin, scan.0, Direction::Descending, now, effects);
             }
             ClientRequest::Export(export) => {
                 let id = self.new_id(origin);
@@ -117,6 +118,20 @@ impl NodeCore {
                 self.begin_scan(origin, parts, now, effects);
             }
         }
+    }
+
+    fn on_scan(
+        &mut self,
+        origin: Origin,
+        scan: Scan,
+        direction: Direction,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let id = self.new_id(origin);
+        let mut turn = turn!(self, now, effects);
+        let parts = admission::admit_scan(id, origin, scan, direction, &mut turn);
+        self.begin_scan(origin, parts, now, effects);
     }
 
     fn on_ask_status(

@@ -2,6 +2,7 @@
 
 use quoit_protocol::{ClientResponse, Failure};
 use quoit_ring::NodeId;
+use quoit_storage::engine::Direction;
 
 use super::{NodeCore, turn};
 use crate::admission::KeyMessage;
@@ -47,7 +48,17 @@ impl NodeCore {
                 self.serve_peer(from, request, &ReplicaRequest::Merge(merge), now, effects);
             }
             PeerMessage::Page(page) => {
-                self.serve_peer(from, request, &ReplicaRequest::Page(page), now, effects);
+                self.serve_peer(
+                    from,
+                    request,
+                    &ReplicaRequest::Page(page, Direction::Ascending),
+                    now,
+                    effects,
+                );
+            }
+            PeerMessage::PageDescending(page) => {
+                let page = ReplicaRequest::Page(page.0, Direction::Descending);
+                self.serve_peer(from, request, &page, now, effects);
             }
             PeerMessage::PromiseKey(promise) => {
                 self.serve_peer(from, request, &ReplicaRequest::Promise(promise), now, effects);

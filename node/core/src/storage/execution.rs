@@ -11,7 +11,7 @@ use std::sync::Arc;
 use quoit_ring::with_sources;
 use quoit_storage::disk::Disk;
 use quoit_storage::small_file::SmallFile;
-use quoit_storage::store::{MutationOutcome, ReadResult, Reader, Writer};
+use quoit_storage::store::{MutationOutcome, PageRange, ReadResult, Reader, Writer};
 
 use super::{StorageAnswer, StorageRequest, TreeLevel};
 use crate::storage::tag::Tag;
@@ -49,11 +49,20 @@ impl StorageRequest {
                 };
                 StorageAnswer::Found(ReadResult { floor, ..found })
             }
-            Self::Page { table, placement, from, to, rows_max, bytes_max, with_values } => {
+            Self::Page {
+                table,
+                placement,
+                from,
+                to,
+                direction,
+                rows_max,
+                bytes_max,
+                with_values,
+            } => {
                 let reader = reader.for_placement(placement);
                 let floor = reader.floor_at(&from);
-                let page =
-                    reader.page(table, &from, to.as_deref(), rows_max, bytes_max, with_values);
+                let range = PageRange { from: &from, to: to.as_deref(), direction };
+                let page = reader.page(table, range, rows_max, bytes_max, with_values);
                 StorageAnswer::Page(page, floor)
             }
             Self::Figures => StorageAnswer::Figures(reader.figures()),

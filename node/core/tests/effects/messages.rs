@@ -26,6 +26,11 @@ fn record() -> ClusterRecord {
     assignment::initial_record(ClusterId(7), RingKey(1, 2), vnodes, 3, members).expect("three")
 }
 
+fn page() -> PeerPage {
+    let (from, to) = (Bytes::from_static(b"a"), Some(Bytes::from_static(b"b")));
+    PeerPage { head: head(), from, to, rows_max: 5, with_values: false, takes_floor: true }
+}
+
 fn head() -> PeerHead {
     PeerHead {
         table: TableId(1),
@@ -156,6 +161,7 @@ fn samples() -> Vec<PeerMessage> {
             takes_floor: true,
         }
         .into(),
+        PeerPageDescending(page()).into(),
         PageAnswer { time, page: Ok((rows, true)), floor: Some(time) }.into(),
         PageAnswer { time, page: Err(Refusal::Unreadable), floor: None }.into(),
         Box::new(Forward { write }).into(),
@@ -245,7 +251,11 @@ fn every_message_is_decoded_to_itself() {
         assert_eq!(PeerMessage::read(&frame), Ok(message.clone()));
         kinds.insert(message.kind());
     }
-    assert_eq!(kinds, (129..=145).chain(158..=167).collect(), "each kind has a sample here");
+    assert_eq!(
+        kinds,
+        (129..=145).chain(158..=167).chain([170]).collect(),
+        "each kind has a sample here"
+    );
     assert!(!kinds.contains(&KIND_GOSSIP));
 }
 
@@ -315,6 +325,16 @@ fn messages_without_floors_are_encoded_as_in_peer_protocol_5() {
     let (without, with) = (merge(None), merge(Some(HybridTime(7))));
     assert_eq!((without[0], with[0]), (0x96, 0x97));
     assert_eq!(with[1..], [&without[1..], &[7]].concat());
+}
+
+/// Nodes with peer protocol 6 must understand the requests for ascending pages, so the direction is no field.
+#[test]
+fn the_direction_of_a_page_is_in_the_kind_of_its_frame() {
+    let ascending = frame_of(&page().into());
+    assert_eq!((ascending.kind, ascending.body[0]), (135, 0x96));
+    assert!(ascending.body.ends_with(b"\xc4\x01a\xc4\x01b\x05\xc2\xc3"));
+    let descending = frame_of(&PeerPageDescending(page()).into());
+    assert_eq!((descending.kind, descending.body), (170, ascending.body));
 }
 
 /// Without a layout in the cluster record, nodes may still speak peer protocol 5.

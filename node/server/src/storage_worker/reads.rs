@@ -184,6 +184,7 @@ mod tests {
             placement: 3.into(),
             from: bytes::Bytes::new(),
             to: None,
+            direction: quoit_storage::engine::Direction::Ascending,
             rows_max: 1,
             bytes_max: 1,
             with_values: false,

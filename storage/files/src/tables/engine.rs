@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use lsm_tree::AbstractTree;
 use lsm_tree::table::filter::standard_bloom::Builder;
-use quoit_storage::engine::{Change, Engine, EngineError, EngineSize, Pressure, Sequence};
+use quoit_storage::engine::{
+    Change, Direction, Engine, EngineError, EngineSize, Pressure, Sequence,
+};
 
 use super::failure::{caught, contained};
 use super::view::Closed;
@@ -40,7 +42,7 @@ impl Engine for Tables {
         match &found {
             Ok(Some(value)) => self.rows.keep(key, hash, value, generation),
             Ok(None) => {}
-            Err(error) => self.note_damage(error, key),
+            Err(error) => self.note_damage(error, Direction::Ascending, Some(key)),
         }
         found
     }
@@ -50,8 +52,9 @@ impl Engine for Tables {
         self.rows.prefetch(flushed.into_iter().map(Builder::get_hash).collect());
     }
 
-    fn scan(
+    fn scan_in(
         &self,
+        direction: Direction,
         from: &[u8],
         to: Option<&[u8]>,
         visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
@@ -59,7 +62,9 @@ impl Engine for Tables {
         if to.is_some_and(|to| to <= from) {
             return;
         }
-        if let Err(error) = self.visit_range(from, to, &mut |key, value| visit(Ok((key, value)))) {
+        if let Err(error) =
+            self.visit_range(direction, from, to, &mut |key, value| visit(Ok((key, value))))
+        {
             visit(Err(error));
         }
     }
@@ -181,10 +186,16 @@ impl Tables {
         self.strategy.is_crowded(self.views.level_0())
     }
 
-    /// Notes the place of damage that a read has met, at this key or behind it.
-    pub(super) fn note_damage(&self, error: &EngineError, key: &[u8]) {
+    /// Notes the place of damage that a read has met, at this key or beyond it in the read's direction. `None` is
+    /// the end of the tables at which such a read begins.
+    pub(super) fn note_damage(
+        &self,
+        error: &EngineError,
+        direction: Direction,
+        key: Option<&[u8]>,
+    ) {
         if let EngineError::Damaged(_) = error {
-            self.reported.note(key);
+            self.reported.note(direction, key);
             self.rows.clear();
         }
     }

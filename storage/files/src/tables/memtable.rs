@@ -247,7 +247,7 @@ mod tests {
         (key(), proptest::option::of(value)).prop_map(|(key, value)| Change { key, value })
     }
 
-    fn listed(entries: Merged<'_>) -> Vec<(Bytes, Option<Bytes>)> {
+    fn listed<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<(Bytes, Option<Bytes>)> {
         entries.map(|entry| (Bytes::copy_from_slice(entry.key()), entry.owned_value())).collect()
     }
 
@@ -273,7 +273,10 @@ mod tests {
             }
             for (sorted, mut model) in scans {
                 model.retain(|key, _| *key >= from && to.as_ref().is_none_or(|to| key < to));
-                let scanned = listed(Merged::new(&[sorted], &from, to.as_deref()));
+                let sorted = [sorted];
+                let backwards = listed(Merged::new(&sorted, &from, to.as_deref()).rev());
+                prop_assert_eq!(backwards, model.clone().into_iter().rev().collect::<Vec<_>>());
+                let scanned = listed(Merged::new(&sorted, &from, to.as_deref()));
                 prop_assert_eq!(scanned, model.into_iter().collect::<Vec<_>>());
             }
         }

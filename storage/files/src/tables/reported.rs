@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, Table};
-use quoit_storage::engine::EngineError;
+use quoit_storage::engine::{Direction, EngineError};
 use quoit_storage::store::is_held_by_others;
 
 use super::Tables;
@@ -28,20 +28,22 @@ const FILES_SEARCHED: usize = 2;
 #[derive(Default)]
 pub(super) struct Reported(Mutex<State>);
 
+/// A read in this direction has failed at this key, or beyond it. Without a key, it has failed before its first key.
+type Place = (Direction, Option<Bytes>);
+
 #[derive(Default)]
 struct State {
-    /// Reads have failed at these keys, or behind them.
-    places: BTreeSet<Bytes>,
+    places: BTreeSet<Place>,
     /// Damaged tables, by their numbers, each with the ranges of keys that may be lost.
     found: BTreeMap<u64, Vec<Range<Bytes>>>,
 }
 
 impl Reported {
-    /// Notes that a read has met damage at this key, or behind it.
-    pub(super) fn note(&self, key: &[u8]) {
+    /// Notes that a read has met damage at a [`Place`].
+    pub(super) fn note(&self, direction: Direction, key: Option<&[u8]>) {
         let mut state = self.state();
         if state.places.len() < PLACES_MAX {
-            state.places.insert(Bytes::copy_from_slice(key));
+            state.places.insert((direction, key.map(Bytes::copy_from_slice)));
         }
     }
 
@@ -123,13 +125,19 @@ impl Tables {
     }
 
     /// The tables in which reads at these places look, by their numbers.
-    fn tables_at(&self, places: &BTreeSet<Bytes>) -> BTreeMap<u64, Table> {
+    fn tables_at(&self, places: &BTreeSet<Place>) -> BTreeMap<u64, Table> {
         let version = self.tree.current_version();
         let mut found = BTreeMap::new();
         for run in version.iter_levels().flat_map(|level| level.iter()) {
-            for place in places {
-                let is_behind = |table: &&Table| table.metadata.key_range.max()[..] >= place[..];
-                for table in run.iter().filter(is_behind).take(FILES_SEARCHED) {
+            for (direction, key) in places {
+                let is_beyond = |table: &&Table| {
+                    let last = match direction {
+                        Direction::Ascending => table.metadata.key_range.max(),
+                        Direction::Descending => table.metadata.key_range.min(),
+                    };
+                    key.as_ref().is_none_or(|key| direction.compare(key, last).is_le())
+                };
+                for table in direction.walk(run.iter()).filter(is_beyond).take(FILES_SEARCHED) {
                     found.insert(table.id(), table.clone());
                 }
             }

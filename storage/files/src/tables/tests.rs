@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use proptest::prelude::*;
 use quoit_storage::{
-    engine::{Change, Engine, EngineError, Pressure, Sequence},
+    engine::{Change, Direction, Engine, EngineError, Pressure, Sequence},
     twin::contract::{self, Step},
 };
 

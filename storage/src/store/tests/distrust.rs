@@ -29,7 +29,7 @@ fn after_the_loss_of_the_tables_every_key_is_unreadable_even_absent_ones() {
     for number in 0..KEYS {
         assert_eq!(rig.read(&key(number)), Found::Unreadable);
     }
-    assert_eq!(rig.reader.page(TableId(1), &[], None, 9, 1 << 20, false), None);
+    assert_eq!(rig.reader.page(TableId(1), PageRange::ALL, 9, 1 << 20, false), None);
     assert_eq!(rig.reader.figures().distrusted, VNODES);
     let all: Vec<_> = (0..VNODES).map(|vnode| (VnodeIndex(vnode), Distrust::All)).collect();
     assert_eq!(rig.reader.distrusted(), all);
@@ -177,7 +177,7 @@ fn a_damaged_entry_is_unreadable_until_it_is_rebuilt() {
     }
     assert_eq!(rig.read(&key(2)), value("value", &key(2), 1));
     assert_eq!(
-        rig.reader.page(TableId(1), &[], None, 9, 1 << 20, false).unwrap().0[0].read.found,
+        rig.reader.page(TableId(1), PageRange::ALL, 9, 1 << 20, false).unwrap().0[0].read.found,
         Found::Unreadable
     );
     rig.flush();
@@ -214,7 +214,7 @@ fn a_page_with_a_damaged_entry_is_refused() {
     rig.apply(write(&key(0), 1, "value"));
     rig.flush();
     rig.tables.damage(key(0).bytes());
-    assert_eq!(rig.reader.page(TableId(1), &[], None, 9, 1 << 20, false), None);
+    assert_eq!(rig.reader.page(TableId(1), PageRange::ALL, 9, 1 << 20, false), None);
 }
 
 fn vnode_of(key: &StoredKey) -> VnodeIndex {
@@ -267,7 +267,9 @@ fn a_virtual_node_is_trusted_again_as_a_whole_through_crashes_and_flushes() {
         let page = |rig: &Rig, from: u64, to: Option<u64>| {
             let to = to.map(u64::to_be_bytes);
             let to = to.as_ref().map(|to| &to[..]);
-            rig.reader.page(table, &from.to_be_bytes(), to, 9, 1 << 20, false).is_some()
+            rig.reader
+                .page(table, PageRange::ascending(&from.to_be_bytes(), to), 9, 1 << 20, false)
+                .is_some()
         };
         assert!(page(&rig, 1 << 61, Some(2 << 61)));
         assert!(!page(&rig, 1 << 61, Some((2 << 61) + 1)) && !page(&rig, 1 << 61, None));
@@ -305,7 +307,15 @@ fn a_virtual_node_may_be_trusted_for_some_tables_and_not_for_others() {
             }
             let range = ((1_u64 << 61).to_be_bytes(), (2_u64 << 61).to_be_bytes());
             let page = |reader: &Reader, table| {
-                reader.page(TableId(table), &range.0, Some(&range.1), 9, 1 << 20, false).is_some()
+                reader
+                    .page(
+                        TableId(table),
+                        PageRange::ascending(&range.0, Some(&range.1)),
+                        9,
+                        1 << 20,
+                        false,
+                    )
+                    .is_some()
             };
             assert!(page(&three, 1) && !page(&one, 2) && !page(&rig.reader, 1));
             assert_eq!(rig.reader.distrusted()[1], (VnodeIndex(1), Distrust::Of(others)));

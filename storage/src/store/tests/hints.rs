@@ -51,7 +51,7 @@ fn hints_do_not_appear_in_digests_pages_or_figures() {
     change(&mut rig, &[hint(2, 3, 3), hint(3, 4, 3)], &[]);
     assert_eq!((rig.writer.digests(), &rig.reader.figures().tables), (&digests, &figures));
     let table = key(3).table();
-    let (rows, more) = rig.reader.page(table, &[], None, 10, 1 << 20, true).unwrap();
+    let (rows, more) = rig.reader.page(table, PageRange::ALL, 10, 1 << 20, true).unwrap();
     assert_eq!((rows.len(), more), (1, false));
     // A start with damage reads the whole tables.
     rig.disk.crash();

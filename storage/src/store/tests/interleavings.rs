@@ -166,7 +166,7 @@ fn a_read_that_overlaps_one_era_after_the_other_ends_and_trusts_nothing() {
 fn pages_and_comparisons_keep_their_size_if_values_grow_during_the_read() {
     const BYTES_MAX: usize = 4 * INLINE_BYTES_MAX;
     let page = |reader: &Reader| {
-        let (rows, more) = reader.page(TableId(1), &[], None, 9, BYTES_MAX, true).unwrap();
+        let (rows, more) = reader.page(TableId(1), PageRange::ALL, 9, BYTES_MAX, true).unwrap();
         (rows.into_iter().map(|row| row.read.values).collect::<Vec<_>>(), more)
     };
     let reconcile = |reader: &Reader| {

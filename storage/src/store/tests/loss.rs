@@ -100,7 +100,8 @@ fn tables_with_one_replica_refuse_only_the_keys_that_may_be_lost() {
         assert!(matches!(rig.apply(write(&neighbour(turn), 9, "new")), MutationOutcome::Merged(_)));
         assert_eq!(alone.read(&neighbour(turn)), value("new", &neighbour(turn), 9));
         let rows = |from: &[u8], to: &[u8]| {
-            let page = alone.page(TableId(2), from, Some(to), 9, 1 << 20, false);
+            let page =
+                alone.page(TableId(2), PageRange::ascending(from, Some(to)), 9, 1 << 20, false);
             page.map(|(rows, _)| rows.len() as u64)
         };
         let end = (2_u64 << 61).to_be_bytes();

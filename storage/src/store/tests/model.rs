@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use proptest::test_runner::Config;
 
 use super::*;
+use crate::engine::Direction;
 
 /// Length of the shortest garbage-collection bucket, as a hybrid time.
 const BUCKET: u64 = 1 << 36;
@@ -273,7 +274,8 @@ impl Model {
             assert_eq!(self.rig.read(&key), found(&set), "{key:?}");
         }
         for table in [TableId(1), TableId(2)] {
-            let (rows, more) = self.rig.reader.page(table, &[], None, 100, 1 << 20, false).unwrap();
+            let (rows, more) =
+                self.rig.reader.page(table, PageRange::ALL, 100, 1 << 20, false).unwrap();
             assert!(!more);
             let rows: Vec<_> = rows.into_iter().map(|row| (row.key, row.read.found)).collect();
             let expected: Vec<_> = self
@@ -283,6 +285,22 @@ impl Model {
                 .map(|(key, set)| (key.clone(), found(set)))
                 .collect();
             assert_eq!(rows, expected);
+            assert!(self.read_descending(table).iter().eq(expected.iter().rev()));
+        }
+    }
+
+    /// All rows of a table, from descending pages of two rows.
+    fn read_descending(&self, table: TableId) -> Vec<(StoredKey, Found)> {
+        let mut all: Vec<(StoredKey, Found)> = Vec::new();
+        loop {
+            let to = all.last().map(|(key, _)| &key.bytes()[..]);
+            let range = PageRange { from: &[], to, direction: Direction::Descending };
+            let (rows, more) = self.rig.reader.page(table, range, 2, 1 << 20, false).unwrap();
+            assert!(rows.len() == 2 || !more);
+            all.extend(rows.into_iter().map(|row| (row.key, row.read.found)));
+            if !more {
+                return all;
+            }
         }
     }
 }

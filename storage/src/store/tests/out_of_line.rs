@@ -53,7 +53,7 @@ fn check_whole(rig: &Rig, key: &StoredKey, expected: &[(u64, u64)]) {
     assert_eq!(whole.values, values);
     let Found::Set(set) = whole.found else { panic!("it is readable") };
     assert!(set.len() < 1_000, "the set holds no long value");
-    let (rows, _) = rig.reader.page(key.table(), &[], None, 10, 1 << 20, true).unwrap();
+    let (rows, _) = rig.reader.page(key.table(), PageRange::ALL, 10, 1 << 20, true).unwrap();
     assert_eq!(rows.len(), 1, "a value is no row");
     assert_eq!(rows[0].read, rig.reader.read_with_values(key));
 }
@@ -119,7 +119,7 @@ fn a_value_that_is_damaged_or_lost_makes_its_key_unreadable_until_it_is_rebuilt(
     rig.flush();
     rig.tables.damage(key.value_key(version.dot).bytes());
     assert_eq!(rig.reader.read_with_values(&key), ReadResult::without_values(Found::Unreadable));
-    assert_eq!(rig.reader.page(TableId(2), &[], None, 9, 1 << 20, true), None);
+    assert_eq!(rig.reader.page(TableId(2), PageRange::ALL, 9, 1 << 20, true), None);
     let set = SiblingSet::of(version);
     let whole = Mutation { values: vec![value], ..rebuild(&key, set) };
     assert!(matches!(rig.apply(whole), MutationOutcome::Merged(_)));

@@ -174,7 +174,10 @@ fn a_page_ends_at_its_limits_and_the_next_page_continues_there() {
         rig.apply(write(&siblings_key(), number + 1, "of another table"));
     }
     let page = |from: &[u8], to: Option<&[u8]>, rows: usize, bytes: usize| {
-        let (rows, more) = rig.reader.page(TableId(1), from, to, rows, bytes, false).unwrap();
+        let (rows, more) = rig
+            .reader
+            .page(TableId(1), PageRange::ascending(from, to), rows, bytes, false)
+            .unwrap();
         (rows.into_iter().map(|row| row.key).collect::<Vec<_>>(), more)
     };
     let keys: Vec<_> = numbers.into_iter().map(key).collect();

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quoit_protocol::Got;
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
+use quoit_storage::engine::Direction;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Dot, OutOfLineValue, SiblingSet, Version};
 
@@ -54,6 +55,8 @@ pub(super) enum Unmerged {
 pub(super) struct Merging<'a> {
     pub(super) floors: &'a Floors,
     pub(super) policy: ConflictPolicy,
+    /// The order of the rows, in the replicas' pages and in the result.
+    pub(super) direction: Direction,
     /// Maximum number of items, which are rows with a live value.
     pub(super) items_max: usize,
     /// The time by which values have expired or not.
@@ -72,11 +75,12 @@ impl Merging<'_> {
     ) -> Result<(Vec<Compared>, Option<Bytes>), Unmerged> {
         let nodes: Vec<NodeId> = pages.iter().map(|(node, ..)| *node).collect();
         let ends = pages.iter().filter(|(_, _, more)| *more);
-        let end = ends.filter_map(|(_, rows, _)| rows.last()).map(|(key, _)| key.clone()).min();
+        let ends = ends.filter_map(|(_, rows, _)| rows.last()).map(|(key, _)| key.clone());
+        let end = ends.min_by(|one, other| self.direction.compare(one, other));
         let mut rows: BTreeMap<Bytes, Vec<(NodeId, WireSet)>> = BTreeMap::new();
         for (node, page, _) in pages {
             for (key, set) in page {
-                if end.as_ref().is_none_or(|end| key <= *end) {
+                if end.as_ref().is_none_or(|end| self.direction.compare(&key, end).is_le()) {
                     let set = set.expect("checked when the page came");
                     rows.entry(key).or_default().push((node, set));
                 }
@@ -84,7 +88,7 @@ impl Merging<'_> {
         }
         let mut merged: Vec<Compared> = Vec::with_capacity(rows.len());
         let (mut items, mut bytes) = (0, 0);
-        for (key, held) in rows {
+        for (key, held) in self.direction.walk(rows.into_iter()) {
             // Replicas may hold different siblings, so the merged rows may be larger than any replica's page.
             bytes += key.len() + held.iter().map(|(_, set)| wire_bytes(set)).sum::<usize>();
             if let Some((last, _)) = merged.last()

@@ -26,7 +26,7 @@ const READS_MAX: usize = 16;
 /// The separate reads of a scan.
 #[derive(Debug, Default)]
 pub(super) struct KeyReads {
-    /// The rows whose reads have not begun, in ascending order.
+    /// The rows whose reads have not begun, in the order of the page.
     waiting: VecDeque<usize>,
     /// The row of each read in progress, by the slot of its request.
     running: BTreeMap<u16, usize>,

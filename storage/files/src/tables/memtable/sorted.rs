@@ -74,6 +74,22 @@ impl<'a> Iterator for Merged<'a> {
     }
 }
 
+impl<'a> DoubleEndedIterator for Merged<'a> {
+    fn next_back(&mut self) -> Option<&'a Entry> {
+        // `max_by` would return the last of equal elements, which is the oldest.
+        let lasts = self.rests.iter().filter_map(|rest| rest.last());
+        let greatest = lasts.min_by(|one, other| compare(other, one))?;
+        for rest in &mut self.rests {
+            if let Some((last, others)) = rest.split_last()
+                && (std::ptr::eq(last, greatest) || compare(last, greatest).is_eq())
+            {
+                *rest = others;
+            }
+        }
+        Some(greatest)
+    }
+}
+
 /// The first eight bytes of a key, filled up with zeros. Keys with different prefixes have the order of their prefixes.
 pub(in crate::tables) fn prefix_of(key: &[u8]) -> u64 {
     let mut bytes = [0; 8];

@@ -113,10 +113,17 @@ fn check(sample: &Sample, file: &Path, damage: impl FnOnce(&mut Vec<u8>), tally:
 
 /// Checks that a scan is right and complete up to its end or its error.
 fn check_scan(sample: &Sample, tables: &Tables, file: &Path) {
-    let mut expected =
-        sample.expected.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
+    for direction in Direction::ALL {
+        check_scan_in(sample, tables, file, direction);
+    }
+}
+
+fn check_scan_in(sample: &Sample, tables: &Tables, file: &Path, direction: Direction) {
+    let mut expected = direction
+        .walk(sample.expected.iter())
+        .filter_map(|(key, value)| Some((key, value.as_ref()?)));
     let mut whole = true;
-    tables.scan(b"", None, &mut |item| {
+    tables.scan_in(direction, b"", None, &mut |item| {
         match item {
             Ok((key, value)) => assert_eq!(expected.next(), Some((&key, &value)), "{file:?}"),
             Err(EngineError::Damaged(_)) => whole = false,

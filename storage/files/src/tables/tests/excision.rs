@@ -113,9 +113,9 @@ fn a_compaction_goes_on_once_damaged_blocks_are_cut_out() {
 }
 
 /// Whether a scan of all keys meets no damage.
-fn scans_whole(tables: &Tables) -> bool {
+fn scans_whole(tables: &Tables, direction: Direction) -> bool {
     let mut whole = true;
-    tables.scan(b"", None, &mut |item| {
+    tables.scan_in(direction, b"", None, &mut |item| {
         whole &= item.is_ok();
         true
     });
@@ -131,6 +131,10 @@ fn idle_sample(directory: &Path) -> (Tables, BTreeMap<Bytes, Bytes>) {
 
 #[test]
 fn damage_that_only_reads_meet_is_cut_out_although_no_compaction_is_due() {
+    Direction::ALL.into_iter().for_each(cut_out_what_scans_meet);
+}
+
+fn cut_out_what_scans_meet(direction: Direction) {
     let directory = tempfile::tempdir().unwrap();
     let (tables, expected) = idle_sample(directory.path());
     let files = fs::read_dir(directory.path().join("tables/tables")).unwrap();
@@ -144,7 +148,7 @@ fn damage_that_only_reads_meet_is_cut_out_although_no_compaction_is_due() {
     let (tables, _) = open(directory.path());
     let mut lost = Vec::new();
     // A scan ends at the first damage, so the next one may find more.
-    while !scans_whole(&tables) {
+    while !scans_whole(&tables, direction) {
         assert!(lost.len() < files.len());
         tables.compact().unwrap();
         assert!(tables.has_reports() && tables.reported_damage().is_none());
@@ -195,7 +199,7 @@ fn damaged_indexes_and_filters_are_repaired_without_a_loss() {
         for (key, value) in &expected {
             assert_eq!(tables.get(key).unwrap().as_ref(), Some(value), "{key:?}");
         }
-        assert!(scans_whole(&tables));
+        assert!(scans_whole(&tables, Direction::Ascending));
     }
 }
 
@@ -203,8 +207,8 @@ fn damaged_indexes_and_filters_are_repaired_without_a_loss() {
 fn reads_that_meet_no_damage_report_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let (tables, _) = idle_sample(directory.path());
-    assert!(scans_whole(&tables) && !tables.has_reports());
-    tables.reported.note(&key(5));
+    assert!(scans_whole(&tables, Direction::Ascending) && !tables.has_reports());
+    tables.reported.note(Direction::Ascending, Some(&key(5)));
     tables.search_reported().unwrap();
     assert!(!tables.has_reports() && tables.reported_damage().is_none());
     assert!(tables.prepare_repair().unwrap().is_none());

@@ -136,7 +136,13 @@ fn read<T: Debug>(reader: &Reader, number: u64, read: impl Fn(&Reader, &StoredKe
 fn page(reader: &Reader, with_values: bool) -> Claims {
     let Range { from, to, .. } = whole_vnode();
     let floor = reader.floor_at(&from);
-    let page = reader.page(TableId(1), &from, to.as_deref(), 9, 1 << 20, with_values);
+    let page = reader.page(
+        TableId(1),
+        PageRange::ascending(&from, to.as_deref()),
+        9,
+        1 << 20,
+        with_values,
+    );
     (0..2).fold(Claims::default(), |claims, number| {
         let of_key = page.as_ref().map(|(rows, _)| {
             let row = rows.iter().find(|row| row.key == near(number));
