@@ -14,7 +14,7 @@ use crate::config::Config;
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 16] = [
+pub const TARGETS: [(&str, Target); 17] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("seen", quoit_protocol::decoding::seen),
@@ -31,6 +31,7 @@ pub const TARGETS: [(&str, Target); 16] = [
     ("configurations", configurations),
     ("http_requests", http_requests),
     ("http_batches", http_batches),
+    ("signatures", quoit_signature::decoding::signatures),
 ];
 
 /// Runs the check with this name. Returns whether there is one.

@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 24] = [
+const ARROWS: [(&str, &str, &[&str]); 25] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -24,6 +24,7 @@ const ARROWS: [(&str, &str, &[&str]); 24] = [
     ("quoit-protocol", "client/protocol", &["quoit-ring"]),
     ("quoit-revocation", "client/revocation", &[]),
     ("quoit-quic", "client/quic", &[]),
+    ("quoit-signature", "client/signature", &[]),
     ("quoit-session", "client/session", &["quoit-ring", "quoit-protocol"]),
     // Only the examples in its documentation need a node: they run in the sandbox.
     (
@@ -40,7 +41,11 @@ const ARROWS: [(&str, &str, &[&str]); 24] = [
     ),
     ("quoit-admin", "client/admin", &["quoit-ring", "quoit-protocol", "quoit-client"]),
     ("quoit-cli", "client/cli", &["quoit-ring", "quoit-protocol", "quoit-client", "quoit-admin"]),
-    ("quoit-bench", "client/bench", &["quoit-ring", "quoit-client", "quoit-cli"]),
+    (
+        "quoit-bench",
+        "client/bench",
+        &["quoit-ring", "quoit-signature", "quoit-client", "quoit-cli"],
+    ),
     ("quoit-sandbox", "client/sandbox", &["quoit-ring", "quoit-client", "quoit-node"]),
     ("quoit-core", "node/core", &["quoit-ring", "quoit-storage", "quoit-protocol"]),
     (
@@ -66,7 +71,14 @@ const ARROWS: [(&str, &str, &[&str]); 24] = [
     (
         "quoit-gateway",
         "node/gateway",
-        &["quoit-ring", "quoit-protocol", "quoit-revocation", "quoit-client", "quoit-certificates"],
+        &[
+            "quoit-ring",
+            "quoit-protocol",
+            "quoit-revocation",
+            "quoit-signature",
+            "quoit-client",
+            "quoit-certificates",
+        ],
     ),
     ("quoit-http", "node/http", &["quoit-client", "quoit-admin", "quoit-gateway"]),
     (
@@ -80,6 +92,7 @@ const ARROWS: [(&str, &str, &[&str]); 24] = [
             "quoit-protocol",
             "quoit-revocation",
             "quoit-quic",
+            "quoit-signature",
             "quoit-session",
             "quoit-client",
             "quoit-admin",
