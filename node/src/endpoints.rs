@@ -2,21 +2,23 @@
 
 use std::sync::Arc;
 
+use quoit_certificates::authority::ClusterSecret;
 use quoit_certificates::material::TlsMaterial;
 use quoit_gateway::{
-    ActionOutcome, AuditedAction, ClusterSettings, FinishedRequest, GatewayIdentity, Health, Host,
-    HttpError, HttpServer, Refusal,
+    ActionOutcome, AuditedAction, ClusterSettings, FinishedOperation, FinishedRequest,
+    GatewayIdentity, Health, Host, HttpError, HttpServer, Refusal, TracedCall,
 };
 use quoit_http::{Api, ApiSettings};
 use quoit_revocation::RevokedSerials;
 use quoit_ring::access::Access;
-use quoit_ring::{Epoch, Member};
+use quoit_ring::{Epoch, Member, WallTime};
 use quoit_server::audit::{AuditLog, AuditOutcome, Entry, Via};
+use quoit_server::clock::Clock;
 use quoit_server::event_loop::RecordFollower;
 use quoit_server::health::NodeHealth;
 use quoit_server::metrics::Metrics;
 use quoit_server::recorded_rules::{RULES_UNKNOWN, RecordedRules};
-use quoit_server::telemetry::{self, Served, Telemetry};
+use quoit_server::telemetry::{self, Served, ServedCall, Telemetry};
 
 use crate::config::Config;
 
@@ -24,6 +26,7 @@ use crate::config::Config;
 pub(crate) fn open_http(
     config: &Config,
     own: &TlsMaterial,
+    secret: Option<ClusterSecret>,
     host: NodeHost,
 ) -> Result<(HttpServer, Api), HttpError> {
     let cluster = ClusterSettings {
@@ -34,7 +37,8 @@ pub(crate) fn open_http(
         contacts: config.cluster.contacts.clone(),
     };
     let rules = config.access.rules(config.is_local());
-    let server = HttpServer::open(config.http.gateway(), cluster, own, &rules, Arc::new(host))?;
+    let server =
+        HttpServer::open(config.http.gateway(), cluster, own, &rules, secret, Arc::new(host))?;
     let settings = ApiSettings { data: config.http.data, page: config.http.page };
     Ok((server, Api::new(config.node.id, settings)))
 }
@@ -42,6 +46,7 @@ pub(crate) fn open_http(
 /// The parts of the server that the gateway uses.
 #[derive(Debug)]
 pub(crate) struct NodeHost {
+    pub(crate) clock: Clock,
     pub(crate) health: Arc<NodeHealth>,
     pub(crate) metrics: Arc<Metrics>,
     /// Shared with the event loop, so the gateway enforces new rules before any answer names their epoch.
@@ -67,6 +72,15 @@ impl Host for NodeHost {
         self.rules.revoked()
     }
 
+    fn corrected_clock(&self) -> WallTime {
+        self.clock.corrected()
+    }
+
+    fn count_operation(&self, operation: &FinishedOperation) {
+        let FinishedOperation { api, name, outcome, took } = *operation;
+        self.metrics.api_request(api, name, outcome, took);
+    }
+
     fn audit(&self, action: &AuditedAction<'_>) {
         let (outcome, reason) = match action.outcome {
             ActionOutcome::Done => (AuditOutcome::Done, None),
@@ -90,8 +104,15 @@ impl Host for NodeHost {
     }
 
     fn report(&self, request: FinishedRequest) {
-        let FinishedRequest { trace, parent, method, route, table, status, began, took } = request;
-        let served = Served { trace, parent, method, route, table, status, began, took };
+        let FinishedRequest { trace, parent, method, route, call, table, status, began, took } =
+            request;
+        let call = call.map(|TracedCall { service, operation, request_id, error }| ServedCall {
+            service,
+            operation,
+            request_id,
+            error,
+        });
+        let served = Served { trace, parent, method, route, call, table, status, began, took };
         self.telemetry.record(|| telemetry::FinishedRequest::Served(served));
     }
 }
@@ -150,6 +171,7 @@ pub(crate) mod tests {
             contacts: Vec::new(),
         };
         let host = NodeHost {
+            clock: Clock::new(0),
             health,
             metrics: Metrics::new(),
             rules: RecordedRules::default(),
@@ -157,7 +179,7 @@ pub(crate) mod tests {
             telemetry: Telemetry::default(),
         };
         let (own, rules) = Default::default();
-        let server = HttpServer::open(settings, cluster, &own, &rules, Arc::new(host))?;
+        let server = HttpServer::open(settings, cluster, &own, &rules, None, Arc::new(host))?;
         Ok((server, Api::new(NodeId(1), ApiSettings { data: false, page: false })))
     }
 

@@ -19,7 +19,7 @@ use quoit_client::with_sources;
 use quoit_gateway::{Authentication, AuthenticationError, GatewayIdentity};
 use quoit_server::audit::{AuditLog, AuditOutcome, Entry, Via};
 use quoit_server::event_loop::RequestLimits;
-use quoit_server::file_rules::{FileRules, SecretError};
+use quoit_server::file_rules::{FileRules, SecretError, read_secret};
 use quoit_server::metrics::Metrics;
 use quoit_server::transport::Transport;
 use tokio::sync::watch;
@@ -164,9 +164,17 @@ impl Reloader {
         if self.running.http.data && !listen.ip().is_loopback() && !new.http.is_guarded() {
             return Err(ReloadError::Unguarded(listen));
         }
-        let authentication = Authentication::open(&new.http.gateway(), &rules, cluster, &material)?;
-        let file_rules =
-            FileRules::read(&new.access, &new.tls.key, rules, &material, authentication.tokens())?;
+        let secret = read_secret(&new.access, &new.tls.key)?;
+        let authentication =
+            Authentication::open(&new.http.gateway(), &rules, cluster, &material, secret.clone())?;
+        let file_rules = FileRules::new(
+            &new.access,
+            secret,
+            self.running.http.data,
+            rules,
+            &material,
+            authentication.tokens(),
+        );
         self.transport.set_tls(&material)?;
         self.gateway.set_certificates(&material);
         self.authentication.send_replace(Arc::new(authentication));

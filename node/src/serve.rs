@@ -18,7 +18,7 @@ use quoit_ring::ClusterRecord;
 use quoit_server::audit::AuditLog;
 use quoit_server::clock::Clock;
 use quoit_server::event_loop::{self, EventLoop};
-use quoit_server::file_rules::FileRules;
+use quoit_server::file_rules::{FileRules, read_secret};
 use quoit_server::health::NodeHealth;
 use quoit_server::metrics::Metrics;
 use quoit_server::recorded_rules::RecordedRules;
@@ -91,9 +91,9 @@ pub fn check_files(config: &Config) -> Result<(), ServeError> {
     let tls = read_credentials(config)?;
     check_material(&tls, config.node.id, config.cluster.id).map_err(TransportError::Tls)?;
     let rules = config.access.rules(config.is_local());
-    Authentication::open(&config.http.gateway(), &rules, config.cluster.id, &tls)
+    Authentication::open(&config.http.gateway(), &rules, config.cluster.id, &tls, None)
         .map_err(HttpError::Authentication)?;
-    FileRules::read(&config.access, &config.tls.key, rules, &tls, &[])?;
+    read_secret(&config.access, &config.tls.key)?;
     Ok(())
 }
 
@@ -119,7 +119,9 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     let (telemetry, _export) = Telemetry::start(&config.telemetry, config.node.id, &metrics)
         .map_err(ServeError::System)?;
     let recorded_rules = RecordedRules::default();
+    let secret = read_secret(&config.access, &config.tls.key)?;
     let host = NodeHost {
+        clock: clock.clone(),
         health: health.clone(),
         metrics: metrics.clone(),
         rules: recorded_rules.clone(),
@@ -127,20 +129,21 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         telemetry: telemetry.clone(),
     };
     // Start HTTP before the recovery, which may take long: health checks get answers meanwhile.
-    let (http, api) = open_http(&config, &tls, host)?;
+    let (http, api) = open_http(&config, &tls, secret.clone(), host)?;
     let (gateway, authentication) = (http.identity(), http.authentication());
     metrics.set_certificates(expiry_times(&config, &tls));
     let http = http.start(api)?;
     let (stopper, stop) = watch::channel(false);
 
     let rules = config.access.rules(config.is_local());
-    let files = Arc::new(FileRules::read(
+    let files = Arc::new(FileRules::new(
         &config.access,
-        &config.tls.key,
+        secret,
+        config.http.data,
         rules,
         &tls,
         authentication.borrow().tokens(),
-    )?);
+    ));
     let (file_rules_changed, file_rules) = watch::channel(Arc::clone(&files));
     let candidate = Candidate::new(&config, &tls, files, &clock, &health, &service);
     let client = quoit_gateway::client_builder(config.cluster.id, &tls);

@@ -12,6 +12,7 @@
 //! - **DNS rebinding.** A site can let its own host name point to loopback. The browser then sends that name as
 //!   `Host`, so [`check_local_host`] refuses all names but `localhost` and IP addresses.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,10 +21,12 @@ use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use hyper::header::HOST;
+use hyper::http::request::Parts;
 use hyper::{HeaderMap, Uri};
 use quoit_certificates::authority::{Parsed, token_hash};
 use quoit_certificates::bearer::bearer;
 use quoit_certificates::roles::AccessRules;
+use quoit_protocol::access::TokenText;
 use quoit_protocol::rights::{Grant, Rights, Role};
 use quoit_ring::ClusterId;
 use quoit_ring::access::{Access as Recorded, AccessToken};
@@ -48,6 +51,8 @@ const UNNAMED_TOKEN: &str = "token";
 pub(crate) struct Access {
     /// The lines of the file of tokens.
     pub(crate) tokens: Vec<AccessToken>,
+    /// The tokens of these lines by their hashes, until [`crate::Authentication`] takes them to verify signatures.
+    pub(crate) texts: BTreeMap<[u8; 32], TokenText>,
     /// Whether a token is needed although the file has none.
     pub(crate) requires_token: bool,
     /// Whether client certificates are accepted.
@@ -67,6 +72,15 @@ pub(crate) struct Remote {
     /// The verified chain of certificates, the client's own first. Empty if the client has shown none, or if client
     /// certificates are not configured.
     pub(crate) certificates: Arc<[CertificateDer<'static>]>,
+}
+
+/// The client of a signed request, as far as the head of the request shows it.
+#[derive(Debug)]
+pub(crate) enum Signatory<'a> {
+    /// The client has these rights, whatever the signature is.
+    Known(Rights),
+    /// The signature must have been made with one of these tokens. There may be none.
+    OneOf(Vec<&'a AccessToken>),
 }
 
 /// The file of tokens cannot be used. Nothing was started.
@@ -97,8 +111,10 @@ impl Access {
         by_certificate: bool,
         only_encrypted: bool,
     ) -> Result<Self, TokenError> {
-        let tokens = token_file.map(read_tokens).transpose()?.unwrap_or_default();
-        Ok(Self { tokens, by_certificate, only_encrypted, ..Self::default() })
+        let lines = token_file.map(read_tokens).transpose()?.unwrap_or_default();
+        let texts = lines.iter().map(|(text, token)| (token.hash, text.clone())).collect();
+        let tokens = lines.into_iter().map(|(_, token)| token).collect();
+        Ok(Self { tokens, texts, by_certificate, only_encrypted, ..Self::default() })
     }
 
     /// Adds the rules of `[access]`, and the cluster whose certificates give names and roles.
@@ -115,29 +131,68 @@ impl Access {
         headers: &HeaderMap,
         uri: &Uri,
     ) -> Result<Rights, Refusal> {
-        if self.only_encrypted && !remote.encrypted {
-            return Err(Refusal::HttpsRequired);
-        }
         if let Some(certificate) = remote.certificates.first().filter(|_| self.by_certificate) {
             return Ok(self.rights_of(recorded, certificate));
         }
         if let Some(token) = shown.and_then(|token| self.find(recorded, token)) {
-            return Ok(self.rules.rights_by_name(recorded, &token.name, token.grants.as_deref()));
+            return Ok(self.rights_of_token(recorded, token));
         }
-        let wants_token = self.requires_token || !self.tokens.is_empty();
-        // Once the cluster has tokens, a caller without one needs a role of its own. A deleted token is refused even then.
-        let is_cluster_open =
-            !recorded.uses_tokens || (shown.is_none() && recorded.clients.contains_key(LOCAL));
-        if is_cluster_open && !wants_token && !self.by_certificate {
+        if self.admits_as_local(recorded, shown.is_some()) {
             check_local_host(headers, uri)?;
             return Ok(self.rules.rights_by_name(recorded, LOCAL, None));
         }
-        let detail = match (!wants_token && !recorded.uses_tokens, self.by_certificate) {
+        let detail = match (!self.wants_token() && !recorded.uses_tokens, self.by_certificate) {
             (true, _) => "send a client certificate",
             (false, false) => "send a token: Authorization: Bearer TOKEN",
             (false, true) => "send a token (Authorization: Bearer TOKEN) or a client certificate",
         };
         Err(Refusal::Unauthenticated(detail))
+    }
+
+    /// The client of a request that is signed with the access key `id`.
+    pub(crate) fn signatory<'a>(
+        &'a self,
+        recorded: &'a Recorded,
+        remote: &Remote,
+        id: &str,
+        head: &Parts,
+    ) -> Result<Signatory<'a>, Refusal> {
+        if let Some(certificate) = remote.certificates.first().filter(|_| self.by_certificate) {
+            return Ok(Signatory::Known(self.rights_of(recorded, certificate)));
+        }
+        // The record replaces a line of the file that has the same token, also if the names differ.
+        let is_replaced =
+            |line: &AccessToken| recorded.tokens.iter().any(|token| token.hash == line.hash);
+        let of_file = self.tokens.iter().filter(|line| line.name == id && !is_replaced(line));
+        let tokens: Vec<_> =
+            recorded.tokens.iter().filter(|token| token.name == id).chain(of_file).collect();
+        // SDKs cannot leave out the signature. So the id `local` stands for a caller without a token.
+        if tokens.is_empty() && self.admits_as_local(recorded, id != LOCAL) {
+            check_local_host(&head.headers, &head.uri)?;
+            return Ok(Signatory::Known(self.rules.rights_by_name(recorded, LOCAL, None)));
+        }
+        Ok(Signatory::OneOf(tokens))
+    }
+
+    /// Refuses a plain connection if HTTPS is configured.
+    pub(crate) fn check_encryption(&self, remote: &Remote) -> Result<(), Refusal> {
+        if self.only_encrypted && !remote.encrypted { Err(Refusal::HttpsRequired) } else { Ok(()) }
+    }
+
+    pub(crate) fn rights_of_token(&self, recorded: &Recorded, token: &AccessToken) -> Rights {
+        self.rules.rights_by_name(recorded, &token.name, token.grants.as_deref())
+    }
+
+    /// Whether a caller without valid credentials is accepted under the name `local`.
+    fn admits_as_local(&self, recorded: &Recorded, has_shown_token: bool) -> bool {
+        // Once the cluster has tokens, a caller without one needs a role of its own. A deleted token is refused even then.
+        let is_cluster_open =
+            !recorded.uses_tokens || (!has_shown_token && recorded.clients.contains_key(LOCAL));
+        is_cluster_open && !self.wants_token() && !self.by_certificate
+    }
+
+    fn wants_token(&self) -> bool {
+        self.requires_token || !self.tokens.is_empty()
     }
 
     /// Compares with every token, each in constant time, so that the response time tells nothing about the tokens.
@@ -162,7 +217,7 @@ impl Access {
 
 /// Reads the file of tokens. Each line has a token and, optionally, a name, a role and tables: `TOKEN shop
 /// role=read-only table=carts`. Empty lines and lines that begin with `#` are ignored.
-fn read_tokens(path: &Path) -> Result<Vec<AccessToken>, TokenError> {
+fn read_tokens(path: &Path) -> Result<Vec<(TokenText, AccessToken)>, TokenError> {
     let failed = |source| TokenError::Read { path: path.to_owned(), source };
     let wrong = |message: String| TokenError::Wrong { path: path.to_owned(), message };
     if fs::metadata(path).map_err(failed)?.len() > FILE_BYTES_MAX {
@@ -192,8 +247,8 @@ fn read_tokens(path: &Path) -> Result<Vec<AccessToken>, TokenError> {
         }
         let (hash, name) = (token_hash(token.as_bytes()), name.to_owned());
         // Of several lines with one token, the last counts.
-        tokens.retain(|earlier: &AccessToken| earlier.hash != hash);
-        tokens.push(AccessToken { name, hash, salt: None, grants });
+        tokens.retain(|(_, earlier): &(_, AccessToken)| earlier.hash != hash);
+        tokens.push((TokenText(token.to_owned()), AccessToken { name, hash, salt: None, grants }));
     }
     if tokens.is_empty() {
         return Err(wrong("it contains no token: write one per line".to_owned()));
@@ -311,6 +366,62 @@ mod tests {
         assert!(is_unauthenticated(&access, &Remote::default(), None));
     }
 
+    /// The name of a client whose signature does not matter, or else the number of tokens that may have signed.
+    fn signatory(
+        access: &Access,
+        recorded: &Recorded,
+        remote: &Remote,
+        id: &str,
+    ) -> Result<String, usize> {
+        let head = hyper::Request::new(()).into_parts().0;
+        match access.signatory(recorded, remote, id, &head).unwrap() {
+            Signatory::Known(rights) => Ok(rights.name().to_owned()),
+            Signatory::OneOf(tokens) => Err(tokens.len()),
+        }
+    }
+
+    #[test]
+    fn an_access_key_id_stands_for_all_tokens_with_this_name() {
+        let access = with(&format!("{TOKEN} shop\nanother-token-of-ours shop\n")).unwrap();
+        let count = |recorded: &Recorded, id| {
+            signatory(&access, recorded, &Remote::default(), id).unwrap_err()
+        };
+        assert_eq!(["shop", "Shop", LOCAL].map(|id| count(Recorded::NONE, id)), [2, 0, 0]);
+        let renamed = AccessToken { name: "billing".into(), ..access.tokens[0].clone() };
+        let recorded = Recorded { tokens: vec![renamed], uses_tokens: true, ..Recorded::default() };
+        assert_eq!(["shop", "billing"].map(|id| count(&recorded, id)), [1, 1]);
+    }
+
+    #[test]
+    fn any_signature_is_accepted_only_from_callers_that_need_no_token() {
+        let (open, plain, local) = (Access::default(), Remote::default(), Ok(LOCAL.to_owned()));
+        assert_eq!(signatory(&open, Recorded::NONE, &plain, "anybody"), local);
+        let foreign = hyper::Request::post("/")
+            .header(HOST, "quoit.example")
+            .body(())
+            .unwrap()
+            .into_parts()
+            .0;
+        assert!(matches!(
+            open.signatory(Recorded::NONE, &plain, "a", &foreign),
+            Err(Refusal::ForeignHost)
+        ));
+
+        let mut recorded = Recorded { uses_tokens: true, ..Recorded::default() };
+        assert_eq!(signatory(&open, &recorded, &plain, LOCAL), Err(0));
+        recorded.clients.insert(LOCAL.to_owned(), Vec::new());
+        assert_eq!(signatory(&open, &recorded, &plain, LOCAL), local);
+        assert_eq!(signatory(&open, &recorded, &plain, "deleted"), Err(0));
+
+        let certified = Access::new(None, true, true).unwrap();
+        assert!(
+            signatory(&certified, &recorded, &remote(true, true), "a")
+                .is_ok_and(|name| name != LOCAL)
+        );
+        assert_eq!(signatory(&certified, &recorded, &remote(true, false), LOCAL), Err(0));
+        assert_eq!(signatory(&open, &recorded, &remote(true, true), "a"), Err(0));
+    }
+
     #[test]
     fn files_with_invalid_lines_or_no_token_are_refused() {
         for line in ["shop role=root", "shop table=carts", "shop root", "role=admin", "a role="] {
@@ -329,7 +440,7 @@ mod tests {
         let access = Access::new(None, true, true).unwrap();
         check(&access, &remote(true, true), None).unwrap();
         assert!(is_unauthenticated(&access, &remote(true, false), None));
-        assert!(matches!(check(&access, &Remote::default(), None), Err(Refusal::HttpsRequired)));
+        assert!(matches!(access.check_encryption(&Remote::default()), Err(Refusal::HttpsRequired)));
     }
 
     #[test]

@@ -3,17 +3,20 @@
 //! [`Authentication`] holds what the files of `[http]` say: tokens, the server's certificate, and the
 //! authority of clients' certificates. A reload replaces all of it at once; connections stay open.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use quoit_certificates::authority::ClusterSecret;
 use quoit_certificates::material::{TlsError, TlsMaterial, revocation_lists};
 use quoit_certificates::roles::AccessRules;
 use quoit_protocol::rights::Rights;
 use quoit_ring::ClusterId;
-use quoit_ring::access::AccessToken;
+use quoit_ring::access::{Access as Recorded, AccessToken};
 use rustls::pki_types::UnixTime;
 use tokio_rustls::TlsAcceptor;
 
 use crate::access::{Access, Remote, TokenError};
+use crate::signing_keys::SigningKeys;
 use crate::tls::{self, Accepting, HttpsError};
 use crate::{GatewaySettings, Host, HttpRequest, Refusal};
 
@@ -33,7 +36,8 @@ pub enum AuthenticationError {
 
 /// The tokens, certificates and rules by which HTTP requests are authenticated.
 pub struct Authentication {
-    access: Access,
+    pub(crate) access: Access,
+    pub(crate) keys: SigningKeys,
     tls: Option<Accepting>,
     generation: u64,
 }
@@ -54,7 +58,7 @@ impl std::fmt::Debug for Authentication {
 }
 
 impl Authentication {
-    /// Reads the files that `settings` names.
+    /// Reads the files that `settings` names. Without the cluster `secret`, the tokens of the record cannot sign.
     ///
     /// # Errors
     /// See [`AuthenticationError`], which names the file and the setting.
@@ -63,6 +67,7 @@ impl Authentication {
         rules: &AccessRules,
         cluster: ClusterId,
         own: &TlsMaterial,
+        secret: Option<ClusterSecret>,
     ) -> Result<Self, AuthenticationError> {
         let revoked = revocation_lists(own)?;
         let tls = settings.tls.as_ref().map(|tls| tls::accepting(tls, &revoked)).transpose()?;
@@ -71,7 +76,8 @@ impl Authentication {
         let access = Access::new(settings.token_file.as_deref(), by_certificate, tls.is_some())?;
         let mut access = access.with_rules(rules.clone(), cluster);
         access.requires_token = settings.require_token;
-        Ok(Self { access, tls, generation: GENERATIONS.fetch_add(1, Ordering::Relaxed) })
+        let keys = SigningKeys::new(std::mem::take(&mut access.texts), secret);
+        Ok(Self { access, keys, tls, generation: GENERATIONS.fetch_add(1, Ordering::Relaxed) })
     }
 
     /// The lines of the file of tokens.
@@ -97,6 +103,16 @@ impl Authentication {
         token: Option<&[u8]>,
         host: &dyn Host,
     ) -> Result<Rights, Refusal> {
+        let recorded = self.check_connection(caller, host)?;
+        self.access.check(&recorded, &caller.remote, token, request.headers(), request.uri())
+    }
+
+    /// Refuses a connection over which no request is accepted. Otherwise returns the rules of the cluster record.
+    pub(crate) fn check_connection(
+        &self,
+        caller: &Caller,
+        host: &dyn Host,
+    ) -> Result<Arc<Recorded>, Refusal> {
         // The certificate was verified in the TLS handshake, with the files of that time. If they have
         // been reloaded since, it may be revoked now, or its authority removed: verify it again.
         if caller.generation != self.generation
@@ -117,6 +133,7 @@ impl Authentication {
             let detail = "the certificate of this connection is revoked";
             return Err(Refusal::Unauthenticated(detail));
         }
-        self.access.check(&recorded, &caller.remote, token, request.headers(), request.uri())
+        self.access.check_encryption(&caller.remote)?;
+        Ok(recorded)
     }
 }

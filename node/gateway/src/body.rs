@@ -6,18 +6,31 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
+use hyper::header::EXPECT;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::Refusal;
+use crate::{HttpRequest, Refusal};
 
 /// Maximum size of all request bodies in memory together, in KiB.
 const BODIES_KIB_MAX: u32 = 128 << 10;
-/// Deadline for a body that is read as a whole.
+/// Maximum size of the bodies whose signatures are not verified yet, in KiB. Anybody who knows a client's name can send them.
+const UNVERIFIED_KIB_MAX: u32 = BODIES_KIB_MAX / 4;
+/// The part of that memory which is left to small bodies, in KiB. So a few large bodies cannot lock out all clients.
+const SMALL_ONLY_KIB: u32 = UNVERIFIED_KIB_MAX / 8;
+/// Maximum size of a small body, in KiB.
+const SMALL_KIB_MAX: u32 = 16;
+/// Maximum number of bytes that are discarded of a refused body. The connection is closed if there are more.
+const DISCARDED_BYTES_MAX: usize = 1 << 30;
+/// Deadline for a body that is read as a whole, or discarded.
 const WHOLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The memory that all request bodies share.
 #[derive(Debug, Clone)]
-pub struct BodyMemory(Arc<Semaphore>);
+pub struct BodyMemory {
+    all: Arc<Semaphore>,
+    /// Unverified bodies need permits of both semaphores.
+    unverified: Arc<Semaphore>,
+}
 
 /// A body in memory. Its share of [`BodyMemory`] is free again when this value is dropped.
 #[derive(Debug)]
@@ -29,32 +42,86 @@ pub struct WholeBody {
 
 impl BodyMemory {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(BODIES_KIB_MAX as usize)))
+        let of = |kib: u32| Arc::new(Semaphore::new(kib as usize));
+        Self { all: of(BODIES_KIB_MAX), unverified: of(UNVERIFIED_KIB_MAX) }
     }
 
     /// Reserves memory for a body of this size, or refuses the request if too little is free.
     pub fn reserve(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Refusal> {
-        let kib = u32::try_from(bytes / 1_024 + 1).unwrap_or(u32::MAX);
-        Arc::clone(&self.0).try_acquire_many_owned(kib).map_err(|_| Refusal::TooManyBodies)
+        take(&self.all, kib(bytes))
+    }
+
+    /// Counts a body as unverified until the permit is dropped. The body is then read as usual.
+    pub(crate) fn reserve_unverified(
+        &self,
+        body: &impl hyper::body::Body,
+        bytes_max: u32,
+    ) -> Result<OwnedSemaphorePermit, Refusal> {
+        let kib = kib(size_bound(body, bytes_max)?);
+        let permit = take(&self.unverified, kib)?;
+        if kib > SMALL_KIB_MAX && self.unverified.available_permits() < SMALL_ONLY_KIB as usize {
+            return Err(Refusal::TooManyBodies);
+        }
+        Ok(permit)
     }
 
     /// Reads a whole body of at most `bytes_max` bytes.
-    pub async fn read(&self, body: Incoming, bytes_max: u32) -> Result<WholeBody, Refusal> {
-        let bytes_max = u64::from(bytes_max);
-        let hint = body.size_hint();
-        if hint.lower() > bytes_max {
-            return Err(Refusal::BodyTooLarge(bytes_max));
-        }
-        // A chunked body does not say its size: reserve the maximum.
-        let reserved = self.reserve(hint.exact().unwrap_or(bytes_max))?;
-        let read = read_whole(body, bytes_max);
+    pub async fn read(&self, mut body: Incoming, bytes_max: u32) -> Result<WholeBody, Refusal> {
+        self.read_from(&mut body, bytes_max).await
+    }
+
+    /// Like [`BodyMemory::read`]. After a refusal, the caller still has the rest of the body.
+    pub(crate) async fn read_from(
+        &self,
+        body: &mut Incoming,
+        bytes_max: u32,
+    ) -> Result<WholeBody, Refusal> {
+        let reserved = self.reserve(size_bound(body, bytes_max)?)?;
+        let read = read_whole(body, u64::from(bytes_max));
         let bytes =
             tokio::time::timeout(WHOLE_TIMEOUT, read).await.map_err(|_| Refusal::BodyTooSlow)??;
         Ok(WholeBody { bytes, _reserved: reserved })
     }
 }
 
-async fn read_whole(mut body: Incoming, bytes_max: u64) -> Result<Bytes, Refusal> {
+/// Receives and drops the body of a refused request, while the answer is sent. This takes no memory.
+///
+/// Most clients read the answer only after they have sent the whole body. If the server closed the connection instead, they
+/// would see a broken connection, and send the request again.
+pub fn discard_body(request: HttpRequest) {
+    // After `Expect: 100-continue`, the client waits for the answer and then sends no body.
+    if request.body().is_end_stream() || request.headers().contains_key(EXPECT) {
+        return;
+    }
+    let (mut body, mut bytes) = (request.into_body(), 0);
+    tokio::spawn(tokio::time::timeout(WHOLE_TIMEOUT, async move {
+        while bytes <= DISCARDED_BYTES_MAX
+            && let Some(Ok(frame)) = body.frame().await
+        {
+            bytes += frame.data_ref().map_or(0, Bytes::len);
+        }
+    }));
+}
+
+/// The greatest size that a body can have, or the refusal of a body that is known to exceed `bytes_max`.
+fn size_bound(body: &impl hyper::body::Body, bytes_max: u32) -> Result<u64, Refusal> {
+    let (hint, bytes_max) = (body.size_hint(), u64::from(bytes_max));
+    if hint.lower() > bytes_max {
+        return Err(Refusal::BodyTooLarge(bytes_max));
+    }
+    // A chunked body does not say its size.
+    Ok(hint.exact().unwrap_or(bytes_max))
+}
+
+fn kib(bytes: u64) -> u32 {
+    u32::try_from(bytes / 1_024 + 1).unwrap_or(u32::MAX)
+}
+
+fn take(memory: &Arc<Semaphore>, kib: u32) -> Result<OwnedSemaphorePermit, Refusal> {
+    Arc::clone(memory).try_acquire_many_owned(kib).map_err(|_| Refusal::TooManyBodies)
+}
+
+async fn read_whole(body: &mut Incoming, bytes_max: u64) -> Result<Bytes, Refusal> {
     let mut whole = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(Refusal::BodyBroken)?;
@@ -65,4 +132,25 @@ async fn read_whole(mut body: Incoming, bytes_max: u64) -> Result<Bytes, Refusal
         whole.extend_from_slice(&data);
     }
     Ok(whole.freeze())
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::Full;
+
+    use super::*;
+
+    #[test]
+    fn unverified_bodies_get_a_quarter_of_the_memory_and_large_ones_leave_room_for_small_ones() {
+        let memory = BodyMemory::new();
+        let fill = |kib: usize| {
+            let body = Full::new(Bytes::from(vec![0; kib * 1_024 - 1]));
+            std::iter::from_fn(|| memory.reserve_unverified(&body, u32::MAX).ok())
+                .collect::<Vec<_>>()
+        };
+        let (large, small) = (fill(1_024), fill(16));
+        assert_eq!((large.len(), small.len()), (28, 256));
+        drop((large, small));
+        assert_eq!(fill(16).len() * 16, BODIES_KIB_MAX as usize / 4);
+    }
 }

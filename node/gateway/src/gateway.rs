@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use hyper::HeaderMap;
 use quoit_client::Client;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::cluster::ClusterClient;
-use crate::{Authentication, BodyMemory, Caller, Host, HttpRequest, Refusal, Requester};
+use crate::{
+    Authentication, BodyMemory, Caller, Host, HttpRequest, Refusal, Requester, TraceParent,
+};
 
 /// Authentication, the cluster's client, and the limits on requests in progress and on memory. Clones share all of these.
 #[derive(Debug, Clone)]
@@ -43,9 +46,18 @@ impl Gateway {
         request: &HttpRequest,
         token: Option<&[u8]>,
     ) -> Result<Requester, Refusal> {
-        let authentication = Arc::clone(&self.authentication.borrow());
-        let rights = authentication.check(caller, request, token, self.host())?;
+        let rights = self.authentication().check(caller, request, token, self.host())?;
         Ok(Requester::new(self.clone(), rights, caller.remote.address))
+    }
+
+    pub(crate) fn authentication(&self) -> Arc<Authentication> {
+        Arc::clone(&self.authentication.borrow())
+    }
+
+    /// The trace of a request; `None` if the request has none that is sampled, or if the node exports no spans. Pass it to
+    /// [`Requester::traced`], and [report](Host::report) the request when it is answered.
+    pub fn trace_parent(&self, headers: &HeaderMap) -> Option<TraceParent> {
+        self.host.exports_spans().then(|| TraceParent::sampled(headers)).flatten()
     }
 
     /// Admits a request, or refuses it if too many are in progress. Keep the permit until the answer has been sent: see

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use quoit_protocol::TraceId;
 use quoit_revocation::RevokedSerials;
+use quoit_ring::WallTime;
 use quoit_ring::access::Access;
 
 use crate::Refusal;
@@ -29,6 +30,13 @@ pub trait Host: Debug + Send + Sync {
 
     /// The certificates that the node's latest cluster record revokes. Clones must see later changes.
     fn revoked(&self) -> &RevokedSerials;
+
+    /// The corrected clock: the median of the wall clocks of this node and its peers. While the node starts, it is the
+    /// node's own clock. Unlike hybrid time, it does not follow a single clock that is ahead.
+    fn corrected_clock(&self) -> WallTime;
+
+    /// Counts an answered operation in the metrics, and for `quoit top`.
+    fn count_operation(&self, operation: &FinishedOperation);
 
     /// Notes an action in the audit log.
     fn audit(&self, action: &AuditedAction<'_>);
@@ -77,6 +85,33 @@ pub enum ActionOutcome<'a> {
     Forbidden(&'a str),
 }
 
+/// An operation that an endpoint has answered. The texts become labels of metrics, so there must be few of each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FinishedOperation {
+    /// The API, such as `dynamodb`.
+    pub api: &'static str,
+    /// The name of the operation in its API, such as `PutItem`.
+    pub name: &'static str,
+    /// `done`, `condition_false`, or a failure as in `quoit_requests_total`: `refused`, `overloaded`, `unavailable` or
+    /// `unknown`.
+    pub outcome: &'static str,
+    /// Time from the arrival of the request to the beginning of its answer.
+    pub took: Duration,
+}
+
+/// The call of one of AWS's APIs that a traced request has made. The span is named after it: `DynamoDB.PutItem`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TracedCall {
+    /// The service, as AWS's SDKs write it: `DynamoDB`.
+    pub service: &'static str,
+    /// The name of the operation, such as `PutItem`.
+    pub operation: &'static str,
+    /// The id that the answer has in `x-amzn-RequestId`.
+    pub request_id: String,
+    /// The type of the error in the answer, such as `ValidationException`.
+    pub error: Option<&'static str>,
+}
+
 /// A traced request that an endpoint has answered.
 #[derive(Debug, Clone)]
 pub struct FinishedRequest {
@@ -88,6 +123,8 @@ pub struct FinishedRequest {
     pub method: String,
     /// The path with placeholders for the table and the key.
     pub route: &'static str,
+    /// The call; `None` if the method and the route say what the request does.
+    pub call: Option<TracedCall>,
     /// The name of the table; `None` if the request names no existing table.
     pub table: Option<String>,
     /// The HTTP status of the answer.

@@ -4,7 +4,7 @@
 //!
 //! 1. [`HttpServer`] accepts the connection and decrypts it.
 //! 2. An [`Endpoint`] reads the request and its credentials.
-//! 3. [`Gateway::authenticate`] maps the credentials to a [`Requester`] with rights.
+//! 3. [`Gateway::authenticate`] or [`Gateway::read_signed`] maps the credentials to a [`Requester`] with rights.
 //! 4. The requester gets a table only if its rights allow that. The table sends operations to the cluster, as any client
 //!    of the cluster does.
 //!
@@ -28,22 +28,30 @@ mod requester;
 mod response;
 mod server;
 mod settings;
+mod signed;
+mod signing_keys;
 mod target;
 mod tls;
+mod trace_parent;
 
 pub use access::{TokenError, check_local_host};
 pub use authentication::{Authentication, AuthenticationError, Caller};
-pub use body::{BodyMemory, WholeBody};
+pub use body::{BodyMemory, WholeBody, discard_body};
 pub use cluster::{GatewayIdentity, client_builder};
 pub use endpoint::{Endpoint, HttpRequest};
 pub use gateway::Gateway;
-pub use host::{ActionOutcome, AuditedAction, FinishedRequest, Health, Host};
+pub use host::{
+    ActionOutcome, AuditedAction, FinishedOperation, FinishedRequest, Health, Host, TracedCall,
+};
 pub use quoit_protocol::rights::Need;
 pub use quoit_ring::Table as TableDefinition;
+pub use quoit_ring::WallTime;
 pub use refusal::Refusal;
 pub use requester::Requester;
 pub use response::{Body, HttpResponse, holding};
 pub use server::{HttpError, HttpServer, HttpThread};
 pub use settings::{ClusterSettings, GatewaySettings, HttpTlsSettings};
+pub use signed::{SignatureRefusal, SignedRequest};
 pub use target::Target;
 pub use tls::HttpsError;
+pub use trace_parent::TraceParent;

@@ -16,7 +16,7 @@ pub enum Refusal {
     /// The request has no valid token, and its connection no valid certificate.
     #[error("{0}")]
     Unauthenticated(&'static str),
-    /// The node's access rules may be outdated. The client should ask another node.
+    /// The node's access rules may be outdated, or it lacks the cluster secret. The client should ask another node.
     #[error("{0}")]
     RulesUnknown(&'static str),
     /// The client is known, but lacks the right. The refusal is already noted in the audit log.

@@ -27,6 +27,11 @@ impl Requester {
         Self { gateway, rights, address, trace: None }
     }
 
+    /// The name of the client.
+    pub fn name(&self) -> &str {
+        self.rights.name()
+    }
+
     /// Makes the operations on tables part of this trace.
     pub fn traced(self, trace: TraceId) -> Self {
         Self { trace: Some(trace), ..self }

@@ -15,6 +15,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use quoit_certificates::authority::ClusterSecret;
 use quoit_certificates::material::TlsMaterial;
 use quoit_certificates::roles::AccessRules;
 use quoit_ring::canonical;
@@ -93,7 +94,7 @@ struct Handler<E> {
 
 impl HttpServer {
     /// Reads the files of the settings, and takes the port. `own` has the node's certificates, with which the gateway
-    /// connects to the cluster. `rules` are the roles in the node's configuration.
+    /// connects to the cluster. `rules` are the roles in the node's configuration, and `secret` is its cluster secret.
     ///
     /// # Errors
     /// See [`HttpError`].
@@ -102,9 +103,10 @@ impl HttpServer {
         cluster: ClusterSettings,
         own: &TlsMaterial,
         rules: &AccessRules,
+        secret: Option<ClusterSecret>,
         host: Arc<dyn Host>,
     ) -> Result<Self, HttpError> {
-        let authentication = Authentication::open(&settings, rules, cluster.id, own)?;
+        let authentication = Authentication::open(&settings, rules, cluster.id, own, secret)?;
         let authentication = watch::Sender::new(Arc::new(authentication));
         let identity = GatewayIdentity::new(cluster, own, host.revoked().clone());
         let address = settings.listen;

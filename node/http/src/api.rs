@@ -16,7 +16,6 @@ use crate::response::{self, JSON, Response};
 use crate::rights::{self, bearer_token};
 use crate::route::{DataRoute, Route};
 use crate::tag::{self, Preconditions, Unmet};
-use crate::traceparent::TraceParent;
 use crate::{addition, batch, health, items, keys, listing, owners, partition, tables};
 
 /// Deadline for the beginning of an answer, whatever the request. Each route has a shorter deadline of its own; this
@@ -160,8 +159,7 @@ async fn serve_data(
     let request = received.request();
     let requester = gateway.authenticate(caller, request, bearer_token(request.headers()))?;
     rights::check(&requester, &route, request.method())?;
-    let parent = gateway.host().exports_spans().then(|| TraceParent::sampled(request.headers()));
-    let Some(parent) = parent.flatten() else {
+    let Some(parent) = gateway.trace_parent(request.headers()) else {
         return dispatch(gateway, route, requester, received).await;
     };
     let (began, clock) = (SystemTime::now(), Instant::now());
@@ -179,6 +177,7 @@ async fn serve_data(
         parent: parent.span,
         method,
         route: template,
+        call: None,
         table,
         status: status.as_u16(),
         began,

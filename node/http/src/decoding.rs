@@ -18,6 +18,8 @@ use crate::{accept, batch, items};
 const LINE_BYTES_MAX: usize = 256;
 /// The headers that the server reads. The first byte of an input line chooses one.
 const HEADERS: [HeaderName; 6] = [ACCEPT, AUTHORIZATION, HOST, IF_MATCH, IF_NONE_MATCH, CONTEXT];
+/// The headers that name a trace. They get the value of `Authorization`.
+const TRACE_HEADERS: [&str; 2] = ["traceparent", "x-amzn-trace-id"];
 
 /// Checks the decoders of paths, parameters and headers. The first input line is the request target; each other line
 /// is a header: a byte that chooses its name, then its value.
@@ -35,6 +37,14 @@ pub fn requests(bytes: &[u8]) {
     }
     let _ = accept::choose(&headers, &[("multipart/mixed", 'm'), ("application/json", 'j')]);
     let _ = bearer_token(&headers);
+    for name in TRACE_HEADERS.map(HeaderName::from_static) {
+        let traced =
+            headers.get_all(AUTHORIZATION).iter().map(|value| (name.clone(), value.clone()));
+        assert!(
+            quoit_gateway::TraceParent::sampled(&traced.collect())
+                .is_none_or(|parent| parent.span != 0)
+        );
+    }
     let _ = quoit_gateway::check_local_host(&headers, &uri);
     if let Ok(Some(context)) = context_of_headers(&headers) {
         let text = headers.get(CONTEXT).and_then(|value| value.to_str().ok());

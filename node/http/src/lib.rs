@@ -50,6 +50,5 @@ mod rights;
 mod route;
 mod tables;
 mod tag;
-mod traceparent;
 
 pub use api::{Api, ApiSettings};

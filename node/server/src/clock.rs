@@ -21,18 +21,26 @@ pub const OFFSET_MS_LIMIT: i64 = 365 * 24 * 3_600 * 1_000;
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum length of this file, in bytes. The rest is ignored.
 const FILE_BYTES_MAX: u64 = 32;
+const UNCORRECTED: i64 = i64::MIN;
 
-/// Reads the wall clock and the monotonic clock. Clones share the offset.
+/// Reads the wall clock and the monotonic clock. Clones share the offset and the correction.
 #[derive(Debug, Clone)]
 pub struct Clock {
     started: Instant,
     offset_ms: Arc<AtomicI64>,
+    /// How far the corrected clock is ahead of the monotonic clock, in milliseconds; [`UNCORRECTED`] before the core runs.
+    corrected_ahead_ms: Arc<AtomicI64>,
 }
 
 impl Clock {
     /// A clock whose wall time differs from the system's by `offset_ms`.
     pub fn new(offset_ms: i64) -> Self {
-        Self { started: Instant::now(), offset_ms: Arc::new(AtomicI64::new(offset_ms)) }
+        let shared = |ms| Arc::new(AtomicI64::new(ms));
+        Self {
+            started: Instant::now(),
+            offset_ms: shared(offset_ms),
+            corrected_ahead_ms: shared(UNCORRECTED),
+        }
     }
 
     /// Also adds the number of milliseconds in a file, until the last clone is dropped. A change of the file takes
@@ -69,6 +77,20 @@ impl Clock {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
         WallTime(ms.saturating_add_signed(self.offset_ms.load(Ordering::Relaxed)))
+    }
+
+    /// The core's corrected clock, for other threads. Until the core runs, it is the wall clock.
+    pub fn corrected(&self) -> WallTime {
+        match self.corrected_ahead_ms.load(Ordering::Relaxed) {
+            UNCORRECTED => self.wall(),
+            ahead_ms => WallTime((self.instant().0 / 1_000).saturating_add_signed(ahead_ms)),
+        }
+    }
+
+    /// Notes what the core's corrected clock has read at `instant`.
+    pub(crate) fn set_corrected(&self, instant: quoit_core::Instant, corrected: WallTime) {
+        let ahead_ms = corrected.0.wrapping_sub(instant.0 / 1_000).cast_signed();
+        self.corrected_ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
 }
 
@@ -117,6 +139,18 @@ mod tests {
         }
         std::fs::write(&path, "soon").unwrap();
         assert_eq!(hours(), -7, "what is no number changes nothing");
+    }
+
+    #[test]
+    fn the_corrected_clock_is_the_wall_clock_until_the_core_corrects_it() {
+        let (right, clock) = (Clock::new(0), Clock::new(5 * HOUR_MS));
+        let shared = clock.clone();
+        let hours = || {
+            (shared.corrected().0 as i64 - right.wall().0 as i64 + HOUR_MS / 2).div_euclid(HOUR_MS)
+        };
+        assert_eq!(hours(), 5);
+        clock.set_corrected(clock.instant(), right.wall());
+        assert_eq!(hours(), 0);
     }
 
     #[test]

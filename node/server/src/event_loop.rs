@@ -82,8 +82,9 @@ pub struct EventLoop {
     limits: watch::Receiver<RequestLimits>,
     reload_refusal: watch::Receiver<Option<String>>,
     file_rules: watch::Receiver<Arc<FileRules>>,
-    /// The fingerprints of these rules, for the status; `None` if they must be computed again.
-    fingerprints: Option<Fingerprints>,
+    /// The fingerprints of these rules and a problem with the cluster secret, for the status; `None` if they must be computed
+    /// again.
+    files_report: Option<(Fingerprints, Option<String>)>,
     recorded_rules: RecordedRules,
     stop: watch::Receiver<bool>,
     node: NodeId,
@@ -365,6 +366,7 @@ impl EventLoop {
 
     /// Updates the health check, the metrics and the service manager.
     fn report(&mut self, now: Now, events: usize, began: std::time::Instant) {
+        self.clock.set_corrected(now.instant, self.core.corrected_wall(now));
         self.health.heartbeat();
         self.service.alive();
         self.metrics.event_loop_round(events, began.elapsed());

@@ -26,6 +26,8 @@ pub struct FileRules {
     /// The rules as they are written, for `quoit access import`.
     pub(crate) written: Access,
     pub(crate) secret: Option<ClusterSecret>,
+    /// Whether the node verifies signatures, for which it needs the secret.
+    serves_data: bool,
     /// The names of the cluster's own authorities.
     authorities: Vec<String>,
 }
@@ -35,21 +37,28 @@ pub struct FileRules {
 #[error("the cluster secret (access.secret_file) is unusable")]
 pub struct SecretError(#[source] AuthorityError);
 
+/// Reads the cluster secret. By default, it is beside `key_file`, the node's private key.
+pub fn read_secret(
+    settings: &AccessSettings,
+    key_file: &Path,
+) -> Result<Option<ClusterSecret>, SecretError> {
+    match &settings.secret_file {
+        Some(path) => ClusterSecret::read(path).map(Some).map_err(SecretError),
+        // The configuration does not name this file, so the file must not keep the node from starting.
+        None => Ok(ClusterSecret::read(&key_file.with_file_name(CLUSTER_SECRET)).ok()),
+    }
+}
+
 impl FileRules {
-    /// Reads the cluster secret, and adds it to the rules of files that have been checked. By default, the secret is
-    /// beside `key_file`, the node's private key.
-    pub fn read(
+    /// The rules of files that have been checked. `serves_data` says whether the node serves data by HTTP.
+    pub fn new(
         settings: &AccessSettings,
-        key_file: &Path,
+        secret: Option<ClusterSecret>,
+        serves_data: bool,
         roles: AccessRules,
         tls: &TlsMaterial,
         tokens: &[AccessToken],
-    ) -> Result<Self, SecretError> {
-        let secret = match &settings.secret_file {
-            Some(path) => Some(ClusterSecret::read(path).map_err(SecretError)?),
-            // The configuration does not name this file, so the file must not keep the node from starting.
-            None => ClusterSecret::read(&key_file.with_file_name(CLUSTER_SECRET)).ok(),
-        };
+    ) -> Self {
         let written = Access {
             default_role: settings.default_role,
             clients: settings.clients.clone(),
@@ -59,7 +68,29 @@ impl FileRules {
         };
         let authorities = Parsed::read_pem(&tls.authority_pem).unwrap_or_default();
         let authorities = authorities.into_iter().map(|authority| authority.subject).collect();
-        Ok(Self { roles, written, secret, authorities })
+        Self { roles, written, secret, serves_data, authorities }
+    }
+
+    /// A problem for the node's status, if the node cannot verify the signatures of some `recorded` tokens.
+    pub(crate) fn secret_problem(&self, recorded: &Access) -> Option<String> {
+        let is_known = |token: &AccessToken| {
+            self.secret.as_ref().is_some_and(|secret| secret.recover(token).is_some())
+                || self.written.tokens.iter().any(|line| line.hash == token.hash)
+        };
+        let derived =
+            recorded.tokens.iter().filter(|token| self.serves_data && token.salt.is_some());
+        let mut unknown = derived.filter(|token| !is_known(token));
+        let first = unknown.next()?;
+        let more = match unknown.count() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        Some(format!(
+            "it lacks the cluster secret for token {} of {}{more}, and cannot verify their signatures: give it the \
+             cluster.secret of the other nodes and reload it, or replace these tokens",
+            first.id(),
+            first.name
+        ))
     }
 
     /// The fingerprints of the rules that still count beside the `recorded` ones.

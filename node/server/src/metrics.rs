@@ -4,6 +4,7 @@
 //! up a label. A counter then costs one atomic addition, a histogram one short lock. Metrics that are read once a
 //! second are in `status`.
 
+mod apis;
 mod certificates;
 mod datacenters;
 mod labels;
@@ -30,6 +31,7 @@ use quoit_ring::layout::Layout;
 use quoit_ring::{ClusterRecord, NodeId};
 
 use crate::transport::TransportStats;
+use apis::ApiSeries;
 use certificates::Certificates;
 use datacenters::DatacenterSeries;
 use recent::Recent;
@@ -95,6 +97,7 @@ pub struct Metrics {
     status: StatusSeries,
     datacenters: DatacenterSeries,
     spans: Spans,
+    apis: ApiSeries,
     recent: Recent,
 }
 
@@ -156,6 +159,7 @@ impl Metrics {
             status: StatusSeries::new(&mut registry),
             datacenters: DatacenterSeries::new(&mut registry),
             spans: Spans::new(&mut registry),
+            apis: ApiSeries::new(&mut registry),
             registry,
         };
         metrics.register_rest()
@@ -224,6 +228,17 @@ impl Metrics {
         self.requests[operation.index()][outcome.index()].inc();
         self.request_seconds[operation.index()].observe(took.as_secs_f64());
         self.recent.request(operation, outcome, took);
+    }
+
+    /// Counts an operation of an endpoint, such as `PutItem` of the API `dynamodb`.
+    pub fn api_request(
+        &self,
+        api: &'static str,
+        operation: &'static str,
+        outcome: &'static str,
+        took: Duration,
+    ) {
+        self.apis.request(api, operation, outcome, took);
     }
 
     /// Adds the number of siblings that a read of one key has found.

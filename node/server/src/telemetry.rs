@@ -20,7 +20,7 @@ use quoit_ring::NodeId;
 use tokio::sync::{mpsc, watch};
 
 pub use settings::{CollectorUrl, CollectorUrlError, TelemetrySettings};
-pub use span::{Coordinated, FinishedRequest, Served};
+pub use span::{Coordinated, FinishedRequest, Served, ServedCall};
 
 use crate::metrics::Metrics;
 use export::Exporter;

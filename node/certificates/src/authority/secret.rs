@@ -3,6 +3,8 @@
 //!
 //! The cluster record has the salt and the hash of a token, but not the token. So a snapshot reveals no token, and yet
 //! every node with the secret can compute all of them.
+//!
+//! While the secret is being replaced, the file has two lines: the new secret, and the former one.
 
 use std::fmt;
 use std::os::unix::fs::PermissionsExt;
@@ -20,10 +22,12 @@ use super::{AuthorityError, OWNER_ONLY, hex, random};
 pub const CLUSTER_SECRET: &str = "cluster.secret";
 /// Minimum length of a secret, in characters.
 const SECRET_LENGTH_MIN: usize = 32;
+/// Maximum number of secrets in the file.
+const SECRETS_MAX: usize = 2;
 
-/// The text of the cluster secret, without white space around it.
+/// The lines of the file with the cluster secret, without white space around them. New tokens are derived from the first.
 #[derive(Clone)]
-pub struct ClusterSecret(String);
+pub struct ClusterSecret(Vec<String>);
 
 impl fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -35,29 +39,40 @@ impl ClusterSecret {
     /// Reads the secret from its file.
     pub fn read(path: &Path) -> Result<Self, AuthorityError> {
         let text = read(path)?;
-        let text = text.trim_start_matches('\u{feff}').trim();
-        if text.len() < SECRET_LENGTH_MIN || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        let secrets: Vec<_> = lines.filter(|line| !line.is_empty()).map(str::to_owned).collect();
+        let is_secret = |line: &String| {
+            line.len() >= SECRET_LENGTH_MIN && line.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        if !(1..=SECRETS_MAX).contains(&secrets.len()) || !secrets.iter().all(is_secret) {
             let message = format!(
                 "a cluster secret is one line of at least {SECRET_LENGTH_MIN} letters, digits and signs, such as \
-                 `openssl rand -hex 32` gives"
+                 `openssl rand -hex 32` gives; a second line may have the former secret"
             );
             return Err(AuthorityError::Unusable { path: path.to_owned(), message });
         }
-        Ok(Self(text.to_owned()))
+        Ok(Self(secrets))
     }
 
     /// A new token of the client with this name, and its entry for the cluster record.
     pub fn new_token(&self, name: String) -> Result<(TokenText, AccessToken), AuthorityError> {
         let salt = random()?;
-        let text = self.derive(&name, &salt);
+        let text = Self::derive(&self.0[0], &name, &salt);
         let entry =
             AccessToken { name, hash: token_hash(text.as_bytes()), salt: Some(salt), grants: None };
         Ok((TokenText(text), entry))
     }
 
+    /// The token of an entry in the cluster record; `None` if the token was derived from another secret, or from none.
+    pub fn recover(&self, entry: &AccessToken) -> Option<TokenText> {
+        let salt = entry.salt.as_ref()?;
+        let mut texts = self.0.iter().map(|secret| Self::derive(secret, &entry.name, salt));
+        texts.find(|text| token_hash(text.as_bytes()) == entry.hash).map(TokenText)
+    }
+
     /// HKDF-SHA256 (RFC 5869). Records keep only the inputs, so the derivation must not change.
-    fn derive(&self, name: &str, salt: &[u8; 16]) -> String {
-        let key = Salt::new(HKDF_SHA256, salt).extract(self.0.as_bytes());
+    fn derive(secret: &str, name: &str, salt: &[u8; 16]) -> String {
+        let key = Salt::new(HKDF_SHA256, salt).extract(secret.as_bytes());
         let mut token = [0; 32];
         let context = [b"quoit token", name.as_bytes()];
         let filled = key.expand(&context, HKDF_SHA256).and_then(|output| output.fill(&mut token));
@@ -104,13 +119,16 @@ mod tests {
     fn a_token_is_the_same_however_the_secret_was_saved() {
         for text in [SECRET.to_owned(), format!("\u{feff}{SECRET}\r\n")] {
             let expected = "1563389d25ed8ee4bf300601c598697427fd1288967c0c87d0a8c9d34ed4c0d5";
-            assert_eq!(secret(&text).unwrap().derive("shop", &[7; 16]), expected);
+            assert_eq!(
+                ClusterSecret::derive(&secret(&text).unwrap().0[0], "shop", &[7; 16]),
+                expected
+            );
         }
     }
 
     #[test]
-    fn a_secret_that_is_short_or_has_several_lines_is_refused() {
-        for text in ["", &SECRET[1..], &format!("{SECRET}\n{SECRET}")] {
+    fn a_secret_that_is_short_or_has_three_lines_is_refused() {
+        for text in ["", &SECRET[1..], &format!("{SECRET}\nshort"), &[SECRET; 3].join("\n")] {
             assert!(secret(text).unwrap_err().to_string().contains("openssl rand"), "{text}");
         }
     }
@@ -123,6 +141,6 @@ mod tests {
             hand_out_secret(directory.path(), &node).unwrap();
             ClusterSecret::read(&node.join(CLUSTER_SECRET)).unwrap().0
         });
-        assert!(copies.iter().all(|copy| *copy == copies[0] && copy.len() == 64));
+        assert!(copies.iter().all(|copy| *copy == copies[0] && copy[0].len() == 64));
     }
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use quoit_core::operation::not_done;
 use quoit_protocol::access::{AccessAnswer, FileQuestion};
+use quoit_protocol::status::NodeStatus;
 use quoit_protocol::{ClientResponse, Failure, FailureCode};
 use quoit_ring::access::{Access, Revocation};
 use quoit_ring::{ClusterRecord, with_sources};
 
 use super::EventLoop;
-use crate::file_rules::Fingerprints;
 
 /// Maximum number of revocations in an answer. More might not fit into a message.
 const TOLD_REVOKED_MAX: usize = 32_768;
@@ -23,7 +23,7 @@ impl EventLoop {
         }
         if self.callers.follow(record) {
             self.transport.set_revoked(record.access().revoked.iter().map(Revocation::certificate));
-            self.fingerprints = None;
+            self.files_report = None;
         }
     }
 
@@ -31,13 +31,19 @@ impl EventLoop {
     pub(super) fn enforce_files(&mut self) {
         if self.file_rules.has_changed().unwrap_or(false) {
             self.callers.set_rules(self.file_rules.borrow_and_update().roles.clone());
-            self.fingerprints = None;
+            self.files_report = None;
         }
     }
 
-    pub(super) fn fingerprints(&mut self) -> Fingerprints {
+    /// Adds to the node's status what the core does not know: how the node's files compare with the record.
+    pub(super) fn report_files(&mut self, status: &mut NodeStatus) {
         let recorded = self.core.record().map_or(Access::NONE, ClusterRecord::access);
-        *self.fingerprints.get_or_insert_with(|| self.file_rules.borrow().fingerprints(recorded))
+        let (fingerprints, problem) = self.files_report.get_or_insert_with(|| {
+            let files = self.file_rules.borrow();
+            (files.fingerprints(recorded), files.secret_problem(recorded))
+        });
+        fingerprints.report(status);
+        status.problems.extend(problem.clone());
     }
 
     pub(super) fn answer_from_files(

@@ -81,7 +81,7 @@ impl EventLoop {
                 self.callers.adapt(connection, &mut message);
                 self.relocation.adapt(&mut message);
                 if let ClientResponse::Status(status) = &mut message {
-                    self.fingerprints().report(status);
+                    self.report_files(status);
                     if let Some(activity) = &mut status.activity {
                         activity.measured = self.metrics.measured();
                     }

@@ -139,7 +139,7 @@ impl EventLoop {
             limits: parts.limits,
             reload_refusal: parts.reload_refusal,
             file_rules: parts.file_rules,
-            fingerprints: None,
+            files_report: None,
             recorded_rules: parts.recorded_rules,
             stop: parts.stop,
             node: parts.node,

@@ -44,6 +44,8 @@ pub struct Served {
     pub method: String,
     /// The path with placeholders for the table and the key.
     pub route: &'static str,
+    /// The call; `None` if the method and the route say what the request does.
+    pub call: Option<ServedCall>,
     /// The name of the table; `None` if the request names no existing table.
     pub table: Option<String>,
     /// The HTTP status of the answer.
@@ -52,6 +54,19 @@ pub struct Served {
     pub began: SystemTime,
     /// Time from the arrival of the request to the beginning of its answer.
     pub took: Duration,
+}
+
+/// The call of one of AWS's APIs.
+#[derive(Debug, Clone)]
+pub struct ServedCall {
+    /// The service, as AWS's SDKs write it: `DynamoDB`.
+    pub service: &'static str,
+    /// The name of the operation, such as `PutItem`.
+    pub operation: &'static str,
+    /// The id of the request in the answer.
+    pub request_id: String,
+    /// The type of the error in the answer.
+    pub error: Option<&'static str>,
 }
 
 impl FinishedRequest {
@@ -122,12 +137,16 @@ impl Served {
     fn into_span(self, mut draw_id: impl FnMut() -> u64) -> Span {
         let start = unix_ns(self.began);
         let took = u64::try_from(self.took.as_nanos()).unwrap_or(u64::MAX);
-        let name = format!("{} {}", self.method, self.route);
+        let name = match &self.call {
+            Some(call) => format!("{}.{}", call.service, call.operation),
+            None => format!("{} {}", self.method, self.route),
+        };
         let mut attributes = vec![
             KeyValue::text("http.request.method", self.method),
             KeyValue::text("http.route", self.route),
             KeyValue::number("http.response.status_code", self.status),
         ];
+        attributes.extend(self.call.into_iter().flat_map(ServedCall::into_attributes));
         attributes.extend(self.table.map(|name| KeyValue::text("db.collection.name", name)));
         Span {
             trace_id: trace_bytes(self.trace),
@@ -141,6 +160,21 @@ impl Served {
             // The conventions of OpenTelemetry: a status 4xx is no error for a server's span.
             status: (self.status >= 500).then(|| Status { code: StatusCode::Error.into() }),
         }
+    }
+}
+
+impl ServedCall {
+    /// The attributes by OpenTelemetry's conventions for databases and for calls of AWS.
+    fn into_attributes(self) -> impl Iterator<Item = KeyValue> {
+        let always = [
+            KeyValue::text("db.system.name", format!("aws.{}", self.service.to_lowercase())),
+            KeyValue::text("db.operation.name", self.operation),
+            KeyValue::text("rpc.system", "aws-api"),
+            KeyValue::text("rpc.service", self.service),
+            KeyValue::text("rpc.method", self.operation),
+            KeyValue::text("aws.request_id", self.request_id),
+        ];
+        always.into_iter().chain(self.error.map(|error| KeyValue::text("error.type", error)))
     }
 }
 
@@ -279,6 +313,7 @@ pub(super) mod tests {
             parent: 0xb7ad_6b71_6920_3331,
             method: "GET".to_owned(),
             route: "/v1/tables/{table}/keys/{key}",
+            call: None,
             table: Some("carts".to_owned()),
             status: 503,
             began: UNIX_EPOCH,

@@ -1,32 +1,38 @@
-//! The header `traceparent` (W3C Trace Context), which names the trace that a request belongs to.
+//! The headers that name the trace of a request: `traceparent` (W3C Trace Context), and AWS's `X-Amzn-Trace-Id`.
 
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
 use quoit_client::TraceId;
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+const AWS_TRACE_ID: HeaderName = HeaderName::from_static("x-amzn-trace-id");
 /// Length of a header of version 00, in characters: `00-<32 digits>-<16 digits>-<2 digits>`.
 const LENGTH: usize = 55;
 
 /// A trace, and the client's span in it. The span of the request goes below that span.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct TraceParent {
-    pub(crate) trace: TraceId,
-    pub(crate) span: u64,
+pub struct TraceParent {
+    /// The trace that the client has named.
+    pub trace: TraceId,
+    /// The id of the client's span; never 0.
+    pub span: u64,
 }
 
 impl TraceParent {
     /// The trace of a request; `None` if the request has none, or if the trace is not sampled. An invalid header is
-    /// ignored, as the specification demands, and so are repeated headers.
-    pub(crate) fn sampled(headers: &HeaderMap) -> Option<Self> {
-        let mut given = headers.get_all(TRACEPARENT).iter();
-        let (text, None) = (given.next()?.to_str().ok()?, given.next()) else { return None };
-        let (parent, is_sampled) = parse(text)?;
+    /// ignored, as the specification demands, and so are repeated headers. `traceparent` has priority.
+    pub fn sampled(headers: &HeaderMap) -> Option<Self> {
+        let single = |name| {
+            let mut given = headers.get_all(name).iter();
+            given.next()?.to_str().ok().filter(|_| given.next().is_none())
+        };
+        let standard = single(TRACEPARENT).and_then(parse);
+        let (parent, is_sampled) = standard.or_else(|| parse_aws(single(AWS_TRACE_ID)?))?;
         is_sampled.then_some(parent)
     }
 }
 
-/// Reads the header. The second value is whether the trace is sampled.
+/// Reads `traceparent`. The second value is whether the trace is sampled.
 fn parse(text: &str) -> Option<(TraceParent, bool)> {
     // Later versions may have more fields behind those of version 00.
     let (known, rest) = text.split_at_checked(LENGTH)?;
@@ -47,6 +53,15 @@ fn parse(text: &str) -> Option<(TraceParent, bool)> {
     let span = u64::from_str_radix(span, 16).ok().filter(|span| *span != 0)?;
     let flags = u8::from_str_radix(flags, 16).ok()?;
     Some((TraceParent { trace, span }, flags & 1 == 1))
+}
+
+/// Reads `Root=1-<8 digits>-<24 digits>;Parent=<16 digits>;Sampled=1`, whose fields may have any order. The digits of `Root`
+/// together are the trace's id.
+fn parse_aws(text: &str) -> Option<(TraceParent, bool)> {
+    let field = |name: &str| text.split(';').find_map(|field| field.trim().strip_prefix(name));
+    let (time, random) = field("Root=1-")?.split_once('-')?;
+    let (span, flag) = (field("Parent=")?, field("Sampled=")?);
+    parse(&format!("00-{time}{random}-{span}-0{flag}"))
 }
 
 #[cfg(test)]
@@ -74,6 +89,24 @@ mod tests {
         assert_eq!(of(&[&format!("cc{}-more", &RIGHT[2..])]), expected);
         assert_eq!(of(&[&format!("{}ff", &RIGHT[..53])]), expected);
         assert_eq!(of(&[&format!("{}02", &RIGHT[..53])]), None, "it is not sampled");
+    }
+
+    #[test]
+    fn the_header_of_aws_counts_if_there_is_no_traceparent() {
+        let root = "Root=1-0af76519-16cd43dd8448eb211c80319c";
+        let of_aws = |text: String, traceparent: Option<&str>| {
+            let headers = [(AWS_TRACE_ID, text.parse().unwrap())].into_iter();
+            let standard = traceparent.map(|text| (TRACEPARENT, text.parse().unwrap()));
+            TraceParent::sampled(&headers.chain(standard).collect())
+        };
+        let right = format!("Sampled=1; {root};Parent=b7ad6b7169203331;Lineage=a:0");
+        assert_eq!(of_aws(right.clone(), None), of(&[RIGHT]));
+        assert_eq!(of_aws(right.clone(), Some(&RIGHT.replace("-01", "-00"))), None);
+        for wrong in
+            [root.to_owned(), right.replace("Sampled=1", "Sampled=0"), right.replace("b7", "")]
+        {
+            assert_eq!(of_aws(wrong, None), None);
+        }
     }
 
     #[test]
