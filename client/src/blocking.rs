@@ -166,6 +166,18 @@ impl Table {
         self.runtime.block_on(self.table.get(key))
     }
 
+    /// Edits an item in a table with a schema; see [`crate::Table::edit`].
+    ///
+    /// # Errors
+    /// See [`EditError`](crate::EditError).
+    pub fn edit(
+        &self,
+        key: impl IntoKey,
+        edit: &crate::Edit,
+    ) -> Result<crate::Edited, crate::EditError> {
+        self.runtime.block_on(self.table.edit(key, edit))
+    }
+
     /// Reads many keys at once; see [`crate::Table::get_many`].
     ///
     /// ```

@@ -242,7 +242,7 @@ impl Table {
     /// the earlier change is done, or will be, it is not made a second time. Only `register` tables support this.
     ///
     /// Call the same function with the same arguments. The id counts for one call of a function with a condition, or of
-    /// [`Table::add`]. Later calls are new changes, and so are [`Table::update`] and plain writes such as
+    /// [`Table::add`] or [`Table::edit`]. Later calls are new changes, and so are [`Table::update`] and plain writes such as
     /// [`Table::put`].
     ///
     /// The nodes remember a change for a minute, and less if the key is written often. After that, its outcome stays
@@ -330,7 +330,7 @@ impl Table {
             return Err(ChangeFailure::Failed { id: repeats, error: WriteError::Closed });
         };
         ended.outcome.map_err(error_of).map_err(|error| {
-            let id = ended.change.filter(|_| error.is_unknown());
+            let id = ended.change.filter(|_| error.is_unknown() && !ended.is_forgotten);
             ChangeFailure::Failed { id, error }
         })
     }

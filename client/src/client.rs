@@ -30,9 +30,10 @@ const NEW_TABLE_PAUSES_MS: [u64; 3] = [20, 80, 300];
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) outcome: Result<Answered, OperationError>,
-    /// The id of a change, under which it can be repeated if its outcome is unknown. `None` for other operations, and
-    /// if the nodes have forgotten whether the change was made.
+    /// The id of a change, under which it can be repeated if its outcome is unknown. `None` for other operations.
     pub(crate) change: Option<ChangeId>,
+    /// Whether the nodes have forgotten if the change was made. Then a repetition would not find out.
+    pub(crate) is_forgotten: bool,
 }
 
 /// The answer to an operation, with the time that it took.

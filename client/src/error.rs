@@ -3,7 +3,8 @@
 mod status;
 
 use quoit_protocol::FailureCode;
-use quoit_ring::{DatacentersError, LevelError, TableOptionsError};
+use quoit_protocol::schema::SchemaRefusal;
+use quoit_ring::{DatacentersError, LevelError, SchemaError, TableOptionsError};
 use quoit_session::{DatacenterError, OperationError, Trail};
 
 pub use status::StatusError;
@@ -28,6 +29,8 @@ quoit_ring::debug_as_sentence!(
     crate::ConnectError,
     crate::ConditionError,
     crate::DeletePartitionError,
+    crate::EditError,
+    crate::SettleExpiryError,
     crate::UpdateError,
     crate::TypedError,
     crate::ParseContextError,
@@ -420,6 +423,18 @@ pub enum TableChangeError {
     /// The table cannot have these numbers of replicas in the datacenters; nothing was sent.
     #[error("the table cannot have these replicas: {0}")]
     Datacenters(DatacentersError),
+    /// The table cannot have this schema; nothing was sent.
+    #[error("the table cannot have this schema: {0}")]
+    Schema(SchemaError),
+    /// Nothing was changed: a table with a schema was to be created, and another table has its name.
+    #[error("the tables were not changed: {}", SchemaRefusal::Exists.text())]
+    Exists,
+    /// Nothing was changed: the schema that was to be replaced is not the table's present one.
+    #[error("the tables were not changed: {}", SchemaRefusal::Changed.text())]
+    SchemaChanged,
+    /// Nothing was changed: the cluster has no room for a further table with a schema, or for a larger schema.
+    #[error("the tables were not changed: {}", SchemaRefusal::Full.text())]
+    Full,
     /// Nothing was changed: this client's role does not allow it. Ask the operator of the cluster for another role.
     #[error("the tables were not changed: {message}")]
     Forbidden {
@@ -472,7 +487,12 @@ impl TableChangeError {
             OperationError::Refused { failure, trail } => match failure.code {
                 FailureCode::UnknownTable => Self::UnknownTable { table: table.to_owned() },
                 FailureCode::Forbidden => Self::Forbidden { message: failure.message },
-                code => Self::Refused { code, message: failure.message, trail },
+                code => match SchemaRefusal::of_text(&failure.message) {
+                    Some(SchemaRefusal::Exists) => Self::Exists,
+                    Some(SchemaRefusal::Changed) => Self::SchemaChanged,
+                    Some(SchemaRefusal::Full) => Self::Full,
+                    None => Self::Refused { code, message: failure.message, trail },
+                },
             },
             other => Self::NotSent(other),
         }

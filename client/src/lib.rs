@@ -50,6 +50,7 @@
 //! | read in order | [`Table::scan`] over the sort keys of one partition key, [`Table::export`] over all |
 //! | change a value | [`Table::update`], which sees all siblings; [`Table::put_if_absent`] and [`put_if_context`](Table::put_if_context), whose documentation says what they promise |
 //! | lock, count and reserve | `register` tables: [`Table::put_if_value`], [`add`](Table::add), [`delete_if_value`](Table::delete_if_value); [`Table`] says when to choose them |
+//! | share tables with DynamoDB programs | [`Client::create_table_with_schema`], [`Table::edit`] with the conditions and updates of [`items`] |
 //! | store your own types | [`TypedTable`] with MessagePack or JSON; a [`Resolver`] merges siblings into one value: [`LastWriter`], [`Max`], [`Union`], or a closure |
 //! | set consistency levels and timeouts | [`Profile`]: [`Level`]s, timeout, [`RetryPolicy`], time to live or other [`Expiry`]; for a client, a table or a call |
 //! | read your own writes at `Level::One` | [`Session`] |
@@ -69,6 +70,7 @@
 
 pub mod blocking;
 mod builder;
+mod calls;
 mod change;
 mod client;
 mod coalescing;
@@ -77,7 +79,9 @@ mod connection;
 mod context;
 mod credentials;
 mod driver;
+mod edit;
 mod error;
+mod expiry_pass;
 mod key;
 pub mod large;
 #[cfg(test)]
@@ -89,6 +93,7 @@ mod pages;
 mod partition;
 mod profile;
 mod resolve;
+mod schema;
 mod service;
 mod session;
 mod table;
@@ -100,13 +105,16 @@ mod vocabulary;
 mod write;
 
 pub use builder::{ClientBuilder, ConnectError, Identity};
+pub use calls::Calls;
 pub use change::Changed;
 pub use client::Client;
 pub use conditional::ConditionError;
 #[doc(hidden)]
 pub use connection::CERTIFICATE_REFUSED;
 pub use context::{Context, ParseContextError};
+pub use edit::{Edit, EditError, Edited};
 pub use error::{ReadError, StatusError, TableChangeError, TableError, WriteError, with_sources};
+pub use expiry_pass::SettleExpiryError;
 pub use key::{IntoKey, KeyPart};
 #[doc(hidden)]
 pub use members::MembersError;
@@ -114,6 +122,8 @@ pub use metrics::{Kind, Metrics, Series};
 pub use pages::{Item, Pages, ScanRange};
 pub use partition::DeletePartitionError;
 pub use profile::{Profile, RetryPolicy};
+#[doc(inline)]
+pub use quoit_items as items;
 pub use resolve::{LastWriter, Max, Resolver, Union};
 pub use service::{Service, new_trace_id};
 pub use session::Session;
@@ -122,9 +132,11 @@ pub use typed::{Format, Sibling, TypedError, TypedReading, TypedTable};
 pub use update::{Change, UpdateError, Updated};
 
 pub use vocabulary::{
-    Activity, AskRepair, ChangeId, ChangeIdError, ClusterId, ClusterRecord, ConflictPolicy,
-    DatacenterError, DatacentersError, DefaultTtl, Expiry, FailureCode, HybridTime, Key, KeyAction,
-    KeyCondition, Level, LevelError, Limits, NodeId, NodeSnapshots, NodeStatus, OperationError,
-    SnapshotAction, Stage, StageKind, TableAlteration, TableOptions, TableOptionsError, TraceId,
-    TraceIdError, Trail, TrailEntry, VnodeIndex,
+    Activity, AskRepair, CallAttempt, ChangeId, ChangeIdError, ClusterId, ClusterRecord,
+    ConflictPolicy, DatacenterError, DatacentersError, DefaultTtl, Expiry, FailureCode, HybridTime,
+    ItemRules, Key, KeyAction, KeyCondition, Level, LevelError, Limits, NodeId, NodeSnapshots,
+    NodeStatus, OperationError, SchemaError, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys,
+    SnapshotAction, Stage, StageKind, TableAlteration, TableId, TableOptions, TableOptionsError,
+    TableSchema, TraceId, TraceIdError, Trail, TrailEntry, VnodeIndex, WallTime, key_schema,
+    schema_keys,
 };

@@ -325,3 +325,14 @@ pub use quoit_session::OperationError;
 /// ```
 #[doc(inline)]
 pub use quoit_session::DatacenterError;
+
+#[doc(inline)]
+pub use quoit_protocol::schema::{ItemRules, key_schema, schema_keys};
+
+#[doc(inline)]
+pub use quoit_ring::{
+    SchemaError, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableId, TableSchema, WallTime,
+};
+
+#[doc(inline)]
+pub use quoit_session::calls::CallAttempt;

@@ -8,7 +8,7 @@
 //! - [`HybridTime`], [`HybridClock`]: the time that orders writes.
 //! - [`CorrectedClock`]: the wall time by which values expire.
 //! - [`Level`], [`TableOptions`]: consistency levels and the options of a table. [`Quorum`]: the answers that a level
-//!   needs.
+//!   needs. [`TableSchema`]: the key attributes of a table of items.
 
 pub mod access;
 pub mod assignment;
@@ -51,8 +51,9 @@ pub use record::{
 pub use size_text::bytes_text;
 pub use spelling::{Misspelling, check_spelling};
 pub use table::{
-    ConflictPolicy, DefaultTtl, ParsePolicyError, Table, TableAlteration, TableId, TableOptions,
-    TableOptionsError,
+    ConflictPolicy, DefaultTtl, ParsePolicyError, SchemaError, SchemaIndex, SchemaKey,
+    SchemaKeyType, SchemaKeys, Table, TableAlteration, TableId, TableOptions, TableOptionsError,
+    TableSchema,
 };
 pub use token::{RingKey, Token, VnodeCount, VnodeCountError, VnodeIndex};
 pub use unmet::UnmetLevel;

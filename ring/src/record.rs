@@ -69,7 +69,8 @@ pub struct ClusterRecord {
     /// without this field.
     #[serde(default)]
     pub layout: Option<Layout>,
-    /// What only programs with version 7 of the protocols can read. Absent until its first use.
+    /// What only programs with version 7 of the protocols can read. Absent until the first access rule or the first schema
+    /// of a table. Older programs refuse a record with this field, so they cannot lose a schema that they do not know.
     #[serde(default)]
     pub extension: Option<Box<Extension>>,
 }
@@ -121,7 +122,11 @@ impl ClusterRecord {
         // A small datacenter may go on alone, with fewer members than a table's N. The cluster had as many before.
         let separate = self.layout.as_ref().filter(|layout| layout.is_separate);
         let replicas_max = self.members.len() + separate.map_or(0, |layout| layout.former.len());
-        self.check_with(|table| table.is_well_formed() && table.check(replicas_max).is_ok())
+        self.check_with(|table| {
+            table.is_well_formed()
+                && table.check(replicas_max).is_ok()
+                && table.check_schema().is_ok()
+        })
     }
 
     fn check_with(&self, is_valid: impl Fn(&Table) -> bool) -> Result<(), RecordError> {

@@ -2,11 +2,17 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::placement::PLACEMENT_MIN;
 use crate::{Level, LevelError, Placement};
+
+pub use schema::{SchemaError, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
+
+/// Maximum length of a table's name.
+const NAME_BYTES_MAX: usize = 64;
 
 /// The number of a table, never used again after a drop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -146,8 +152,11 @@ impl TableOptions {
 
 /// Whether a table may have this name.
 pub(crate) fn is_table_name(name: &str) -> bool {
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
-    (1..=64).contains(&name.len()) && name.chars().all(good)
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_name_character)
+}
+
+fn is_name_character(character: char) -> bool {
+    character.is_ascii_alphanumeric() || matches!(character, '_' | '-' | '.')
 }
 
 /// A change of a table's options. What is `None` stays as it is.
@@ -215,12 +224,15 @@ pub struct Table {
     /// their own ([`TableOptions::replication`] from 128 on) have such a list. In the record that clients get, each table
     /// has one if datacenters count separately. A datacenter that is not listed has the greatest of these numbers.
     pub datacenters: Vec<(String, u8)>,
+    /// The schema, if the values are items with typed attributes.
+    pub schema: Option<Arc<TableSchema>>,
 }
 
 impl Table {
     /// A new table.
     pub fn new(id: TableId, name: impl Into<String>, options: TableOptions) -> Self {
-        Self { id, name: name.into(), options, is_altered: false, datacenters: Vec::new() }
+        let name = name.into();
+        Self { id, name, options, is_altered: false, datacenters: Vec::new(), schema: None }
     }
 
     /// The placement of the table. Tables with the same placement have the same replicas.
@@ -268,6 +280,16 @@ impl Table {
         self.options_for_all().check(&self.name, members)
     }
 
+    /// Checks the schema, if the table has one, and that the options fit it.
+    pub fn check_schema(&self) -> Result<(), SchemaError> {
+        match &self.schema {
+            None => Ok(()),
+            Some(_) if self.options.policy != ConflictPolicy::Register => Err(SchemaError::Policy),
+            Some(_) if self.options.ttl_ms.is_some() => Err(SchemaError::DefaultTtl),
+            Some(schema) => schema.check(&self.name),
+        }
+    }
+
     /// Whether the replicas of the table's keys can be computed.
     pub(crate) fn is_well_formed(&self) -> bool {
         let mut numbers = self.datacenters.iter().map(|(_, replicas)| *replicas);
@@ -296,6 +318,7 @@ impl Table {
 }
 
 mod encoding;
+mod schema;
 
 #[cfg(test)]
 mod tests {

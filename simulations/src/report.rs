@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use quoit_protocol::edit::EditVerdict;
 use quoit_session::{Answer, OperationError};
 
 use crate::features::Feature;
@@ -40,7 +41,8 @@ impl Tally {
         let name = match outcome {
             Ok(Answer::Got(_)) => "read",
             Ok(Answer::Changed(changed)) if !changed.is_done => "not changed",
-            Ok(Answer::Written(_) | Answer::Changed(_)) => "written",
+            Ok(Answer::Edited(edited)) if edited.verdict != EditVerdict::Done => "not changed",
+            Ok(Answer::Written(_) | Answer::Changed(_) | Answer::Edited(_)) => "written",
             Ok(Answer::Page(_)) => "scanned",
             Ok(Answer::Record(_) | Answer::Other(_)) => "fetched",
             Err(OperationError::Unknown { .. }) => "unknown",

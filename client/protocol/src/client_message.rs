@@ -5,6 +5,7 @@ use quoit_ring::NodeId;
 use crate::access::{AccessAnswer, AskAccess};
 use crate::activity::AskActivity;
 use crate::change::{AskTime, ChangeKey, Changed};
+use crate::edit::{EditKey, Edited};
 use crate::facts::{Blank, Describe, Facts, Part, Target, requests};
 use crate::hello::{Hello, Welcome};
 use crate::members::{AskMembers, ChangeMembers, Members};
@@ -39,6 +40,7 @@ requests! {
         AskTime(AskTime) = 25,
         AskOrigins(AskOrigins) = 26,
         AskAccess(AskAccess) = 27,
+        EditKey(Box<EditKey>) = 28,
         ScanDescending(ScanDescending) = 29,
     }
 }
@@ -74,6 +76,7 @@ crate::messages! {
         Changed(Box<Changed>) = 81,
         Origins(Origins) = 82,
         Access(Box<AccessAnswer>) = 83,
+        Edited(Box<Edited>) = 84,
     }
 }
 
@@ -93,6 +96,7 @@ impl ClientResponse {
             | Self::Failure(_)
             | Self::Traced(_)
             | Self::Changed(_)
+            | Self::Edited(_)
             | Self::Origins(_) => None,
         }
     }

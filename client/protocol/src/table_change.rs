@@ -1,9 +1,10 @@
 //! Changes of the cluster's tables.
 
-use quoit_ring::{ConflictPolicy, TableAlteration, TableOptions};
+use quoit_ring::{ConflictPolicy, Epoch, TableAlteration, TableId, TableOptions, TableSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::change::CHANGES_SINCE;
+use crate::edit::EDITS_SINCE;
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::rights::Need;
 use crate::version::PROTOCOL_VERSION_MIN;
@@ -41,6 +42,33 @@ pub enum TableChange {
         /// Number of replicas in each datacenter.
         datacenters: Vec<(String, u8)>,
     },
+    /// Create a table with a schema. If a table with this name exists, the change is refused, unless that table has the
+    /// same [`TableSchema::created_by`].
+    CreateWithSchema {
+        /// Name of the table.
+        name: String,
+        /// Options of the table.
+        options: TableOptions,
+        /// Number of replicas in each datacenter; empty if `options` have it.
+        datacenters: Vec<(String, u8)>,
+        /// The schema.
+        schema: Box<TableSchema>,
+        /// The client's version of the cluster record. A node with an older one leaves the change to others: it may still
+        /// have a table that the client has dropped.
+        since: Epoch,
+    },
+    /// Replace the schema of a table. If its version is not that of `schema`, the change is refused, unless the table has
+    /// the same [`TableSchema::changed_by`].
+    SetSchema {
+        /// Name of the table.
+        name: String,
+        /// The table. Another one may have had its name before.
+        table: TableId,
+        /// The new schema, with the version that it replaces.
+        schema: Box<TableSchema>,
+        /// As in [`TableChange::CreateWithSchema`].
+        since: Epoch,
+    },
 }
 
 impl TableChange {
@@ -50,7 +78,9 @@ impl TableChange {
             Self::Create { name, .. }
             | Self::Drop { name }
             | Self::Alter { name, .. }
-            | Self::CreatePlaced { name, .. } => name,
+            | Self::CreatePlaced { name, .. }
+            | Self::CreateWithSchema { name, .. }
+            | Self::SetSchema { name, .. } => name,
         }
     }
 
@@ -63,6 +93,7 @@ impl TableChange {
             }
             Self::Create { .. } | Self::Drop { .. } => PROTOCOL_VERSION_MIN,
             Self::Alter { .. } | Self::CreatePlaced { .. } => 6,
+            Self::CreateWithSchema { .. } | Self::SetSchema { .. } => EDITS_SINCE,
         }
     }
 }
@@ -81,9 +112,10 @@ impl Describe for ChangeTables {
 
     fn facts(&self) -> Facts<'_> {
         let (action, repeat) = match self.change {
-            TableChange::Create { .. } | TableChange::CreatePlaced { .. } => {
-                ("create_table", Repeat::InSequence)
-            }
+            TableChange::Create { .. }
+            | TableChange::CreatePlaced { .. }
+            | TableChange::CreateWithSchema { .. } => ("create_table", Repeat::InSequence),
+            TableChange::SetSchema { .. } => ("alter_table", Repeat::InSequence),
             // A repetition could hit a newer table of the same name, or undo another client's change.
             TableChange::Drop { .. } => ("drop_table", Repeat::Never),
             TableChange::Alter { .. } => ("alter_table", Repeat::Never),

@@ -6,7 +6,8 @@
 /// A node closes the connection when it receives an unknown message or field. So these are sent only to nodes that
 /// speak at least the version:
 /// - 6: [`TableChange::Alter`], [`TableChange::CreatePlaced`], [`AskMembers`], [`ChangeMembers`] and [`ChangeKey`]; and the field `expiry` of [`Write`].
-/// - 7: [`ScanDescending`](crate::ScanDescending), [`AskTime`], [`AskOrigins`], [`AskAccess`], [`KeyAction::PutExpiring`], [`KeyAction::AddExpiring`] and [`SnapshotAction::CreateWithId`].
+/// - 7: [`EditKey`](crate::edit::EditKey), the changes of tables with a schema, [`ScanDescending`](crate::ScanDescending),
+///   [`AskTime`], [`AskOrigins`], [`AskAccess`], [`KeyAction::PutExpiring`], [`KeyAction::AddExpiring`] and [`SnapshotAction::CreateWithId`].
 ///
 /// At most one field of a message may be left out while it has its default, and it must be the last one. With two
 /// such fields, a decoder would take the second for the first.

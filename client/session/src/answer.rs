@@ -150,6 +150,9 @@ impl Session {
                     Some(_) => Answer::Written((*changed).into()),
                     None => Answer::Changed(changed),
                 }),
+            ClientResponse::Edited(edited) => {
+                check::verify_edited(&edited, routing()).map(|()| Answer::Edited(edited))
+            }
             ClientResponse::Page(page) => {
                 let record = self.record.as_ref().expect("the operation was sent");
                 check::verify_page(&page, asked, routing(), record).map(|()| Answer::Page(page))

@@ -55,8 +55,10 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) -> bool {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
-        // A repetition keeps the time of its first attempt, and a refused change takes the time of the refusal.
+        // A repetition keeps the time of its first attempt, and a refused change takes the time of the refusal. The caller
+        // that has chosen an id has named a time with it.
         if !pending.operation.request.is_change()
+            || pending.operation.request.chosen_id().is_some()
             || pending.uncertain > 0
             || pending.accepted_time.is_some()
         {

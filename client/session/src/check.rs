@@ -1,6 +1,7 @@
 //! Checks of requests before they are sent, and of answers before they are used.
 
 use quoit_protocol::change::{Changed, KeyCondition};
+use quoit_protocol::edit::Edited;
 use quoit_protocol::facts::Part;
 use quoit_protocol::frame::BODY_BYTES_MAX;
 use quoit_protocol::{
@@ -81,6 +82,13 @@ pub(crate) fn verify_changed(
     verify_siblings(changed.value.as_slice(), token)
 }
 
+/// Checks the items in the answer to an edit.
+pub(crate) fn verify_edited(edited: &Edited, routing: Routing) -> Result<(), AnswerFault> {
+    let token = routing.token.expect("an edit has a key");
+    let mut items = edited.items.iter().flat_map(|items| [&items.old, &items.new]);
+    items.try_for_each(|item| verify_siblings(item.as_slice(), token))
+}
+
 /// Checks that a page has only items that were asked for, in order, with valid checksums; and that the caller makes
 /// progress if it continues after the page.
 pub(crate) fn verify_page(
@@ -146,6 +154,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         ClientResponse::Got(got) => got.time,
         ClientResponse::Written(written) => written.time,
         ClientResponse::Changed(changed) => changed.time,
+        ClientResponse::Edited(edited) => edited.time,
         ClientResponse::Page(page) => page.time,
         ClientResponse::Record(answer) => answer.time,
         ClientResponse::Failure(failure) => failure.time,

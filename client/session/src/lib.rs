@@ -19,6 +19,7 @@
 
 mod answer;
 mod beginning;
+pub mod calls;
 mod check;
 mod choice;
 mod datacenter;

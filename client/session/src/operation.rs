@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quoit_protocol::change::{ChangeId, Changed};
+use quoit_protocol::edit::Edited;
 use quoit_protocol::facts::Repeat;
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, Got, Page, Stage, TraceId, Written};
 use quoit_ring::{ClusterRecord, Level, LevelError, NodeId, TableId};
@@ -88,14 +89,23 @@ impl Request {
 
     /// Whether the request changes a key of a `register` table.
     pub(crate) fn is_change(&self) -> bool {
-        matches!(self.message, ClientRequest::ChangeKey(_))
+        matches!(self.message, ClientRequest::ChangeKey(_) | ClientRequest::EditKey(_))
+    }
+
+    /// The id of an edit, if its caller has chosen it. The session begins such an edit only once.
+    pub(crate) fn chosen_id(&self) -> Option<ChangeId> {
+        let ClientRequest::EditKey(edit) = &self.message else { return None };
+        edit.chosen_id()
     }
 
     /// The id of the change that this request repeats, because an earlier operation has ended as unknown. If no node finds
     /// out whether the change is made, the outcome is still unknown, even if nothing was sent.
     pub(crate) fn repeated_change(&self) -> Option<ChangeId> {
-        let ClientRequest::ChangeKey(change) = &self.message else { return None };
-        change.is_repeated.then_some(change.id)
+        match &self.message {
+            ClientRequest::ChangeKey(change) => change.is_repeated.then_some(change.id),
+            ClientRequest::EditKey(edit) => edit.is_repeated.then_some(edit.id),
+            _ => None,
+        }
     }
 
     pub(crate) fn is_repeatable(&self) -> bool {
@@ -125,6 +135,8 @@ pub enum Answer {
     Written(Written),
     /// The result of a change of a key.
     Changed(Box<Changed>),
+    /// The result of an edit of an item.
+    Edited(Box<Edited>),
     /// A page of a scan or an export.
     Page(Page),
     /// The session's record, after any node was asked for its own or has changed the tables.

@@ -84,6 +84,10 @@ impl Session {
         } else {
             is_transient(failure.code, &pending.operation.request)
         };
+        // After a conflict, a change needs a later beginning. A caller that has chosen the id must decide on that.
+        let is_left_to_caller = failure.code == FailureCode::Conflict
+            && pending.uncertain == 0
+            && pending.operation.request.chosen_id().is_some();
         let (code, retry_after_us) = (failure.code, u64::from(failure.retry_after_ms) * 1_000);
         pending.failure = Some(Box::new(failure));
         let wants_record =
@@ -98,7 +102,9 @@ impl Session {
         // The node may be cut off from the others. A primary that was not asked may reach more of them.
         let goes_elsewhere = !again && !in_doubt && code == FailureCode::Unavailable;
         let may_retry_now = self.operations[&id].may_retry_now();
-        if needs_plain_write
+        if is_left_to_caller {
+            self.stop_retrying(id, effects);
+        } else if needs_plain_write
             || may_retry_now
                 && (begins_again || goes_elsewhere && self.has_untried_primary(now, id))
         {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use quoit_protocol::change::{ChangeId, KeyAction};
+use quoit_protocol::edit::EditAction;
 use quoit_protocol::facts::{Blank, Target};
 use quoit_protocol::{ClientRequest, Head, Write, value_checksum};
 use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId, Table};
@@ -179,7 +180,11 @@ impl Session {
         {
             pending.write_id = Some(self.random.write_id());
         }
-        if request.is_change() {
+        if let Some(chosen) = request.chosen_id() {
+            // Other clients may send the same edit at any moment. A later beginning could lie after one of their attempts.
+            let begun = chosen.begun.max(self.time);
+            pending.change_id.get_or_insert(ChangeId { begun, ..chosen });
+        } else if request.is_change() {
             // While no earlier attempt can have made the change, each attempt gets a new id with the current time. A
             // node refuses a change if the key's list of changes does not go back to the time in the id.
             let repeated = pending.change_id.filter(|_| pending.uncertain > 0);
@@ -282,6 +287,12 @@ fn message(
         }
         change.id = pending.change_id.expect("prepare has chosen an id");
         change.is_repeated = pending.uncertain > 0;
+    } else if let ClientRequest::EditKey(request) = &mut message {
+        if let EditAction::Put { item, checksum } = &mut request.edit.action {
+            *checksum = checksum_of(item);
+        }
+        request.id = pending.change_id.expect("prepare has chosen an id");
+        request.is_repeated = pending.uncertain > 0;
     }
     message
 }

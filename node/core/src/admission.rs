@@ -1,17 +1,21 @@
 //! The checks of clients' requests, before an operation begins. `values` has those of a written value and its context,
-//! `registers` those that only `register` tables need. `replicas` finds the replicas that a request may ask, and how many
+//! `registers` those that only `register` tables need, `items` those of tables with a schema.
+//! `replicas` finds the replicas that a request may ask, and how many
 //! of them its level needs.
 
+mod items;
 mod registers;
 mod replicas;
 mod values;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quoit_protocol::{
     ClientResponse, Export, Failure, FailureCode, Get, Head, Hello, Key, PROTOCOL_VERSION,
     PROTOCOL_VERSION_MIN, RecordAnswer, Scan, Seen, Welcome, Write,
 };
-use quoit_ring::{ClusterRecord, HybridTime, Level, Quorum, TableOptions};
+use quoit_ring::{ClusterRecord, HybridTime, Level, Quorum, TableOptions, TableSchema};
 use quoit_storage::engine::Direction;
 use quoit_storage::layout::{StoredKey, after_prefix, partition_prefix, vnode_range};
 
@@ -45,6 +49,7 @@ pub(crate) struct RoutedWrite {
     pub(crate) deadline: Instant,
     pub(crate) level: Level,
     options: TableOptions,
+    schema: Option<Arc<TableSchema>>,
     pub(crate) routing: Routing,
     pub(crate) stored_key: StoredKey,
 }
@@ -213,7 +218,9 @@ pub(crate) fn route_write(
     let Admitted { options, routing, deadline } = admit(head, turn)?;
     let level = level_of(head.level.unwrap_or(options.write_level), &options);
     let stored_key = stored_key_of(routing, key, turn.cluster)?;
-    Ok(RoutedWrite { deadline, level, options, routing, stored_key })
+    let table = turn.cluster.record()?.table_by_id(routing.table);
+    let schema = table.and_then(|table| table.schema.clone());
+    Ok(RoutedWrite { deadline, level, options, schema, routing, stored_key })
 }
 
 /// The replicas of a write. A round of a `register` table determines them itself, for each attempt.
@@ -230,7 +237,7 @@ pub(crate) fn admit_write(
     tally: Tally,
     turn: &mut Turn<'_>,
 ) -> Result<WriteParts, Failure> {
-    let RoutedWrite { deadline, level, options, routing, stored_key } = routed;
+    let RoutedWrite { deadline, level, options, routing, stored_key, .. } = routed;
     let context = open_context(&stored_key, &write.context, turn.cluster)?;
     let expiry = ValueExpiry::of(&write, &options)?;
     let (content, out_of_line) =

@@ -18,6 +18,7 @@ mod queries;
 mod registers;
 mod status;
 mod storage;
+mod tables;
 mod timings;
 
 use std::collections::BTreeMap;

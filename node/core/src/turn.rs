@@ -26,7 +26,7 @@ use crate::cluster::Cluster;
 use crate::coordinator::expiry;
 use crate::coordinator::operation::Origin;
 use crate::event::{Effect, StorageRequest, Tag};
-use crate::messages::peer::{ChangeForwarded, Forwarded, Refusal};
+use crate::messages::peer::{ChangeForwarded, EditForwarded, Forwarded, Refusal};
 use crate::observer::Observer;
 use crate::repair::hints::Hints;
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
@@ -153,6 +153,7 @@ impl Turn<'_> {
             ClientResponse::Got(got) => got.time = time,
             ClientResponse::Written(written) => written.time = time,
             ClientResponse::Changed(changed) => changed.time = time,
+            ClientResponse::Edited(edited) => edited.time = time,
             ClientResponse::Page(page) => page.time = time,
             // The coordinator of a forwarded request has named the time that it accepts.
             ClientResponse::Failure(Failure {
@@ -187,6 +188,9 @@ impl Turn<'_> {
                     }
                     ClientResponse::Changed(changed) => {
                         Box::new(ChangeForwarded { changed: *changed }).into()
+                    }
+                    ClientResponse::Edited(edited) => {
+                        Box::new(EditForwarded { edited: *edited }).into()
                     }
                     ClientResponse::Failure(failure) => {
                         Box::new(Forwarded { result: Err(failure) }).into()

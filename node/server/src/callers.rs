@@ -126,7 +126,7 @@ impl Callers {
             |it: &Caller| it.version >= ACCESS_SINCE && it.rights.refuse(Need::Operate).is_none();
         if self.recorded.is_some() && caller.is_some_and(is_older_node) {
             // The older node would join, and serve by HTTP, without knowing the rules.
-            let reason = "the cluster record has access rules, which the version of the asking node cannot read: upgrade it";
+            let reason = "the cluster record has access rules or schemas of tables, which the version of the asking node cannot read: upgrade it";
             *message = not_done(FailureCode::Protocol, reason).into();
         } else if let ClientResponse::Members(members) = message
             && !caller.is_some_and(may_see)

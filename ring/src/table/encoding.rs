@@ -9,11 +9,15 @@
 //!
 //! A table with numbers of replicas for datacenters is encoded with the greatest of them as its N, which older clients
 //! accept. The name of its placement is an additional field.
+//!
+//! A schema is an additional field too. Older clients skip it, and see a `register` table.
+
+use std::sync::Arc;
 
 use serde::ser::{SerializeMap, SerializeStruct};
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::{ConflictPolicy, Table, TableId, TableOptions};
+use super::{ConflictPolicy, Table, TableId, TableOptions, TableSchema};
 
 /// A table as it is decoded.
 #[derive(Deserialize)]
@@ -30,28 +34,38 @@ pub(super) struct EncodedTable {
     datacenters: Vec<(String, u8)>,
     #[serde(default)]
     placement: Option<u8>,
+    #[serde(default)]
+    schema: Option<TableSchema>,
 }
 
 impl From<EncodedTable> for Table {
     fn from(table: EncodedTable) -> Self {
-        let EncodedTable { id, name, mut options, is_altered, is_register, datacenters, placement } =
-            table;
+        let EncodedTable {
+            id,
+            name,
+            mut options,
+            is_altered,
+            is_register,
+            datacenters,
+            placement,
+            schema,
+        } = table;
         if is_register {
             options.policy = ConflictPolicy::Register;
         }
         if let Some(placement) = placement {
             options.replication = placement;
         }
-        Self { id, name, options, is_altered, datacenters }
+        Self { id, name, options, is_altered, datacenters, schema: schema.map(Arc::new) }
     }
 }
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { id, name, options, is_altered, datacenters } = self;
+        let Self { id, name, options, is_altered, datacenters, schema } = self;
         let is_register = options.policy == ConflictPolicy::Register;
         let has_datacenters = !datacenters.is_empty();
-        if !is_altered && !is_register && !has_datacenters {
+        if !is_altered && !is_register && !has_datacenters && schema.is_none() {
             let mut fields = serializer.serialize_struct("Table", 3)?;
             fields.serialize_field("id", id)?;
             fields.serialize_field("name", name)?;
@@ -61,7 +75,7 @@ impl Serialize for Table {
         let policy = if is_register { ConflictPolicy::Latest } else { options.policy };
         let known_to_all = TableOptions { policy, ..self.options_for_all() };
         let placement = Some(options.replication).filter(|name| *name != self.replicas_max());
-        let further = [is_register, has_datacenters, placement.is_some()];
+        let further = [is_register, has_datacenters, placement.is_some(), schema.is_some()];
         let further = further.into_iter().filter(|is_present| *is_present).count();
         let mut fields = serializer.serialize_map(Some(4 + further))?;
         fields.serialize_entry("id", id)?;
@@ -76,6 +90,9 @@ impl Serialize for Table {
         }
         if let Some(placement) = placement {
             fields.serialize_entry("placement", &placement)?;
+        }
+        if let Some(schema) = schema {
+            fields.serialize_entry("schema", &**schema)?;
         }
         fields.end()
     }

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition};
-use quoit_protocol::{Expiry, Failure, FailureCode, Head, Key, Write};
+use quoit_protocol::edit::{EditAction, EditKey};
+use quoit_protocol::{Expiry, Failure, FailureCode, Head, Key, Write, WriteId};
 use quoit_ring::{ConflictPolicy, HybridTime, Level};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::ChangeName;
 
+use super::items::{check_task, edit_task};
 use super::replicas::present_routing;
 use super::values::{adopt_context_time, content_of, open_context};
 use super::{RoutedWrite, adopt_client_time, rebuild_head, route_write};
@@ -14,8 +16,9 @@ use crate::cluster::Cluster;
 use crate::coordinator::expiry::{ValueExpiry, corrected_time};
 use crate::coordinator::operation::{Origin, Routing, not_done};
 use crate::coordinator::register::{Action, Condition, NewValue, RegisterRequest, RegisterTask};
-use crate::messages::handshake::LAYOUT_SINCE;
-use crate::messages::peer::{Forward, ForwardChange, PeerMessage};
+use crate::messages::handshake::{EXTENSION_SINCE, LAYOUT_SINCE};
+use crate::messages::peer::{Forward, ForwardChange, ForwardEdit, PeerMessage};
+use crate::shard::known_writes;
 use crate::time::Instant;
 use crate::turn::Turn;
 use crate::turn::rebuilds::Rebuild;
@@ -24,11 +27,12 @@ use crate::turn::rebuilds::Rebuild;
 /// [`KeyAction::AddExpiring`].
 const EXPIRING_SINCE: u16 = 7;
 
-/// A client's request to write or to change one key. Only `register` tables have changes.
+/// A client's request to write, change or edit one key. Only `register` tables have changes and edits.
 #[derive(Debug)]
 pub(crate) enum KeyMessage {
     Write(Write),
     Change(ChangeKey),
+    Edit(Box<EditKey>),
 }
 
 impl KeyMessage {
@@ -36,6 +40,7 @@ impl KeyMessage {
         match self {
             Self::Write(write) => &write.head,
             Self::Change(change) => &change.head,
+            Self::Edit(edit) => &edit.head,
         }
     }
 
@@ -43,7 +48,29 @@ impl KeyMessage {
         match self {
             Self::Write(write) => &write.key,
             Self::Change(change) => &change.key,
+            Self::Edit(edit) => &edit.key,
         }
+    }
+
+    /// Whether the client has sent the change or the edit before, so that it may be done.
+    pub(crate) fn is_repeated(&self) -> bool {
+        match self {
+            Self::Write(_) => false,
+            Self::Change(change) => change.is_repeated,
+            Self::Edit(edit) => edit.is_repeated,
+        }
+    }
+
+    /// The name under which the states of the key list the request; `None` if it may be carried out any number of times,
+    /// or is never sent again.
+    fn name(&self) -> Option<ChangeName> {
+        let WriteId(high, low) = match self {
+            Self::Write(write) => known_writes::id_of(write)?,
+            Self::Change(change) => change.id.write,
+            Self::Edit(edit) if edit.edit.action == EditAction::RenewExpiry => return None,
+            Self::Edit(edit) => edit.id.write,
+        };
+        Some(ChangeName::of_id((high, low)))
     }
 
     /// The oldest peer protocol in which the request can be forwarded.
@@ -53,6 +80,7 @@ impl KeyMessage {
                 action: KeyAction::PutExpiring { .. } | KeyAction::AddExpiring { .. },
                 ..
             }) => EXPIRING_SINCE,
+            Self::Edit(_) => EXTENSION_SINCE,
             Self::Write(_) | Self::Change(_) => LAYOUT_SINCE,
         }
     }
@@ -68,6 +96,7 @@ impl KeyMessage {
             Self::Change(change) => {
                 Box::new(ForwardChange { change: ChangeKey { head, ..change } }).into()
             }
+            Self::Edit(edit) => Box::new(ForwardEdit { edit: EditKey { head, ..*edit } }).into(),
         }
     }
 }
@@ -148,15 +177,15 @@ pub(crate) fn coordinated_routing(routing: Routing, cluster: &Cluster) -> Result
     ))
 }
 
-/// Checks a write or a change that this node will coordinate. `name` is the name under which the states of the key
-/// list it.
+/// Checks a write, a change or an edit that this node will coordinate.
 pub(crate) fn admit_register(
     origin: Origin,
     message: KeyMessage,
-    name: Option<ChangeName>,
     routed: &RoutedWrite,
     turn: &mut Turn<'_>,
 ) -> Result<RegisterRequest, Failure> {
+    let name = message.name();
+    let schema = routed.schema.as_deref().map(|schema| (schema, message.key().clone()));
     let (tried_since, may_be_done, task) = match message {
         KeyMessage::Write(write) => {
             let context = open_context(&routed.stored_key, &write.context, turn.cluster)?;
@@ -173,7 +202,14 @@ pub(crate) fn admit_register(
             let task = RegisterTask::Change { condition, action };
             (Some(change.id.begun), change.is_repeated, task)
         }
+        KeyMessage::Edit(edit) => {
+            adopt_begin(edit.id.begun, edit.is_repeated, turn)?;
+            (name.map(|_| edit.id.begun), edit.is_repeated, edit_task(*edit, routed, turn)?)
+        }
     };
+    if let Some((schema, key)) = schema {
+        check_task(&task, &key, schema, turn)?;
+    }
     let request = RegisterRequest::new(origin, routed.deadline, task);
     Ok(RegisterRequest { name, tried_since, may_be_done, ..request })
 }

@@ -30,19 +30,28 @@ pub(super) fn content_of(
     checksum: u64,
     cluster: &Cluster,
 ) -> Result<(Content, Option<Bytes>), Failure> {
+    let Some(bytes) = value else { return Ok((Content::Tombstone, None)) };
+    check_value(key, &bytes, checksum, cluster)?;
+    Ok(Content::of_value(bytes, checksum))
+}
+
+/// Checks the size and the checksum of a value.
+pub(super) fn check_value(
+    key: &StoredKey,
+    value: &[u8],
+    checksum: u64,
+    cluster: &Cluster,
+) -> Result<(), Failure> {
     let limit = cluster.limits().value_bytes_max as usize;
-    match value {
-        Some(bytes) if bytes.len() > limit => Err(not_done(
-            FailureCode::Invalid,
-            format!("the value has {} bytes; a value may have {limit}", bytes.len()),
-        )),
-        Some(bytes) if value_checksum(key.token(), &bytes) != checksum => Err(not_done(
-            FailureCode::Invalid,
-            "the value does not have the checksum that came with it: send it again",
-        )),
-        Some(bytes) => Ok(Content::of_value(bytes, checksum)),
-        None => Ok((Content::Tombstone, None)),
+    if value.len() > limit {
+        let reason = format!("the value has {} bytes; a value may have {limit}", value.len());
+        return Err(not_done(FailureCode::Invalid, reason));
     }
+    if value_checksum(key.token(), value) != checksum {
+        let reason = "the value does not have the checksum that came with it: send it again";
+        return Err(not_done(FailureCode::Invalid, reason));
+    }
+    Ok(())
 }
 
 /// Refuses a write if too few replicas can be reached to acknowledge it.

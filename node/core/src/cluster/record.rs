@@ -25,6 +25,8 @@ mod members;
 pub(crate) mod messages;
 mod proposer;
 mod recovered;
+mod schemas;
+mod tables;
 
 use std::collections::{BTreeMap, VecDeque};
 

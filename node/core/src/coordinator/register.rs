@@ -5,17 +5,17 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | this one | the requests, and the events of a round |
+//! | this one | the events of a round |
+//! | `request` | the requests |
 //! | `attempt` | begins an attempt, and begins another one if too many replicas refuse |
 //! | `promises` | the first step: asks the replicas for promises and for their states |
 //! | `compute` | carries out the requests on the latest state |
+//! | `blind` | skips the first step for plain writes and plain edits |
 //! | `reserving` | skips the first step for reserved keys |
 //! | `acceptance` | the second step: sends the new state to the replicas, and answers the requests |
 //!
 //! **Ballots.** Each attempt has a ballot, which is a dot, and is greater than all that this node has seen. Each request
 //! has a dot of its own; the last dot of the attempt is the ballot.
-//!
-//! **Plain writes** do not depend on the latest state, so they skip the first step.
 //!
 //! **Reserved keys.** If this node changes a key repeatedly, the replicas reserve the key for it (`crate::shard::reserved_keys`).
 //! The next round continues from the state that this node wrote last, and skips the first step too.
@@ -36,22 +36,26 @@
 
 mod acceptance;
 mod attempt;
+mod blind;
 mod compute;
 mod promises;
+mod request;
 mod reserving;
 
-use bytes::Bytes;
 use quoit_protocol::Key;
 use quoit_ring::{Epoch, HybridTime, NodeId};
 use quoit_storage::layout::StoredKey;
-use quoit_storage::version::{Actor, ChangeName, Content, Dot, OutOfLineValue, SiblingSet};
+use quoit_storage::version::{Actor, ChangeName, Dot, OutOfLineValue, SiblingSet};
 use smallvec::SmallVec;
 
+pub(crate) use self::blind::BlindWindow;
 use self::compute::Outcome;
 pub(crate) use self::compute::has_expired;
+pub(crate) use self::request::{
+    Action, Condition, EditTask, NewValue, RegisterRequest, RegisterTask,
+};
 use super::describe_refusal;
-use super::expiry::ValueExpiry;
-use super::operation::{OperationId, Origin, Progress, Routing};
+use super::operation::{OperationId, Progress, Routing};
 use super::quorum::Tally;
 use crate::event::Fence;
 use crate::messages::peer::Refusal;
@@ -63,6 +67,8 @@ use crate::turn::Turn;
 
 /// Maximum number of requests that one round carries out.
 pub(crate) const ROUND_REQUESTS_MAX: usize = 16;
+/// A round takes no further request once its edits have this size. The event loop evaluates all of them in one step.
+pub(crate) const ROUND_EDITS_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of attempts of a round. Slots have 7 bits for the attempt.
 const ATTEMPTS_MAX: u8 = 64;
 /// Longest pause before the second attempt. It doubles with each attempt, up to [`PAUSE_MS_MAX`].
@@ -84,100 +90,6 @@ pub(crate) struct RegisterParts {
     pub(crate) stored_key: StoredKey,
     /// At least one, and at most [`ROUND_REQUESTS_MAX`], in the order in which they are carried out.
     pub(crate) requests: PerRequest<RegisterRequest>,
-}
-
-/// A request for a key, which a round carries out.
-#[derive(Debug, Clone)]
-pub(crate) struct RegisterRequest {
-    /// The client or node that gets the answer.
-    pub(crate) origin: Origin,
-    pub(crate) deadline: Instant,
-    /// The name under which the states of the key list this change; `None` if the client has not given it an id.
-    pub(crate) name: Option<ChangeName>,
-    /// A time before all ballots under which the change was tried, by any node. `None` if the client has not named one,
-    /// and no attempt has sent the change.
-    pub(crate) tried_since: Option<HybridTime>,
-    /// Whether an earlier attempt may have made the change, or may still make it.
-    pub(crate) may_be_done: bool,
-    pub(crate) task: RegisterTask,
-}
-
-impl RegisterRequest {
-    /// A request without an id, which no attempt has sent yet.
-    pub(crate) fn new(origin: Origin, deadline: Instant, task: RegisterTask) -> Self {
-        Self { origin, deadline, name: None, tried_since: None, may_be_done: false, task }
-    }
-}
-
-/// What a request wants.
-#[derive(Debug, Clone)]
-pub(crate) enum RegisterTask {
-    /// Write or delete the key, whatever it holds. Answered by `Written`.
-    Write(NewValue),
-    /// Change the key if the condition is true. Answered by `Changed`.
-    Change { condition: Condition, action: Action },
-    /// Return what the key holds. For reads that have found no state on a majority, or an expired value.
-    /// Answered by `Got`.
-    Read,
-    /// Bring the key into one state on a majority: a replica has lost it, or could not accept it. No one waits.
-    Rebuild,
-}
-
-/// What a key must hold. See [`quoit_protocol::change::KeyCondition`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Condition {
-    Any,
-    Absent,
-    Present,
-    Value(Bytes),
-    /// The version with this dot; `None` if the key must have neither a value nor traces of one.
-    Version(Option<Dot>),
-    /// The key was absent under this floor, and has not been written since.
-    Unwritten {
-        floor: HybridTime,
-    },
-}
-
-/// What is done if the condition is true. See [`quoit_protocol::change::KeyAction`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Action {
-    Write(NewValue),
-    /// Adds a number. A new counter gets this time to live.
-    Add {
-        amount: i64,
-        ttl_ms: Option<u64>,
-    },
-    /// Changes nothing.
-    Keep,
-}
-
-/// A value to write, or a deletion.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct NewValue {
-    pub(crate) content: Content,
-    /// The bytes of an out-of-line value.
-    pub(crate) out_of_line: Option<Bytes>,
-    /// [`ValueExpiry::Never`] for a deletion.
-    pub(crate) expiry: ValueExpiry,
-}
-
-impl RegisterTask {
-    /// Whether the request can change what clients read.
-    fn may_change(&self) -> bool {
-        match self {
-            Self::Write(_) => true,
-            Self::Change { action, .. } => *action != Action::Keep,
-            Self::Read | Self::Rebuild => false,
-        }
-    }
-
-    /// Whether the request may depend on the present value, or keep it. A write without a condition replaces the value.
-    fn needs_value(&self) -> bool {
-        !matches!(
-            self,
-            Self::Write(_) | Self::Change { condition: Condition::Any, action: Action::Write(_) }
-        )
-    }
 }
 
 /// A round: carries out requests for one key together. All of them are answered when a function returns
@@ -280,6 +192,14 @@ impl WaitingRequest {
     /// change, or may still make it.
     fn may_be_done(&self) -> bool {
         self.request.may_be_done && self.request.task.may_change()
+    }
+
+    /// Whether the client wants the edit made although an earlier request may have made it. That does not hold for what
+    /// this round has sent.
+    fn may_be_made_again(&self) -> bool {
+        let is_wanted =
+            matches!(&self.request.task, RegisterTask::Edit(it) if it.may_be_made_again);
+        is_wanted && self.made.is_empty()
     }
 }
 

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use quoit_protocol::change::{ChangeKey, Changed};
+use quoit_protocol::edit::{EditKey, Edited};
 use quoit_protocol::{Failure, Key, Stage, TraceId, Write, Written};
 use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, NodeId, TableId, VnodeIndex, WallTime};
 use serde::{Deserialize, Serialize};
@@ -261,6 +262,21 @@ pub struct ChangeForwarded {
     pub changed: Changed,
 }
 
+/// Like [`ForwardChange`], for an edit of an item. Answered by [`EditForwarded`], or by [`Forwarded`] if it has failed.
+/// Since peer protocol 7.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForwardEdit {
+    /// The edit. Its deadline is the time that is left.
+    pub edit: EditKey,
+}
+
+/// The answer to [`ForwardEdit`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EditForwarded {
+    /// The answer for the client.
+    pub edited: Edited,
+}
+
 /// The sender's clocks, record version and life. Sent to every connected peer each second.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ping {
@@ -338,6 +354,8 @@ quoit_protocol::messages! {
         ChangeForwarded(Box<ChangeForwarded>) = 165,
         Relay(Box<Relay>) = 166,
         Relayed(Box<Relayed>) = 167,
+        ForwardEdit(Box<ForwardEdit>) = 168,
+        EditForwarded(Box<EditForwarded>) = 169,
         PageDescending(PeerPageDescending) = 170,
     }
 }
@@ -374,6 +392,8 @@ impl PeerMessage {
             | Self::AcceptKey(_)
             | Self::ForwardChange(_)
             | Self::ChangeForwarded(_)
+            | Self::ForwardEdit(_)
+            | Self::EditForwarded(_)
             | Self::Relay(_)
             | Self::Relayed(_) => Class::Foreground,
             Self::Hello(_)
@@ -411,6 +431,7 @@ impl PeerMessage {
             Self::PromiseKey(promise) => promise.head.trace,
             Self::AcceptKey(accept) => accept.head.trace,
             Self::ForwardChange(forward) => forward.change.head.trace,
+            Self::ForwardEdit(forward) => forward.edit.head.trace,
             _ => None,
         }
     }
@@ -436,6 +457,7 @@ impl PeerMessage {
                 | Self::NotMember(_)
                 | Self::TookOver(_)
                 | Self::ChangeForwarded(_)
+                | Self::EditForwarded(_)
         )
     }
 }

@@ -47,7 +47,7 @@ impl NodeCore {
                 OperatorChange::of_access(change, self.corrected_wall(now), self.access())
             }
         };
-        if let Some(failure) = self.extension_refusal() {
+        if let Some(failure) = self.extension_refusal("access rules", "access rule") {
             let origin = Origin::Client { connection, request };
             return turn!(self, now, effects).refuse(origin, failure);
         }
@@ -60,8 +60,9 @@ impl NodeCore {
     }
 
     /// Why the record must not get its extension yet. A member of an older version could follow no later record, and
-    /// the version of a member that is away is unknown.
-    fn extension_refusal(&self) -> Option<Failure> {
+    /// the version of a member that is away is unknown. The texts name what needs the extension, in the plural and in the
+    /// singular.
+    pub(super) fn extension_refusal(&self, things: &str, thing: &str) -> Option<Failure> {
         let record = self.record().filter(|record| record.extension.is_none())?;
         let liveness = &self.cluster.liveness;
         let is_upgraded = |node: NodeId| {
@@ -72,12 +73,12 @@ impl NodeCore {
         let node = members.find(|node| !record.is_dead(*node) && !is_upgraded(*node))?;
         Some(if liveness.is_connected(node) {
             let reason = format!(
-                "{node} runs an older version, which cannot read access rules in the cluster record: upgrade it first"
+                "{node} runs an older version, which cannot read {things} in the cluster record: upgrade it first"
             );
             not_done(FailureCode::Invalid, reason)
         } else {
             let reason = format!(
-                "{node} cannot be reached, and the first access rule in the cluster record needs all members: start \
+                "{node} cannot be reached, and the first {thing} in the cluster record needs all members: start \
                  {node}, or remove it"
             );
             not_done(FailureCode::Unavailable, reason)

@@ -1,7 +1,7 @@
 //! Handlers for the requests of clients. Also starts writes that a peer has forwarded.
 
 use quoit_protocol::{
-    ChangeTables, ClientRequest, Failure, FailureCode, Get, RecordAnswer, Scan, StageKind, Write,
+    ClientRequest, Failure, FailureCode, Get, RecordAnswer, Scan, StageKind, Write,
 };
 use quoit_ring::NodeId;
 use quoit_storage::engine::Direction;
@@ -9,7 +9,6 @@ use quoit_storage::engine::Direction;
 use super::{NodeCore, turn};
 use crate::admission::{self, KeyMessage, RoutedWrite};
 use crate::cluster::ClientRequestId;
-use crate::cluster::record::{ChangeResult, RecordEvent};
 use crate::coordinator::expiry;
 use crate::coordinator::forward::ForwardOperation;
 use crate::coordinator::operation::{OperationId, Origin, Progress, not_done};
@@ -104,7 +103,12 @@ impl NodeCore {
             }
             ClientRequest::Get(get) => self.on_get(origin, get, now, effects),
             ClientRequest::Write(write) => self.begin_write(origin, write, now, effects),
-            ClientRequest::ChangeKey(change) => self.begin_change(origin, *change, now, effects),
+            ClientRequest::ChangeKey(change) => {
+                self.begin_change(origin, KeyMessage::Change(*change), now, effects)
+            }
+            ClientRequest::EditKey(edit) => {
+                self.begin_change(origin, KeyMessage::Edit(edit), now, effects)
+            }
             ClientRequest::Scan(scan) => {
                 self.on_scan(origin, scan, Direction::Ascending, now, effects)
             }
@@ -436,97 +440,6 @@ impl NodeCore {
         self.observer.traces.on_asked(id.request(0), to, StageKind::Forward, now.instant);
         effects.push(Effect::ToPeer { to, request: id.request(0), message });
         self.shard.operations.keep(id, Operation::Forward(forward));
-    }
-
-    fn on_change_tables(
-        &mut self,
-        origin: ClientRequestId,
-        change: ChangeTables,
-        now: Now,
-        effects: &mut Effects,
-    ) {
-        if let Some(reason) = self.refuse_register_table(&change.change) {
-            let (connection, request) = origin;
-            let origin = Origin::Client { connection, request };
-            let failure = not_done(FailureCode::Invalid, reason);
-            return turn!(self, now, effects).refuse(origin, failure);
-        }
-        let deadline_ms = change.deadline_ms.clamp(1, self.cluster.config.deadline_ms_max);
-        let deadline = now.instant.plus_ms(u64::from(deadline_ms));
-        let mut events = Vec::new();
-        self.cluster.consensus.on_change(
-            origin,
-            change.change,
-            deadline,
-            now.instant,
-            effects,
-            &mut events,
-        );
-        self.on_record_events(events, now, effects);
-    }
-
-    /// Handles what the consensus on the cluster record reports: a new record, and the results of table changes, for
-    /// which clients wait.
-    pub(super) fn on_record_events(
-        &mut self,
-        events: Vec<RecordEvent<ClientRequestId>>,
-        now: Now,
-        effects: &mut Effects,
-    ) {
-        if events.contains(&RecordEvent::NewRecord) {
-            self.on_new_record(now, effects);
-            self.on_configurations(now, effects);
-            self.update_scrubbed_tables(now.instant);
-        }
-        self.on_member_events(&events, now, effects);
-        let mut turn = turn!(self, now, effects);
-        for event in events {
-            let RecordEvent::Change((connection, request), result) = event else { continue };
-            let failure = match result {
-                ChangeResult::Done => {
-                    let message = admission::tell_record(&turn);
-                    turn.outbox.push(Effect::ToClient { connection, request, message });
-                    continue;
-                }
-                ChangeResult::Invalid(reason) => not_done(FailureCode::Invalid, reason),
-                ChangeResult::UnknownTable => {
-                    not_done(FailureCode::UnknownTable, "there is no table of that name")
-                }
-                ChangeResult::Replaced { may_be_done } => Failure {
-                    unknown: may_be_done,
-                    ..not_done(
-                        FailureCode::UnknownTable,
-                        "the table was dropped meanwhile; another table has its name now, and was not \
-                         changed",
-                    )
-                },
-                ChangeResult::Overtaken { may_be_done } => Failure {
-                    unknown: may_be_done,
-                    ..not_done(
-                        FailureCode::Conflict,
-                        "other tables were created or dropped while this change waited, perhaps one \
-                         of this name: list the tables, and try again",
-                    )
-                },
-                ChangeResult::NoRecord => not_done(
-                    FailureCode::NotServing,
-                    "this node has not received the list of tables yet: ask another",
-                ),
-                ChangeResult::Overloaded => not_done(
-                    FailureCode::Overloaded,
-                    "too many changes of tables are waiting: try again",
-                ),
-                ChangeResult::Unknown => Failure {
-                    unknown: true,
-                    ..not_done(
-                        FailureCode::Unavailable,
-                        "no majority of the voters has agreed in time, but the change may still be \
-                         made: list the tables to see",
-                    )
-                },
-            };
-            turn.refuse(Origin::Client { connection, request }, failure);
-        }
     }
 }
 

@@ -90,6 +90,15 @@ impl NodeCore {
             PeerMessage::ForwardChange(forward) => {
                 self.on_forward(from, request, KeyMessage::Change(forward.change), now, effects);
             }
+            PeerMessage::ForwardEdit(forward) => {
+                self.on_forward(
+                    from,
+                    request,
+                    KeyMessage::Edit(Box::new(forward.edit)),
+                    now,
+                    effects,
+                );
+            }
             PeerMessage::Stages(stages) => self.observer.traces.on_stages(from, request, stages),
             PeerMessage::Forwarded(forwarded) => {
                 let result = forwarded.result.map(ClientResponse::from);
@@ -97,6 +106,10 @@ impl NodeCore {
             }
             PeerMessage::ChangeForwarded(forwarded) => {
                 let response = Box::new(forwarded.changed).into();
+                self.on_forwarded(from, request, Ok(response), now, effects);
+            }
+            PeerMessage::EditForwarded(forwarded) => {
+                let response = Box::new(forwarded.edited).into();
                 self.on_forwarded(from, request, Ok(response), now, effects);
             }
             PeerMessage::CompareRoots(it) => {
@@ -328,7 +341,9 @@ impl NodeCore {
         }
         match message {
             KeyMessage::Write(write) => self.begin_write(origin, write, now, effects),
-            KeyMessage::Change(change) => self.begin_change(origin, change, now, effects),
+            KeyMessage::Change(_) | KeyMessage::Edit(_) => {
+                self.begin_change(origin, message, now, effects)
+            }
         }
     }
 

@@ -6,10 +6,9 @@
 //! key for a while, if they do not reach the same nodes. Then some rounds are repeated, but no result is wrong.
 
 use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
-use quoit_protocol::{ClientResponse, Failure, FailureCode, Get, TableChange, WriteId};
+use quoit_protocol::{ClientResponse, Failure, FailureCode, Get, WriteId};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableId};
 use quoit_storage::layout::StoredKey;
-use quoit_storage::version::ChangeName;
 use smallvec::SmallVec;
 
 use super::clients::overloaded;
@@ -24,7 +23,6 @@ use crate::event::Effects;
 use crate::messages::handshake::LAYOUT_SINCE;
 use crate::messages::peer::ForwardChange;
 use crate::shard::key_queues::KeyRequest;
-use crate::shard::known_writes;
 use crate::shard::operations::Operation;
 use crate::shard::register_keys::LentToRound;
 use crate::time::Now;
@@ -35,31 +33,28 @@ use crate::turn::rebuilds::Rebuild;
 const AVOID_MS: u64 = 1_000;
 
 impl NodeCore {
-    /// Begins a change of a key that a client has sent, or that a peer has forwarded.
+    /// Begins a change or an edit of a key that a client has sent, or that a peer has forwarded.
     pub(super) fn begin_change(
         &mut self,
         origin: Origin,
-        change: ChangeKey,
+        change: KeyMessage,
         now: Now,
         effects: &mut Effects,
     ) {
         let id = self.new_id(origin);
         let mut turn = turn!(self, now, effects);
-        let routed = match admission::route_write(&change.head, &change.key, &mut turn) {
+        let routed = match admission::route_write(change.head(), change.key(), &mut turn) {
             Ok(routed) if routed.is_register() => routed,
             Ok(routed) => {
                 return turn.refuse(origin, admission::no_conditions_in(&routed, turn.cluster));
             }
-            Err(failure) => return turn.refuse(origin, unsearched(failure, change.is_repeated)),
+            Err(failure) => return turn.refuse(origin, unsearched(failure, change.is_repeated())),
         };
         if let Origin::Client { .. } = origin {
-            turn.observer.count_request(
-                &routed.stored_key,
-                change.action != KeyAction::Keep,
-                now.instant,
-            );
+            let is_read = matches!(&change, KeyMessage::Change(it) if it.action == KeyAction::Keep);
+            turn.observer.count_request(&routed.stored_key, !is_read, now.instant);
         }
-        self.coordinate_or_forward(id, origin, KeyMessage::Change(change), routed, now, effects);
+        self.coordinate_or_forward(id, origin, change, routed, now, effects);
     }
 
     /// Coordinates a write or a change of a key in a `register` table, or forwards it.
@@ -86,14 +81,8 @@ impl NodeCore {
                 ForwardOperation { origin, to, deadline: routed.deadline, is_read: false };
             return self.send_forward(id, forward, message.into_forward(head), now, effects);
         }
-        let name = match &message {
-            KeyMessage::Write(write) => known_writes::id_of(write),
-            KeyMessage::Change(change) => Some(change.id.write),
-        };
-        let name = name.map(|WriteId(high, low)| ChangeName::of_id((high, low)));
-        let key = message.key().clone();
-        let is_repeated = matches!(&message, KeyMessage::Change(change) if change.is_repeated);
-        match admission::admit_register(origin, message, name, &routed, &mut turn) {
+        let (key, is_repeated) = (message.key().clone(), message.is_repeated());
+        match admission::admit_register(origin, message, &routed, &mut turn) {
             Ok(request) => {
                 let RoutedWrite { routing, stored_key, .. } = routed;
                 self.coordinate(KeyRequest { routing, key, stored_key, request }, now, effects);
@@ -291,6 +280,7 @@ impl NodeCore {
         let time = match result {
             Ok(ClientResponse::Written(written)) => written.time,
             Ok(ClientResponse::Changed(changed)) => changed.time,
+            Ok(ClientResponse::Edited(edited)) => edited.time,
             Ok(_) => HybridTime::ZERO,
             Err(failure) => failure.time,
         };
@@ -439,19 +429,6 @@ impl NodeCore {
                 });
             }
         }
-    }
-
-    /// The reason why a `register` table cannot be created now, as text for people. `None` for other changes of the
-    /// tables.
-    pub(super) fn refuse_register_table(&self, change: &TableChange) -> Option<String> {
-        let TableChange::Create { options, .. } = change else { return None };
-        if options.policy != ConflictPolicy::Register {
-            return None;
-        }
-        let node = self.outdated_member()?;
-        Some(format!(
-            "{node} runs an older version, which has no register tables: upgrade it first"
-        ))
     }
 }
 

@@ -117,7 +117,9 @@ impl Counters {
                 self.reads += 1;
                 self.read_repairs += u64::from(got.repaired);
             }
-            ClientResponse::Written(_) | ClientResponse::Changed(_) => self.writes += 1,
+            ClientResponse::Written(_) | ClientResponse::Changed(_) | ClientResponse::Edited(_) => {
+                self.writes += 1
+            }
             ClientResponse::Page(_) => self.pages += 1,
             ClientResponse::Failure(failure) if failure.code == FailureCode::Overloaded => {
                 self.overloaded += 1;

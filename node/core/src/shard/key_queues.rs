@@ -8,7 +8,9 @@ use quoit_protocol::Key;
 use quoit_storage::layout::StoredKey;
 
 use crate::coordinator::operation::Routing;
-use crate::coordinator::register::{ROUND_REQUESTS_MAX, RegisterRequest, RegisterTask};
+use crate::coordinator::register::{
+    ROUND_EDITS_BYTES_MAX, ROUND_REQUESTS_MAX, RegisterRequest, RegisterTask,
+};
 use crate::time::Instant;
 
 /// Maximum number of requests that wait for one key.
@@ -101,7 +103,13 @@ impl KeyQueues {
             return None;
         }
         let queue = entry.into_mut();
-        let count = queue.waiting.len().min(ROUND_REQUESTS_MAX);
+        let mut edit_bytes = 0;
+        let has_room = |(_, asked): &&(u64, KeyRequest)| {
+            let has_room = edit_bytes < ROUND_EDITS_BYTES_MAX;
+            edit_bytes += asked.request.task.edit_bytes();
+            has_room
+        };
+        let count = queue.waiting.iter().take(ROUND_REQUESTS_MAX).take_while(has_room).count();
         let mut begun = Vec::with_capacity(count);
         for (number, asked) in queue.waiting.drain(..count) {
             self.deadlines.remove(&(asked.request.deadline, number));

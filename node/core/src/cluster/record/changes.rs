@@ -19,29 +19,19 @@
 //! original options are then refused until the table is altered again.
 
 use quoit_protocol::TableChange;
-use quoit_ring::layout::{Change, narrow, widen};
-use quoit_ring::{
-    ClusterRecord, ConflictPolicy, DatacentersError, Epoch, Level, REPLICAS_MAX, Table,
-    TableAlteration, TableId, TableOptions,
-};
+use quoit_ring::layout::{Change, narrow};
+use quoit_ring::{ClusterRecord, DatacentersError, Epoch, TableAlteration, TableId, TableSchema};
 
 use super::change_result::ChangeResult;
 use super::members::{OperatorChange, RecordId};
+use super::schemas;
+use super::tables::{NewTable, altered, check_schema};
 use super::{RecordConsensus, RecordEvent};
 use crate::event::Effects;
 use crate::time::Instant;
 
 /// Maximum number of changes that wait at one node.
 const CHANGES_MAX: usize = 64;
-/// Maximum number of tables in a cluster.
-const TABLES_MAX: usize = 1_024;
-/// Why the options of a `register` table are refused, as text for people.
-const NOT_MAJORITY: &str = "a register table always asks a majority of its replicas: leave out the \
-    levels and --sloppy";
-
-/// Why a table cannot have new numbers of replicas for the datacenters, as text for people.
-const TOO_MANY_PLACEMENTS: &str = "the tables have 128 different lists of numbers for the \
-    datacenters, which is the limit: use the list of another table";
 
 /// A change for which a client waits.
 #[derive(Debug)]
@@ -57,10 +47,7 @@ pub(super) struct PendingChange<O> {
 #[derive(Debug)]
 enum Meaning {
     Create {
-        name: String,
-        options: TableOptions,
-        /// The number of replicas in each datacenter; empty if `options` have it.
-        datacenters: Vec<(String, u8)>,
+        table: NewTable,
         /// Lowest table id that was not yet in use in the last record that this change was compared with. `None`
         /// while the node follows no record.
         unseen: Option<TableId>,
@@ -73,6 +60,11 @@ enum Meaning {
         table: TableId,
         name: String,
         alteration: TableAlteration,
+    },
+    SetSchema {
+        table: TableId,
+        name: String,
+        schema: Box<TableSchema>,
     },
     Operator(OperatorChange),
     /// Follow this record of a recovered cluster, which is being saved.
@@ -95,9 +87,10 @@ impl<O> PendingChange<O> {
     /// The report for the client that waits.
     fn end(self, result: ChangeResult) -> RecordEvent<O> {
         match self.meaning {
-            Meaning::Create { .. } | Meaning::Drop { .. } | Meaning::Alter { .. } => {
-                RecordEvent::Change(self.origin, result)
-            }
+            Meaning::Create { .. }
+            | Meaning::Drop { .. }
+            | Meaning::Alter { .. }
+            | Meaning::SetSchema { .. } => RecordEvent::Change(self.origin, result),
             Meaning::Operator(change) => change.end(self.origin, result),
             Meaning::Recover(_) => RecordEvent::MembersChange(self.origin, result),
         }
@@ -215,19 +208,34 @@ impl<O: Clone> RecordConsensus<O> {
             let record = record.ok_or(ChangeResult::NoRecord)?;
             record.table(name).map(|table| table.id).ok_or(ChangeResult::UnknownTable)
         };
+        let create = |table: NewTable| {
+            if !table.datacenters.is_empty() && !record.ok_or(ChangeResult::NoRecord)?.is_separate()
+            {
+                return Err(ChangeResult::Invalid(DatacentersError::CountAsOne.to_string()));
+            }
+            Ok(Meaning::Create { table, unseen: record.map(|record| record.table_id_next) })
+        };
         match change {
             TableChange::Create { name, options } => {
-                let unseen = record.map(|record| record.table_id_next);
-                Ok(Meaning::Create { name, options, datacenters: Vec::new(), unseen })
+                create(NewTable { name, options, datacenters: Vec::new(), schema: None })
             }
             TableChange::CreatePlaced { name, options, datacenters } => {
-                let record = record.ok_or(ChangeResult::NoRecord)?;
-                if !record.is_separate() {
-                    return Err(ChangeResult::Invalid(DatacentersError::CountAsOne.to_string()));
-                }
-                let unseen = Some(record.table_id_next);
-                Ok(Meaning::Create { name, options, datacenters, unseen })
+                create(NewTable { name, options, datacenters, schema: None })
             }
+            TableChange::CreateWithSchema { since, .. } | TableChange::SetSchema { since, .. }
+                if record.is_none_or(|record| record.epoch < since) =>
+            {
+                Err(ChangeResult::NoRecord)
+            }
+            TableChange::CreateWithSchema { name, options, datacenters, schema, .. } => {
+                let schema = Some(schemas::first_version(*schema));
+                create(NewTable { name, options, datacenters, schema })
+            }
+            TableChange::SetSchema { name, table, schema, .. } => match id_of(&name)? == table {
+                // The client's right was checked for the name.
+                true => Ok(Meaning::SetSchema { table, name, schema }),
+                false => Err(ChangeResult::Replaced { may_be_done: false }),
+            },
             TableChange::Drop { name } => Ok(Meaning::Drop { table: id_of(&name)?, name }),
             TableChange::Alter { name, alteration } => {
                 Ok(Meaning::Alter { table: id_of(&name)?, name, alteration })
@@ -296,12 +304,12 @@ impl<O: Clone> RecordConsensus<O> {
 impl<O> PendingChange<O> {
     /// Compares the change with a new record, whose id is `id`. Returns the result if the change ends with this record.
     fn follow(&mut self, record: &ClusterRecord, id: RecordId) -> Option<ChangeResult> {
-        let (name, options, datacenters, unseen) = match &mut self.meaning {
-            Meaning::Create { name, options, datacenters, unseen } => {
-                (name, options, datacenters, unseen)
-            }
+        let (wanted, unseen) = match &mut self.meaning {
+            Meaning::Create { table, unseen } => (table, unseen),
             // `next_record` compares these with the tables of the record.
-            Meaning::Drop { .. } | Meaning::Alter { .. } => return None,
+            Meaning::Drop { .. } | Meaning::Alter { .. } | Meaning::SetSchema { .. } => {
+                return None;
+            }
             Meaning::Operator(change) => return change.follow(record, id),
             Meaning::Recover(wanted) if id == *wanted => return Some(ChangeResult::Done),
             Meaning::Recover(wanted) => {
@@ -312,8 +320,8 @@ impl<O> PendingChange<O> {
         let next = record.table_id_next;
         let first = unseen.replace(unseen.map_or(next, |first| first.max(next)))?;
         let made = || record.tables.iter().filter(|table| table.id >= first);
-        if let Some(table) = made().find(|table| table.name == *name) {
-            return Some(result_for(table, options, datacenters));
+        if let Some(table) = made().find(|table| table.name == wanted.name) {
+            return Some(wanted.result_beside(table));
         }
         // Table ids are given out in order and never again. So fewer tables than ids since `first` means that tables
         // were dropped, perhaps in records that this node has not seen.
@@ -325,7 +333,10 @@ impl<O> PendingChange<O> {
     /// Whether `newest`, which is decided but still being saved, has another state of the table than `record`. Then
     /// `record` must not give the result: the client may have been told of the later state already.
     fn is_table_changed(&self, record: &ClusterRecord, newest: Option<&ClusterRecord>) -> bool {
-        let (Meaning::Create { name, .. } | Meaning::Alter { name, .. }) = &self.meaning else {
+        let (Meaning::Create { table: NewTable { name, .. }, .. }
+        | Meaning::Alter { name, .. }
+        | Meaning::SetSchema { name, .. }) = &self.meaning
+        else {
             return false;
         };
         newest.is_some_and(|newest| newest.table(name) != record.table(name))
@@ -337,39 +348,23 @@ impl<O> PendingChange<O> {
         let mut next = record.clone();
         next.epoch = Epoch(record.epoch.0 + 1);
         match &self.meaning {
-            Meaning::Create { name, options, datacenters, .. } => {
-                if let Some(table) = record.table(name) {
-                    return Err(result_for(table, options, datacenters));
-                }
-                let table = new_table(record, name, options, datacenters)?;
-                check_table(&table, staying_count(record), record.is_separate())?;
-                check_levels(options, record.is_separate())?;
-                if record.tables.len() >= TABLES_MAX {
-                    return Err(ChangeResult::Invalid(format!(
-                        "the cluster has {TABLES_MAX} tables, which is the limit: drop one first"
-                    )));
-                }
-                let placement = table.placement();
-                next.table_id_next.0 += 1;
-                next.tables.push(table);
-                // The rows of owners may be too short for the table's replicas.
-                next = widen(&next, placement)
-                    .map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;
-                check_replicas(&next, next.tables.last().expect("just added"))?;
-            }
-            Meaning::Drop { table, .. } | Meaning::Alter { table, .. }
+            Meaning::Create { table, .. } => next = table.add_to(next)?,
+            Meaning::Drop { table, .. }
+            | Meaning::Alter { table, .. }
+            | Meaning::SetSchema { table, .. }
                 if *table >= record.table_id_next =>
             {
                 return Ok(None);
             }
             Meaning::Alter { table, name, alteration } => {
-                let Some(at) = record.tables.iter().position(|it| it.id == *table) else {
-                    return Err(match record.table(name) {
-                        Some(_) => ChangeResult::Replaced { may_be_done: self.is_proposed },
-                        None => ChangeResult::UnknownTable,
-                    });
-                };
+                let at = self.position_of(*table, name, record)?;
                 next.tables[at] = altered(record, &record.tables[at], alteration)?;
+            }
+            Meaning::SetSchema { table, name, schema } => {
+                let at = self.position_of(*table, name, record)?;
+                next.tables[at] = schemas::with_schema(&record.tables[at], schema)?;
+                check_schema(&next.tables[at])?;
+                schemas::admit(&mut next)?;
             }
             Meaning::Drop { table, name } => {
                 let Some(doomed) = record.table_by_id(*table) else {
@@ -393,224 +388,17 @@ impl<O> PendingChange<O> {
         }
         Ok(Some(next))
     }
-}
 
-/// Number of members that are not to leave. The others get no replicas of a new table.
-fn staying_count(record: &ClusterRecord) -> usize {
-    let leaving = record.layout.as_ref().map_or(0, |it| it.leaving.len() + it.dead.len());
-    record.members.len() - leaving
-}
-
-/// Returns the table to create. `datacenters` are the numbers of replicas that the request names, if it does.
-fn new_table(
-    record: &ClusterRecord,
-    name: &str,
-    options: &TableOptions,
-    datacenters: &[(String, u8)],
-) -> Result<Table, ChangeResult> {
-    let mut table = Table::new(record.table_id_next, name, options.clone());
-    if datacenters.is_empty() {
-        return Ok(table);
-    }
-    let checked = record.check_datacenters(datacenters);
-    let (most, datacenters) = checked.map_err(|error| ChangeResult::Invalid(error.to_string()))?;
-    table.options.replication = match datacenters.is_empty() {
-        true => most,
-        false => record
-            .placement_for(&datacenters)
-            .ok_or_else(|| ChangeResult::Invalid(TOO_MANY_PLACEMENTS.to_owned()))?,
-    };
-    table.datacenters = datacenters;
-    Ok(table)
-}
-
-/// Returns the table after an alteration, or the result if no new record is needed.
-fn altered(
-    record: &ClusterRecord,
-    table: &Table,
-    alteration: &TableAlteration,
-) -> Result<Table, ChangeResult> {
-    let options = alteration.apply(&table.options);
-    if options == table.options {
-        return Err(ChangeResult::Done);
-    }
-    let altered = table.altered(options);
-    // A small datacenter that goes on alone may have fewer members than N.
-    let members = record.members.len().max(table.replicas_max().into());
-    check_table(&altered, members, record.is_separate())?;
-    // The table may have got its present levels before datacenters counted separately.
-    if alteration.read_level.is_some() || alteration.write_level.is_some() {
-        check_levels(&altered.options, record.is_separate())?;
-        check_replicas(record, &altered)?;
-    }
-    Ok(altered)
-}
-
-/// Checks the name and the options that a table is to have in a cluster of `members`.
-fn check_table(table: &Table, members: usize, is_separate: bool) -> Result<(), ChangeResult> {
-    let replicas_max = if is_separate { members.min(REPLICAS_MAX) } else { members };
-    table.check(replicas_max).map_err(|error| ChangeResult::Invalid(error.to_string()))
-}
-
-/// Checks that the keys of a table have as many replicas as its levels ask for.
-fn check_replicas(record: &ClusterRecord, table: &Table) -> Result<(), ChangeResult> {
-    let refusal = |unmet| ChangeResult::Invalid(format!("{unmet}: choose lower levels, or quorum"));
-    record.check_levels(table).map_err(refusal)
-}
-
-/// Checks that a `register` table does not promise other levels than it has.
-fn check_levels(options: &TableOptions, is_separate: bool) -> Result<(), ChangeResult> {
-    let majority = Ok(options.replication / 2 + 1);
-    let is_majority = |level: Level| match is_separate {
-        // All other levels count the replicas in single datacenters, or too few.
-        true => level == Level::Quorum,
-        false => level.required(options.replication) == majority,
-    };
-    let asks_majority =
-        !options.sloppy && is_majority(options.read_level) && is_majority(options.write_level);
-    if options.policy == ConflictPolicy::Register && !asks_majority {
-        return Err(ChangeResult::Invalid(NOT_MAJORITY.to_owned()));
-    }
-    Ok(())
-}
-
-/// The result of a create if a table with its name exists. `datacenters` are the numbers of replicas that the request
-/// names, if it does.
-fn result_for(table: &Table, options: &TableOptions, datacenters: &[(String, u8)]) -> ChangeResult {
-    let mut options = options.clone();
-    if !datacenters.is_empty() {
-        // No table has 0 replicas.
-        let is_alike = table.has_replicas(datacenters);
-        options.replication = if is_alike { table.options.replication } else { 0 };
-    }
-    if table.satisfies(&options) {
-        return ChangeResult::Done;
-    }
-    let remedy = match TableAlteration::reaches(&table.options, &options) {
-        true => "change them with `quoit tables alter`",
-        false => "drop it first, or choose another name",
-    };
-    ChangeResult::Invalid(format!("a table {:?} exists with other options: {remedy}", table.name))
-}
-
-#[cfg(test)]
-mod tests {
-    use quoit_ring::layout::separated;
-    use quoit_ring::{ClusterId, Member, NodeId, RingKey, VnodeCount, Zone, assignment};
-
-    use super::*;
-
-    #[test]
-    fn a_register_table_always_asks_a_majority_of_its_replicas() {
-        let check_options = |options: &TableOptions| {
-            let table = Table::new(TableId(1), "t", options.clone());
-            check_table(&table, 3, false).and_then(|()| check_levels(options, false))
-        };
-        let quorum = TableOptions::default();
-        let with_levels =
-            |read_level, write_level| TableOptions { read_level, write_level, ..quorum.clone() };
-        for (options, is_possible) in [
-            (quorum.clone(), true),
-            (with_levels(Level::Two, Level::Exactly(2)), true),
-            (with_levels(Level::One, Level::Quorum), false),
-            (with_levels(Level::Quorum, Level::All), false),
-            (TableOptions { sloppy: true, ..quorum.clone() }, false),
-        ] {
-            let latest = check_options(&options);
-            assert_eq!(latest, Ok(()), "{options:?}");
-            let options = TableOptions { policy: ConflictPolicy::Register, ..options };
-            let expected = match is_possible {
-                true => Ok(()),
-                false => Err(ChangeResult::Invalid(NOT_MAJORITY.to_owned())),
-            };
-            assert_eq!(check_options(&options), expected, "{options:?}");
-        }
-    }
-
-    #[test]
-    fn a_register_table_refuses_the_levels_of_single_datacenters_if_they_count_separately() {
-        let check = |level, is_separate| {
-            let policy = ConflictPolicy::Register;
-            let options = TableOptions { read_level: level, policy, ..TableOptions::default() };
-            check_levels(&options, is_separate).is_ok()
-        };
-        for level in [Level::LocalQuorum, Level::EachQuorum, Level::Two] {
-            assert_eq!((check(level, false), check(level, true)), (true, false), "{level}");
-        }
-        assert!(check(Level::Quorum, true));
-    }
-
-    /// A record with three members in each of two datacenters, which count separately.
-    fn separate_record() -> ClusterRecord {
-        let member = |id: u64| Member {
-            id: NodeId(id),
-            address: std::net::SocketAddr::from(([127, 0, 0, 1], 7_000)),
-            zone: Zone { datacenter: format!("dc{}", id.div_ceil(3)), rack: format!("r{id}") },
-            capacity: 1,
-        };
-        let vnodes = VnodeCount::new(8).expect("a power of two");
-        let members = (1..=6).map(member).collect();
-        let record = assignment::initial_record(ClusterId(7), RingKey(1, 2), vnodes, 2, members);
-        separated(record.expect("six members"), 2).expect("six members")
-    }
-
-    fn create(name: &str, numbers: &[(&str, u8)]) -> PendingChange<()> {
-        let datacenters: Vec<(String, u8)> =
-            numbers.iter().map(|(name, replicas)| ((*name).to_owned(), *replicas)).collect();
-        let (name, options) = (name.to_owned(), TableOptions::default());
-        let meaning = Meaning::Create { name, options, datacenters, unseen: None };
-        PendingChange { origin: (), meaning, deadline: Instant(0), is_proposed: false }
-    }
-
-    #[test]
-    fn a_table_has_its_own_number_of_replicas_in_each_datacenter() {
-        let made = |record: &ClusterRecord, name, numbers: &[(&str, u8)]| {
-            let next = create(name, numbers).next_record(record).expect("a valid change");
-            let next = next.expect("a new table");
-            assert_eq!(next.check(), Ok(()));
-            next
-        };
-        let record = made(&separate_record(), "uneven", &[("dc2", 1), ("dc1", 3)]);
-        let record = made(&record, "alike", &[("dc1", 3), ("dc2", 1)]);
-        let record = made(&record, "even", &[("dc1", 2), ("dc2", 2)]);
-        let replications: Vec<u8> =
-            record.tables.iter().map(|table| table.options.replication).collect();
-        assert_eq!(replications, [128, 128, 2]);
-        assert_eq!(record.tables[0].replicas_text(), "dc1=3,dc2=1");
-        assert!(record.tables[2].datacenters.is_empty(), "it has two in later datacenters too");
-        for vnode in record.vnodes.all() {
-            let replicas: Vec<NodeId> = record.primaries(vnode, 128).collect();
-            let near = replicas.iter().filter(|node| record.datacenter(**node) == Some("dc1"));
-            assert_eq!((near.count(), replicas.len()), (3, 4));
-        }
-        // Programs create their tables at each start.
-        let again = |name, numbers: &[(&str, u8)]| create(name, numbers).next_record(&record);
-        assert_eq!(again("uneven", &[("dc1", 3), ("dc2", 1)]), Err(ChangeResult::Done));
-        assert_eq!(again("even", &[("dc1", 2), ("dc2", 2)]), Err(ChangeResult::Done));
-        for numbers in [&[("dc1", 3), ("dc2", 2)][..], &[]] {
-            let other = again("uneven", numbers);
-            assert!(matches!(other, Err(ChangeResult::Invalid(_))), "{other:?}");
-        }
-        let missing = again("new", &[("dc1", 3)]);
-        let Err(ChangeResult::Invalid(text)) = missing else { panic!("{missing:?}") };
-        assert!(text.contains("dc2 is missing"), "{text}");
-    }
-
-    #[test]
-    fn no_table_gets_a_level_that_asks_for_more_replicas_than_stay() {
-        let is_refused = |result: Result<_, ChangeResult>| matches!(result, Err(ChangeResult::Invalid(text)) if text.contains("more replicas than the 1"));
-        let numbers = [("dc1", 3), ("dc2", 1)];
-        let record = create("t", &numbers).next_record(&separate_record());
-        let mut record = record.expect("a valid change").expect("a new table");
-        let two = TableAlteration { write_level: Some(Level::Two), ..TableAlteration::default() };
-        assert!(altered(&record, &record.tables[0], &two).is_ok());
-
-        record.layout.as_mut().expect("it has one").leaving = (1..=3).map(NodeId).collect();
-        assert!(is_refused(altered(&record, &record.tables[0], &two).map(drop)));
-        let mut other = create("other", &numbers);
-        if let Meaning::Create { options, .. } = &mut other.meaning {
-            options.read_level = Level::Two;
-        }
-        assert!(is_refused(other.next_record(&record).map(drop)));
+    /// The position of the table that is to be changed, or the result if the table was dropped.
+    fn position_of(
+        &self,
+        table: TableId,
+        name: &str,
+        record: &ClusterRecord,
+    ) -> Result<usize, ChangeResult> {
+        record.tables.iter().position(|it| it.id == table).ok_or_else(|| match record.table(name) {
+            Some(_) => ChangeResult::Replaced { may_be_done: self.is_proposed },
+            None => ChangeResult::UnknownTable,
+        })
     }
 }

@@ -106,11 +106,11 @@ impl<O: Clone> RecordConsensus<O> {
                 self.node
             ));
         }
-        // An older program gets the record without its extension, and would undo all revocations.
+        // An older program gets the record without its extension, and would undo all revocations and lose all schemas.
         if record.extension.is_none()
             && self.newest().is_some_and(|newest| newest.extension.is_some())
         {
-            let reason = "the record lacks the cluster's access rules: run quoit recover with the version of the nodes";
+            let reason = "the record lacks the cluster's access rules and schemas: run quoit recover with the version of the nodes";
             return Err(reason.to_owned());
         }
         let last = record.layout.as_ref().and_then(|layout| layout.recovered.last());

@@ -1,6 +1,8 @@
 //! The second step of an attempt: the replicas accept the new state. Once a majority has, all requests are answered.
 
 use quoit_protocol::change::Changed;
+use quoit_protocol::edit::{EditVerdict, Edited};
+use quoit_protocol::schema::ItemRules;
 use quoit_protocol::{ClientResponse, Failure, FailureCode, Got, Written};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
@@ -9,7 +11,7 @@ use quoit_storage::version::{Dot, SiblingSet};
 use smallvec::SmallVec;
 
 use super::super::ValueMissing;
-use super::compute::{Basis, NextState, Outcome, Verdict};
+use super::compute::{Basis, EditReport, NextState, Outcome, Verdict};
 use super::{PerRequest, RegisterOperation, RegisterRequest, RegisterTask, Step, WaitingRequest};
 use crate::coordinator::expiry;
 use crate::coordinator::operation::{Origin, Progress, not_done};
@@ -89,6 +91,9 @@ impl RegisterOperation {
     ) -> Result<(PerRequest<Outcome>, Option<NextState>), Missing> {
         let version = latest.and_then(|latest| latest.versions().last());
         let value = self.values.iter().find(|value| version.is_some_and(|it| it.dot == value.dot));
+        // A new version of the record ends the attempt, so this is the table under which the attempt began.
+        let table =
+            turn.cluster.consensus.current().and_then(|it| it.table_by_id(self.routing.table));
         let basis = Basis {
             latest,
             value: value.map(|value| value.bytes.clone()),
@@ -96,6 +101,9 @@ impl RegisterOperation {
             token: self.stored_key.token(),
             judged_at: expiry::judging_time(ConflictPolicy::Register, turn),
             expires: &|expiry| expiry::expires(expiry, turn),
+            key: &self.key,
+            rules: table.and_then(|table| table.schema.as_deref()).map(ItemRules::of),
+            value_bytes_max: turn.cluster.limits().value_bytes_max as usize,
         };
         let mut computed = basis.compute(&self.requests)?;
         if self.continues_from_memory() && !computed.must_be_written(self.ballot) {
@@ -255,10 +263,10 @@ impl RegisterOperation {
         outcome: Outcome,
         turn: &Turn<'_>,
     ) -> ClientResponse {
-        let Outcome { verdict, value, version, .. } = outcome;
+        let Outcome { verdict, value, version, edit, .. } = outcome;
         let is_done = match verdict {
             Verdict::Done => true,
-            Verdict::ConditionFalse => false,
+            Verdict::ConditionFalse | Verdict::Unfit => false,
             Verdict::NotNumber => {
                 let reason = "nothing was added: the key does not hold a whole number of 64 bits, written as \
                               digits without spaces or a line break";
@@ -280,16 +288,26 @@ impl RegisterOperation {
                 return not_done(FailureCode::Conflict, reason).into();
             }
         };
-        let seen = context::of_register(version, self.greatest_floor());
-        let context = turn.cluster.seal_context(&self.stored_key, &seen);
         let dot = version.map_or((0, HybridTime::ZERO), |dot| (dot.actor.0, dot.time));
         let time = HybridTime::ZERO;
+        if let Some(report) = edit {
+            let EditReport { items, reason } = *report;
+            let verdict = match verdict {
+                _ if is_done => EditVerdict::Done,
+                Verdict::Unfit => EditVerdict::Unfit(reason),
+                _ => EditVerdict::ConditionFalse,
+            };
+            return Box::new(Edited { time, verdict, items, dot }).into();
+        }
+        let seen = context::of_register(version, self.greatest_floor());
+        let context = turn.cluster.seal_context(&self.stored_key, &seen);
         let acknowledged = u8::try_from(self.tally.counted()).unwrap_or(u8::MAX);
         match &request.task {
             RegisterTask::Write(_) => Written { time, context, dot, acknowledged }.into(),
             RegisterTask::Change { .. } => {
                 Box::new(Changed { time, is_done, value, context, dot, acknowledged }).into()
             }
+            RegisterTask::Edit(_) => unreachable!("the outcome of an edit has a report"),
             RegisterTask::Read | RegisterTask::Rebuild => {
                 let siblings = value.into_iter().collect();
                 Got { time, siblings, context, answered: acknowledged, repaired: true }.into()

@@ -52,6 +52,9 @@ impl RegisterOperation {
             self.trouble = Some(format!("only {reachable} of {replicas} can be reached"));
             return self.give_up(turn, lent);
         }
+        if self.waits_for_blind_attempts(turn) {
+            return Progress::Continue;
+        }
         // A replica promises each ballot only once, so each attempt needs a new ballot.
         for waiting in &mut self.requests {
             let Ok(dot) = lent.dots.draw(self.routing.vnode, None, turn) else {
@@ -78,11 +81,6 @@ impl RegisterOperation {
             return self.carry_out(None, turn, lent);
         }
         self.ask_for_promises(turn, lent)
-    }
-
-    /// Whether no request needs the latest state.
-    fn is_blind(&self) -> bool {
-        self.requests.iter().all(WaitingRequest::is_blind)
     }
 
     /// Whether plain writes ask for promises too, in order to continue the list of changes.
@@ -246,13 +244,6 @@ impl RegisterOperation {
 }
 
 impl WaitingRequest {
-    /// Whether the request is a plain write that was not tried before. Such a write needs no promises.
-    fn is_blind(&self) -> bool {
-        matches!(self.request.task, RegisterTask::Write(_))
-            && self.request.name.is_none()
-            && self.request.tried_since.is_none()
-    }
-
     /// Refuses the request, and says whether its change may be done.
     pub(super) fn refuse(&self, failure: &Failure, turn: &mut Turn<'_>) {
         let unknown = self.may_be_done();

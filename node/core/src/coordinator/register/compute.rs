@@ -8,13 +8,18 @@
 //! **Expiry.** A round that finds an expired value deletes it. The clocks of the nodes differ a little, so another node
 //! might otherwise return the value after this one has reported it as absent.
 
+mod edits;
+
 use bytes::Bytes;
-use quoit_protocol::{Sibling, value_checksum};
+use quoit_items::Item;
+use quoit_protocol::schema::ItemRules;
+use quoit_protocol::{Key, Sibling, value_checksum};
 use quoit_ring::{HybridTime, Token};
 use quoit_storage::version::{
     Actor, ChangeFate, ChangeName, Content, Dot, OutOfLineValue, SiblingSet, Version,
 };
 
+pub(super) use self::edits::EditReport;
 use super::super::{ValueMissing, sibling};
 use super::{Action, Condition, NewValue, PerRequest, RegisterTask, WaitingRequest};
 use crate::coordinator::expiry::ValueExpiry;
@@ -36,6 +41,12 @@ pub(super) struct Basis<'a> {
     pub(super) judged_at: HybridTime,
     /// Computes the time to store with a new value.
     pub(super) expires: &'a dyn Fn(ValueExpiry) -> Option<HybridTime>,
+    /// The key, from which an update makes the first attributes of a new item.
+    pub(super) key: &'a Key,
+    /// The rules for items, if the table has a schema. They are those of the record under which the attempt began.
+    pub(super) rules: Option<ItemRules<'a>>,
+    /// Maximum size of a value that an update computes.
+    pub(super) value_bytes_max: usize,
 }
 
 /// The result of a request.
@@ -48,6 +59,8 @@ pub(super) struct Outcome {
     pub(super) version: Option<Dot>,
     /// If the request has changed the key: the time of the ballot under which it did.
     pub(super) made_at: Option<HybridTime>,
+    /// The further contents of the answer to an edit.
+    pub(super) edit: Option<Box<EditReport>>,
 }
 
 /// How a request has ended.
@@ -61,6 +74,8 @@ pub(super) enum Verdict {
     NotNumber,
     /// The sum does not fit into 64 bits, so nothing was added.
     SumTooLarge,
+    /// The update of an edit does not fit the item, so nothing was changed.
+    Unfit,
     /// Whether an earlier attempt has made the change cannot be found out any more.
     Forgotten,
     /// The client has sent the change for the first time. But the latest state does not list its changes since then, so
@@ -75,6 +90,8 @@ pub(super) struct Computed {
     version: Option<Version>,
     /// The out-of-line value of `version`, if it is known.
     value: Option<Bytes>,
+    /// The item of `version`, once an edit has decoded or computed it.
+    item: Option<Item>,
     /// The names of the requests that have changed the key, and of the refusals that the next state has to list.
     names: PerRequest<ChangeName>,
     /// Whether the next state is needed even if no request changes the key: for a rebuild, or after an expiry.
@@ -102,6 +119,7 @@ impl Basis<'_> {
             is_due: expiry.is_some(),
             version: expiry.or_else(|| held.cloned()),
             value: self.value.clone(),
+            item: None,
             names: PerRequest::new(),
             outcomes: PerRequest::with_capacity(requests.len()),
         };
@@ -122,7 +140,7 @@ impl Basis<'_> {
                 // Another node may still have this change, and may find its condition true later. The listed refusal
                 // keeps that node from making a change that the client was told is not done.
                 let refused = name.filter(|_| may_be_done && outcome.made_at.is_none());
-                computed.names.extend(refused.map(ChangeName::of_refusal));
+                computed.names.extend(refused.map(|name| outcome.verdict.refusal_of(name)));
                 outcome
             };
             computed.outcomes.push(outcome);
@@ -147,7 +165,10 @@ impl Basis<'_> {
         // further than the first attempt.
         let begun = tried_since.unwrap_or_default().previous();
         match latest.fate(name, begun) {
-            ChangeFate::Done(made_at) => Some(Self::found(latest, waiting, made_at)),
+            ChangeFate::Done(made_at) => Some(self.found(latest, waiting, made_at)),
+            // No other attempt can have a lower ballot than a blind one, and the latest state has a lower ballot.
+            ChangeFate::Unknown if !may_be_done && waiting.is_blind(self.ballot) => None,
+            ChangeFate::Unknown if waiting.may_be_made_again() => None,
             // The list of changes does not go back far enough, so the change may be in the state. Carried out again,
             // the change could take effect twice (invariant 25).
             ChangeFate::Unknown if may_be_done => Some(Outcome::of(Verdict::Forgotten)),
@@ -163,20 +184,24 @@ impl Basis<'_> {
     }
 
     /// The outcome of a change that was made under the ballot with this time.
-    fn found(latest: &SiblingSet, waiting: &WaitingRequest, made_at: HybridTime) -> Outcome {
+    fn found(&self, latest: &SiblingSet, waiting: &WaitingRequest, made_at: HybridTime) -> Outcome {
         // This round knows the outcome if a state that it has sent is a part of the line. The time does not prove that:
         // another node may have made the same change under a ballot of the same time, with another result.
         let mut sent = waiting.made.iter().rev();
         if let Some((_, outcome)) = sent.find(|(ballot, _)| latest.descends_from(*ballot)) {
             return outcome.clone();
         }
-        let done = Outcome { made_at: Some(made_at), ..Outcome::of(Verdict::Done) };
         let adds =
             matches!(waiting.request.task, RegisterTask::Change { action: Action::Add { .. }, .. });
         // The key still holds the result if the latest state was written under this ballot, and for this change alone.
         // The state lists each change of a ballot, and the ballot itself.
         let changes = latest.vector().entries().iter().filter(|(_, time)| *time == made_at).count();
         let present = latest.versions().last().filter(|it| it.dot.time == made_at && changes <= 2);
+        let edit = match &waiting.request.task {
+            RegisterTask::Edit(task) => Some(self.recall(task, present)),
+            _ => None,
+        };
+        let done = Outcome { made_at: Some(made_at), edit, ..Outcome::of(Verdict::Done) };
         match present {
             Some(version) => {
                 let value = if adds { sibling(version, None).unwrap_or_default() } else { None };
@@ -190,7 +215,7 @@ impl Basis<'_> {
 
 impl Outcome {
     fn of(verdict: Verdict) -> Self {
-        Self { verdict, value: None, version: None, made_at: None }
+        Self { verdict, value: None, version: None, made_at: None, edit: None }
     }
 }
 
@@ -264,6 +289,7 @@ impl Computed {
                     Action::Keep => self.report(Verdict::Done, basis),
                 }
             }
+            RegisterTask::Edit(task) => self.edit(task, waiting, basis),
             RegisterTask::Read => self.report(Verdict::Done, basis),
             RegisterTask::Rebuild => {
                 self.is_due = true;
@@ -311,7 +337,10 @@ impl Computed {
     }
 
     fn write(&mut self, new: &NewValue, waiting: &WaitingRequest, basis: &Basis<'_>) -> Outcome {
-        let expires = (basis.expires)(new.expiry);
+        let expires = match basis.rules {
+            Some(_) => new.bytes().and_then(|value| basis.expiry_of_value(value)),
+            None => (basis.expires)(new.expiry),
+        };
         let version = Version { dot: waiting.dot, content: new.content.clone(), expires };
         self.replace(version, new.out_of_line.clone(), waiting, basis)
     }
@@ -350,7 +379,7 @@ impl Computed {
         basis: &Basis<'_>,
     ) -> Outcome {
         self.names.push(waiting.name());
-        (self.version, self.value) = (Some(version), value);
+        (self.version, self.value, self.item) = (Some(version), value, None);
         let (version, made_at) = (Some(waiting.dot), Some(basis.ballot.time));
         Outcome { version, made_at, ..Outcome::of(Verdict::Done) }
     }

@@ -51,8 +51,11 @@ impl RegisterOperation {
     ) -> Option<HybridTime> {
         let is_reserved = self.continues_from_memory();
         let reserved = self.reserving.take().filter(|_| is_reserved);
-        let may_follow =
-            |waiting: &WaitingRequest| matches!(waiting.request.task, RegisterTask::Change { .. });
+        let may_follow = |waiting: &WaitingRequest| match &waiting.request.task {
+            RegisterTask::Change { .. } => true,
+            RegisterTask::Edit(task) => !task.edit.is_plain(),
+            RegisterTask::Write(_) | RegisterTask::Read | RegisterTask::Rebuild => false,
+        };
         let mut is_worth_while = || {
             self.requests.iter().any(may_follow) && register_keys.reserved.count(&self.stored_key)
         };

@@ -35,6 +35,23 @@ fn tombstone() -> SiblingSet {
     SiblingSet::blind(version, &[])
 }
 
+static KEY: Key = Key { partition: Bytes::from_static(b"k"), sort: Bytes::new() };
+
+/// The basis for an absent key in a table without a schema.
+fn basis<'a>() -> Basis<'a> {
+    Basis {
+        latest: None,
+        value: None,
+        ballot: dot(20, 2),
+        token: TOKEN,
+        judged_at: JUDGED_AT,
+        expires: &|_| None,
+        key: &KEY,
+        rules: None,
+        value_bytes_max: 1 << 20,
+    }
+}
+
 fn name(number: u64) -> ChangeName {
     ChangeName::of_id((number, 0))
 }
@@ -69,8 +86,7 @@ fn compute(
         ValueExpiry::Never | ValueExpiry::At(_) => None,
     };
     let ballot = requests.last().expect("at least one").dot;
-    let basis =
-        Basis { latest, value, ballot, token: TOKEN, judged_at: JUDGED_AT, expires: &expires };
+    let basis = Basis { latest, value, ballot, expires: &expires, ..basis() };
     let mut computed = basis.compute(requests)?;
     let next = computed.next_state(&basis)?;
     Ok((computed.outcomes.into_vec(), next))
@@ -124,8 +140,7 @@ fn a_round_that_finds_an_expired_value_deletes_it() {
     let (ballot, requests) = (dot(20, 2), [waiting(20, None, RegisterTask::Read)]);
     for (latest, text) in [(lasting(JUDGED_AT.0), None), (lasting(JUDGED_AT.0 + 1), Some("a"))] {
         let (latest, judged_at) = (Some(&latest), JUDGED_AT);
-        let basis =
-            Basis { latest, value: None, ballot, token: TOKEN, judged_at, expires: &|_| None };
+        let basis = Basis { latest, ballot, judged_at, ..basis() };
         let mut computed = basis.compute(&requests).expect("known");
         assert_eq!(computed.must_be_written(ballot), text.is_none());
         assert_eq!(text_of(&computed.next_state(&basis).expect("known").set).as_deref(), text);
@@ -138,8 +153,15 @@ fn a_false_condition_changes_nothing_and_returns_the_value() {
     let task = change(Condition::Absent, Action::Write(new_value("b")));
     let (outcomes, next) =
         compute(Some(&state("a")), None, &[waiting(20, Some(name(1)), task)]).expect("known");
-    let [Outcome { verdict: Verdict::ConditionFalse, value: Some(value), version, made_at: None }] =
-        &outcomes[..]
+    let [
+        Outcome {
+            verdict: Verdict::ConditionFalse,
+            value: Some(value),
+            version,
+            made_at: None,
+            ..
+        },
+    ] = &outcomes[..]
     else {
         panic!("{outcomes:?}")
     };

@@ -1,0 +1,111 @@
+//! What follows from the schema of a table: the rules for its items, and the refusals of changes of schemas.
+
+use quoit_items::{Item, KeyAttribute, KeyBytes, KeyError, KeySchema, KeyType};
+use quoit_ring::{SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
+
+use crate::Key;
+
+/// The rules for the items of a table with a schema. Clients and coordinators apply the same ones.
+#[derive(Debug, Clone)]
+pub struct ItemRules<'a> {
+    schema: &'a TableSchema,
+    /// The key attributes of the table.
+    pub keys: KeySchema,
+}
+
+impl<'a> ItemRules<'a> {
+    /// The rules that follow from a schema.
+    pub fn of(schema: &'a TableSchema) -> Self {
+        Self { schema, keys: key_schema(&schema.keys) }
+    }
+
+    /// Checks an item that is to be written against the keys of the table and of its indexes, and returns its key.
+    pub fn check(&self, item: &Item) -> Result<Key, KeyError> {
+        let key = self.keys.key_of_item(item)?;
+        self.check_index_keys(item, None)?;
+        Ok(key.into())
+    }
+
+    /// Checks the key attributes of the indexes in which an item differs from the `old` one. An item that is older than
+    /// an index may have these attributes with any type, and can still be updated.
+    pub fn check_index_keys(&self, item: &Item, old: Option<&Item>) -> Result<(), KeyError> {
+        let is_kept =
+            |key: &SchemaKey| old.is_some_and(|old| old.get(&key.name) == item.get(&key.name));
+        let mut changed = self.schema.indexes.iter().filter(|it| !it.keys.iter().all(is_kept));
+        changed.try_for_each(|index| key_schema(&index.keys).check_index_keys(&index.name, item))
+    }
+
+    /// Whether the table has an attribute by which its items expire.
+    pub fn has_expiry(&self) -> bool {
+        self.schema.expiry_attribute.is_some()
+    }
+
+    /// When an item expires, in milliseconds since 1970 like `now_ms`; `None` if it never does.
+    pub fn expiry_ms(&self, item: &Item, now_ms: u64) -> Option<u64> {
+        item.expiry_ms(self.schema.expiry_attribute.as_deref()?, now_ms)
+    }
+}
+
+impl From<KeyBytes> for Key {
+    fn from(key: KeyBytes) -> Self {
+        Self { partition: key.partition.into(), sort: key.sort.into() }
+    }
+}
+
+/// The key attributes of a schema, in the form that checks and encodes keys.
+pub fn key_schema(keys: &SchemaKeys) -> KeySchema {
+    let attribute = |key: &SchemaKey| {
+        let key_type = match key.key_type {
+            SchemaKeyType::String => KeyType::String,
+            SchemaKeyType::Number => KeyType::Number,
+            SchemaKeyType::Binary => KeyType::Binary,
+        };
+        KeyAttribute { name: key.name.clone(), key_type }
+    };
+    KeySchema { partition: attribute(&keys.partition), sort: keys.sort.as_ref().map(attribute) }
+}
+
+/// The reverse of [`key_schema`].
+pub fn schema_keys(keys: &KeySchema) -> SchemaKeys {
+    let key = |attribute: &KeyAttribute| {
+        let key_type = match attribute.key_type {
+            KeyType::String => SchemaKeyType::String,
+            KeyType::Number => SchemaKeyType::Number,
+            KeyType::Binary => SchemaKeyType::Binary,
+        };
+        SchemaKey::new(&attribute.name, key_type)
+    };
+    SchemaKeys { partition: key(&keys.partition), sort: keys.sort.as_ref().map(key) }
+}
+
+/// The refusals of a change of tables that programs must tell apart.
+///
+/// Released programs match on all of [`FailureCode`](crate::FailureCode), so it cannot get further codes. These
+/// refusals have the code `Invalid`, and their texts are a part of the protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SchemaRefusal {
+    /// Another call has created a table with this name.
+    Exists,
+    /// The schema is not the version that the change replaces.
+    Changed,
+    /// The cluster has the maximum number of tables, or its schemas have the maximum size.
+    Full,
+}
+
+impl SchemaRefusal {
+    /// The text of the refusal.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Exists => "a table with this name exists: drop it first, or choose another name",
+            Self::Changed => "the table's schema has changed meanwhile: read it, and try again",
+            Self::Full => {
+                "a cluster may have 1024 tables, and 4 MiB of schemas: drop a table, or remove tags"
+            }
+        }
+    }
+
+    /// The refusal with this text, if there is one.
+    pub fn of_text(text: &str) -> Option<Self> {
+        [Self::Exists, Self::Changed, Self::Full].into_iter().find(|it| it.text() == text)
+    }
+}

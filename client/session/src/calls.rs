@@ -1,0 +1,243 @@
+//! The retry rule: makes an edit once although its caller repeats it, here or at other nodes.
+//!
+//! A **call** is one edit as a program sees it. AWS's SDKs send it in several **attempts**, with one id and with numbers
+//! from 1 on. They do not say when the call began, but a coordinator can search a key's list of changes only from such
+//! a time on ([`ChangeId::begun`]). So a node remembers the calls that it has served, and chooses this time for each attempt.
+//!
+//! | what the node knows | step |
+//! |---|---|
+//! | an attempt has a final answer | returns that answer |
+//! | an attempt is running | waits for its outcome, and decides again |
+//! | it has not seen all earlier attempts | repeats the edit, as begun [`LOOK_BACK_MS`] ago or earlier |
+//! | an attempt has an unknown outcome | repeats the edit, as begun with that attempt |
+//! | no attempt can have made the edit | sends a first edit, which begins now |
+//!
+//! Invariant: the beginning of each edit is earlier than all attempts that may have made it, unless an attempt at another
+//! node was more than [`LOOK_BACK_MS`] ago. To forget a call is safe, because its attempts then count as not seen.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quoit_protocol::WriteId;
+use quoit_protocol::change::ChangeId;
+use quoit_protocol::edit::ChosenId;
+use quoit_ring::{HybridTime, WallTime};
+
+/// How long ago an attempt at another node is assumed to have been at most. Keys list their changes for a minute.
+pub const LOOK_BACK_MS: u64 = 55_000;
+/// How long a call is remembered.
+const CALL_MS_MAX: u64 = 120_000;
+/// Maximum memory of all calls with their answers. The oldest calls are forgotten first.
+const CALLS_BYTES_MAX: usize = 64 << 20;
+/// Memory of a call without the items in its answer, roughly.
+const CALL_BYTES: usize = 256;
+
+/// One attempt of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CallAttempt {
+    /// The id that all attempts of the call have, and no other call: 128 bits of a hash, not all zero.
+    pub call: (u64, u64),
+    /// The number of the attempt, from 1 on.
+    pub number: u32,
+}
+
+/// What to do for an attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CallStep<A> {
+    /// Return this answer of another attempt.
+    Answer(A),
+    /// Wait until another attempt has ended, and ask again.
+    Wait,
+    /// Send the edit with this id, and report its end with [`CallTable::end`].
+    Send(ChosenId),
+}
+
+/// How the edit of an attempt has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CallEnd<A> {
+    /// With an answer that holds for all further attempts.
+    Answered {
+        /// The answer.
+        answer: A,
+        /// The memory that the answer refers to.
+        size_bytes: usize,
+    },
+    /// The edit may be done, under a ballot after this time.
+    Unknown(HybridTime),
+    /// This attempt has certainly not made the edit.
+    NotDone,
+}
+
+/// The calls that one node has served lately. `A` is a final answer.
+#[derive(Debug)]
+pub struct CallTable<A> {
+    calls: BTreeMap<(u64, u64), Call<A>>,
+    /// The calls with the time of their first attempt here, oldest first.
+    order: VecDeque<(WallTime, (u64, u64))>,
+    size_bytes: usize,
+}
+
+#[derive(Debug)]
+struct Call<A> {
+    /// One bit for the number of each attempt that has arrived here, the lowest for attempt 1.
+    seen: u64,
+    is_running: bool,
+    /// A time before all attempts that may have made the edit; `None` if there is no such attempt.
+    begun: Option<HybridTime>,
+    answer: Option<A>,
+    size_bytes: usize,
+}
+
+impl<A> Default for CallTable<A> {
+    fn default() -> Self {
+        Self { calls: BTreeMap::new(), order: VecDeque::new(), size_bytes: 0 }
+    }
+}
+
+impl<A: Clone> CallTable<A> {
+    /// Decides what to do for an attempt. `now` is the corrected clock. Hybrid time would not do: it can jump ahead by
+    /// minutes between two attempts, and the second one would then seem to have begun after the first.
+    ///
+    /// After a refusal that asks for a later beginning, an attempt may ask again, but only while its caller still waits
+    /// for it. A caller that has given up may have made the call at another node, before this later beginning.
+    pub fn begin(&mut self, attempt: CallAttempt, now: WallTime) -> CallStep<A> {
+        self.forget_oldest(now);
+        let call = self.calls.entry(attempt.call).or_insert_with(|| {
+            self.order.push_back((now, attempt.call));
+            self.size_bytes += CALL_BYTES;
+            Call { seen: 0, is_running: false, begun: None, answer: None, size_bytes: CALL_BYTES }
+        });
+        call.seen |= 1 << (attempt.number.clamp(1, u64::BITS) - 1);
+        if let Some(answer) = &call.answer {
+            return CallStep::Answer(answer.clone());
+        }
+        if call.is_running {
+            return CallStep::Wait;
+        }
+        call.is_running = true;
+        if call.has_gap() {
+            call.may_have_begun(HybridTime::at(WallTime(now.0.saturating_sub(LOOK_BACK_MS))));
+        }
+        let write = WriteId(attempt.call.0, attempt.call.1);
+        CallStep::Send(ChosenId {
+            id: ChangeId { write, begun: call.begun.unwrap_or(HybridTime::at(now)) },
+            is_repeated: call.begun.is_some(),
+            // Any plain write cuts a key's list of changes. So the repetition of a plain write would often fail for ever.
+            may_be_made_again: call.begun.is_some(),
+        })
+    }
+
+    /// Notes how the edit of an attempt has ended. Attempts that wait may ask again.
+    pub fn end(&mut self, attempt: CallAttempt, end: CallEnd<A>) {
+        let Some(call) = self.calls.get_mut(&attempt.call) else { return };
+        call.is_running = false;
+        match end {
+            CallEnd::Answered { answer, size_bytes } => {
+                call.answer = Some(answer);
+                call.size_bytes += size_bytes;
+                self.size_bytes += size_bytes;
+            }
+            CallEnd::Unknown(begun) => call.may_have_begun(begun),
+            CallEnd::NotDone => {}
+        }
+    }
+
+    fn forget_oldest(&mut self, now: WallTime) {
+        while let Some(&(arrived, id)) = self.order.front()
+            && (self.size_bytes > CALLS_BYTES_MAX || now.0.saturating_sub(arrived.0) > CALL_MS_MAX)
+        {
+            self.order.pop_front();
+            self.size_bytes -= self.calls.remove(&id).expect("both have the same calls").size_bytes;
+        }
+    }
+}
+
+impl<A> Call<A> {
+    /// Whether an attempt has not arrived here, although a later one has. The last bit stands for all later numbers.
+    fn has_gap(&self) -> bool {
+        self.seen == u64::MAX || !(self.seen + 1).is_power_of_two()
+    }
+
+    fn may_have_begun(&mut self, time: HybridTime) {
+        self.begun = Some(self.begun.map_or(time, |begun| begun.min(time)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: WallTime = WallTime(1_000_000);
+
+    fn attempt(number: u32) -> CallAttempt {
+        CallAttempt { call: (7, 7), number }
+    }
+
+    fn at(ms: u64) -> HybridTime {
+        HybridTime::at(WallTime(ms))
+    }
+
+    /// The beginning of the edit that an attempt sends, and whether the edit is repeated.
+    fn sent(calls: &mut CallTable<u8>, number: u32, now: WallTime) -> (HybridTime, bool) {
+        match calls.begin(attempt(number), now) {
+            CallStep::Send(chosen) => (chosen.id.begun, chosen.is_repeated),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn later_attempts_wait_for_a_running_one_and_get_its_answer() {
+        let mut calls = CallTable::default();
+        assert_eq!(sent(&mut calls, 1, NOW), (at(NOW.0), false));
+        assert_eq!(calls.begin(attempt(2), NOW), CallStep::Wait);
+        calls.end(attempt(1), CallEnd::Answered { answer: 5, size_bytes: 0 });
+        assert_eq!(calls.begin(attempt(2), NOW), CallStep::Answer(5));
+        assert_eq!(calls.begin(attempt(9), NOW), CallStep::Answer(5));
+    }
+
+    #[test]
+    fn a_call_that_is_certainly_not_done_begins_again() {
+        let mut calls = CallTable::default();
+        for number in 1..=5 {
+            let now = WallTime(NOW.0 + u64::from(number));
+            assert_eq!(sent(&mut calls, number, now), (at(now.0), false));
+            calls.end(attempt(number), CallEnd::NotDone);
+        }
+    }
+
+    #[test]
+    fn an_unknown_outcome_fixes_the_beginning_whatever_later_attempts_find() {
+        let mut calls = CallTable::default();
+        sent(&mut calls, 1, NOW);
+        calls.end(attempt(1), CallEnd::Unknown(at(NOW.0 + 3)));
+        for number in 2..=3 {
+            assert_eq!(sent(&mut calls, number, WallTime(NOW.0 + 900)), (at(NOW.0 + 3), true));
+            calls.end(attempt(number), CallEnd::NotDone);
+        }
+    }
+
+    #[test]
+    fn attempts_at_other_nodes_may_have_made_the_edit() {
+        let looked_back = (at(NOW.0 - LOOK_BACK_MS), true);
+        for number in [2, 3, 64, u32::MAX] {
+            assert_eq!(sent(&mut CallTable::default(), number, NOW), looked_back);
+        }
+        // The first attempt is refused while the third one waits. It must not begin again as a first edit.
+        let mut calls = CallTable::default();
+        sent(&mut calls, 1, NOW);
+        assert_eq!(calls.begin(attempt(3), NOW), CallStep::Wait);
+        calls.end(attempt(1), CallEnd::NotDone);
+        assert_eq!(sent(&mut calls, 1, NOW), looked_back);
+    }
+
+    #[test]
+    fn calls_are_forgotten_after_their_time_and_when_their_answers_fill_the_memory() {
+        for (size_bytes, later_ms) in [(0, CALL_MS_MAX + 1), (CALLS_BYTES_MAX, 0)] {
+            let mut calls = CallTable::default();
+            sent(&mut calls, 1, NOW);
+            calls.end(attempt(1), CallEnd::Answered { answer: 5, size_bytes });
+            let later = WallTime(NOW.0 + later_ms);
+            assert_eq!(sent(&mut calls, 2, later), (at(later.0 - LOOK_BACK_MS), true));
+            assert_eq!((calls.calls.len(), calls.size_bytes), (1, CALL_BYTES));
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The pass that corrects the expiry of existing items after a table has got another expiry attribute, or has lost it.
+//!
+//! Coordinators derive the expiry of each item that they write from the schema. The pass reads the table, and asks them to
+//! derive it again wherever it differs. Any client may make the pass at any time, also several at once.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use quoit_items::Item;
+use quoit_protocol::schema::ItemRules;
+use quoit_ring::{ClusterRecord, TableSchema};
+
+use crate::{Client, Edit, EditError, ReadError, Table, TableChangeError, TableError};
+
+/// Maximum number of edits that a pass has in flight. It is small, so that the pass leaves room for other requests.
+const EDITS_IN_FLIGHT: usize = 16;
+
+/// Why [`Client::settle_expiry`] has not ended the pass. Call it again later.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SettleExpiryError {
+    /// The table was not found.
+    #[error(transparent)]
+    Table(#[from] TableError),
+    /// The items could not be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// An item could not be corrected.
+    #[error(transparent)]
+    Edit(#[from] EditError),
+    /// The end of the pass could not be noted in the schema, for example because the schema has changed again.
+    #[error(transparent)]
+    Schema(#[from] TableChangeError),
+    /// All items that were found are corrected. But so many members are away, or follow an older cluster record, that
+    /// they could still write items by the earlier schema.
+    #[error("too many members have not confirmed the table's schema: see `quoit status`")]
+    MembersBehind,
+}
+
+impl Client {
+    /// Gives all items of a table the expiry that follows from its schema, and then clears
+    /// [`TableSchema::is_expiry_pending`]. Does nothing unless that is set. Returns the number of corrected items.
+    ///
+    /// # Errors
+    /// See [`SettleExpiryError`].
+    pub async fn settle_expiry(&self, name: &str) -> Result<u64, SettleExpiryError> {
+        let table = self.table(name).await?;
+        let Some(schema) = table.schema().filter(|schema| schema.is_expiry_pending) else {
+            return Ok(0);
+        };
+        // This must hold before the items are read. Otherwise an item could be written by the earlier schema after the pass
+        // has gone by.
+        let is_followed = self.is_followed(&self.record(), &table).await;
+        let corrected = correct_items(&table, schema).await?;
+        if !is_followed {
+            return Err(SettleExpiryError::MembersBehind);
+        }
+        let mut settled = schema.clone();
+        settled.is_expiry_pending = false;
+        self.set_schema(table.definition.id, settled).await?;
+        Ok(corrected)
+    }
+
+    /// Whether the members that may follow an older record than this one are no majority of any key's replicas.
+    async fn is_followed(&self, record: &ClusterRecord, table: &Table) -> bool {
+        let ask = async |node| match self.status(node).await {
+            Ok(status) if status.epoch >= record.epoch => None,
+            Ok(_) | Err(_) => Some(node),
+        };
+        let nodes: Vec<_> = record.members.iter().map(|member| member.id).collect();
+        let answers = stream::iter(nodes).map(ask).buffer_unordered(EDITS_IN_FLIGHT);
+        let behind: Vec<_> = answers.collect().await;
+        let placement = table.definition.placement();
+        record.vnodes.all().all(|vnode| {
+            let replicas = record.primaries(vnode, placement);
+            let count = replicas.filter(|node| behind.contains(&Some(*node))).count();
+            2 * count <= record.replica_count(vnode, placement)
+        })
+    }
+}
+
+async fn correct_items(table: &Table, schema: &TableSchema) -> Result<u64, SettleExpiryError> {
+    let (rules, edit) = (ItemRules::of(schema), Edit::renew_expiry());
+    let (mut pages, mut corrected) = (table.export(), 0);
+    while let Some(items) = pages.next().await? {
+        let is_wrong = |value: &crate::Value| {
+            // Times more than five years ago mean no expiry. Judged at the time of the write, an item is asked for once too
+            // often at worst: its coordinator judges by the present time.
+            let item = Item::decode(&value.bytes).ok();
+            let wanted = item.and_then(|item| rules.expiry_ms(&item, value.written.wall().0));
+            wanted != value.expires.map(|time| time.wall().0)
+        };
+        let wrong = items.into_iter().filter(|item| item.siblings.iter().any(is_wrong));
+        let keys: Vec<_> = wrong.map(|item| item.key).collect();
+        corrected += keys.len() as u64;
+        let edits = stream::iter(keys).map(|key| table.edit(key, &edit));
+        edits.buffer_unordered(EDITS_IN_FLIGHT).try_for_each(async |_| Ok(())).await?;
+    }
+    Ok(corrected)
+}

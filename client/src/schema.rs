@@ -1,0 +1,120 @@
+//! Functions of [`Client`] that create tables with a schema, and change their schemas.
+
+use std::sync::Arc;
+
+use quoit_protocol::TableChange;
+use quoit_ring::{ClusterRecord, ConflictPolicy, TableId, TableOptions, TableSchema};
+
+use crate::{Client, Table, TableChangeError};
+
+/// N of a table with a schema, if the cluster has as many members.
+const REPLICATION: usize = 3;
+
+impl Client {
+    /// Creates a `register` table whose values are items with the key attributes of `schema`. The DynamoDB endpoint shows
+    /// such tables, and [`Table::edit`] has an example. The table's name is [`TableSchema::table_name`].
+    ///
+    /// `replication` is N. The default is 3, or the number of members if that is less.
+    ///
+    /// The first schema of a cluster needs all members connected and upgraded. Older versions cannot join afterwards.
+    ///
+    /// # Errors
+    /// See [`TableChangeError`]. It is [`TableChangeError::Exists`] if a table has this name, unless that table was created
+    /// with the same [`TableSchema::created_by`]. If this id is zero, a random one is drawn.
+    pub async fn create_table_with_schema(
+        &self,
+        schema: TableSchema,
+        replication: Option<u8>,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        let replication = match replication {
+            Some(replication) => replication,
+            None => self.default_replication().await,
+        };
+        self.create_with_schema(schema, replication, Vec::new()).await
+    }
+
+    /// As [`Client::create_table_with_schema`], with a number of replicas for each datacenter, as in
+    /// [`Client::create_table_in_datacenters`].
+    pub async fn create_table_with_schema_in_datacenters<Name: Into<String>>(
+        &self,
+        schema: TableSchema,
+        replicas: impl IntoIterator<Item = (Name, u8)>,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        let record = self.record();
+        let numbers = replicas.into_iter().map(|(datacenter, number)| (datacenter.into(), number));
+        let mut datacenters: Vec<(String, u8)> = numbers.collect();
+        let checked = record.check_datacenters(&datacenters);
+        let (replication, _) = checked.map_err(TableChangeError::Datacenters)?;
+        if record.datacenters().len() == 1 && !record.is_separate() {
+            datacenters.clear();
+        }
+        self.create_with_schema(schema, replication, datacenters).await
+    }
+
+    /// Replaces the schema of a table. `schema` is a changed copy of the table's present one: its
+    /// [`version`](TableSchema::version) says which one it replaces. The name and the keys cannot change.
+    ///
+    /// If the expiry attribute changes, the nodes set [`TableSchema::is_expiry_pending`]. The DynamoDB endpoint of some node
+    /// then corrects the existing items. Without any endpoint, call [`Client::settle_expiry`].
+    ///
+    /// # Errors
+    /// See [`TableChangeError`]. It is [`TableChangeError::SchemaChanged`] if the table has another version.
+    pub async fn set_schema(
+        &self,
+        table: TableId,
+        mut schema: TableSchema,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        let (name, since) = (TableSchema::table_name(&schema.full_name), self.record().epoch);
+        schema.check(&name).map_err(TableChangeError::Schema)?;
+        schema.changed_by = random_id();
+        let schema = Box::new(schema);
+        let change = TableChange::SetSchema { name: name.clone(), table, schema, since };
+        self.change_tables(&name, change).await
+    }
+
+    async fn create_with_schema(
+        &self,
+        mut schema: TableSchema,
+        replication: u8,
+        datacenters: Vec<(String, u8)>,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        let (record, name) = (self.record(), TableSchema::table_name(&schema.full_name));
+        let policy = ConflictPolicy::Register;
+        let options = TableOptions { replication, policy, ..TableOptions::default() };
+        schema.check(&name).map_err(TableChangeError::Schema)?;
+        options.check(&name, record.members.len()).map_err(TableChangeError::Options)?;
+        if schema.created_by == (0, 0) {
+            schema.created_by = random_id();
+        }
+        let (schema, since) = (Box::new(schema), record.epoch);
+        let change = TableChange::CreateWithSchema {
+            name: name.clone(),
+            options,
+            datacenters,
+            schema,
+            since,
+        };
+        self.change_tables(&name, change).await
+    }
+
+    /// The number of members may have grown since this client has last heard of it, and N can never be raised.
+    async fn default_replication(&self) -> u8 {
+        let mut record = self.record();
+        if record.members.len() < REPLICATION {
+            record = self.refresh_record().await.unwrap_or(record);
+        }
+        u8::try_from(record.members.len().min(REPLICATION)).expect("a small number")
+    }
+}
+
+impl Table {
+    /// The schema of the table when this handle was created; `None` if the table has none.
+    pub fn schema(&self) -> Option<&TableSchema> {
+        self.definition.schema.as_deref()
+    }
+}
+
+fn random_id() -> (u64, u64) {
+    let draw = || getrandom::u64().expect("the client has drawn its seed from the same source");
+    (draw(), draw())
+}

@@ -1,0 +1,136 @@
+//! The requests that rounds carry out, after their admission.
+
+use bytes::Bytes;
+use quoit_protocol::edit::ItemEdit;
+use quoit_ring::HybridTime;
+use quoit_storage::version::{ChangeName, Content, Dot};
+
+use super::BlindWindow;
+use crate::coordinator::expiry::ValueExpiry;
+use crate::coordinator::operation::Origin;
+use crate::time::Instant;
+
+/// A request for a key, which a round carries out.
+#[derive(Debug, Clone)]
+pub(crate) struct RegisterRequest {
+    /// The client or node that gets the answer.
+    pub(crate) origin: Origin,
+    pub(crate) deadline: Instant,
+    /// The name under which the states of the key list this change; `None` if the client has not given it an id.
+    pub(crate) name: Option<ChangeName>,
+    /// A time before all ballots under which the change was tried, by any node. `None` if the client has not named one,
+    /// and no attempt has sent the change.
+    pub(crate) tried_since: Option<HybridTime>,
+    /// Whether an earlier attempt may have made the change, or may still make it.
+    pub(crate) may_be_done: bool,
+    pub(crate) task: RegisterTask,
+}
+
+impl RegisterRequest {
+    /// A request without an id, which no attempt has sent yet.
+    pub(crate) fn new(origin: Origin, deadline: Instant, task: RegisterTask) -> Self {
+        Self { origin, deadline, name: None, tried_since: None, may_be_done: false, task }
+    }
+}
+
+/// What a request wants.
+#[derive(Debug, Clone)]
+pub(crate) enum RegisterTask {
+    /// Write or delete the key, whatever it holds. Answered by `Written`.
+    Write(NewValue),
+    /// Change the key if the condition is true. Answered by `Changed`.
+    Change { condition: Condition, action: Action },
+    /// Edit the item of the key. Answered by `Edited`.
+    Edit(Box<EditTask>),
+    /// Return what the key holds. For reads that have found no state on a majority, or an expired value.
+    /// Answered by `Got`.
+    Read,
+    /// Bring the key into one state on a majority: a replica has lost it, or could not accept it. No one waits.
+    Rebuild,
+}
+
+/// An edit of an item, in a table with a schema.
+#[derive(Debug, Clone)]
+pub(crate) struct EditTask {
+    pub(crate) edit: ItemEdit,
+    /// The size of the item that the edit puts, by DynamoDB's formula; 0 if it puts none.
+    pub(crate) item_bytes: u32,
+    /// What a repeated plain edit waits for; `None` for other edits.
+    pub(crate) blind_window: Option<BlindWindow>,
+    /// Whether the edit is made if the key's list of changes is too short to tell whether it was made before.
+    pub(crate) may_be_made_again: bool,
+}
+
+/// What a key must hold. See [`quoit_protocol::change::KeyCondition`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Any,
+    Absent,
+    Present,
+    Value(Bytes),
+    /// The version with this dot; `None` if the key must have neither a value nor traces of one.
+    Version(Option<Dot>),
+    /// The key was absent under this floor, and has not been written since.
+    Unwritten {
+        floor: HybridTime,
+    },
+}
+
+/// What is done if the condition is true. See [`quoit_protocol::change::KeyAction`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Action {
+    Write(NewValue),
+    /// Adds a number. A new counter gets this time to live.
+    Add {
+        amount: i64,
+        ttl_ms: Option<u64>,
+    },
+    /// Changes nothing.
+    Keep,
+}
+
+/// A value to write, or a deletion.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct NewValue {
+    pub(crate) content: Content,
+    /// The bytes of an out-of-line value.
+    pub(crate) out_of_line: Option<Bytes>,
+    /// [`ValueExpiry::Never`] for a deletion.
+    pub(crate) expiry: ValueExpiry,
+}
+
+impl RegisterTask {
+    /// Whether the request can change what clients read.
+    pub(super) fn may_change(&self) -> bool {
+        match self {
+            Self::Write(_) | Self::Edit(_) => true,
+            Self::Change { action, .. } => *action != Action::Keep,
+            Self::Read | Self::Rebuild => false,
+        }
+    }
+
+    /// Whether the request may depend on the present value, or keep it. A write without a condition replaces the value.
+    pub(super) fn needs_value(&self) -> bool {
+        match self {
+            Self::Write(_)
+            | Self::Change { condition: Condition::Any, action: Action::Write(_) } => false,
+            Self::Edit(task) => !task.edit.is_plain(),
+            Self::Change { .. } | Self::Read | Self::Rebuild => true,
+        }
+    }
+
+    /// The size of the edit, if the request is one.
+    pub(crate) fn edit_bytes(&self) -> usize {
+        if let Self::Edit(task) = self { task.edit.size_bytes() } else { 0 }
+    }
+}
+
+impl NewValue {
+    /// The bytes of the value; `None` for a deletion.
+    pub(crate) fn bytes(&self) -> Option<&Bytes> {
+        match &self.content {
+            Content::Value { bytes, .. } => Some(bytes),
+            Content::OutOfLine { .. } | Content::Tombstone => self.out_of_line.as_ref(),
+        }
+    }
+}

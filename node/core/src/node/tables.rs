@@ -1,0 +1,121 @@
+//! Handlers for the changes of tables that clients request, and for what the consensus on the cluster record reports.
+
+use quoit_protocol::{ChangeTables, Failure, FailureCode, TableChange};
+use quoit_ring::ConflictPolicy;
+
+use super::{NodeCore, turn};
+use crate::admission;
+use crate::cluster::ClientRequestId;
+use crate::cluster::record::{ChangeResult, RecordEvent};
+use crate::coordinator::operation::{Origin, not_done};
+use crate::event::{Effect, Effects};
+use crate::time::Now;
+
+impl NodeCore {
+    pub(super) fn on_change_tables(
+        &mut self,
+        origin: ClientRequestId,
+        change: ChangeTables,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        if let Some(failure) = self.version_refusal(&change.change) {
+            let (connection, request) = origin;
+            let origin = Origin::Client { connection, request };
+            return turn!(self, now, effects).refuse(origin, failure);
+        }
+        let deadline_ms = change.deadline_ms.clamp(1, self.cluster.config.deadline_ms_max);
+        let deadline = now.instant.plus_ms(u64::from(deadline_ms));
+        let mut events = Vec::new();
+        self.cluster.consensus.on_change(
+            origin,
+            change.change,
+            deadline,
+            now.instant,
+            effects,
+            &mut events,
+        );
+        self.on_record_events(events, now, effects);
+    }
+
+    /// Why a change of the tables must wait until all members are upgraded.
+    fn version_refusal(&self, change: &TableChange) -> Option<Failure> {
+        match change {
+            TableChange::Create { options, .. } if options.policy == ConflictPolicy::Register => {
+                let node = self.outdated_member()?;
+                let reason = format!(
+                    "{node} runs an older version, which has no register tables: upgrade it first"
+                );
+                Some(not_done(FailureCode::Invalid, reason))
+            }
+            TableChange::CreateWithSchema { .. } => {
+                self.extension_refusal("schemas of tables", "table with a schema")
+            }
+            _ => None,
+        }
+    }
+
+    /// Handles what the consensus on the cluster record reports: a new record, and the results of table changes, for
+    /// which clients wait.
+    pub(super) fn on_record_events(
+        &mut self,
+        events: Vec<RecordEvent<ClientRequestId>>,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        if events.contains(&RecordEvent::NewRecord) {
+            self.on_new_record(now, effects);
+            self.on_configurations(now, effects);
+            self.update_scrubbed_tables(now.instant);
+        }
+        self.on_member_events(&events, now, effects);
+        let mut turn = turn!(self, now, effects);
+        for event in events {
+            let RecordEvent::Change((connection, request), result) = event else { continue };
+            let failure = match result {
+                ChangeResult::Done => {
+                    let message = admission::tell_record(&turn);
+                    turn.outbox.push(Effect::ToClient { connection, request, message });
+                    continue;
+                }
+                ChangeResult::Invalid(reason) => not_done(FailureCode::Invalid, reason),
+                ChangeResult::UnknownTable => {
+                    not_done(FailureCode::UnknownTable, "there is no table of that name")
+                }
+                ChangeResult::Replaced { may_be_done } => Failure {
+                    unknown: may_be_done,
+                    ..not_done(
+                        FailureCode::UnknownTable,
+                        "the table was dropped meanwhile; another table has its name now, and was not \
+                         changed",
+                    )
+                },
+                ChangeResult::Overtaken { may_be_done } => Failure {
+                    unknown: may_be_done,
+                    ..not_done(
+                        FailureCode::Conflict,
+                        "other tables were created or dropped while this change waited, perhaps one \
+                         of this name: list the tables, and try again",
+                    )
+                },
+                ChangeResult::NoRecord => not_done(
+                    FailureCode::NotServing,
+                    "this node has not received the list of tables yet: ask another",
+                ),
+                ChangeResult::Overloaded => not_done(
+                    FailureCode::Overloaded,
+                    "too many changes of tables are waiting: try again",
+                ),
+                ChangeResult::Unknown => Failure {
+                    unknown: true,
+                    ..not_done(
+                        FailureCode::Unavailable,
+                        "no majority of the voters has agreed in time, but the change may still be \
+                         made: list the tables to see",
+                    )
+                },
+            };
+            turn.refuse(Origin::Client { connection, request }, failure);
+        }
+    }
+}

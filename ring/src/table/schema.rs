@@ -1,0 +1,291 @@
+//! The schema of a table whose values are items with typed attributes, as in Amazon DynamoDB.
+//!
+//! The cluster record only carries the schema. `quoit-protocol` derives the rules for items from it.
+
+use std::fmt;
+use std::hash::Hasher;
+
+use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
+
+use super::{NAME_BYTES_MAX, is_name_character};
+
+/// Maximum length of the full name of a table, and of the names of attributes and indexes in a schema.
+const FULL_NAME_BYTES_MAX: usize = 255;
+/// Number of hexadecimal digits in the hash at the end of a shortened name.
+const HASH_DIGITS: usize = 16;
+/// Maximum number of indexes: DynamoDB's 20 global and 5 local ones.
+const INDEXES_MAX: usize = 25;
+
+/// What the items of a `register` table must look like, and when they expire.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TableSchema {
+    /// The name of the table, with up to 255 characters. See [`TableSchema::table_name`].
+    pub full_name: String,
+    /// The attributes that are the key of an item. They never change.
+    pub keys: SchemaKeys,
+    /// The indexes. An item may lack their key attributes, but must not have them with another type.
+    pub indexes: Vec<SchemaIndex>,
+    /// The attribute with the time at which an item expires, in seconds since 1970; `None` if items never expire.
+    pub expiry_attribute: Option<String>,
+    /// Whether items may still have an expiry that follows from an earlier `expiry_attribute`.
+    pub is_expiry_pending: bool,
+    /// Tags and other settings that only the DynamoDB endpoint reads.
+    pub settings: String,
+    /// Counts the changes of the schema.
+    pub version: u64,
+    /// The id of the call that has created the table. By it, a repeated call recognises its own table.
+    pub created_by: (u64, u64),
+    /// The id of the call that has made this version.
+    pub changed_by: (u64, u64),
+}
+
+/// The key attributes of a table or an index.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchemaKeys {
+    /// The attribute that is the partition key.
+    pub partition: SchemaKey,
+    /// The attribute that is the sort key, if there is one.
+    pub sort: Option<SchemaKey>,
+}
+
+/// An attribute that is a key. As text, it is its name, a colon and its type: `id:S`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchemaKey {
+    /// The name of the attribute.
+    pub name: String,
+    /// The type that the attribute has in every item.
+    pub key_type: SchemaKeyType,
+}
+
+/// The types that a key attribute can have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SchemaKeyType {
+    /// `S`
+    String,
+    /// `N`
+    Number,
+    /// `B`
+    Binary,
+}
+
+/// The name and the keys of an index.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchemaIndex {
+    /// The name, which no other index of the table has.
+    pub name: String,
+    /// The key attributes.
+    pub keys: SchemaKeys,
+}
+
+/// Why a table cannot have a schema.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SchemaError {
+    /// The full name is malformed, or is not that of the table.
+    #[error("a schema has the name of its table: 1 to 255 letters, digits, '_', '-' or '.'")]
+    Name,
+    /// The name of an attribute or an index is empty or too long.
+    #[error("the names of attributes and indexes in a schema have 1 to 255 bytes")]
+    AttributeName,
+    /// The partition key and the sort key are the same attribute.
+    #[error("the partition key and the sort key must be different attributes")]
+    SameKeys,
+    /// There are too many indexes, or two have one name.
+    #[error("a table may have {INDEXES_MAX} indexes, each with another name")]
+    Indexes,
+    /// The schema is larger than [`TableSchema::BYTES_MAX`].
+    #[error("a schema may have 64 KiB: use fewer tags or indexes")]
+    TooLarge,
+    /// The table has another policy than `register`.
+    #[error("only register tables can have a schema")]
+    Policy,
+    /// The table has a default time to live.
+    #[error(
+        "a table with a schema has no default time to live: its items expire by one of their attributes"
+    )]
+    DefaultTtl,
+}
+
+impl TableSchema {
+    /// Maximum size of a schema.
+    pub const BYTES_MAX: usize = 64 << 10;
+    /// Maximum size of all schemas of a cluster together. Each version of the cluster record is sent whole.
+    pub const ALL_BYTES_MAX: usize = 4 << 20;
+
+    /// A schema without indexes, whose items never expire.
+    pub fn new(full_name: impl Into<String>, keys: SchemaKeys) -> Self {
+        Self {
+            full_name: full_name.into(),
+            keys,
+            indexes: Vec::new(),
+            expiry_attribute: None,
+            is_expiry_pending: false,
+            settings: String::new(),
+            version: 0,
+            created_by: (0, 0),
+            changed_by: (0, 0),
+        }
+    }
+
+    /// The name under which Quoit knows the table with this full name. Roles and commands use it.
+    ///
+    /// Released clients refuse a cluster record with a name of more than 64 characters. So a longer name becomes its first
+    /// 47 characters, `-`, and 16 hexadecimal digits of its hash.
+    pub fn table_name(full_name: &str) -> String {
+        if full_name.len() <= NAME_BYTES_MAX {
+            return full_name.to_owned();
+        }
+        let mut hasher = SipHasher13::new();
+        hasher.write(full_name.as_bytes());
+        let beginning: String = full_name.chars().take(NAME_BYTES_MAX - HASH_DIGITS - 1).collect();
+        format!("{beginning}-{:0HASH_DIGITS$x}", hasher.finish())
+    }
+
+    /// An upper bound of the bytes that the schema takes in the cluster record.
+    pub fn size_bytes(&self) -> usize {
+        let of_index = |index: &SchemaIndex| 8 + index.name.len() + index.keys.size_bytes();
+        let texts = self.full_name.len()
+            + self.expiry_attribute.as_ref().map_or(0, String::len)
+            + self.settings.len();
+        80 + texts + self.keys.size_bytes() + self.indexes.iter().map(of_index).sum::<usize>()
+    }
+
+    /// Checks the schema for the table with this name.
+    pub fn check(&self, table: &str) -> Result<(), SchemaError> {
+        let fits = |name: &str| (1..=FULL_NAME_BYTES_MAX).contains(&name.len());
+        let is_name = fits(&self.full_name) && self.full_name.chars().all(is_name_character);
+        if !is_name || Self::table_name(&self.full_name) != table {
+            return Err(SchemaError::Name);
+        }
+        let indexes = &self.indexes;
+        let is_repeated = |at: usize| indexes[..at].iter().any(|it| it.name == indexes[at].name);
+        if indexes.len() > INDEXES_MAX || (0..indexes.len()).any(is_repeated) {
+            return Err(SchemaError::Indexes);
+        }
+        let all_keys = || indexes.iter().map(|index| &index.keys).chain([&self.keys]);
+        let mut names = (all_keys().flat_map(SchemaKeys::iter).map(|key| &key.name))
+            .chain(indexes.iter().map(|index| &index.name))
+            .chain(&self.expiry_attribute);
+        if !names.all(|name| fits(name)) {
+            return Err(SchemaError::AttributeName);
+        }
+        if all_keys().any(|it| it.sort.as_ref().is_some_and(|sort| sort.name == it.partition.name))
+        {
+            return Err(SchemaError::SameKeys);
+        }
+        if self.size_bytes() > Self::BYTES_MAX {
+            return Err(SchemaError::TooLarge);
+        }
+        Ok(())
+    }
+}
+
+impl SchemaKeys {
+    /// The partition key, and then the sort key if there is one.
+    pub fn iter(&self) -> impl Iterator<Item = &SchemaKey> {
+        [&self.partition].into_iter().chain(&self.sort)
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.iter().map(|key| 12 + key.name.len()).sum()
+    }
+}
+
+impl SchemaKey {
+    /// The key attribute with this name and type.
+    pub fn new(name: impl Into<String>, key_type: SchemaKeyType) -> Self {
+        Self { name: name.into(), key_type }
+    }
+}
+
+impl fmt::Display for SchemaKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key_type = match self.key_type {
+            SchemaKeyType::String => 'S',
+            SchemaKeyType::Number => 'N',
+            SchemaKeyType::Binary => 'B',
+        };
+        write!(f, "{}:{key_type}", self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{ConflictPolicy, Table, TableId, TableOptions};
+
+    fn keys(partition: &str, sort: Option<&str>) -> SchemaKeys {
+        let key = |name| SchemaKey::new(name, SchemaKeyType::String);
+        SchemaKeys { partition: key(partition), sort: sort.map(key) }
+    }
+
+    fn index(name: &str) -> SchemaIndex {
+        SchemaIndex { name: name.to_owned(), keys: keys("a", Some("b")) }
+    }
+
+    fn table_with(schema: TableSchema) -> Table {
+        let options = TableOptions { policy: ConflictPolicy::Register, ..TableOptions::default() };
+        Table { schema: Some(Arc::new(schema)), ..Table::new(TableId(1), "orders", options) }
+    }
+
+    #[test]
+    fn long_names_are_shortened_in_a_way_that_never_changes() {
+        assert_eq!(TableSchema::table_name(&"a".repeat(64)), "a".repeat(64));
+        let short = TableSchema::table_name(&"a".repeat(65));
+        assert_eq!(short, format!("{}-HASH", "a".repeat(47)));
+        assert_ne!(short, TableSchema::table_name(&"a".repeat(66)));
+        assert_eq!(TableSchema::new("a".repeat(65), keys("id", None)).check(&short), Ok(()));
+    }
+
+    #[test]
+    fn each_fault_of_a_schema_is_named() {
+        type Fault = fn(&mut TableSchema);
+        let cases: [(Fault, SchemaError); 8] = [
+            (|it| it.full_name = "other".into(), SchemaError::Name),
+            (|it| it.keys = keys("", None), SchemaError::AttributeName),
+            (|it| it.expiry_attribute = Some("t".repeat(256)), SchemaError::AttributeName),
+            (|it| it.indexes = vec![index("")], SchemaError::AttributeName),
+            (|it| it.keys = keys("id", Some("id")), SchemaError::SameKeys),
+            (|it| it.indexes = vec![index("a"), index("a")], SchemaError::Indexes),
+            (|it| it.indexes.extend((0..26).map(|n| index(&n.to_string()))), SchemaError::Indexes),
+            (|it| it.settings = "x".repeat(64 << 10), SchemaError::TooLarge),
+        ];
+        for (fault, expected) in cases {
+            let mut schema = TableSchema::new("orders", keys("id", None));
+            fault(&mut schema);
+            assert_eq!(table_with(schema).check_schema(), Err(expected));
+        }
+    }
+
+    #[test]
+    fn a_table_with_a_schema_is_a_register_table_without_a_default_time_to_live() {
+        let mut table = table_with(TableSchema::new("orders", keys("id", None)));
+        assert_eq!(table.check_schema(), Ok(()));
+        table.options.ttl_ms = Some(1);
+        assert_eq!(table.check_schema(), Err(SchemaError::DefaultTtl));
+        table.options.policy = ConflictPolicy::Latest;
+        assert_eq!(table.check_schema(), Err(SchemaError::Policy));
+    }
+
+    #[test]
+    fn released_programs_skip_the_schema_and_see_a_register_table() {
+        #[derive(Deserialize)]
+        struct ReleasedTable {
+            name: String,
+            is_register: bool,
+        }
+        let mut schema = TableSchema::new("orders", keys("id", Some("day")));
+        (schema.indexes, schema.expiry_attribute) = (vec![index("by-a")], Some("ttl".into()));
+        (schema.created_by, schema.changed_by) = ((u64::MAX, u64::MAX), (u64::MAX, u64::MAX));
+        assert!(rmp_serde::to_vec(&schema).unwrap().len() <= schema.size_bytes());
+        let table = table_with(schema);
+        let encoded = rmp_serde::to_vec(&table).unwrap();
+        assert_eq!(rmp_serde::from_slice::<Table>(&encoded).unwrap(), table);
+        let released: ReleasedTable = rmp_serde::from_slice(&encoded).unwrap();
+        assert_eq!((released.name.as_str(), released.is_register), ("orders", true));
+    }
+}
