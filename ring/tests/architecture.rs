@@ -124,7 +124,14 @@ const ARROWS: [(&str, &str, &[&str]); 25] = [
     (
         "quoit-simulated-cluster",
         "simulations/cluster",
-        &["quoit-ring", "quoit-storage", "quoit-protocol", "quoit-session", "quoit-core"],
+        &[
+            "quoit-ring",
+            "quoit-storage",
+            "quoit-items",
+            "quoit-protocol",
+            "quoit-session",
+            "quoit-core",
+        ],
     ),
     // It edits the sources of other packages as text.
     ("quoit-planted", "simulations/planted", &[]),

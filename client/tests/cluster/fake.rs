@@ -433,6 +433,9 @@ impl State {
                         return failure(FailureCode::Invalid, false, "there is one datacenter")
                             .into();
                     }
+                    TableChange::CreateWithSchema { .. } | TableChange::SetSchema { .. } => {
+                        return failure(FailureCode::Invalid, false, "it has no schemas").into();
+                    }
                     TableChange::Drop { name } => record.tables.retain(|table| table.name != name),
                     TableChange::Alter { name, alteration } => {
                         let mut tables = record.tables.iter_mut();

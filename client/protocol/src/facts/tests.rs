@@ -6,6 +6,7 @@ use super::*;
 use crate::access::{AccessAction, AskAccess};
 use crate::activity::AskActivity;
 use crate::change::{AskTime, ChangeKey, KeyAction, KeyCondition};
+use crate::edit::{EditAction, EditKey, ItemEdit};
 use crate::members::{AskMembers, ChangeMembers, MembersChange};
 use crate::snapshot::{AskOrigins, AskSnapshots, SnapshotAction};
 use crate::*;
@@ -40,6 +41,8 @@ fn all_requests_have_the_listed_facts() {
     let scan = Scan { head: head(), partition: "k".into(), from: Bytes::new(), to: None, limit: 1 };
     let create = TableChange::Create { name: name(), options: Default::default() };
     let alter = TableChange::Alter { name: name(), alteration: Default::default() };
+    let edit =
+        ItemEdit { condition: None, action: EditAction::Delete, returned: Default::default() };
     let all: Vec<(ClientRequest, &str)> = vec![
         (hello.into(), "5 Connect Never - - -"),
         (
@@ -87,6 +90,7 @@ fn all_requests_have_the_listed_facts() {
         (change(KeyAction::Keep).into(), "6 write InSequence unknown Get -"),
         (change(KeyAction::Delete).into(), "6 write InSequence unknown Delete -"),
         (change(KeyAction::add(1, Some(1))).into(), "7 write InSequence unknown Put -"),
+        (EditKey::new(TABLE, key(), edit, None).into(), "7 write InSequence unknown Delete -"),
         (AskTime {}.into(), "7 Connect Never - - -"),
         (AskOrigins {}.into(), "7 Observe Never - Status -"),
         (access(AccessAction::Show).into(), "7 Operate Never - Status -"),

@@ -1,6 +1,7 @@
 //! The bytes of messages, which must stay as released programs know them.
 
 mod changes;
+mod edits;
 mod members;
 mod requests;
 mod writes;

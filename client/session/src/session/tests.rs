@@ -17,6 +17,7 @@ mod beginnings;
 mod chaos;
 mod connections;
 mod datacenters;
+mod edits;
 mod idempotent;
 mod limits;
 mod members;

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use quoit_core::handshake::{PeerHello, PeerWelcome};
 use quoit_core::peer::*;
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
+use quoit_protocol::edit::{EditAction, EditKey, EditVerdict, Edited, ItemEdit};
 use quoit_protocol::frame::{BODY_BYTES_MAX, Frame, take_frame};
 use quoit_protocol::{
     Expiry, Failure, FailureCode, Head, Key, Stage, StageKind, TraceId, Write, WriteId, Written,
@@ -117,6 +118,14 @@ fn samples() -> Vec<PeerMessage> {
         Refusal::Learning,
     ];
     let stage = Stage { node: NodeId(2), kind: StageKind::Commit, began_us: 3, took_us: 4 };
+    let edit =
+        ItemEdit { condition: None, action: EditAction::Delete, returned: Default::default() };
+    let edited = Edited {
+        time,
+        verdict: EditVerdict::Done,
+        items: Some(Default::default()),
+        dot: (7, time),
+    };
     let mut samples: Vec<PeerMessage> = vec![
         PeerStages { took_us: 9, stages: vec![stage] }.into(),
         hello.clone().into(),
@@ -223,6 +232,8 @@ fn samples() -> Vec<PeerMessage> {
         .into(),
         Box::new(ForwardChange { change }).into(),
         Box::new(ChangeForwarded { changed }).into(),
+        Box::new(ForwardEdit { edit: *EditKey::new(head().table, key(), edit, None) }).into(),
+        Box::new(EditForwarded { edited }).into(),
         Ping {
             wall: WallTime(8),
             time,
@@ -251,11 +262,7 @@ fn every_message_is_decoded_to_itself() {
         assert_eq!(PeerMessage::read(&frame), Ok(message.clone()));
         kinds.insert(message.kind());
     }
-    assert_eq!(
-        kinds,
-        (129..=145).chain(158..=167).chain([170]).collect(),
-        "each kind has a sample here"
-    );
+    assert_eq!(kinds, (129..=145).chain(158..=170).collect(), "each kind has a sample here");
     assert!(!kinds.contains(&KIND_GOSSIP));
 }
 

@@ -21,6 +21,7 @@ mod former_owners;
 mod forwards;
 mod handovers;
 mod hints;
+mod items;
 mod large_siblings;
 mod large_values;
 mod latest;

@@ -1,0 +1,52 @@
+//! Edits whose id the caller has chosen.
+
+use quoit_protocol::WriteId;
+use quoit_protocol::edit::{ChosenId, EditAction, EditKey, ItemEdit};
+
+use super::*;
+
+const CHOSEN: ChangeId = ChangeId { write: WriteId(1, 2), begun: HybridTime(u64::MAX / 4) };
+
+fn edit(id: Option<ChangeId>) -> Request {
+    let edit =
+        ItemEdit { condition: None, action: EditAction::Delete, returned: Default::default() };
+    let chosen = id.map(|id| ChosenId { id, is_repeated: false, may_be_made_again: false });
+    Request::new(EditKey::new(REGISTERS, key(), edit, chosen))
+}
+
+fn id_in(sent: &Sent) -> (ChangeId, bool) {
+    let ClientRequest::EditKey(edit) = &sent.message else { panic!("{:?}", sent.message) };
+    (edit.id, edit.is_repeated)
+}
+
+#[test]
+fn all_attempts_have_the_chosen_id_and_the_beginning_of_the_first() {
+    let mut world = World::connected(3);
+    let first = sent(world.submit(edit(Some(CHOSEN))).1);
+    world.session.time = CHOSEN.begun.plus_ms(1);
+    assert_eq!(world.answer(&first, failure(FailureCode::NotServing, false)), []);
+    let second = sent(world.next());
+    let third = sent(world.lose(second.link));
+    let ids = [&first, &second, &third].map(id_in);
+    assert_eq!(ids, [(CHOSEN, false), (CHOSEN, false), (CHOSEN, true)]);
+}
+
+#[test]
+fn a_first_edit_begins_no_earlier_than_the_time_that_the_session_has_seen() {
+    let mut world = World::connected(3);
+    world.session.time = CHOSEN.begun.plus_ms(1);
+    let first = sent(world.submit(edit(Some(CHOSEN))).1);
+    assert_eq!(id_in(&first).0, ChangeId { begun: CHOSEN.begun.plus_ms(1), ..CHOSEN });
+}
+
+#[test]
+fn only_an_edit_with_an_id_of_the_session_is_begun_again_after_a_conflict() {
+    let mut world = World::connected(3);
+    let (id, effects) = world.submit(edit(Some(CHOSEN)));
+    let effects = world.answer(&sent(effects), failure(FailureCode::Conflict, false));
+    assert!(matches!(ended(effects, id), Err(OperationError::Refused { .. })));
+
+    let first = sent(world.submit(edit(None)).1);
+    let second = sent(world.answer(&first, failure(FailureCode::Conflict, false)));
+    assert_ne!(id_in(&first).0.write, id_in(&second).0.write);
+}
