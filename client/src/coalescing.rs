@@ -77,9 +77,13 @@ impl Coalescing {
     }
 }
 
-/// Whether a request is a plain write to a `register` table.
+/// Whether a request is a plain write to a `register` table, or a plain edit.
 pub(crate) fn may_wait(request: &ClientRequest, record: &ClusterRecord) -> bool {
-    let ClientRequest::Write(write) = request else { return false };
+    let write = match request {
+        ClientRequest::Write(write) => write,
+        ClientRequest::EditKey(request) => return request.edit.is_plain(),
+        _ => return false,
+    };
     let table = record.table_by_id(write.head.table);
     table.is_some_and(|table| table.options.policy == ConflictPolicy::Register)
 }

@@ -179,7 +179,7 @@ fn result_for(table: &Table, options: &TableOptions, datacenters: &[(String, u8)
 #[cfg(test)]
 mod tests {
     use quoit_ring::layout::separated;
-    use quoit_ring::{ClusterId, Member, NodeId, RingKey, VnodeCount, Zone, assignment};
+    use quoit_ring::{ClusterId, Member, NodeId, RingKey, TableId, VnodeCount, Zone, assignment};
 
     use super::*;
 
@@ -237,19 +237,17 @@ mod tests {
         separated(record.expect("six members"), 2).expect("six members")
     }
 
-    fn create(name: &str, numbers: &[(&str, u8)]) -> PendingChange<()> {
+    fn create(name: &str, numbers: &[(&str, u8)]) -> NewTable {
         let datacenters: Vec<(String, u8)> =
             numbers.iter().map(|(name, replicas)| ((*name).to_owned(), *replicas)).collect();
         let (name, options) = (name.to_owned(), TableOptions::default());
-        let meaning = Meaning::Create { name, options, datacenters, unseen: None };
-        PendingChange { origin: (), meaning, deadline: Instant(0), is_proposed: false }
+        NewTable { name, options, datacenters, schema: None }
     }
 
     #[test]
     fn a_table_has_its_own_number_of_replicas_in_each_datacenter() {
         let made = |record: &ClusterRecord, name, numbers: &[(&str, u8)]| {
-            let next = create(name, numbers).next_record(record).expect("a valid change");
-            let next = next.expect("a new table");
+            let next = create(name, numbers).add_to(record.clone()).expect("a valid change");
             assert_eq!(next.check(), Ok(()));
             next
         };
@@ -267,7 +265,7 @@ mod tests {
             assert_eq!((near.count(), replicas.len()), (3, 4));
         }
         // Programs create their tables at each start.
-        let again = |name, numbers: &[(&str, u8)]| create(name, numbers).next_record(&record);
+        let again = |name, numbers: &[(&str, u8)]| create(name, numbers).add_to(record.clone());
         assert_eq!(again("uneven", &[("dc1", 3), ("dc2", 1)]), Err(ChangeResult::Done));
         assert_eq!(again("even", &[("dc1", 2), ("dc2", 2)]), Err(ChangeResult::Done));
         for numbers in [&[("dc1", 3), ("dc2", 2)][..], &[]] {
@@ -283,17 +281,15 @@ mod tests {
     fn no_table_gets_a_level_that_asks_for_more_replicas_than_stay() {
         let is_refused = |result: Result<_, ChangeResult>| matches!(result, Err(ChangeResult::Invalid(text)) if text.contains("more replicas than the 1"));
         let numbers = [("dc1", 3), ("dc2", 1)];
-        let record = create("t", &numbers).next_record(&separate_record());
-        let mut record = record.expect("a valid change").expect("a new table");
+        let record = create("t", &numbers).add_to(separate_record());
+        let mut record = record.expect("a valid change");
         let two = TableAlteration { write_level: Some(Level::Two), ..TableAlteration::default() };
         assert!(altered(&record, &record.tables[0], &two).is_ok());
 
         record.layout.as_mut().expect("it has one").leaving = (1..=3).map(NodeId).collect();
         assert!(is_refused(altered(&record, &record.tables[0], &two).map(drop)));
         let mut other = create("other", &numbers);
-        if let Meaning::Create { options, .. } = &mut other.meaning {
-            options.read_level = Level::Two;
-        }
-        assert!(is_refused(other.next_record(&record).map(drop)));
+        other.options.read_level = Level::Two;
+        assert!(is_refused(other.add_to(record.clone()).map(drop)));
     }
 }

@@ -3,6 +3,7 @@ mod replicas;
 mod reserving;
 mod schedules;
 
+use bytes::Bytes;
 use quoit_protocol::change::Changed;
 use quoit_protocol::{ClientResponse, Failure, FailureCode};
 use quoit_ring::ClusterRecord;
