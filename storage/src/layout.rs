@@ -284,6 +284,12 @@ fn put_partition(token: Token, table: TableId, partition: &[u8], bytes: &mut Byt
     bytes.put_slice(partition);
 }
 
+/// The token and the table with which the bytes of a stored key begin, if its table is another one than `table`. All keys
+/// with this prefix are of other tables, or are out-of-line values.
+pub fn foreign_prefix(key: &[u8], table: TableId) -> Option<[u8; 12]> {
+    key.first_chunk::<12>().copied().filter(|prefix| prefix[8..] != table.0.to_be_bytes())
+}
+
 /// The smallest bytes after everything that begins with `prefix`; `None` if there are none.
 pub fn after_prefix(prefix: &[u8]) -> Option<Bytes> {
     let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;

@@ -57,6 +57,7 @@ mod report;
 mod runs;
 mod scan;
 mod scrub;
+mod skipping;
 mod stand_in_data;
 mod stand_ins;
 mod trust;

@@ -11,6 +11,7 @@ use quoit_ring::{HybridTime, Placement, TableId, VnodeIndex};
 
 use super::access::Access;
 use super::distrust::Distrust;
+use super::skipping::scan_table;
 use super::trust::{Published, Trust};
 use super::vnodes::token_of;
 use super::{Shared, lock};
@@ -279,13 +280,13 @@ impl Reader {
     fn scan_rows(
         &self,
         table: TableId,
-        PageRange { from, to, direction }: PageRange<'_>,
+        range: PageRange<'_>,
         (rows_max, bytes_max): (usize, usize),
         with_values: bool,
         trust: &Trust,
     ) -> Option<(Vec<PageRow>, bool)> {
         let (mut rows, mut bytes, mut more, mut broken) = (Vec::new(), 0, false, false);
-        self.engine.scan_in(direction, from, to, &mut |entry| match entry {
+        scan_table(&*self.engine, table, range, &mut |entry| match entry {
             Ok((key, sealed)) => {
                 let Ok(key) = StoredKey::from_bytes(key) else {
                     broken = true;
@@ -293,7 +294,7 @@ impl Reader {
                 };
                 if key.table() != table {
                     // Data for other nodes comes last in the tables, and may be large: stop there.
-                    return !key.is_for_others() || direction == Direction::Descending;
+                    return !key.is_for_others() || range.direction == Direction::Descending;
                 }
                 let found = open(&key, &sealed, trust);
                 let row_bytes = match &found {

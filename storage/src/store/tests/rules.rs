@@ -1,6 +1,7 @@
 //! Which mutations the writer accepts, and which it refuses.
 
 use super::*;
+use crate::engine::Direction;
 
 fn siblings_key() -> StoredKey {
     key(1)
@@ -189,6 +190,34 @@ fn a_page_ends_at_its_limits_and_the_next_page_continues_there() {
         page(keys[1].bytes(), Some(keys[3].bytes()), 9, 1 << 20),
         (keys[1..3].to_vec(), false)
     );
+}
+
+/// A page that met the damaged key would be refused.
+#[test]
+fn a_page_does_not_read_through_a_large_partition_of_another_table() {
+    let mut rig = Rig::new(1);
+    let item = |token: u64, table, sort: u8| {
+        StoredKey::new(Token(token << 60), TableId(table), b"p", &[sort]).unwrap()
+    };
+    let mut own = Vec::new();
+    for token in 1..=2 {
+        for table in 1..=3 {
+            for sort in 0..150 {
+                rig.apply(write(&item(token, table, sort), 1, "v"));
+            }
+        }
+        own.extend((0..150).map(|sort| item(token, 2, sort)));
+    }
+    rig.flush();
+    for (token, table) in [(1, 1), (1, 3), (2, 1), (2, 3)] {
+        rig.tables.damage(item(token, table, 75).bytes());
+    }
+    for direction in Direction::ALL {
+        let range = PageRange { direction, ..PageRange::ALL };
+        let (rows, more) = rig.reader.page(TableId(2), range, 1_000, 1 << 20, false).unwrap();
+        assert!(rows.iter().map(|row| &row.key).eq(direction.walk(own.iter())) && !more);
+        assert_eq!(rig.reader.page(TableId(1), range, 1_000, 1 << 20, false), None);
+    }
 }
 
 /// Other replicas may have the writes of a lost batch. A later dot of the same actor would claim them.
