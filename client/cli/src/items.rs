@@ -105,12 +105,15 @@ pub struct ScanArguments {
     table: String,
     /// The key whose items are listed.
     partition_key: OsString,
-    /// Begin with this sort key.
+    /// List only this sort key and greater ones.
     #[arg(long)]
     from: Option<OsString>,
-    /// End before this sort key.
+    /// List only sort keys less than this one.
     #[arg(long)]
     to: Option<OsString>,
+    /// Begin with the greatest sort key. With --limit 1, this shows the last item without reading the others.
+    #[arg(long)]
+    descending: bool,
     /// The maximum number of items.
     #[arg(long)]
     limit: Option<u64>,
@@ -366,6 +369,9 @@ pub(crate) async fn scan(
         limit: arguments.limit,
     };
     let mut pages = table.scan(to_bytes(arguments.partition_key.clone()), range);
+    if arguments.descending {
+        pages = pages.descending();
+    }
     while let Some(items) = pages.next().await? {
         let mut text = Vec::new();
         for item in &items {

@@ -1,4 +1,4 @@
-//! `GET .../items`: the items of one partition key, in the order of their sort keys, as JSON lines.
+//! `GET .../items`: the items of one partition key, ascending or descending by sort key, as JSON lines.
 //!
 //! The items are read page by page while they are sent, so only one page is in memory. If there may be more items,
 //! the last line has a cursor with which another request continues. If a read fails midway, the last line also has
@@ -31,10 +31,11 @@ const LIFETIME: Duration = Duration::from_secs(60);
 struct Scan {
     table: Table,
     partition: Bytes,
-    /// Sort key at which the next page begins.
+    /// Least sort key that has not been read. It rises in an ascending scan.
     from: Bytes,
-    /// Sort key before which the scan ends.
+    /// End of the sort keys that have not been read, exclusive. It falls in a descending scan.
     to: Option<Bytes>,
+    is_descending: bool,
     /// Number of items that may still be sent.
     left: u64,
     until: Instant,
@@ -47,18 +48,18 @@ pub(crate) async fn serve(
     partition: Bytes,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    let known = ["from", "to", "limit", "cursor", "level", "r", "timeout"];
+    let known = ["from", "to", "order", "limit", "cursor", "level", "r", "timeout"];
     let query = Query::parse(request.uri().query(), &known)?;
     accept::check_json_lines(request.headers())?;
     let timeout = query.timeout()?;
     let level = query.level("r")?;
     let limit = query.limit()?;
-    let from = match (query.bytes("from"), query.bytes("cursor")) {
-        (Some(_), Some(_)) => return Err(contradiction("from", "cursor")),
-        (None, Some(cursor)) => from_cursor(&cursor)?,
-        (from, None) => from.unwrap_or_default(),
+    let is_descending = query.is_descending()?;
+    let (from, to) = match is_descending {
+        true => (query.bytes("from"), bound_or_cursor(&query, "to")?),
+        false => (bound_or_cursor(&query, "from")?, query.bytes("to")),
     };
-    let to = query.bytes("to");
+    let from = from.unwrap_or_default();
     if to.as_ref().is_some_and(|to| *to < from) {
         return Err(Problem::new(Kind::CannotBeHad, "the range ends before it begins"));
     }
@@ -69,10 +70,19 @@ pub(crate) async fn serve(
         table = table.with_read_level(level);
     }
     let until = Instant::now() + LIFETIME;
-    let mut scan = Scan { table, partition, from, to, left: limit, until };
+    let mut scan = Scan { table, partition, from, to, is_descending, left: limit, until };
     // Read the first page before the answer begins, so that an error still determines the status.
     let first = scan.next().await?;
     Ok(response::json_lines(lines(scan, first)))
+}
+
+/// The bound of the range at which the scan begins: the parameter `name`, or a cursor in its place.
+fn bound_or_cursor(query: &Query, name: &str) -> Result<Option<Bytes>, Problem> {
+    match (query.bytes(name), query.bytes("cursor")) {
+        (Some(_), Some(_)) => Err(contradiction(name, "cursor")),
+        (None, Some(cursor)) => from_cursor(&cursor).map(Some),
+        (bound, None) => Ok(bound),
+    }
 }
 
 impl Scan {
@@ -80,17 +90,24 @@ impl Scan {
     async fn next(&mut self) -> Result<Vec<Item>, Problem> {
         let range =
             ScanRange { from: self.from.clone(), to: self.to.clone(), limit: Some(self.left) };
-        let items = self.table.scan(self.partition.clone(), range).next().await?;
-        let items = items.unwrap_or_default();
+        let pages = self.table.scan(self.partition.clone(), range);
+        let mut pages = if self.is_descending { pages.descending() } else { pages };
+        let items = pages.next().await?.unwrap_or_default();
         self.left = self.left.saturating_sub(items.len() as u64);
-        if let Some(last) = items.last() {
-            self.from = just_after(&last.key.sort);
+        match items.last() {
+            Some(last) if self.is_descending => self.to = Some(last.key.sort.clone()),
+            Some(last) => self.from = just_after(&last.key.sort),
+            None => {}
         }
         Ok(items)
     }
 
+    /// The cursor after the items that were read, which are at least one.
     fn cursor(&self) -> String {
-        cursor_of(&self.from)
+        match &self.to {
+            Some(to) if self.is_descending => cursor_of(to),
+            _ => cursor_of(&self.from),
+        }
     }
 
     /// Whether the answer must end here, although there may be more.
@@ -99,12 +116,12 @@ impl Scan {
     }
 }
 
-/// The cursor for a scan that continues at this sort key.
+/// The cursor for a scan that continues at this bound of its range.
 pub(crate) fn cursor_of(from: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(from)
 }
 
-/// The sort key at which a scan with this cursor continues.
+/// The bound at which a scan with this cursor continues.
 pub(crate) fn from_cursor(cursor: &[u8]) -> Result<Bytes, Problem> {
     URL_SAFE_NO_PAD
         .decode(cursor)

@@ -81,6 +81,17 @@ impl Query {
         Ok(self.number("limit", 1..=LIMIT_MAX)?.unwrap_or(LIMIT))
     }
 
+    /// Whether items are listed from the greatest sort key to the least (`order`).
+    pub(crate) fn is_descending(&self) -> Result<bool, Problem> {
+        match self.text("order")?.as_deref() {
+            None | Some("ascending") => Ok(false),
+            Some("descending") => Ok(true),
+            Some(text) => Err(Problem::invalid(format!(
+                "the parameter order is {text:?}: write ascending or descending"
+            ))),
+        }
+    }
+
     /// The time to live of the written value (`ttl`).
     pub(crate) fn ttl(&self) -> Result<Option<Duration>, Problem> {
         self.seconds("ttl", TTL_MAX)

@@ -123,27 +123,35 @@ async fn a_scan_continues_at_its_cursor() {
         assert_eq!(nodes.ask("PUT", &path, &[], &[b'a' + sort]).await.status, 201);
     }
     let items = "/v1/tables/plain/keys/list/items";
-    let (mut seen, mut more) = (Vec::new(), String::new());
-    loop {
-        let page = nodes.ask_node(1, "GET", &format!("{items}?limit=3{more}"), &[], b"").await;
-        assert_eq!((page.status, page.header("content-type")), (200, "application/x-ndjson"));
-        let mut lines = page.lines();
-        let cursor = lines.pop_if(|line| line.get("cursor").is_some());
-        assert!(lines.len() <= 3);
-        seen.extend(lines.iter().map(|line| line["siblings"][0]["value"].to_string()));
-        let Some(cursor) = cursor else { break };
-        more = format!("&cursor={}", cursor["cursor"].as_str().expect("text"));
+    for (query, expected) in [
+        ("", "abcdefg"),
+        ("&order=ascending&to=%05", "abcde"),
+        ("&order=descending", "gfedcba"),
+        ("&order=descending&from=%01", "gfedcb"),
+    ] {
+        let (mut seen, mut more) = (String::new(), String::new());
+        loop {
+            let path = format!("{items}?limit=3{query}{more}");
+            let page = nodes.ask_node(1, "GET", &path, &[], b"").await;
+            assert_eq!((page.status, page.header("content-type")), (200, "application/x-ndjson"));
+            let mut lines = page.lines();
+            let cursor = lines.pop_if(|line| line.get("cursor").is_some());
+            assert!(lines.len() <= 3);
+            seen.extend(lines.iter().filter_map(|line| line["siblings"][0]["value"].as_str()));
+            let Some(cursor) = cursor else { break };
+            more = format!("&cursor={}", cursor["cursor"].as_str().expect("text"));
+        }
+        assert_eq!(seen, expected, "{query}");
     }
-    assert_eq!(seen.join(""), r#""a""b""c""d""e""f""g""#);
     let part = nodes.ask("GET", &format!("{items}?from=%02&to=%04"), &[], b"").await;
     assert_eq!(part.lines().len(), 2);
     let none = nodes.ask("GET", "/v1/tables/plain/keys/nobody/items", &[], b"").await;
     assert_eq!((none.status, none.body.len()), (200, 0));
-    for wrong in ["?limit=0", "?cursor=%2B", "?reverse=true"] {
+    for wrong in ["?limit=0", "?cursor=%2B", "?reverse=true", "?order=down"] {
         let answer = nodes.ask("GET", &format!("{items}{wrong}"), &[], b"").await;
         assert_eq!(answer.problem(), (400, "invalid".into()), "{wrong}");
     }
-    for wrong in ["?from=b&to=a", "?from=a&cursor=YQ"] {
+    for wrong in ["?from=b&to=a", "?from=a&cursor=YQ", "?order=descending&to=b&cursor=YQ"] {
         let answer = nodes.ask("GET", &format!("{items}{wrong}"), &[], b"").await;
         assert_eq!(answer.problem(), (422, "cannot-be-had".into()), "{wrong}");
     }

@@ -43,6 +43,12 @@ fn a_user_meets_clear_errors_and_resolves_siblings() {
     }
     let page = up.run(&["scan", "plain", "list", "--from", "b", "--to", "d", "--json"]);
     assert_eq!(page.lines().count(), 2, "{page}");
+    let descending =
+        |more: &[&str]| up.run(&[&["scan", "plain", "list", "--descending"], more].concat());
+    assert_eq!(descending(&[]), "d\td\nc\tc\nb\tb\na\ta\n");
+    assert_eq!(descending(&["--limit", "1"]), "d\td\n");
+    let backwards = descending(&["--from", "b", "--to", "d", "--json"]);
+    assert!(backwards.lines().eq(page.lines().rev()), "{backwards}");
     up.run(&["put", "plain", "other", "x"]);
     let keys = up.run(&["keys", "plain", "--prefix", "li"]);
     assert_eq!(keys, "list\ta\nlist\tb\nlist\tc\nlist\td\n");
