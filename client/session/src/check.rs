@@ -121,6 +121,10 @@ pub(crate) fn verify_page(
         }
         verify_siblings(&item.siblings, token)?;
     }
+    verify_order(page, request)
+}
+
+fn verify_order(page: &Page, request: &ClientRequest) -> Result<(), AnswerFault> {
     let is_in_order = |a: &Item, b: &Item| match request {
         ClientRequest::ScanDescending(_) => a.key.sort > b.key.sort,
         _ => a.key.partition != b.key.partition || a.key.sort < b.key.sort,
@@ -164,5 +168,37 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         | ClientResponse::Origins(_)
         | ClientResponse::Access(_)
         | ClientResponse::Members(_) => HybridTime::ZERO,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use quoit_protocol::{Head, Key};
+    use quoit_ring::TableId;
+
+    use super::*;
+
+    fn key(sort: char) -> Key {
+        Key { partition: "p".into(), sort: sort.to_string().into() }
+    }
+
+    /// Checks the order of an answer to a descending scan that ends before the sort key "e".
+    fn is_accepted(sorts: &str, after: Option<char>) -> bool {
+        let (head, partition) = (Head::of(TableId(1)), "p".into());
+        let scan = Scan { head, partition, from: Bytes::new(), to: Some("e".into()), limit: 9 };
+        let item = |sort| Item { key: key(sort), siblings: Vec::new(), context: Bytes::new() };
+        let items = sorts.chars().map(item).collect();
+        let page = Page { time: HybridTime::ZERO, items, after: after.map(key) };
+        verify_order(&page, &ScanDescending(scan).into()).is_ok()
+    }
+
+    #[test]
+    fn a_descending_page_must_descend_and_advance() {
+        assert!(
+            is_accepted("dcb", None) && is_accepted("dc", Some('c')) && is_accepted("", Some('d'))
+        );
+        assert!(!is_accepted("cd", None) && !is_accepted("cc", None));
+        assert!(!is_accepted("", Some('e')));
     }
 }

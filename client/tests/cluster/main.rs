@@ -4,6 +4,7 @@ mod conditional;
 mod fake;
 mod large;
 mod members;
+mod pages;
 mod registers;
 mod tables;
 

@@ -3,5 +3,6 @@
 mod changes;
 mod edits;
 mod members;
+mod pages;
 mod requests;
 mod writes;

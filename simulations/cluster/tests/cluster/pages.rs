@@ -1,5 +1,7 @@
 //! Scans and exports: pages merged from replicas that differ.
 
+mod directions;
+
 use bytes::Bytes;
 use quoit_protocol::{ClientResponse, FailureCode, Key, Scan};
 use quoit_ring::{ConflictPolicy, Level, TableId};

@@ -2,7 +2,7 @@
 
 use quoit_core::Effect;
 use quoit_core::peer::PeerMessage;
-use quoit_protocol::{Expiry, Export, Scan};
+use quoit_protocol::{Expiry, Export, Scan, ScanDescending};
 
 use super::*;
 
@@ -43,7 +43,7 @@ fn no_sum_is_returned_for_two_additions() {
 
 #[test]
 fn scans_and_exports_return_only_the_value_of_the_client_that_has_created_a_key() {
-    for seed in 0..40 {
+    for seed in 0..60 {
         let mut client = Client::new(seed, 3);
         let ([one, two, _], table) = (client.coordinators("k"), client.table);
         client.world.cut(one, two);
@@ -58,8 +58,9 @@ fn scans_and_exports_return_only_the_value_of_the_client_that_has_created_a_key(
                 let (head, partition) = (client.world.head(at, table, b"k"), key("k").partition);
                 let scan =
                     Scan { head: head.clone(), partition, from: Bytes::new(), to: None, limit: 9 };
-                pages.push(match seed % 2 {
+                pages.push(match seed % 3 {
                     0 => client.world.send(at, scan),
+                    1 => client.world.send(at, ScanDescending(scan)),
                     _ => client.world.send(at, Export { head, after: None, limit: 9 }),
                 });
             }
