@@ -10,7 +10,7 @@ use super::{LastContext, Ledger, TableKey, table_key};
 use crate::invariants::contexts::{self, Truth};
 use crate::invariants::{Checks, reads, refused};
 use crate::plan::{Operation, Place};
-use crate::workloads::{self, counters, sets};
+use crate::workloads::{self, counters, scans, sets};
 
 impl Ledger {
     /// Checks the result of a read. With `is_weak` the read had a lower level than its table, so it
@@ -130,7 +130,11 @@ impl Ledger {
                 let of = (operation.table, &name);
                 contexts::check(&mut checks.contexts, truth, of, siblings, &item.context);
             }
-            let reached = page.after.as_ref().is_none_or(|after| name.sort <= after.sort);
+            let reached =
+                page.after.as_ref().is_none_or(|after| match scans::is_descending(operation) {
+                    true => name.sort >= after.sort,
+                    false => name.sort <= after.sort,
+                });
             if reached
                 && self.keys.contains_key(&table_key)
                 && (place.is_some() || (table.intersects() && table.orders_writes()))

@@ -2,7 +2,7 @@
 //! the ledger.
 
 use quoit_protocol::change::ChangeId;
-use quoit_protocol::{AskRecord, Expiry, Get, Got, Head, Scan, Seen, Write};
+use quoit_protocol::{AskRecord, Expiry, Get, Got, Head, Seen, Write};
 use quoit_ring::{ConflictPolicy, Level};
 use quoit_session::{Answer, OperationError, OperationId, Request};
 use quoit_simulated_cluster::{self as simulated, SimulatedCluster};
@@ -171,16 +171,7 @@ impl World {
             Action::PutIf | Action::PutIfAbsent => {
                 return self.begin_condition(cluster, &operation);
             }
-            Action::Scan => {
-                let (from, to) = (bytes::Bytes::new(), None);
-                Request::new(Scan {
-                    head: Head::of(table),
-                    partition: key.partition,
-                    from,
-                    to,
-                    limit: 100,
-                })
-            }
+            Action::Scan => workloads::scans::request(&operation, table),
             _ => return self.submit_write(cluster, &operation, &[]),
         };
         self.ask(cluster, client, id | READ, request, None, PATIENCE_US);
