@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_protocol::{FailureCode, Key, edit};
-use quoit_ring::{HybridTime, WallTime};
+use quoit_ring::{HybridTime, NodeId, WallTime};
+use quoit_session::Service;
 use quoit_session::calls::{CallAttempt, CallEnd, CallStep, CallTable};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -26,10 +27,13 @@ pub struct Calls(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    table: Mutex<CallTable<edit::Edited>>,
+    table: Mutex<CallTable<Remembered>>,
     /// Notified when any attempt has ended. Attempts wait so rarely that one signal serves all calls.
     ended: Notify,
 }
+
+/// The answer to a call, and the node that has given it.
+type Remembered = (edit::Edited, Option<NodeId>);
 
 type Outcome = Result<AnsweredEdit, FailedEdit>;
 
@@ -60,9 +64,9 @@ impl Calls {
             let step = self.0.table().begin(attempt, now());
             let chosen = match step {
                 CallStep::Send(chosen) => chosen,
-                CallStep::Answer(edited) => {
-                    let (service, took) = (Default::default(), Duration::ZERO);
-                    return AnsweredEdit { edited, service, took }.into_result();
+                CallStep::Answer((edited, coordinator)) => {
+                    let service = Service { coordinator, ..Service::default() };
+                    return AnsweredEdit { edited, service, took: Duration::ZERO }.into_result();
                 }
                 CallStep::Wait => {
                     ended.await;
@@ -86,10 +90,16 @@ impl Calls {
             }
         }
     }
+
+    /// Notes an attempt that the server refuses by itself, for example because it is overloaded. Otherwise the next attempt
+    /// would have to assume that this one was made at another server. Returns whether another attempt may have made the edit.
+    pub fn note_not_done(&self, attempt: CallAttempt, now: WallTime) -> bool {
+        self.0.table().note_not_done(attempt, now)
+    }
 }
 
 impl Shared {
-    fn table(&self) -> MutexGuard<'_, CallTable<edit::Edited>> {
+    fn table(&self) -> MutexGuard<'_, CallTable<Remembered>> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -115,7 +125,7 @@ fn is_outdated(error: &EditError) -> bool {
     matches!(error, EditError::Write(WriteError::Refused { code: FailureCode::Conflict, .. }))
 }
 
-fn end_of(outcome: &Outcome) -> CallEnd<edit::Edited> {
+fn end_of(outcome: &Outcome) -> CallEnd<Remembered> {
     match outcome {
         Ok(answered) => {
             let (mut answer, mut size_bytes) = (answered.edited.clone(), 0);
@@ -125,7 +135,7 @@ fn end_of(outcome: &Outcome) -> CallEnd<edit::Edited> {
                 item.value = Bytes::copy_from_slice(&item.value);
                 size_bytes += item.value.len();
             }
-            CallEnd::Answered { answer, size_bytes }
+            CallEnd::Answered { answer: (answer, answered.service.coordinator), size_bytes }
         }
         // Without its id, the edit may have begun at any time.
         Err(failed) if failed.error.is_unknown() => {

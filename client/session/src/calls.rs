@@ -100,13 +100,7 @@ impl<A: Clone> CallTable<A> {
     /// After a refusal that asks for a later beginning, an attempt may ask again, but only while its caller still waits
     /// for it. A caller that has given up may have made the call at another node, before this later beginning.
     pub fn begin(&mut self, attempt: CallAttempt, now: WallTime) -> CallStep<A> {
-        self.forget_oldest(now);
-        let call = self.calls.entry(attempt.call).or_insert_with(|| {
-            self.order.push_back((now, attempt.call));
-            self.size_bytes += CALL_BYTES;
-            Call { seen: 0, is_running: false, begun: None, answer: None, size_bytes: CALL_BYTES }
-        });
-        call.seen |= 1 << (attempt.number.clamp(1, u64::BITS) - 1);
+        let call = self.note_arrival(attempt, now);
         if let Some(answer) = &call.answer {
             return CallStep::Answer(answer.clone());
         }
@@ -139,6 +133,24 @@ impl<A: Clone> CallTable<A> {
             CallEnd::Unknown(begun) => call.may_have_begun(begun),
             CallEnd::NotDone => {}
         }
+    }
+
+    /// Notes an attempt that is refused before it can send its edit, so that the next one still counts as a first edit.
+    /// Returns whether another attempt may have made the edit.
+    pub fn note_not_done(&mut self, attempt: CallAttempt, now: WallTime) -> bool {
+        let call = self.note_arrival(attempt, now);
+        call.is_running || call.answer.is_some() || call.begun.is_some() || call.has_gap()
+    }
+
+    fn note_arrival(&mut self, attempt: CallAttempt, now: WallTime) -> &mut Call<A> {
+        self.forget_oldest(now);
+        let call = self.calls.entry(attempt.call).or_insert_with(|| {
+            self.order.push_back((now, attempt.call));
+            self.size_bytes += CALL_BYTES;
+            Call { seen: 0, is_running: false, begun: None, answer: None, size_bytes: CALL_BYTES }
+        });
+        call.seen |= 1 << (attempt.number.clamp(1, u64::BITS) - 1);
+        call
     }
 
     fn forget_oldest(&mut self, now: WallTime) {
@@ -202,6 +214,20 @@ mod tests {
             assert_eq!(sent(&mut calls, number, now), (at(now.0), false));
             calls.end(attempt(number), CallEnd::NotDone);
         }
+    }
+
+    #[test]
+    fn a_throttled_attempt_leaves_no_gap_and_learns_whether_another_may_be_done() {
+        let mut calls = CallTable::default();
+        assert!(!calls.note_not_done(attempt(1), NOW));
+        assert_eq!(sent(&mut calls, 2, NOW), (at(NOW.0), false));
+        assert!(calls.note_not_done(attempt(3), NOW), "the second one is running");
+        calls.end(attempt(2), CallEnd::Unknown(at(NOW.0)));
+        assert!(calls.note_not_done(attempt(4), NOW));
+        assert!(
+            CallTable::<u8>::default().note_not_done(attempt(2), NOW),
+            "the first one was elsewhere"
+        );
     }
 
     #[test]
