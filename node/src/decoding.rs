@@ -14,7 +14,7 @@ use crate::config::Config;
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 17] = [
+pub const TARGETS: [(&str, Target); 18] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("seen", quoit_protocol::decoding::seen),
@@ -31,6 +31,7 @@ pub const TARGETS: [(&str, Target); 17] = [
     ("configurations", configurations),
     ("http_requests", http_requests),
     ("http_batches", http_batches),
+    ("dynamodb_requests", quoit_dynamodb::decoding::requests),
     ("signatures", quoit_signature::decoding::signatures),
 ];
 

@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use quoit_certificates::authority::ClusterSecret;
 use quoit_certificates::material::TlsMaterial;
+use quoit_dynamodb::DynamoDb;
 use quoit_gateway::{
-    ActionOutcome, AuditedAction, ClusterSettings, FinishedOperation, FinishedRequest,
-    GatewayIdentity, Health, Host, HttpError, HttpServer, Refusal, TracedCall,
+    ActionOutcome, AuditedAction, Caller, ClusterSettings, Endpoint, FinishedOperation,
+    FinishedRequest, Gateway, GatewayIdentity, Health, Host, HttpError, HttpRequest, HttpResponse,
+    HttpServer, Refusal, TracedCall,
 };
 use quoit_http::{Api, ApiSettings};
 use quoit_revocation::RevokedSerials;
 use quoit_ring::access::Access;
-use quoit_ring::{Epoch, Member, WallTime};
+use quoit_ring::{Epoch, Member, NodeId, WallTime};
 use quoit_server::audit::{AuditLog, AuditOutcome, Entry, Via};
 use quoit_server::clock::Clock;
 use quoit_server::event_loop::RecordFollower;
@@ -22,13 +24,13 @@ use quoit_server::telemetry::{self, Served, ServedCall, Telemetry};
 
 use crate::config::Config;
 
-/// Opens the server that `[http]` describes, and makes its endpoint. `own` has the node's certificates.
+/// Opens the server that `[http]` describes, and makes its endpoints. `own` has the node's certificates.
 pub(crate) fn open_http(
     config: &Config,
     own: &TlsMaterial,
     secret: Option<ClusterSecret>,
     host: NodeHost,
-) -> Result<(HttpServer, Api), HttpError> {
+) -> Result<(HttpServer, Endpoints), HttpError> {
     let cluster = ClusterSettings {
         id: config.cluster.id,
         node: config.node.id,
@@ -40,7 +42,38 @@ pub(crate) fn open_http(
     let server =
         HttpServer::open(config.http.gateway(), cluster, own, &rules, secret, Arc::new(host))?;
     let settings = ApiSettings { data: config.http.data, page: config.http.page };
-    Ok((server, Api::new(config.node.id, settings)))
+    Ok((server, Endpoints::new(config.node.id, settings)))
+}
+
+/// The APIs on the node's HTTP port.
+#[derive(Debug)]
+pub(crate) struct Endpoints {
+    api: Api,
+    dynamodb: DynamoDb,
+}
+
+impl Endpoints {
+    fn new(node: NodeId, settings: ApiSettings) -> Self {
+        Self { api: Api::new(node, settings), dynamodb: DynamoDb::new(node, settings.data) }
+    }
+}
+
+impl Endpoint for Endpoints {
+    async fn serve(
+        &self,
+        caller: &Caller,
+        request: HttpRequest,
+        gateway: &Gateway,
+    ) -> HttpResponse {
+        match DynamoDb::is_addressed(&request) {
+            true => self.dynamodb.serve(caller, request, gateway).await,
+            false => self.api.serve(caller, request, gateway).await,
+        }
+    }
+
+    async fn run_in_background(&self, gateway: &Gateway) {
+        tokio::join!(self.api.run_in_background(gateway), self.dynamodb.run_in_background(gateway));
+    }
 }
 
 /// The parts of the server that the gateway uses.
@@ -141,7 +174,7 @@ pub(crate) mod tests {
     use std::time::Duration;
 
     use quoit_gateway::GatewaySettings;
-    use quoit_ring::{ClusterId, NodeId};
+    use quoit_ring::ClusterId;
 
     use super::*;
     use crate::up::fetch;
@@ -152,7 +185,7 @@ pub(crate) mod tests {
     pub(crate) fn open(
         listen: SocketAddr,
         health: Arc<NodeHealth>,
-    ) -> Result<(HttpServer, Api), HttpError> {
+    ) -> Result<(HttpServer, Endpoints), HttpError> {
         let settings = GatewaySettings {
             listen,
             tls: None,
@@ -180,7 +213,7 @@ pub(crate) mod tests {
         };
         let (own, rules) = Default::default();
         let server = HttpServer::open(settings, cluster, &own, &rules, None, Arc::new(host))?;
-        Ok((server, Api::new(NodeId(1), ApiSettings { data: false, page: false })))
+        Ok((server, Endpoints::new(NodeId(1), ApiSettings { data: false, page: false })))
     }
 
     async fn get(address: SocketAddr, path: &str) -> (u16, String) {

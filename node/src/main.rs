@@ -420,15 +420,12 @@ async fn print_cluster(cluster: &Cluster) {
                 let id = node.config.node.id;
                 cluster.stays(id) && record.member(id).is_some()
             };
-            let addresses: Vec<String> = cluster
-                .nodes()
-                .iter()
-                .filter(is_member)
-                .filter(|node| node.config.http.data)
-                .map(|node| node.config.http.url("/v1/tables"))
-                .collect();
-            if !addresses.is_empty() {
+            let serving = cluster.nodes().iter().filter(is_member).map(|node| &node.config.http);
+            let serving: Vec<_> = serving.filter(|http| http.data).collect();
+            if let Some(first) = serving.first() {
+                let addresses: Vec<_> = serving.iter().map(|http| http.url("/v1/tables")).collect();
                 say_words(&format!("data by HTTP: {}", addresses.join(", ")));
+                say(&format!("DynamoDB endpoint: {}", first.url("")));
             }
             if let Some(node) = cluster.nodes().iter().find(|node| node.config.http.page) {
                 say(&format!("web page: {}", node.config.http.url("/")));

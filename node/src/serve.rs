@@ -129,10 +129,10 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         telemetry: telemetry.clone(),
     };
     // Start HTTP before the recovery, which may take long: health checks get answers meanwhile.
-    let (http, api) = open_http(&config, &tls, secret.clone(), host)?;
+    let (http, endpoints) = open_http(&config, &tls, secret.clone(), host)?;
     let (gateway, authentication) = (http.identity(), http.authentication());
     metrics.set_certificates(expiry_times(&config, &tls));
-    let http = http.start(api)?;
+    let http = http.start(endpoints)?;
     let (stopper, stop) = watch::channel(false);
 
     let rules = config.access.rules(config.is_local());

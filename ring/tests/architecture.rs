@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 25] = [
+const ARROWS: [(&str, &str, &[&str]); 26] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -82,6 +82,7 @@ const ARROWS: [(&str, &str, &[&str]); 25] = [
         ],
     ),
     ("quoit-http", "node/http", &["quoit-client", "quoit-admin", "quoit-gateway"]),
+    ("quoit-dynamodb", "node/dynamodb", &["quoit-client", "quoit-items", "quoit-gateway"]),
     (
         "quoit-node",
         "node",
@@ -104,6 +105,7 @@ const ARROWS: [(&str, &str, &[&str]); 25] = [
             "quoit-server",
             "quoit-gateway",
             "quoit-http",
+            "quoit-dynamodb",
         ],
     ),
     ("quoit-jepsen", "jepsen", &["quoit-ring", "quoit-protocol", "quoit-client", "quoit-planted"]),

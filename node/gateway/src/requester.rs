@@ -82,6 +82,11 @@ impl Requester {
         self.check_action(need, action)
     }
 
+    /// Whether the client has a right, for lists that leave out what it may not see. Nothing is noted in the audit log.
+    pub fn has_right(&self, need: Need<'_>) -> bool {
+        self.rights.refuse(need).is_none()
+    }
+
     /// Like [`Requester::check`], with the name that the action has in the audit log.
     pub fn check_action(&self, need: Need<'_>, action: &'static str) -> Result<(), Refusal> {
         let Some(reason) = self.rights.refuse(need) else { return Ok(()) };

@@ -12,6 +12,7 @@ mod browser;
 mod client;
 mod conditions;
 mod datacenters;
+mod dynamodb;
 mod examples;
 mod keys;
 mod page;

@@ -56,7 +56,11 @@ fn the_addresses_that_up_prints_begin_with_https_if_it_is_configured() {
 
     let up = Up::start_sized(&directory, base_port, 1, &[]);
     let address = format!("https://127.0.0.1:{}", base_port + 100);
-    let expected = [format!("data by HTTP: {address}/v1/tables"), format!("web page: {address}/")];
+    let expected = [
+        format!("data by HTTP: {address}/v1/tables"),
+        format!("DynamoDB endpoint: {address}"),
+        format!("web page: {address}/"),
+    ];
     assert_eq!(up.addresses, expected);
     // `curl` does not trust this certificate.
     assert!(!up.suggestions.iter().any(|line| line.contains("curl")), "{:?}", up.suggestions);

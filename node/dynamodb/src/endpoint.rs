@@ -1,0 +1,184 @@
+//! Answers a request: has its signature verified, runs its operation, and reports it to the node's metrics and traces.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Instant, SystemTime};
+
+use hyper::header::HeaderName;
+use hyper::{Method, StatusCode};
+use quoit_client::{Calls, NodeId};
+use quoit_gateway::{
+    Caller, Endpoint, FinishedOperation, FinishedRequest, Gateway, HttpRequest, HttpResponse,
+    SignedRequest, TraceParent, TracedCall, discard_body, holding,
+};
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::attempt;
+use crate::context::{Context, Shared};
+use crate::error::{Error, Kind};
+use crate::expiry::ExpiryPasses;
+use crate::operation::Entry;
+use crate::reply::{self, Reply};
+use crate::tables::Deletions;
+
+const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
+/// The name of the API in signatures and metrics.
+const SERVICE: &str = "dynamodb";
+/// Maximum size of a request, as in AWS.
+const BODY_BYTES_MAX: u32 = 16 << 20;
+/// The name in metrics and spans of all operations that the endpoint does not have.
+const UNKNOWN_OPERATION: &str = "Unknown";
+
+/// The endpoint with DynamoDB's API.
+#[derive(Debug)]
+pub struct DynamoDb {
+    is_enabled: bool,
+    shared: Shared,
+    /// The random first half of the ids of requests. The second half counts them.
+    request_prefix: u64,
+    request_count: AtomicU64,
+}
+
+/// What a request leaves behind for its answer and its span.
+#[derive(Default)]
+struct Progress {
+    permit: Option<OwnedSemaphorePermit>,
+    table: Option<String>,
+}
+
+impl DynamoDb {
+    /// The endpoint of `node`. Unless `is_enabled`, it only tells clients how to enable it.
+    pub fn new(node: NodeId, is_enabled: bool) -> Self {
+        let (calls, deletions) = (Calls::default(), Deletions::default());
+        let shared = Shared { calls, deletions, expiry: ExpiryPasses::new(node) };
+        let request_prefix = RandomState::new().hash_one(node);
+        Self { is_enabled, shared, request_prefix, request_count: AtomicU64::new(0) }
+    }
+
+    /// Whether a request is meant for this endpoint. Others may use the same port.
+    pub fn is_addressed(request: &HttpRequest) -> bool {
+        request.method() == Method::POST
+            && request.uri().path() == "/"
+            && request.headers().contains_key(TARGET)
+    }
+
+    async fn answer(
+        &self,
+        (caller, request): (&Caller, HttpRequest),
+        gateway: &Gateway,
+        entry: Result<&'static Entry, Error>,
+        trace: Option<TraceParent>,
+        progress: &mut Progress,
+    ) -> Result<Reply, Error> {
+        if !self.is_enabled {
+            discard_body(request);
+            let message =
+                "This node serves no data by HTTP: set http.data = true, or ask another node";
+            return Err(Error::new(Kind::AccessDenied, message));
+        }
+        let signed = gateway.read_signed(caller, request, SERVICE, BODY_BYTES_MAX).await?;
+        // The body keeps its share of the memory until the end, in place of what is decoded from it.
+        let (SignedRequest { requester, head, body }, entry) = (signed, entry?);
+        let attempt = entry
+            .is_write
+            .then(|| attempt::of_request(&head.headers, requester.name(), entry.name, &body.bytes));
+        let context = Context {
+            gateway,
+            shared: &self.shared,
+            requester: match trace {
+                Some(parent) => requester.traced(parent.trace),
+                None => requester,
+            },
+            headers: &head.headers,
+            operation: entry.name,
+            attempt: attempt.flatten(),
+            used_table: OnceLock::new(),
+        };
+        let run = async {
+            progress.permit = Some(gateway.admit()?);
+            let operation = (entry.validate)(&body.bytes)?;
+            operation.run(&context).await
+        };
+        let result = run.await.map_err(|error| consider_earlier_attempts(error, &context));
+        progress.table = context.used_table.into_inner();
+        result
+    }
+
+    fn next_request_id(&self) -> String {
+        let count = self.request_count.fetch_add(1, Ordering::Relaxed);
+        format!("{:016X}{count:016X}", self.request_prefix)
+    }
+}
+
+impl Endpoint for DynamoDb {
+    async fn serve(
+        &self,
+        caller: &Caller,
+        request: HttpRequest,
+        gateway: &Gateway,
+    ) -> HttpResponse {
+        let (began, trace) = (Instant::now(), gateway.trace_parent(request.headers()));
+        let target = request.headers().get(TARGET).and_then(|target| target.to_str().ok());
+        let entry = Entry::find(target.unwrap_or_default());
+        let name = entry.as_ref().map_or(UNKNOWN_OPERATION, |entry| entry.name);
+        let mut progress = Progress::default();
+        let result = self.answer((caller, request), gateway, entry, trace, &mut progress).await;
+
+        let (took, request_id) = (began.elapsed(), self.next_request_id());
+        let failure = result.as_ref().err().map(|error| error.kind);
+        let outcome = outcome(failure);
+        gateway.host().count_operation(&FinishedOperation { api: SERVICE, name, outcome, took });
+        // Only clients that are authenticated and admitted may cause spans.
+        if let Some(TraceParent { trace, span }) = trace.filter(|_| progress.permit.is_some()) {
+            let (request_id, error) = (request_id.clone(), failure.map(Kind::name));
+            gateway.host().report(FinishedRequest {
+                trace,
+                parent: span,
+                method: Method::POST.to_string(),
+                route: "/",
+                call: Some(TracedCall { service: "DynamoDB", operation: name, request_id, error }),
+                table: progress.table,
+                status: failure.map_or(StatusCode::OK, Kind::status).as_u16(),
+                began: SystemTime::now() - took,
+                took,
+            });
+        }
+        // The answer takes memory until it is sent: keep the permit until then.
+        holding(reply::response(result, request_id), progress.permit)
+    }
+
+    async fn run_in_background(&self, gateway: &Gateway) {
+        if self.is_enabled {
+            self.shared.expiry.run(gateway).await;
+        }
+    }
+}
+
+/// Converts the failure of an attempt that is certainly not done, if an earlier attempt of its call may be done. The client
+/// sees only the error of its last attempt.
+fn consider_earlier_attempts(error: Error, context: &Context<'_>) -> Error {
+    let is_not_done = matches!(error.kind, Kind::Throttling | Kind::ServiceUnavailable);
+    match context.attempt {
+        Some(attempt)
+            if is_not_done && context.shared.calls.note_not_done(attempt, context.now()) =>
+        {
+            let message =
+                format!("An earlier attempt of this call may be done. This one: {}", error.message);
+            Error::new(Kind::InternalServer, message)
+        }
+        _ => error,
+    }
+}
+
+/// The label in metrics.
+fn outcome(failure: Option<Kind>) -> &'static str {
+    match failure {
+        None => "done",
+        Some(Kind::ConditionalCheckFailed) => "condition_false",
+        Some(Kind::Throttling) => "overloaded",
+        Some(Kind::ServiceUnavailable) => "unavailable",
+        Some(Kind::InternalServer) => "unknown",
+        Some(_) => "refused",
+    }
+}

@@ -1,0 +1,125 @@
+//! Which of AWS's errors each failure of the gateway, of the client library and of `quoit-items` becomes.
+
+use quoit_client::{
+    EditError, FailureCode, OperationError, ReadError, TableChangeError, TableError, WriteError,
+    with_sources,
+};
+use quoit_gateway::{Refusal, SignatureRefusal};
+use quoit_items::legacy::LegacyError;
+use quoit_items::{DecodeError, ExpressionError, KeyConditionError, KeyError, ValueError};
+
+use super::{Error, Kind};
+
+/// These errors have AWS's texts already.
+macro_rules! validation_errors {
+    ($($cause:ty),*) => {$(
+        impl From<$cause> for Error {
+            fn from(cause: $cause) -> Self {
+                Self::invalid(cause)
+            }
+        }
+    )*};
+}
+validation_errors!(ValueError, KeyError, KeyConditionError, ExpressionError, LegacyError);
+
+impl From<DecodeError> for Error {
+    fn from(cause: DecodeError) -> Self {
+        let message =
+            format!("A stored item cannot be read, so this node may need an upgrade: {cause}");
+        Self::new(Kind::InternalServer, message)
+    }
+}
+
+impl From<SignatureRefusal> for Error {
+    fn from(cause: SignatureRefusal) -> Self {
+        let kind = match cause {
+            SignatureRefusal::Missing => Kind::MissingAuthenticationToken,
+            SignatureRefusal::Incomplete(_) => Kind::IncompleteSignature,
+            SignatureRefusal::UnknownId => Kind::UnrecognizedClient,
+            SignatureRefusal::Invalid(_) => Kind::InvalidSignature,
+            SignatureRefusal::Other(refusal) => return refusal.into(),
+        };
+        Self::new(kind, cause)
+    }
+}
+
+impl From<Refusal> for Error {
+    fn from(cause: Refusal) -> Self {
+        let kind = match cause {
+            Refusal::Table(TableError::Unknown { .. }) => return Self::not_found(),
+            Refusal::HttpsRequired | Refusal::ForeignHost | Refusal::Forbidden { .. } => {
+                Kind::AccessDenied
+            }
+            Refusal::Unauthenticated(_) => Kind::UnrecognizedClient,
+            Refusal::TooManyRequests | Refusal::TooManyBodies => Kind::Throttling,
+            Refusal::BodyTooLarge(_) => Kind::RequestTooLarge,
+            Refusal::BodyBroken(_) => Kind::Serialization,
+            Refusal::KeyTooLong { .. } => Kind::Validation,
+            _ => Kind::ServiceUnavailable,
+        };
+        Self::new(kind, with_sources(&cause))
+    }
+}
+
+impl From<ReadError> for Error {
+    fn from(cause: ReadError) -> Self {
+        let kind = match cause {
+            ReadError::UnknownTable { .. } => return Self::not_found(),
+            ReadError::Overloaded { .. } => Kind::Throttling,
+            ReadError::TooLarge { .. } => Kind::Validation,
+            ReadError::Refused { code, .. } => of_refusal(code),
+            ReadError::Damaged { .. } => Kind::InternalServer,
+            _ => Kind::ServiceUnavailable,
+        };
+        Self::new(kind, with_sources(&cause))
+    }
+}
+
+impl From<EditError> for Error {
+    fn from(cause: EditError) -> Self {
+        let kind = match cause {
+            _ if cause.is_unknown() => Kind::InternalServer,
+            EditError::ConditionFalse { item } => {
+                let error =
+                    Self::new(Kind::ConditionalCheckFailed, "The conditional request failed");
+                return Self { item, ..error };
+            }
+            EditError::Invalid { reason } => return Self::invalid(reason),
+            EditError::Write(WriteError::UnknownTable { .. }) => return Self::not_found(),
+            EditError::Write(WriteError::Overloaded { .. }) => Kind::Throttling,
+            EditError::Write(WriteError::TooLarge { .. }) => Kind::Validation,
+            EditError::Write(WriteError::Refused { code, .. }) => of_refusal(code),
+            EditError::Write(_) => Kind::ServiceUnavailable,
+            // The edit is decided, but the items that the request asks for are lost. They are never guessed.
+            _ => Kind::InternalServer,
+        };
+        Self::new(kind, with_sources(&cause))
+    }
+}
+
+impl From<TableChangeError> for Error {
+    fn from(cause: TableChangeError) -> Self {
+        let kind = match cause {
+            _ if cause.is_unknown() => Kind::InternalServer,
+            TableChangeError::UnknownTable { .. } => Kind::ResourceNotFound,
+            TableChangeError::Exists | TableChangeError::SchemaChanged => Kind::ResourceInUse,
+            TableChangeError::Full => Kind::LimitExceeded,
+            TableChangeError::Schema(_)
+            | TableChangeError::Options(_)
+            | TableChangeError::Datacenters(_)
+            | TableChangeError::Refused { code: FailureCode::Invalid, .. } => Kind::Validation,
+            TableChangeError::NotSent(OperationError::Overloaded { .. }) => Kind::Throttling,
+            TableChangeError::Refused { code, .. } => of_refusal(code),
+            _ => Kind::ServiceUnavailable,
+        };
+        Self::new(kind, with_sources(&cause))
+    }
+}
+
+fn of_refusal(code: FailureCode) -> Kind {
+    match code {
+        // After a conflict, the key is too busy.
+        FailureCode::Overloaded | FailureCode::Conflict => Kind::Throttling,
+        _ => Kind::ServiceUnavailable,
+    }
+}

@@ -1,0 +1,113 @@
+//! The list of operations, and what each of them implements.
+
+use futures_util::future::BoxFuture;
+use quoit_items::limits::excerpt;
+
+use crate::context::Context;
+use crate::error::{Error, Kind};
+use crate::model::{self, Structure};
+use crate::reply::Reply;
+use crate::{items, pages, tables};
+
+/// What precedes the name of an operation in the header `X-Amz-Target`.
+const TARGET_PREFIX: &str = "DynamoDB_20120810.";
+const STREAMS_PREFIX: &str = "DynamoDBStreams_20120810.";
+
+/// All operations, the most frequent ones first.
+pub(crate) static OPERATIONS: [Entry; 21] = [
+    Entry::read::<items::GetItem>("GetItem"),
+    Entry::write::<items::PutItem>("PutItem"),
+    Entry::write::<items::UpdateItem>("UpdateItem"),
+    Entry::write::<items::DeleteItem>("DeleteItem"),
+    Entry::read::<pages::Query>("Query"),
+    Entry::read::<pages::Scan>("Scan"),
+    Entry::read::<items::BatchGetItem>("BatchGetItem"),
+    Entry::write::<items::BatchWriteItem>("BatchWriteItem"),
+    Entry::write::<tables::CreateTable>("CreateTable"),
+    Entry::write::<tables::UpdateTable>("UpdateTable"),
+    Entry::write::<tables::DeleteTable>("DeleteTable"),
+    Entry::read::<tables::DescribeTable>("DescribeTable"),
+    Entry::read::<tables::ListTables>("ListTables"),
+    Entry::write::<tables::UpdateTimeToLive>("UpdateTimeToLive"),
+    Entry::read::<tables::DescribeTimeToLive>("DescribeTimeToLive"),
+    Entry::write::<tables::TagResource>("TagResource"),
+    Entry::write::<tables::UntagResource>("UntagResource"),
+    Entry::read::<tables::ListTagsOfResource>("ListTagsOfResource"),
+    Entry::read::<tables::DescribeContinuousBackups>("DescribeContinuousBackups"),
+    Entry::read::<tables::DescribeLimits>("DescribeLimits"),
+    Entry::read::<tables::DescribeEndpoints>("DescribeEndpoints"),
+];
+
+/// A request as the client has sent it.
+pub(crate) trait Request: Structure {
+    type Valid: Operation;
+
+    /// Makes all checks that need no table, in AWS's order: stages 2 to 6.
+    fn validate(self) -> Result<Self::Valid, Error>;
+}
+
+/// A valid request.
+pub(crate) trait Operation: Send + 'static {
+    /// Checks the request against the client's rights and the table, and carries it out.
+    fn run(self, context: &Context<'_>) -> impl Future<Output = Result<Reply, Error>> + Send;
+}
+
+/// An operation in [`OPERATIONS`].
+pub(crate) struct Entry {
+    pub(crate) name: &'static str,
+    /// Whether the operation changes items or tables.
+    pub(crate) is_write: bool,
+    /// Reads the body of a request, and validates it.
+    pub(crate) validate: fn(&[u8]) -> Validated,
+}
+
+type Validated = Result<Box<dyn AnyOperation>, Error>;
+
+/// An [`Operation`] of any type.
+pub(crate) trait AnyOperation: Send {
+    fn run<'a>(self: Box<Self>, context: &'a Context<'a>) -> BoxFuture<'a, Result<Reply, Error>>;
+}
+
+impl Entry {
+    /// The operation with this value of `X-Amz-Target`.
+    pub(crate) fn find(target: &str) -> Result<&'static Self, Error> {
+        let name = target.strip_prefix(TARGET_PREFIX);
+        OPERATIONS.iter().find(|entry| Some(entry.name) == name).ok_or_else(|| unknown(target))
+    }
+
+    const fn read<R: Request>(name: &'static str) -> Self {
+        Self { name, is_write: false, validate: validate::<R> }
+    }
+
+    const fn write<R: Request>(name: &'static str) -> Self {
+        Self { name, is_write: true, validate: validate::<R> }
+    }
+}
+
+impl<O: Operation> AnyOperation for O {
+    fn run<'a>(self: Box<Self>, context: &'a Context<'a>) -> BoxFuture<'a, Result<Reply, Error>> {
+        Box::pin(Operation::run(*self, context))
+    }
+}
+
+fn validate<R: Request>(body: &[u8]) -> Validated {
+    Ok(Box::new(model::read::<R>(body)?.validate()?))
+}
+
+fn unknown(target: &str) -> Error {
+    let remedy = match target.strip_prefix(TARGET_PREFIX) {
+        Some("TransactWriteItems" | "TransactGetItems") => {
+            "it has no transactions yet. Use conditional writes of single items"
+        }
+        Some("ExecuteStatement" | "BatchExecuteStatement" | "ExecuteTransaction") => {
+            "it has no PartiQL yet. Use GetItem, Query, Scan, PutItem, UpdateItem and DeleteItem"
+        }
+        None if target.starts_with(STREAMS_PREFIX) => "it has no streams yet",
+        _ => "its manual lists the operations in dynamodb.md",
+    };
+    let message = format!("Quoit does not support {}: {remedy}", excerpt(target));
+    Error::new(Kind::UnknownOperation, message)
+}
+
+#[cfg(test)]
+mod tests;

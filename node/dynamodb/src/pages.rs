@@ -1,0 +1,237 @@
+//! Query and Scan: what both have in common, from their parameters to the page that they return.
+//!
+//! A page ends after `Limit` examined items, after 1 MB of them, or when its time is up. The filter and the projection are
+//! applied after that, so a page can be empty although more follow.
+
+use std::collections::BTreeMap;
+
+use quoit_client::{Key, Pages};
+use quoit_items::json::{UncheckedItem, UncheckedValues};
+use quoit_items::legacy::{self, Comparison};
+use quoit_items::{Condition, ExpressionParameters, Item, KeyCondition, KeySchema, Projection};
+use serde::Serialize;
+use tokio::time::{Instant, timeout_at};
+
+use crate::capacity::{CapacityRequest, ConsumedCapacity, read_units};
+use crate::context::{ItemTable, TIMEOUT};
+use crate::error::{Error, refuse_if};
+use crate::model::Constraint::OneOf;
+use crate::model::structure;
+use crate::parameters::{ConditionalOperator, ReadParameters};
+use crate::reply::{JsonArray, Reply, end_object};
+use crate::table_name::TableName;
+use crate::tables::{INDEX_NAME, Settings};
+
+mod query;
+mod scan;
+
+pub(crate) use query::Query;
+pub(crate) use scan::Scan;
+
+/// Size of the examined items with which a page is full.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+const INVALID_START: &str = "The provided starting key is invalid";
+
+structure! {
+    pub(crate) struct PageParameters {
+        "TableName" table: String,
+        "IndexName" index: String = INDEX_NAME,
+        "Select" select: String =
+            [OneOf(&["SPECIFIC_ATTRIBUTES", "COUNT", "ALL_ATTRIBUTES", "ALL_PROJECTED_ATTRIBUTES"])],
+        "ExclusiveStartKey" start: UncheckedItem,
+        "FilterExpression" filter: String,
+        "ExpressionAttributeValues" values: UncheckedValues,
+        ..read: ReadParameters,
+        ..operator: ConditionalOperator,
+        ..capacity: CapacityRequest,
+    }
+}
+
+/// What a valid Query or Scan wants of the items that it reads.
+struct Selection {
+    table: TableName,
+    index: Option<String>,
+    start: Option<Item>,
+    limit: Option<u32>,
+    filter: Option<Condition>,
+    projection: Option<Projection>,
+    counts_only: bool,
+    is_consistent: bool,
+    capacity: CapacityRequest,
+}
+
+/// A page while it is filled.
+#[derive(Default)]
+struct Page {
+    items: JsonArray,
+    /// Number of items that have passed the filter.
+    count: u32,
+    examined_count: u32,
+    examined_bytes: usize,
+    /// The key after which the next page begins.
+    last: Option<Key>,
+}
+
+/// Why a page has ended.
+enum End {
+    /// There are no more items.
+    Exhausted,
+    Full,
+    /// A read has failed, or the time is up. A later request may get further.
+    Interrupted(Error),
+}
+
+/// The answer without its items.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Summary<'a> {
+    count: u32,
+    scanned_count: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_evaluated_key: Option<Item>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consumed_capacity: Option<ConsumedCapacity<'a>>,
+}
+
+impl PageParameters {
+    /// Stage 5, and the legacy parameters. The selection is complete after [`PageParameters::parse`].
+    fn begin(
+        &mut self,
+        table: TableName,
+        limit: Option<i32>,
+        legacy_filter: Option<BTreeMap<String, Comparison>>,
+    ) -> Result<Selection, Error> {
+        let entries = legacy_filter.unwrap_or_default();
+        let junction = self.operator.junction(entries.len(), "Filter")?;
+        Ok(Selection {
+            filter: legacy::filter(entries, junction)?,
+            projection: self.read.legacy_projection()?,
+            start: self.start.take().map(UncheckedItem::check_start_key).transpose()?,
+            table,
+            index: self.index.take(),
+            limit: limit.map(i32::unsigned_abs),
+            counts_only: self.select.as_deref() == Some("COUNT"),
+            is_consistent: self.read.is_consistent(),
+            capacity: std::mem::take(&mut self.capacity),
+        })
+    }
+
+    /// Stage 6. The key condition of a query shares the placeholders, so it is parsed here too.
+    fn parse(
+        self,
+        selection: &mut Selection,
+        key_condition: Option<&str>,
+    ) -> Result<Option<KeyCondition>, Error> {
+        let parameters = ExpressionParameters {
+            key_condition,
+            filter: self.filter.as_deref(),
+            projection: self.read.projection.as_deref(),
+            names: self.read.names,
+            values: self.values,
+            ..ExpressionParameters::default()
+        };
+        let parsed = parameters.parse()?;
+        let style =
+            parsed.projection.as_ref().map_or("AttributesToGet", |_| "ProjectionExpression");
+        selection.filter = selection.filter.take().or(parsed.filter);
+        selection.projection = selection.projection.take().or(parsed.projection);
+
+        let (select, projects) = (self.select.as_deref(), selection.projection.is_some());
+        let chosen = select.unwrap_or("SPECIFIC_ATTRIBUTES");
+        refuse_if! {
+            select == Some("SPECIFIC_ATTRIBUTES") && !projects =>
+                "Must specify the AttributesToGet or ProjectionExpression when choosing to get SPECIFIC_ATTRIBUTES",
+            chosen == "COUNT" && projects =>
+                "Cannot specify the {style} when choosing to get only the Count",
+            chosen != "SPECIFIC_ATTRIBUTES" && projects =>
+                "Cannot specify the {style} when choosing to get {chosen}",
+            chosen == "ALL_PROJECTED_ATTRIBUTES" && selection.index.is_none() =>
+                "ALL_PROJECTED_ATTRIBUTES can be used only when Querying using an IndexName",
+        }
+        Ok(parsed.key_condition)
+    }
+}
+
+impl Selection {
+    /// Refuses a request for an index: with AWS's error if AWS has one, and otherwise because indexes have no entries.
+    fn refuse_index(&self, table: &ItemTable) -> Result<(), Error> {
+        let Some(index) = &self.index else { return Ok(()) };
+        refuse_if! {
+            !table.schema().indexes.iter().any(|known| known.name == *index) =>
+                "The table does not have the specified index: {index}",
+            self.is_consistent && !Settings::of(table.schema())?.is_local(index) =>
+                "Consistent reads are not supported on global secondary indexes",
+        }
+        Err(Error::invalid(format!(
+            "Quoit does not support reading from indexes yet; it only keeps the definition of {index}. \
+             Use Query or Scan without IndexName, with a FilterExpression"
+        )))
+    }
+
+    fn check_paths(&self, keys: &KeySchema) -> Result<(), Error> {
+        keys.check_paths(self.projection.iter().flat_map(Projection::paths))?;
+        Ok(keys.check_paths(self.filter.iter().flat_map(Condition::paths))?)
+    }
+
+    /// Reads items until the page ends.
+    async fn fill(&self, pages: &mut Pages) -> Result<(Page, End), Error> {
+        let (mut page, deadline) = (Page::default(), Instant::now() + TIMEOUT);
+        loop {
+            let read = timeout_at(deadline, pages.next()).await.map_err(|_| Error::timed_out());
+            let stored = match read.and_then(|read| Ok(read?)) {
+                Ok(Some(stored)) => stored,
+                Ok(None) => return Ok((page, End::Exhausted)),
+                Err(error) if error.is_temporary() => return Ok((page, End::Interrupted(error))),
+                Err(error) => return Err(error),
+            };
+            for stored in stored {
+                let Some(value) = stored.siblings.first() else { continue };
+                self.examine(&Item::decode(&value.bytes)?, &mut page);
+                page.last = Some(stored.key);
+                if Some(page.examined_count) == self.limit || page.examined_bytes >= PAGE_BYTES_MAX
+                {
+                    return Ok((page, End::Full));
+                }
+            }
+        }
+    }
+
+    fn examine(&self, item: &Item, page: &mut Page) {
+        page.examined_count += 1;
+        page.examined_bytes += item.size_bytes();
+        if self.filter.as_ref().is_some_and(|filter| !filter.holds(item)) {
+            return;
+        }
+        page.count += 1;
+        match &self.projection {
+            _ if self.counts_only => {}
+            Some(projection) => page.items.push(&projection.apply(item)),
+            None => page.items.push(item),
+        }
+    }
+
+    fn reply(&self, keys: &KeySchema, page: Page, end: End) -> Result<Reply, Error> {
+        let last = match (end, page.last) {
+            (End::Exhausted, _) => None,
+            (End::Interrupted(error), None) => return Err(error),
+            (End::Interrupted(_) | End::Full, last) => last,
+        };
+        // Without its last key, a page would look like the end of the items.
+        let decode =
+            |key: Key| keys.decode_key(&key.partition, &key.sort).ok_or_else(Error::foreign_key);
+        let units = read_units(page.examined_bytes, self.is_consistent);
+        let summary = Summary {
+            count: page.count,
+            scanned_count: page.examined_count,
+            last_evaluated_key: last.map(decode).transpose()?,
+            consumed_capacity: self.capacity.report(&self.table, units),
+        };
+        if self.counts_only {
+            return Ok(Reply::of(&summary));
+        }
+        let mut json = vec![b'{'];
+        page.items.write_member(&mut json, "Items");
+        end_object(&mut json, &summary);
+        Ok(Reply::of_json(json))
+    }
+}

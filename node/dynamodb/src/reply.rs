@@ -1,0 +1,98 @@
+//! Answers, with the headers that AWS's SDKs expect.
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::StatusCode;
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use quoit_gateway::{HttpResponse, holding};
+use serde::Serialize;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::error::Error;
+
+const JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
+const CHECKSUM: HeaderName = HeaderName::from_static("x-amz-crc32");
+/// First capacity of a body. Most answers fit, so the buffer seldom grows.
+const BODY_BYTES_FIRST: usize = 2 << 10;
+
+/// The answer to an operation that has succeeded.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    json: Bytes,
+    /// The share of the gateway's memory that a large answer keeps until it is sent.
+    memory: Vec<OwnedSemaphorePermit>,
+}
+
+impl Reply {
+    pub(crate) fn of(output: &impl Serialize) -> Self {
+        let mut json = Vec::with_capacity(BODY_BYTES_FIRST);
+        write_json(&mut json, output);
+        Self::of_json(json)
+    }
+
+    pub(crate) fn of_json(json: impl Into<Bytes>) -> Self {
+        Self { json: json.into(), memory: Vec::new() }
+    }
+
+    pub(crate) fn holding(self, memory: Vec<OwnedSemaphorePermit>) -> Self {
+        Self { memory, ..self }
+    }
+}
+
+/// A JSON array of items inside an answer. Items are added one by one, because they take less memory as text.
+#[derive(Debug, Default)]
+pub(crate) struct JsonArray(Vec<u8>);
+
+impl JsonArray {
+    pub(crate) fn push(&mut self, element: &impl Serialize) {
+        if !self.0.is_empty() {
+            self.0.push(b',');
+        }
+        write_json(&mut self.0, element);
+    }
+
+    pub(crate) fn len_bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Takes back the elements that were added since [`JsonArray::len_bytes`] returned this length.
+    pub(crate) fn truncate(&mut self, len_bytes: usize) {
+        self.0.truncate(len_bytes);
+    }
+
+    /// Appends `"name":[...]` to an object.
+    pub(crate) fn write_member(self, json: &mut Vec<u8>, name: &str) {
+        write_json(json, &name);
+        json.reserve(self.0.len() + BODY_BYTES_FIRST);
+        json.extend_from_slice(b":[");
+        json.extend_from_slice(&self.0);
+        json.push(b']');
+    }
+}
+
+/// Ends an object that has members already, with the members of `rest`, of which there must be at least one.
+pub(crate) fn end_object(json: &mut Vec<u8>, rest: &impl Serialize) {
+    let opening_brace = json.len();
+    write_json(json, rest);
+    json[opening_brace] = b',';
+}
+
+fn write_json(json: &mut Vec<u8>, value: &impl Serialize) {
+    serde_json::to_writer(json, value).expect("all keys are strings");
+}
+
+/// The HTTP answer to the request with this id.
+pub(crate) fn response(result: Result<Reply, Error>, request_id: String) -> HttpResponse {
+    let (status, Reply { json, memory }) = match result {
+        Ok(reply) => (StatusCode::OK, reply),
+        Err(error) => (error.kind.status(), Reply::of_json(error.to_json())),
+    };
+    let checksum = HeaderValue::from(crc32fast::hash(&json));
+    let request_id = HeaderValue::try_from(request_id).expect("an id has only digits");
+    let mut response = HttpResponse::new(Full::new(json).boxed_unsync());
+    *response.status_mut() = status;
+    let headers = [(CONTENT_TYPE, JSON), (REQUEST_ID, request_id), (CHECKSUM, checksum)];
+    response.headers_mut().extend(headers);
+    if memory.is_empty() { response } else { holding(response, memory) }
+}

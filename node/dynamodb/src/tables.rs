@@ -1,0 +1,173 @@
+//! Operations on tables. They read and change the cluster record.
+//!
+//! Each of them begins with a fresh record. A change is answered when all members that can be reached have its record. So
+//! the next request sees the change, whichever node it asks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quoit_client::{Client, ClusterRecord, TableChangeError, TableId, TableSchema};
+use quoit_gateway::{ActionOutcome, Need};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::context::{Context, TIMEOUT};
+use crate::error::{Error, Kind};
+use crate::table_name::TableName;
+
+mod create;
+mod definitions;
+mod delete;
+mod describe;
+mod description;
+mod service;
+mod settings;
+mod tags;
+mod time_to_live;
+mod update;
+
+pub(crate) use create::CreateTable;
+pub(crate) use definitions::INDEX_NAME;
+pub(crate) use delete::{DeleteTable, Deletions};
+pub(crate) use describe::{DescribeContinuousBackups, DescribeTable, ListTables};
+pub(crate) use service::{DescribeEndpoints, DescribeLimits};
+pub(crate) use settings::Settings;
+pub(crate) use tags::{ListTagsOfResource, TagResource, UntagResource};
+pub(crate) use time_to_live::{DescribeTimeToLive, UpdateTimeToLive};
+pub(crate) use update::UpdateTable;
+
+/// How often a change is computed again because other changes of the same table came first.
+const CHANGE_TRIES_MAX: u32 = 8;
+/// How long the answer to a change waits for members that do not have its record yet.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause before such a member is asked again.
+const SPREAD_PAUSE: Duration = Duration::from_millis(5);
+
+/// The tables of the cluster at one moment.
+struct Catalog {
+    client: Client,
+    record: Arc<ClusterRecord>,
+}
+
+/// A table with a schema, as the cluster record has it.
+#[derive(Debug, Clone, PartialEq)]
+struct StoredTable {
+    id: TableId,
+    schema: TableSchema,
+    /// The decoded `schema.settings`.
+    settings: Settings,
+}
+
+impl Catalog {
+    /// Checks the client's right, and fetches the record.
+    async fn open(context: &Context<'_>, need: Need<'_>) -> Result<Self, Error> {
+        context.check(need)?;
+        let client = context.requester.client(need, Instant::now() + TIMEOUT).await?;
+        let record = client.refresh_record().await?;
+        Ok(Self { client, record })
+    }
+
+    async fn for_reading(context: &Context<'_>, name: &TableName) -> Result<Self, Error> {
+        Self::open(context, Need::Read(&name.in_record())).await
+    }
+
+    async fn for_changing(context: &Context<'_>, name: &TableName) -> Result<Self, Error> {
+        Self::open(context, Need::Change(&name.in_record())).await
+    }
+
+    fn find(&self, name: &TableName) -> Result<Option<StoredTable>, Error> {
+        let Some(table) = self.record.table(&name.in_record()) else { return Ok(None) };
+        let schema = table.schema.as_deref().filter(|schema| schema.full_name == name.name());
+        let Some(schema) = schema.cloned() else { return Ok(None) };
+        Ok(Some(StoredTable { id: table.id, settings: Settings::of(&schema)?, schema }))
+    }
+
+    fn table(&self, context: &Context<'_>, name: &TableName) -> Result<StoredTable, Error> {
+        let table = self.find(name)?.ok_or_else(|| not_found(name))?;
+        context.used_table.get_or_init(|| name.in_record());
+        Ok(table)
+    }
+
+    /// Changes the schema or the settings of a table, once for all attempts of a call, and returns the changed table.
+    async fn change(
+        &mut self,
+        context: &Context<'_>,
+        name: &TableName,
+        apply: impl Fn(&mut StoredTable) -> Result<(), Error>,
+    ) -> Result<StoredTable, Error> {
+        let call = context.attempt.map(|attempt| attempt.call);
+        for _ in 0..CHANGE_TRIES_MAX {
+            let old = self.table(context, name)?;
+            if call.is_some() && old.settings.changed_by == call {
+                return Ok(old);
+            }
+            let mut new = old.clone();
+            apply(&mut new)?;
+            if new == old {
+                return Ok(old);
+            }
+            new.settings.changed_by = call;
+            new.schema.settings = new.settings.encode();
+            match self.client.set_schema(new.id, new.schema.clone()).await {
+                Ok(record) => {
+                    self.adopt(record).await;
+                    return Ok(new);
+                }
+                Err(TableChangeError::SchemaChanged) => {
+                    self.record = self.client.refresh_record().await?;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(TableChangeError::SchemaChanged.into())
+    }
+
+    /// Takes the record that a change has made, and waits until the members have it.
+    async fn adopt(&mut self, record: Arc<ClusterRecord>) {
+        let (client, epoch) = (&self.client, record.epoch);
+        let waits = record.members.iter().map(|member| async move {
+            while client.status(member.id).await.is_ok_and(|status| status.epoch < epoch) {
+                sleep(SPREAD_PAUSE).await;
+            }
+        });
+        // The change is done in any case. A member that is slow or away gets the record later.
+        let _ = timeout(SPREAD_TIMEOUT, join_all(waits)).await;
+        self.record = record;
+    }
+}
+
+fn not_found(name: &TableName) -> Error {
+    let message = format!("Requested resource not found: Table: {name} not found");
+    Error::new(Kind::ResourceNotFound, message)
+}
+
+/// Runs a change of a table, and notes its outcome in the audit log.
+async fn audited<T>(
+    context: &Context<'_>,
+    name: &TableName,
+    change: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    /// Notes the change as unknown if the client closes its connection first, which drops the change.
+    struct Unfinished<'a>(Option<(&'a Context<'a>, &'a str)>);
+
+    impl Drop for Unfinished<'_> {
+        fn drop(&mut self) {
+            if let Some((context, table)) = self.0 {
+                let outcome = ActionOutcome::Unknown("the client did not wait for the answer");
+                context.requester.audit(context.operation, Some(table), outcome);
+            }
+        }
+    }
+
+    let table = name.in_record();
+    let mut unfinished = Unfinished(Some((context, &table)));
+    let result = change.await;
+    unfinished.0 = None;
+    let outcome = match &result {
+        Ok(_) => ActionOutcome::Done,
+        Err(error) if error.kind == Kind::InternalServer => ActionOutcome::Unknown(&error.message),
+        Err(error) => ActionOutcome::NotDone(&error.message),
+    };
+    context.requester.audit(context.operation, Some(&table), outcome);
+    result
+}

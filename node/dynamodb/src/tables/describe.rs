@@ -1,0 +1,106 @@
+//! DescribeTable, DescribeContinuousBackups and ListTables.
+
+use quoit_gateway::Need;
+use serde_json::json;
+
+use super::Catalog;
+use super::description::describe;
+use crate::context::Context;
+use crate::error::{Error, Kind};
+use crate::model::Constraint::{AtLeast, AtMost};
+use crate::model::{self, structure};
+use crate::operation::{Operation, Request};
+use crate::reply::Reply;
+use crate::table_name::TableName;
+
+/// Maximum number of names in one answer.
+const NAMES_MAX: u8 = 100;
+
+structure! {
+    pub(crate) struct DescribeTable {
+        "TableName" table: String,
+    }
+}
+
+structure! {
+    pub(crate) struct DescribeContinuousBackups {
+        "TableName" table: String,
+    }
+}
+
+structure! {
+    pub(crate) struct ListTables {
+        "Limit" limit: i32 = [AtLeast(1), AtMost(NAMES_MAX as i64)],
+        "ExclusiveStartTableName" start: String = TableName::CONSTRAINTS,
+    }
+}
+
+pub(crate) struct TableDescription(TableName);
+
+pub(crate) struct BackupsDescription(TableName);
+
+impl Request for DescribeTable {
+    type Valid = TableDescription;
+
+    fn validate(self) -> Result<TableDescription, Error> {
+        TableName::of_table(self.table).map(TableDescription)
+    }
+}
+
+impl Operation for TableDescription {
+    async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
+        let catalog = Catalog::for_reading(context, &self.0).await?;
+        let table = catalog.table(context, &self.0)?;
+        Ok(Reply::of(&json!({ "Table": describe(&table, &catalog.place(context)) })))
+    }
+}
+
+impl Request for DescribeContinuousBackups {
+    type Valid = BackupsDescription;
+
+    fn validate(self) -> Result<BackupsDescription, Error> {
+        TableName::of_items(self.table).map(BackupsDescription)
+    }
+}
+
+impl Operation for BackupsDescription {
+    async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
+        if Catalog::for_reading(context, &self.0).await?.find(&self.0)?.is_none() {
+            return Err(Error::new(Kind::TableNotFound, format!("Table not found: {}", self.0)));
+        }
+        Ok(Reply::of(&json!({
+            "ContinuousBackupsDescription": {
+                "ContinuousBackupsStatus": "DISABLED",
+                "PointInTimeRecoveryDescription": { "PointInTimeRecoveryStatus": "DISABLED" },
+            },
+        })))
+    }
+}
+
+impl Request for ListTables {
+    type Valid = Self;
+
+    fn validate(self) -> Result<Self, Error> {
+        model::check(&self).map(|()| self)
+    }
+}
+
+impl Operation for ListTables {
+    async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
+        let catalog = Catalog::open(context, Need::Connect).await?;
+        let tables = catalog.record.tables.iter();
+        let mut names: Vec<&str> = tables
+            .filter(|table| context.requester.has_right(Need::Read(&table.name)))
+            .filter_map(|table| Some(table.schema.as_ref()?.full_name.as_str()))
+            .filter(|name| Some(*name) > self.start.as_deref())
+            .collect();
+        names.sort_unstable();
+        let limit = self.limit.map_or(NAMES_MAX.into(), i32::unsigned_abs) as usize;
+        Ok(Reply::of(&match names.len() > limit {
+            true => {
+                json!({ "TableNames": names[..limit], "LastEvaluatedTableName": names[limit - 1] })
+            }
+            false => json!({ "TableNames": names }),
+        }))
+    }
+}

@@ -1,0 +1,152 @@
+//! AWS's `TableDescription` of a table. Quoit counts neither items nor bytes, so these figures are 0.
+
+use quoit_client::{ClusterId, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
+use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::settings::{IndexSettings, Throughput, Units};
+use super::{Catalog, StoredTable};
+use crate::context::Context;
+use crate::table_name::arn;
+
+/// The warm throughput that AWS reports for a new table with `PAY_PER_REQUEST`.
+const WARM_ON_DEMAND: Units = Units { read: Some(12_000), write: Some(4_000) };
+
+/// Where a table is, for its ARN and its id.
+pub(super) struct Place<'a> {
+    pub(super) region: &'a str,
+    pub(super) cluster: ClusterId,
+}
+
+impl Catalog {
+    pub(super) fn place<'a>(&self, context: &'a Context<'_>) -> Place<'a> {
+        Place { region: context.region(), cluster: self.record.cluster }
+    }
+}
+
+pub(super) fn describe(table: &StoredTable, place: &Place<'_>) -> Value {
+    let StoredTable { schema, settings, .. } = table;
+    let arn = arn(place.region, place.cluster, &schema.full_name);
+    let mut attributes = key_attributes(schema);
+    let position = |name: &String| settings.attributes.iter().position(|known| known == name);
+    attributes.sort_by_key(|key| position(&key.name).unwrap_or(usize::MAX));
+    let indexes = |is_local: bool| {
+        let chosen = schema.indexes.iter().filter(|it| settings.is_local(&it.name) == is_local);
+        let described: Vec<_> =
+            chosen.map(|it| index(it, settings.indexes.get(&it.name), &arn)).collect();
+        Some(described).filter(|described| !described.is_empty())
+    };
+    let billing = (settings.is_on_demand() || settings.on_demand_since_ms.is_some()).then(|| {
+        json!({
+            "BillingMode": if settings.is_on_demand() { "PAY_PER_REQUEST" } else { "PROVISIONED" },
+            "LastUpdateToPayPerRequestDateTime": settings.on_demand_since_ms.map(seconds),
+        })
+    });
+    let mut description = json!({
+        "TableName": schema.full_name,
+        "TableArn": arn,
+        "TableId": uuid(table, place),
+        "TableStatus": "ACTIVE",
+        "CreationDateTime": seconds(settings.created_ms),
+        "AttributeDefinitions": attributes.into_iter().map(attribute).collect::<Vec<_>>(),
+        "KeySchema": keys(&schema.keys),
+        "LocalSecondaryIndexes": indexes(true),
+        "GlobalSecondaryIndexes": indexes(false),
+        "BillingModeSummary": billing,
+        "TableClassSummary": settings.class.as_ref().map(|class| json!({ "TableClass": class })),
+        "DeletionProtectionEnabled": settings.is_protected,
+        "ItemCount": 0,
+        "TableSizeBytes": 0,
+    });
+    add_throughput(&mut description, &settings.throughput);
+    remove_nulls(&mut description);
+    description
+}
+
+/// The key attributes of a table and its indexes, each once.
+pub(super) fn key_attributes(schema: &TableSchema) -> Vec<&SchemaKey> {
+    let mut attributes: Vec<&SchemaKey> = Vec::new();
+    for key in schema.keys.iter().chain(schema.indexes.iter().flat_map(|index| index.keys.iter())) {
+        if !attributes.contains(&key) {
+            attributes.push(key);
+        }
+    }
+    attributes
+}
+
+fn attribute(key: &SchemaKey) -> Value {
+    let attribute_type = match key.key_type {
+        SchemaKeyType::String => "S",
+        SchemaKeyType::Number => "N",
+        SchemaKeyType::Binary => "B",
+    };
+    json!({ "AttributeName": key.name, "AttributeType": attribute_type })
+}
+
+fn keys(keys: &SchemaKeys) -> Value {
+    let elements = keys.iter().zip(["HASH", "RANGE"]);
+    elements.map(|(key, role)| json!({ "AttributeName": key.name, "KeyType": role })).collect()
+}
+
+fn index(index: &SchemaIndex, settings: Option<&IndexSettings>, table_arn: &str) -> Value {
+    let settings = settings.cloned().unwrap_or_default();
+    let mut description = json!({
+        "IndexName": index.name,
+        "IndexArn": format!("{table_arn}/index/{}", index.name),
+        "KeySchema": keys(&index.keys),
+        "Projection": {
+            "ProjectionType": settings.projection.as_deref().unwrap_or("ALL"),
+            "NonKeyAttributes": settings.included,
+        },
+        "ItemCount": 0,
+        "IndexSizeBytes": 0,
+    });
+    if !settings.is_local {
+        // Programs wait for this status after they have created a table, also if they never read the index.
+        description["IndexStatus"] = "ACTIVE".into();
+        add_throughput(&mut description, &settings.throughput);
+    }
+    description
+}
+
+fn add_throughput(description: &mut Value, throughput: &Throughput) {
+    let provisioned = throughput.provisioned.unwrap_or_default();
+    description["ProvisionedThroughput"] = json!({
+        "ReadCapacityUnits": provisioned.read.unwrap_or(0),
+        "WriteCapacityUnits": provisioned.write.unwrap_or(0),
+        "LastIncreaseDateTime": throughput.increased_ms.map(seconds),
+        "LastDecreaseDateTime": throughput.decreased_ms.map(seconds),
+        "NumberOfDecreasesToday": 0,
+    });
+    // Terraform waits until this member says `ACTIVE`.
+    let warm = throughput.warm.or(provisioned).or(WARM_ON_DEMAND);
+    description["WarmThroughput"] = json!({ "ReadUnitsPerSecond": warm.read, "WriteUnitsPerSecond": warm.write, "Status": "ACTIVE" });
+    if throughput.on_demand_max != Units::default() {
+        let Units { read, write } = throughput.on_demand_max;
+        description["OnDemandThroughput"] =
+            json!({ "MaxReadRequestUnits": read, "MaxWriteRequestUnits": write });
+    }
+}
+
+/// An id in the form of a UUID. A new table with the same name has another one.
+fn uuid(table: &StoredTable, place: &Place<'_>) -> String {
+    let seed = [place.cluster.0, table.id.0.into()].map(u128::to_le_bytes);
+    let digits = format!("{:032x}", xxh3_128(seed.as_flattened()));
+    [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
+}
+
+fn seconds(time_ms: u64) -> f64 {
+    time_ms as f64 / 1000.0
+}
+
+/// AWS leaves out the members that have no value.
+fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            members.retain(|_, member| !member.is_null());
+            members.values_mut().for_each(remove_nulls);
+        }
+        Value::Array(elements) => elements.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
+}

@@ -1,0 +1,105 @@
+//! UpdateTimeToLive and DescribeTimeToLive. The status is `ENABLING` or `DISABLING` until a pass has corrected the expiry of
+//! the existing items: see `expiry`.
+
+use quoit_client::TableSchema;
+use serde_json::json;
+
+use super::definitions::ATTRIBUTE_NAME;
+use super::{Catalog, audited};
+use crate::context::Context;
+use crate::error::{Error, refuse_if};
+use crate::model::Constraint::Required;
+use crate::model::{self, present, structure};
+use crate::operation::{Operation, Request};
+use crate::reply::Reply;
+use crate::table_name::TableName;
+
+structure! {
+    pub(crate) struct UpdateTimeToLive {
+        "TableName" table: String,
+        "TimeToLiveSpecification" specification: TimeToLiveSpecification = [Required],
+    }
+}
+
+structure! {
+    pub(crate) struct TimeToLiveSpecification {
+        "Enabled" is_enabled: bool = [Required],
+        "AttributeName" attribute: String = ATTRIBUTE_NAME,
+    }
+}
+
+structure! {
+    pub(crate) struct DescribeTimeToLive {
+        "TableName" table: String,
+    }
+}
+
+pub(crate) struct ExpiryChange {
+    table: TableName,
+    is_enabled: bool,
+    attribute: String,
+}
+
+pub(crate) struct ExpiryDescription(TableName);
+
+impl Request for UpdateTimeToLive {
+    type Valid = ExpiryChange;
+
+    fn validate(mut self) -> Result<ExpiryChange, Error> {
+        let table = TableName::of_table(self.table.take())?;
+        model::check(&self)?;
+        let TimeToLiveSpecification { is_enabled, attribute } = present(self.specification);
+        Ok(ExpiryChange { table, is_enabled: present(is_enabled), attribute: present(attribute) })
+    }
+}
+
+impl Operation for ExpiryChange {
+    async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
+        let mut catalog = Catalog::for_changing(context, &self.table).await?;
+        let change = catalog.change(context, &self.table, |table| self.apply(&mut table.schema));
+        let table = audited(context, &self.table, change).await?;
+        context.shared.expiry.begin(table.id);
+        let specification = json!({ "Enabled": self.is_enabled, "AttributeName": self.attribute });
+        Ok(Reply::of(&json!({ "TimeToLiveSpecification": specification })))
+    }
+}
+
+impl ExpiryChange {
+    fn apply(&self, schema: &mut TableSchema) -> Result<(), Error> {
+        let is_enabled = schema.expiry_attribute.is_some();
+        let current = schema.expiry_attribute.as_ref().unwrap_or(&self.attribute);
+        refuse_if! {
+            *current != self.attribute =>
+                "TimeToLive is active on a different AttributeName: current AttributeName is {current}",
+            is_enabled && self.is_enabled => "TimeToLive is already enabled",
+            !is_enabled && !self.is_enabled => "TimeToLive is already disabled",
+        }
+        schema.expiry_attribute = self.is_enabled.then(|| self.attribute.clone());
+        Ok(())
+    }
+}
+
+impl Request for DescribeTimeToLive {
+    type Valid = ExpiryDescription;
+
+    fn validate(self) -> Result<ExpiryDescription, Error> {
+        TableName::of_table(self.table).map(ExpiryDescription)
+    }
+}
+
+impl Operation for ExpiryDescription {
+    async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
+        let schema = Catalog::for_reading(context, &self.0).await?.table(context, &self.0)?.schema;
+        let status = match (&schema.expiry_attribute, schema.is_expiry_pending) {
+            (Some(_), true) => "ENABLING",
+            (Some(_), false) => "ENABLED",
+            (None, true) => "DISABLING",
+            (None, false) => "DISABLED",
+        };
+        let mut description = json!({ "TimeToLiveStatus": status });
+        if let Some(attribute) = schema.expiry_attribute {
+            description["AttributeName"] = attribute.into();
+        }
+        Ok(Reply::of(&json!({ "TimeToLiveDescription": description })))
+    }
+}
