@@ -4,11 +4,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use quoit_cli::{CommandError, LevelArguments};
+use quoit_client::ConflictPolicy;
 
 use crate::arrivals::ArrivalKind;
 use crate::compare::CompareArguments;
 use crate::keys::Distribution;
 use crate::parameters::{Parameters, SECONDS_DEFAULT};
+use crate::store::Api;
 use crate::workload::Workload;
 
 /// Default of `--warm-up`, in seconds.
@@ -29,9 +31,21 @@ pub struct BenchArguments {
     #[arg(long, required = true)]
     workload: Option<Workload>,
     /// The table, which is created if it does not exist [default: bench, bench-scans for workload e,
-    /// bench-siblings for f, bench-counters for add, bench-registers for cas and update].
+    /// bench-siblings for f, bench-counters for add, bench-registers for cas and update; with another
+    /// --policy, its name is added; with --api dynamodb: bench-items, bench-items-scans or bench-items-counters].
     #[arg(long, value_name = "NAME")]
     table: Option<String>,
+    /// The conflict policy of the table: latest, siblings or register [default: register for add, cas and update, siblings
+    /// for f, otherwise latest].
+    #[arg(long, value_name = "POLICY")]
+    policy: Option<ConflictPolicy>,
+    /// The API by which requests are sent.
+    #[arg(long, default_value = "quoit")]
+    api: Api,
+    /// The URL of the DynamoDB API. Several, separated by commas, share the connections. Requests are signed with
+    /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, if these are set.
+    #[arg(long = "endpoint", value_name = "URL", value_delimiter = ',')]
+    endpoints: Vec<String>,
     /// The number of keys.
     #[arg(
         long,
@@ -195,8 +209,16 @@ impl BenchArguments {
         self.load
     }
 
-    pub(crate) fn levels(&self) -> LevelArguments {
-        self.levels
+    /// Returns the default of `--table`.
+    fn default_table(&self, workload: Workload) -> String {
+        match (self.api, self.policy.filter(|policy| *policy != workload.default_policy())) {
+            (Api::Quoit, None) => workload.default_table().to_owned(),
+            (Api::Quoit, Some(policy)) => format!("{}-{policy}", workload.default_table()),
+            // A table of items has a schema, so these names must differ from those above.
+            (Api::Dynamodb, _) if workload.scans() => "bench-items-scans".to_owned(),
+            (Api::Dynamodb, _) if workload == Workload::Add => "bench-items-counters".to_owned(),
+            (Api::Dynamodb, _) => "bench-items".to_owned(),
+        }
     }
 
     /// Returns all settings, with defaults for those that the command line leaves out.
@@ -212,7 +234,10 @@ impl BenchArguments {
         let interval_default = seconds.unwrap_or(1).div_ceil(INTERVALS_DEFAULT_MAX) * 1_000;
         let parameters = Parameters {
             workload,
-            table: self.table.clone().unwrap_or_else(|| workload.default_table().to_owned()),
+            api: self.api,
+            endpoints: self.endpoints.clone(),
+            policy: self.policy.map(|policy| policy.to_string()),
+            table: self.table.clone().unwrap_or_else(|| self.default_table(workload)),
             keys: self.keys,
             distribution: self.distribution.unwrap_or(workload.default_distribution()),
             partition_items: workload.scans().then_some(self.partition_items),

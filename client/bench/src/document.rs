@@ -53,6 +53,13 @@ pub(crate) struct Environment {
     kernel: Option<String>,
     os: String,
     arch: String,
+    /// `None` for the DynamoDB API, which does not show these.
+    #[serde(flatten)]
+    cluster: Option<ClusterEnvironment>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct ClusterEnvironment {
     members: usize,
     replication: u8,
     read_level: String,
@@ -196,21 +203,29 @@ impl Document {
 }
 
 impl Environment {
-    /// Describes this machine, the cluster and the table.
-    pub(crate) fn describe(client: &Client, table: &Table) -> Self {
-        let options = &table.definition().options;
+    /// Describes this machine.
+    pub(crate) fn of_machine() -> Self {
         Self {
             cpus: std::thread::available_parallelism().map_or(1, usize::from),
             cpu: processor(),
             kernel: first_line("/proc/sys/kernel/osrelease"),
             os: std::env::consts::OS.to_owned(),
             arch: std::env::consts::ARCH.to_owned(),
+            cluster: None,
+        }
+    }
+
+    /// Describes this machine, the cluster and the table.
+    pub(crate) fn of_cluster(client: &Client, table: &Table) -> Self {
+        let options = &table.definition().options;
+        let cluster = ClusterEnvironment {
             members: client.record().members.len(),
             replication: table.definition().replicas_max(),
             read_level: options.read_level.to_string(),
             write_level: options.write_level.to_string(),
             policy: options.policy.to_string(),
-        }
+        };
+        Self { cluster: Some(cluster), ..Self::of_machine() }
     }
 }
 
@@ -328,11 +343,13 @@ pub(crate) mod tests {
             kernel: None,
             os: "linux".to_owned(),
             arch: "x86_64".to_owned(),
-            members: 3,
-            replication: 3,
-            read_level: "2".to_owned(),
-            write_level: "2".to_owned(),
-            policy: "latest".to_owned(),
+            cluster: Some(ClusterEnvironment {
+                members: 3,
+                replication: 3,
+                read_level: "2".to_owned(),
+                write_level: "2".to_owned(),
+                policy: "latest".to_owned(),
+            }),
         };
         let results = Results::new(&[measured()], 1_000, true).expect("packed here");
         let mut document = Document::new(parameters(), environment);
@@ -355,12 +372,16 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_result_from_before_clients_were_compared_can_be_read() {
+    fn a_result_without_the_fields_of_later_programs_can_be_read() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let path = folder.path().join("result.json");
         let mut old = serde_json::to_value(document(1)).expect("it has a JSON form");
         let results = old["runs"][0]["results"].as_object_mut().expect("an object");
         results.remove("clients").expect("it has the field");
+        for name in ["api", "endpoints", "policy"] {
+            old["parameters"].as_object_mut().and_then(|all| all.remove(name)).expect(name);
+        }
+        assert_eq!(old["environment"]["members"], 3);
         std::fs::write(&path, old.to_string()).expect("the directory is there");
         assert_eq!(Document::read(&path).expect("it is complete without"), document(1));
     }

@@ -5,6 +5,7 @@
 //! $ quoit bench --workload a                                   # half reads, half writes; ten seconds
 //! $ quoit bench --workload a --rate 5000 --output results/a    # an open loop, with logs and plots
 //! $ quoit bench --workload b --processes 2 --repeat 5 --output results/b
+//! $ quoit bench --workload a --api dynamodb --endpoint http://127.0.0.1:7201
 //! $ quoit bench compare results/old/result.json results/new/result.json
 //! ```
 //!
@@ -17,6 +18,9 @@
 //! partition key (each has `--partition-items`), and stops at the last item. `f` updates a table that keeps siblings,
 //! with the context of its read, and starts again if another writer has changed the key. Every run and every
 //! repetition inserts the same new keys.
+//!
+//! **The DynamoDB API.** With `--api dynamodb`, the same workloads are calls of `PutItem`, `GetItem`, `UpdateItem` and
+//! `Query`, to Quoit or to any other server. `--policy register` measures the same kind of table natively.
 //!
 //! **Closed loop.** Each slot starts its next operation as soon as the last one has ended, so a slow cluster
 //! receives fewer requests. The percentiles describe the operations that were done, not a steady stream of
@@ -43,6 +47,7 @@ mod arguments;
 mod arrivals;
 mod compare;
 mod document;
+mod dynamodb;
 mod error_kinds;
 mod files;
 mod keys;
@@ -60,6 +65,7 @@ mod results;
 mod shares;
 mod slots;
 mod stopper;
+mod store;
 mod worker;
 mod workload;
 mod zipfian;
@@ -67,19 +73,16 @@ mod zipfian;
 use std::process::ExitCode;
 use std::time::SystemTime;
 
-use quoit_cli::{
-    CommandError, ConnectionOptions, Output, command, count_text, default_table_options, note,
-    run_to_end,
-};
-use quoit_client::{Client, Table, TableError, TableOptions, Value};
+use quoit_cli::{CommandError, ConnectionOptions, Output, command, count_text, note, run_to_end};
 
 pub use arguments::BenchArguments;
 pub use arrivals::ArrivalKind;
 pub use keys::Distribution;
+pub use store::Api;
 pub use workload::Workload;
 
 use arguments::BenchAction;
-use document::{Document, Environment, RunDocument};
+use document::{Document, RunDocument};
 use files::Files;
 use live::Live;
 use measured::{Measured, Tally};
@@ -88,6 +91,7 @@ use plan::Limit;
 use results::Results;
 use slots::Run;
 use stopper::Stopper;
+use store::{Servers, Store};
 
 /// Number of keys that are read to check whether the table is loaded.
 const PROBES: u64 = 16;
@@ -106,29 +110,29 @@ async fn execute(
     if let Some(comparison) = arguments.comparison() {
         return compare::run(comparison, output);
     }
-    let client = options.connect().await?;
-    let result = benchmark(&client, arguments, options, output).await;
-    client.close().await;
+    if let Some(BenchAction::Worker { .. }) = arguments.action {
+        return worker::run(options, output).await;
+    }
+    let parameters = arguments.parameters()?;
+    let servers = Servers::connect(&parameters, options).await?;
+    let result = benchmark(&servers, parameters, arguments, options).await;
+    servers.close().await;
     result
 }
 
 async fn benchmark(
-    client: &Client,
+    servers: &Servers,
+    parameters: Parameters,
     arguments: &BenchArguments,
     options: &ConnectionOptions,
-    output: Output,
 ) -> Result<(), CommandError> {
-    if let Some(BenchAction::Worker { .. }) = arguments.action {
-        return worker::run(client, output).await;
-    }
-    let parameters = arguments.parameters()?;
+    let output = Output::new(options.json);
     let files = match &arguments.output {
         Some(directory) => Some(Files::prepare(directory, parameters.repeat)?),
         None => None,
     };
-    let table = open_table(client, &parameters).await?;
-    let mut document = Document::new(parameters.clone(), Environment::describe(client, &table));
-    let table = arguments.levels().apply(table).idempotent(parameters.idempotent);
+    let mut document = Document::new(parameters.clone(), servers.prepare_table(&parameters).await?);
+    let table = servers.store(&parameters).await?;
     let needs_keys = parameters.workload.needs_keys();
     if arguments.must_load() && parameters.workload == Workload::Add {
         let text = "workload add needs no --load: a key without a value counts as 0";
@@ -190,6 +194,9 @@ fn describe(parameters: &Parameters) -> String {
             arrivals.name()
         ));
     }
+    if parameters.api == Api::Dynamodb {
+        text.push_str(&format!(", by the DynamoDB API at {}", parameters.endpoints.join(" ")));
+    }
     if parameters.processes > 1 {
         text.push_str(&format!(", {} processes", parameters.processes));
     }
@@ -197,7 +204,7 @@ fn describe(parameters: &Parameters) -> String {
 }
 
 async fn measure(
-    table: &Table,
+    table: &Store,
     parameters: &Parameters,
     options: &ConnectionOptions,
     repetition: u16,
@@ -211,7 +218,9 @@ async fn measure(
     if parameters.processes > 1 {
         return processes::measure(parameters, options, repetition, stopper, progress).await;
     }
-    Ok(vec![Run::new(table, parameters.plan(0, repetition)).measure(stopper, progress).await])
+    Ok(vec![
+        Run::new(table, parameters.plan(0, repetition)).await?.measure(stopper, progress).await,
+    ])
 }
 
 /// Returns a function that shows the progress of a run with this limit.
@@ -220,41 +229,13 @@ fn progress(label: &'static str, limit: Limit) -> impl FnMut(Tally) + Send + 'st
     move |tally| live.show(tally)
 }
 
-async fn open_table(client: &Client, parameters: &Parameters) -> Result<Table, CommandError> {
-    let name = parameters.table.as_str();
-    let workload = parameters.workload;
-    let table = match client.table(name).await {
-        Err(TableError::Unknown { .. }) => {
-            let defaults = default_table_options(client.record().members.len());
-            let options = TableOptions { policy: workload.default_policy(), ..defaults };
-            note(&format!("making the table {name} with N={}", options.replication));
-            client.create_table(name, options).await?;
-            client.table(name).await?
-        }
-        other => other?,
-    };
-    let policy = table.definition().options.policy;
-    if !workload.supports(policy) {
-        return Err(CommandError::BadInput(format!(
-            "workload {} does not work in the table {name}, whose policy is {policy}: make another one with `{quoit} \
-             tables create NAME --policy {}`, or leave --table out",
-            workload.name(),
-            workload.default_policy(),
-            quoit = command::client()
-        )));
-    }
-    Ok(table)
-}
-
 /// Whether a sample of the keys, including the first and the last one, have values of the right length.
-async fn is_loaded(table: &Table, parameters: &Parameters) -> Result<bool, CommandError> {
+async fn is_loaded(table: &Store, parameters: &Parameters) -> Result<bool, CommandError> {
     let (keys, layout) = (parameters.keys, parameters.layout());
     for probe in 0..PROBES.min(keys) {
         let last_probe = PROBES.min(keys) - 1;
         let number = if probe == last_probe { keys - 1 } else { keys * probe / PROBES };
-        let reading = table.get(layout.key(number)).await?;
-        let is_good = |value: &Value| value.bytes.len() == parameters.value_bytes as usize;
-        if reading.siblings.is_empty() || !reading.siblings.iter().all(is_good) {
+        if !table.has_value(layout.key(number), parameters.value_bytes as usize).await? {
             return Ok(false);
         }
     }
@@ -262,10 +243,9 @@ async fn is_loaded(table: &Table, parameters: &Parameters) -> Result<bool, Comma
 }
 
 /// Writes every key once.
-async fn load(table: &Table, parameters: &Parameters) -> Result<(), CommandError> {
+async fn load(table: &Store, parameters: &Parameters) -> Result<(), CommandError> {
     note(&format!("loading {} keys", parameters.keys));
-    let table = table.clone().idempotent(true);
-    let run = Run::new(&table, parameters.load_plan());
+    let run = Run::new(&table.idempotent(), parameters.load_plan()).await?;
     let progress = progress("load", Limit::Operations(parameters.keys));
     let measured = run.measure(&Stopper::new(), progress).await;
     let results = Results::new(&[measured], parameters.interval_ms, false)
@@ -274,11 +254,14 @@ async fn load(table: &Table, parameters: &Parameters) -> Result<(), CommandError
     let failed: u64 = errors.values().sum();
     if failed > 0 {
         let kinds: Vec<_> = errors.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+        let advice = match parameters.api {
+            Api::Quoit => format!("; see `{} status`", command::client()),
+            Api::Dynamodb => String::new(),
+        };
         return Err(CommandError::NotDone(format!(
-            "the table is not loaded: {failed} of {} writes failed ({}); see `{quoit} status`",
+            "the table is not loaded: {failed} of {} writes failed ({}){advice}",
             parameters.keys,
             kinds.join(", "),
-            quoit = command::client()
         )));
     }
     Ok(())

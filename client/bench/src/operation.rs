@@ -9,6 +9,7 @@ use crate::error_kinds::{read_kind, write_kind};
 use crate::keys::{Insert, Keys};
 use crate::measured::{OperationCounts, OperationResult};
 use crate::random::Random;
+use crate::store::Store;
 use crate::workload::{Kind, Workload};
 
 /// Maximum number of items of a scan in YCSB. The numbers are uniformly distributed from 1.
@@ -23,8 +24,9 @@ pub(crate) struct Operation {
     insert: Option<Insert>,
 }
 
+/// What an operation does with its key.
 #[derive(Debug)]
-enum Work {
+pub(crate) enum Work {
     Get,
     Write { value: Vec<u8> },
     Scan { items: u64 },
@@ -62,27 +64,34 @@ impl Operation {
     }
 
     /// Carries out the operation.
-    pub(crate) async fn perform(self, table: &Table, keys: &Keys) -> OperationResult {
-        let ended = match self.work {
-            Work::Get => get(table, self.key).await,
-            // In a table that keeps siblings, `replace` reads the key first, so that siblings do not
-            // accumulate.
-            Work::Write { value } => match table.replace(self.key, value).await {
-                Ok(_) => OperationResult::Done(OperationCounts::default()),
-                Err(error) => write_result(&error),
-            },
-            Work::Scan { items } => scan(table, self.key, items).await,
-            Work::ReadModifyWrite { value } => read_modify_write(table, self.key, value).await,
-            Work::Add => change(table, self.key, KeyCondition::Any, KeyAction::Add(1)).await,
-            Work::PutIfPresent { value } => {
-                let action = KeyAction::Put { value: value.into(), checksum: 0, ttl_ms: None };
-                change(table, self.key, KeyCondition::Present, action).await
-            }
+    pub(crate) async fn perform(self, store: &Store, keys: &Keys) -> OperationResult {
+        let ended = match store {
+            Store::Quoit(table) => perform(table, self.key, self.work).await,
+            Store::Dynamodb(table) => table.perform(&self.key, self.work).await,
         };
         if let Some(insert) = self.insert {
             keys.end_insert(insert);
         }
         ended
+    }
+}
+
+async fn perform(table: &Table, key: Key, work: Work) -> OperationResult {
+    match work {
+        Work::Get => get(table, key).await,
+        // In a table that keeps siblings, `replace` reads the key first, so that siblings do not
+        // accumulate.
+        Work::Write { value } => match table.replace(key, value).await {
+            Ok(_) => OperationResult::Done(OperationCounts::default()),
+            Err(error) => write_result(&error),
+        },
+        Work::Scan { items } => scan(table, key, items).await,
+        Work::ReadModifyWrite { value } => read_modify_write(table, key, value).await,
+        Work::Add => change(table, key, KeyCondition::Any, KeyAction::Add(1)).await,
+        Work::PutIfPresent { value } => {
+            let action = KeyAction::Put { value: value.into(), checksum: 0, ttl_ms: None };
+            change(table, key, KeyCondition::Present, action).await
+        }
     }
 }
 

@@ -1,12 +1,14 @@
 //! The settings of a benchmark, and the plans of its processes that follow from them.
 
 use quoit_cli::CommandError;
+use quoit_client::ConflictPolicy;
 use serde::{Deserialize, Serialize};
 
 use crate::arrivals::{ArrivalKind, OpenLoop};
 use crate::keys::{Distribution, KeySpace, Layout};
 use crate::measured::INTERVALS_MAX;
 use crate::plan::{Limit, Plan, Task};
+use crate::store::Api;
 use crate::workload::Workload;
 
 /// Maximum total size of the values in flight, in bytes.
@@ -22,6 +24,15 @@ pub(crate) const SECONDS_DEFAULT: u64 = 10;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Parameters {
     pub(crate) workload: Workload,
+    /// Results of older programs do not have this field, nor the next two.
+    #[serde(default)]
+    pub(crate) api: Api,
+    /// The URLs of the DynamoDB API.
+    #[serde(default)]
+    pub(crate) endpoints: Vec<String>,
+    /// The conflict policy that the table must have; `None` if the workload decides.
+    #[serde(default)]
+    pub(crate) policy: Option<String>,
     pub(crate) table: String,
     pub(crate) keys: u64,
     pub(crate) distribution: Distribution,
@@ -56,6 +67,7 @@ impl Parameters {
                 "--value-bytes times --in-flight is more than 1 GiB; lower one of them".to_owned()
             );
         }
+        self.check_api()?;
         let processes = self.processes;
         if self.in_flight < processes {
             return bad(format!(
@@ -76,6 +88,34 @@ impl Parameters {
             ));
         }
         Ok(())
+    }
+
+    fn check_api(&self) -> Result<(), CommandError> {
+        let is_native =
+            self.w.is_some() || self.r.is_some() || self.idempotent || self.policy.is_some();
+        let text = match (self.api, self.policy()?) {
+            (Api::Quoit, _) if !self.endpoints.is_empty() => {
+                "--endpoint needs --api dynamodb".to_owned()
+            }
+            (Api::Quoit, Some(policy)) if !self.workload.supports(policy) => {
+                format!("workload {} does not work with --policy {policy}", self.workload.name())
+            }
+            (Api::Dynamodb, _) if self.endpoints.is_empty() => {
+                "--api dynamodb needs --endpoint URL, such as http://127.0.0.1:7201".to_owned()
+            }
+            (Api::Dynamodb, _) if is_native => {
+                "the DynamoDB API has no --w, --r, --idempotent and --policy: leave them out"
+                    .to_owned()
+            }
+            _ => return Ok(()),
+        };
+        Err(CommandError::BadInput(text))
+    }
+
+    /// Returns the conflict policy that the table must have.
+    pub(crate) fn policy(&self) -> Result<Option<ConflictPolicy>, CommandError> {
+        let parsed = self.policy.as_deref().map(str::parse::<ConflictPolicy>).transpose();
+        parsed.map_err(|error| CommandError::BadInput(error.to_string()))
     }
 
     /// Returns the plan of one process for one repetition. The processes share operations, rate and backlog
@@ -142,6 +182,9 @@ pub(crate) mod tests {
     pub(crate) fn parameters() -> Parameters {
         Parameters {
             workload: Workload::A,
+            api: Api::Quoit,
+            endpoints: Vec::new(),
+            policy: None,
             table: "bench".to_owned(),
             keys: 1_000,
             distribution: Distribution::Zipfian,
@@ -197,7 +240,21 @@ pub(crate) mod tests {
 
     #[test]
     fn impossible_settings_are_refused_with_advice() {
+        let endpoints = vec!["http://127.0.0.1:7201".to_owned()];
+        let dynamodb =
+            || Parameters { api: Api::Dynamodb, endpoints: endpoints.clone(), ..parameters() };
         for (parameters, reason) in [
+            (Parameters { endpoints: Vec::new(), ..dynamodb() }, "needs --endpoint"),
+            (Parameters { api: Api::Quoit, ..dynamodb() }, "needs --api dynamodb"),
+            (Parameters { idempotent: true, ..dynamodb() }, "leave them out"),
+            (
+                Parameters {
+                    workload: Workload::Add,
+                    policy: Some("latest".into()),
+                    ..parameters()
+                },
+                "--policy latest",
+            ),
             (Parameters { value_bytes: 16 << 20, in_flight: 100, ..parameters() }, "1 GiB"),
             (Parameters { processes: 9, ..parameters() }, "fewer than --processes 9"),
             (

@@ -160,13 +160,7 @@ impl Worker {
         let input = child.stdin.take().expect("the input of a worker is piped");
         let output = BufReader::new(child.stdout.take().expect("the output of a worker is piped"));
         let mut worker = Self { child, input, output, line: Vec::new() };
-        let job = Job {
-            table: parameters.table.clone(),
-            w: parameters.w.clone(),
-            r: parameters.r.clone(),
-            idempotent: parameters.idempotent,
-            plan: parameters.plan(number, repetition),
-        };
+        let job = Job { parameters: parameters.clone(), plan: parameters.plan(number, repetition) };
         worker.send_message(&ToWorker::Prepare(Box::new(job))).await?;
         Ok(worker)
     }

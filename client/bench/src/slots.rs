@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use quoit_client::Table;
+use quoit_cli::CommandError;
 use tokio::sync::Semaphore;
 
 use crate::arrivals::Backlog;
@@ -16,6 +16,7 @@ use crate::operation::Operation;
 use crate::plan::{Limit, Plan, Task};
 use crate::random::Random;
 use crate::stopper::Stopper;
+use crate::store::Store;
 use crate::workload::Kind;
 
 /// How long a slot of a closed loop pauses after an error, so that a cluster that refuses everything is not
@@ -38,7 +39,7 @@ pub(crate) struct Run {
 /// The state that all slots share.
 struct Shared {
     plan: Plan,
-    table: Table,
+    table: Store,
     keys: Keys,
     begun: AtomicU64,
     /// Set when no more operations may begin.
@@ -78,7 +79,8 @@ impl OpenLoopState {
 
 impl Run {
     /// Prepares a run. Everything that takes time happens here, before the measurement.
-    pub(crate) fn new(table: &Table, plan: Plan) -> Self {
+    pub(crate) async fn new(table: &Store, plan: Plan) -> Result<Self, CommandError> {
+        table.connect(plan.in_flight).await?;
         let (measured_from_ns, ends_at_ns) = plan.limit.bounds_ns();
         let open = plan.open_loop.map(|open_loop| {
             let ends_at_ns = ends_at_ns.expect("an open loop ends by time");
@@ -98,7 +100,7 @@ impl Run {
             recorder: Mutex::new(recorder),
             open,
         };
-        Self { shared }
+        Ok(Self { shared })
     }
 
     /// Runs until the end of the measurement or until it is stopped, and reports the results so far at intervals.

@@ -7,23 +7,21 @@
 use std::io::BufRead;
 use std::pin::pin;
 
-use quoit_cli::{CommandError, Output};
-use quoit_client::{Client, Level, Table};
+use quoit_cli::{CommandError, ConnectionOptions, Output};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use crate::measured::{Measured, Tally};
+use crate::parameters::Parameters;
 use crate::plan::Plan;
 use crate::slots::Run;
 use crate::stopper::Stopper;
+use crate::store::Servers;
 
 /// The job of a worker.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Job {
-    pub(crate) table: String,
-    pub(crate) w: Option<String>,
-    pub(crate) r: Option<String>,
-    pub(crate) idempotent: bool,
+    pub(crate) parameters: Parameters,
     pub(crate) plan: Plan,
 }
 
@@ -45,14 +43,25 @@ pub(crate) enum FromWorker {
 }
 
 /// Runs one job.
-pub(crate) async fn run(client: &Client, output: Output) -> Result<(), CommandError> {
+pub(crate) async fn run(options: &ConnectionOptions, output: Output) -> Result<(), CommandError> {
     let mut input = read_input();
-    let mut next = async || input.recv().await.unwrap_or_else(|| Err(orphaned()));
-    let ToWorker::Prepare(job) = next().await? else {
+    let Some(ToWorker::Prepare(job)) = input.recv().await.transpose()? else {
         return Err(CommandError::BadInput("a worker is told to prepare first".to_owned()));
     };
-    let table = open(client, &job).await?;
-    let run = Run::new(&table, job.plan);
+    let servers = Servers::connect(&job.parameters, options).await?;
+    let result = work(&servers, *job, input, output).await;
+    servers.close().await;
+    result
+}
+
+async fn work(
+    servers: &Servers,
+    job: Job,
+    mut input: mpsc::Receiver<Result<ToWorker, CommandError>>,
+    output: Output,
+) -> Result<(), CommandError> {
+    let mut next = async || input.recv().await.unwrap_or_else(|| Err(orphaned()));
+    let run = Run::new(&servers.store(&job.parameters).await?, job.plan).await?;
     send_message(output, &FromWorker::Ready)?;
     let ToWorker::Start = next().await? else {
         return Err(CommandError::BadInput("a worker is told to start next".to_owned()));
@@ -77,21 +86,6 @@ pub(crate) async fn run(client: &Client, output: Output) -> Result<(), CommandEr
 
 fn orphaned() -> CommandError {
     CommandError::NotDone("whoever started this worker is gone".to_owned())
-}
-
-async fn open(client: &Client, job: &Job) -> Result<Table, CommandError> {
-    let level = |text: &Option<String>| {
-        let parsed = text.as_deref().map(str::parse::<Level>).transpose();
-        parsed.map_err(|error| CommandError::BadInput(error.to_string()))
-    };
-    let mut table = client.table(&job.table).await?.idempotent(job.idempotent);
-    if let Some(level) = level(&job.w)? {
-        table = table.with_write_level(level);
-    }
-    if let Some(level) = level(&job.r)? {
-        table = table.with_read_level(level);
-    }
-    Ok(table)
 }
 
 fn send_message(output: Output, message: &FromWorker) -> Result<(), CommandError> {

@@ -21,6 +21,7 @@ struct Up {
     /// The process ids of the nodes.
     nodes: Vec<u32>,
     client: PathBuf,
+    base_port: u16,
 }
 
 impl Up {
@@ -30,17 +31,19 @@ impl Up {
 
     /// Starts three nodes with these environment variables.
     fn start_with(directory: &Path, settings: &[(&str, &str)]) -> Self {
+        let base_port = free_base_port();
         let mut process = Command::new(PROGRAM)
             .envs(settings.iter().copied())
             .args(["up", "--vnodes", "64", "--dir"])
             .arg(directory)
-            .args(["--base-port", &free_base_port().to_string()])
+            .args(["--base-port", &base_port.to_string()])
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
             .expect("the program starts");
         let stdout = process.stdout.take().expect("piped");
-        let mut up = Self { process, nodes: Vec::new(), client: directory.join("client") };
+        let mut up =
+            Self { process, nodes: Vec::new(), client: directory.join("client"), base_port };
         let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
         let is_up = lines.by_ref().any(|line| {
             let processes = line.split(", ").filter_map(|part| part.split_once(" is process "));
@@ -56,6 +59,10 @@ impl Up {
     fn bench(&self, arguments: &str) -> Command {
         let mut command = Command::new(PROGRAM);
         command.arg("--client").arg(&self.client).arg("bench").args(arguments.split_whitespace());
+        command.envs(
+            ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"]
+                .map(|name| (name, "")),
+        );
         command.stdin(Stdio::null());
         command
     }
@@ -96,10 +103,39 @@ fn done(results: &Value, kind: &str) -> u64 {
 #[test]
 fn every_workload_measures_its_kinds_of_operations() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"));
+    let mut up = Up::start(&scratch.path().join("data"));
     // With --idempotent, no write ends with an unknown outcome, which may happen shortly after a cluster has started.
-    let few = "--keys 300 --value-bytes 64 --in-flight 8 --operations 600 --partition-items 50 \
-               --idempotent";
+    measure_every_workload(&up, 600, "--keys 300 --idempotent");
+    let report = up.run("--workload put --policy register --operations 9 --idempotent --json");
+    assert!(report.contains("bench-register"), "{report}");
+    up.fails("--workload put --policy register --table bench", 2, "has the policy latest");
+    up.fails("--workload f --table bench", 2, "--policy siblings");
+    up.fails("--workload cas --table bench-siblings", 2, "--policy register");
+    up.fails("--workload a --in-flight 1 --processes 2", 2, "--processes 2");
+    up.fails("--workload a --output /proc/nowhere", 3, "/proc/nowhere cannot be written");
+
+    // The DynamoDB API needs no client directory.
+    up.client = scratch.path().join("nowhere");
+    let [first, second] = [100, 101].map(|at| format!("http://127.0.0.1:{}", up.base_port + at));
+    let api = format!("--api dynamodb --endpoint {first},{second}");
+    measure_every_workload(&up, 200, &format!("--keys 100 {api}"));
+    let report = up.run(&format!(
+        "--workload get --keys 100 --value-bytes 64 --operations 50 --processes 2 {api} --json"
+    ));
+    assert_eq!(done(&serde_json::from_str::<Value>(&report).expect("JSON")["results"], "get"), 50);
+    up.fails(&format!("--workload e --table bench-items {api}"), 2, "has other keys");
+    up.fails(
+        &format!("--workload get --keys 1 --value-bytes 500000 {api}"),
+        3,
+        "ValidationException",
+    );
+    up.fails("--workload get --api dynamodb", 2, "needs --endpoint");
+}
+
+fn measure_every_workload(up: &Up, operations: u64, arguments: &str) {
+    let few = format!(
+        "--value-bytes 64 --in-flight 8 --operations {operations} --partition-items 50 {arguments}"
+    );
     for (workload, kinds) in [
         ("put", &["put"][..]),
         ("get", &["get"]),
@@ -120,7 +156,7 @@ fn every_workload_measures_its_kinds_of_operations() {
         assert!(counts.iter().all(|count| *count > 0), "{workload}: {report}");
         let errors = results["errors"].as_object().expect("an object");
         let errors: u64 = errors.values().filter_map(Value::as_u64).sum();
-        assert_eq!(counts.iter().sum::<u64>() + errors, 600, "{workload}: {report}");
+        assert_eq!(counts.iter().sum::<u64>() + errors, operations, "{workload}: {report}");
         // In workload f, updates of popular keys may fail because of too many concurrent ones.
         assert!(errors == 0 || workload == "f", "{workload}: {report}");
         assert_eq!(results["gets_absent"], 0, "{workload}: {report}");
@@ -128,10 +164,6 @@ fn every_workload_measures_its_kinds_of_operations() {
         let scanned = results["items_scanned"].as_u64().expect("a number");
         assert_eq!(scanned > 500, workload == "e", "{workload}: {report}");
     }
-    up.fails("--workload f --table bench", 2, "--policy siblings");
-    up.fails("--workload cas --table bench-siblings", 2, "--policy register");
-    up.fails("--workload a --in-flight 1 --processes 2", 2, "--processes 2");
-    up.fails("--workload a --output /proc/nowhere", 3, "/proc/nowhere cannot be written");
 }
 
 #[test]

@@ -1,0 +1,137 @@
+//! One connection to an endpoint, by HTTP/1.1 with or without TLS.
+
+use std::error::Error;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::Uri;
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::HeaderValue;
+use hyper_util::rt::TokioIo;
+use quoit_cli::CommandError;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+/// Sends requests over a connection. The connection is closed when this value is dropped.
+pub(super) type Sender = SendRequest<Full<Bytes>>;
+
+/// The URL of an endpoint.
+pub(super) struct Address {
+    pub(super) url: String,
+    /// The value of the header `Host`.
+    pub(super) authority: HeaderValue,
+    pub(super) path: Uri,
+    host: String,
+    port: u16,
+    tls: Option<(TlsConnector, ServerName<'static>)>,
+}
+
+impl Address {
+    /// Reads a URL. For HTTPS, it also reads the trusted authorities: those in the file `bundle`, or else the system's.
+    pub(super) fn parse(url: &str, bundle: Option<&str>) -> Result<Self, CommandError> {
+        let wrong = || {
+            CommandError::BadInput(format!(
+                "--endpoint {url} is no URL such as http://127.0.0.1:7201"
+            ))
+        };
+        let uri: Uri = url.parse().map_err(|_| wrong())?;
+        let authority =
+            uri.authority().filter(|it| !it.host().is_empty() && !it.as_str().contains('@'));
+        let authority = authority.ok_or_else(wrong)?;
+        let host = authority.host().trim_matches(['[', ']']).to_owned();
+        let (default_port, tls) = match uri.scheme_str() {
+            Some("http") => (80, None),
+            Some("https") => {
+                let name = ServerName::try_from(host.clone()).map_err(|_| wrong())?;
+                (443, Some((connector(bundle)?, name)))
+            }
+            _ => return Err(wrong()),
+        };
+        let has_port = authority.as_str() != authority.host();
+        Ok(Self {
+            url: url.to_owned(),
+            authority: authority.as_str().parse().map_err(|_| wrong())?,
+            path: uri.path().parse().map_err(|_| wrong())?,
+            port: if has_port { authority.port_u16().ok_or_else(wrong)? } else { default_port },
+            host,
+            tls,
+        })
+    }
+
+    pub(super) async fn connect(&self) -> Result<Sender, Box<dyn Error + Send + Sync>> {
+        let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        stream.set_nodelay(true)?;
+        Ok(match &self.tls {
+            Some((tls, name)) => start(tls.connect(name.clone(), stream).await?).await?,
+            None => start(stream).await?,
+        })
+    }
+}
+
+async fn start(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> hyper::Result<Sender> {
+    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    // The sender reports the errors of the connection.
+    tokio::spawn(connection);
+    Ok(sender)
+}
+
+fn connector(bundle: Option<&str>) -> Result<TlsConnector, CommandError> {
+    let certificates = match bundle {
+        Some(path) => {
+            CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(|error| {
+                CommandError::BadInput(format!("{path} (AWS_CA_BUNDLE) cannot be read: {error}"))
+            })?
+        }
+        None => rustls_native_certs::load_native_certs().certs,
+    };
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certificates);
+    if roots.is_empty() {
+        let text =
+            "no authority for HTTPS is known: set AWS_CA_BUNDLE to a PEM file with its certificate";
+        return Err(CommandError::BadInput(text.to_owned()));
+    }
+    let builder = ClientConfig::builder_with_provider(Arc::new(
+        rustls::crypto::aws_lc_rs::default_provider(),
+    ));
+    let builder = builder
+        .with_safe_default_protocol_versions()
+        .expect("the default provider has the default versions");
+    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_is_a_url_with_a_scheme_and_a_host() {
+        let address = Address::parse("http://[::1]:7201", None).unwrap();
+        assert_eq!((address.host.as_str(), address.port, address.path.path()), ("::1", 7201, "/"));
+        assert_eq!(address.authority, "[::1]:7201");
+        assert_eq!(Address::parse("http://localhost/", None).unwrap().port, 80);
+        for wrong in [
+            "",
+            "127.0.0.1:7201",
+            "ftp://a",
+            "http://",
+            "http://:80",
+            "http://a:99999",
+            "http://me:secret@a",
+        ] {
+            assert!(
+                matches!(Address::parse(wrong, None), Err(CommandError::BadInput(_))),
+                "{wrong}"
+            );
+        }
+        let unread = Address::parse("https://localhost", Some("/nowhere"));
+        assert!(unread.is_err_and(|error| error.to_string().contains("AWS_CA_BUNDLE")));
+    }
+}
