@@ -28,6 +28,8 @@ pub struct ClusterOverview {
     pub view: ClusterView,
     /// The rates and response times of each kind of request.
     pub operations: Vec<OperationActivity>,
+    /// The same for the recent operations of APIs such as DynamoDB's. `operations` counts the requests that they cause.
+    pub api_operations: Vec<OperationActivity>,
     /// The hot keys, the most requested one first.
     pub hot_keys: Vec<HotKeyRow>,
     /// The large sibling sets, the largest one first.
@@ -86,10 +88,12 @@ impl ClusterOverview {
             view.answers.iter().filter_map(of).collect::<Vec<(NodeId, Activity)>>()
         };
         let activities = activities();
-        let (operations, hot_keys, large_sets) =
-            (operations(&activities), hot_keys(&activities), large_sets(&activities));
+        let (mut api_operations, operations): (Vec<_>, _) =
+            operations(&activities).into_iter().partition(OperationActivity::is_of_api);
+        api_operations.sort_by(|one, other| one.name.cmp(&other.name));
+        let (hot_keys, large_sets) = (hot_keys(&activities), large_sets(&activities));
         let slow_keys = slow_keys(&activities);
-        Self { view, operations, hot_keys, large_sets, slow_keys }
+        Self { view, operations, api_operations, hot_keys, large_sets, slow_keys }
     }
 
     /// Shows members that did not answer as in `earlier`, unless no other member reaches them either.
@@ -165,6 +169,7 @@ impl ClusterOverview {
             "vnode_count": record.vnodes.get(),
             "problems": problems,
             "operations": operations_json(&self.operations),
+            "api_operations": operations_json(&self.api_operations),
             "nodes": nodes,
             "hot_keys": hot_keys.collect::<Vec<_>>(),
             "large_sets": large_sets.collect::<Vec<_>>(),
@@ -180,6 +185,10 @@ impl ClusterOverview {
         let measured = self.measured(member.id);
         let table_sum = |of: fn(&quoit_protocol::status::TableStatus) -> u64| {
             status.map(|status| status.tables.iter().map(of).sum::<u64>())
+        };
+        let operations = |of_api: bool| {
+            let all = measured?.operations.iter();
+            Some(operations_json(all.filter(|operation| operation.is_of_api() == of_api)))
         };
         let mut node = share_json(member, share);
         let now = json!({
@@ -204,7 +213,8 @@ impl ClusterOverview {
             "busy_permille": measured.map(|measured| measured.busy_permille),
             "sync_p50_us": measured.map(|measured| measured.sync_p50_us),
             "sync_p99_us": measured.map(|measured| measured.sync_p99_us),
-            "operations": measured.map(|measured| operations_json(&measured.operations)),
+            "operations": operations(false),
+            "api_operations": operations(true),
             "round_trips_us": measured.map(|measured| measured.round_trips_us.iter()
                 .map(|(peer, took)| (peer.to_string(), *took))
                 .collect::<BTreeMap<_, _>>()),
@@ -290,7 +300,7 @@ fn names(nodes: &[NodeId]) -> Value {
     nodes.iter().map(NodeId::to_string).collect()
 }
 
-fn operations_json(operations: &[OperationActivity]) -> Value {
+fn operations_json<'a>(operations: impl IntoIterator<Item = &'a OperationActivity>) -> Value {
     let row = |operation: &OperationActivity| {
         json!({
             "name": operation.name,
@@ -301,7 +311,7 @@ fn operations_json(operations: &[OperationActivity]) -> Value {
             "max_us": operation.max_us,
         })
     };
-    operations.iter().map(row).collect()
+    operations.into_iter().map(row).collect()
 }
 
 /// Combines the operations of all nodes: the sum of the rates, and the times of the slowest node.

@@ -142,7 +142,7 @@ pub struct Measured {
 /// Rates and response times of one kind of request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OperationActivity {
-    /// The kind: `get`, `put`, `delete` or `scan`.
+    /// The kind: `get`, `put`, `delete` or `scan`; or an API and its operation, such as `dynamodb.PutItem`.
     pub name: String,
     /// Completed requests in the last second.
     pub per_second: u64,
@@ -154,6 +154,17 @@ pub struct OperationActivity {
     pub p99_us: u64,
     /// Maximum response time of the last five to ten seconds, in microseconds.
     pub max_us: u64,
+}
+
+impl OperationActivity {
+    /// The first version of clients that get the operations of APIs. Older ones would add them to the other requests.
+    pub const APIS_SINCE: u16 = 7;
+
+    /// Whether this is an operation of an API, such as DynamoDB's. The node carries it out by requests to the cluster, which
+    /// are counted too. So a total must leave it out.
+    pub fn is_of_api(&self) -> bool {
+        self.name.contains('.')
+    }
 }
 
 #[cfg(test)]

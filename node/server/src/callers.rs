@@ -10,6 +10,7 @@ use quoit_certificates::roles::AccessRules;
 use quoit_core::event::ConnectionId;
 use quoit_core::operation::not_done;
 use quoit_protocol::access::ACCESS_SINCE;
+use quoit_protocol::activity::{Measured, OperationActivity};
 use quoit_protocol::change::EXACT_CHANGES_SINCE;
 use quoit_protocol::facts::Label;
 use quoit_protocol::rights::{Need, Rights};
@@ -114,6 +115,14 @@ impl Callers {
             && Seen::of_context(context).is_some_and(|seen| seen.is_of_absent_key())
         {
             context.clear();
+        }
+    }
+
+    /// Keeps the operations of APIs from an older client, which would count them twice in its totals.
+    pub(crate) fn withhold_apis(&self, connection: ConnectionId, measured: &mut Measured) {
+        let knows_apis = |caller: &Caller| caller.version >= OperationActivity::APIS_SINCE;
+        if !self.connected.get(&connection).is_some_and(knows_apis) {
+            measured.operations.retain(|operation| !operation.is_of_api());
         }
     }
 
@@ -316,6 +325,26 @@ mod tests {
             callers.adapt(connection, &mut answer);
             assert!(
                 matches!(answer, ClientResponse::Got(got) if got.context.is_empty() == is_empty)
+            );
+        }
+    }
+
+    #[test]
+    fn an_older_client_does_not_get_the_operations_of_apis() {
+        let named = |name: &str| OperationActivity { name: name.to_owned(), ..Default::default() };
+        for (version, expected) in [(6, 1), (7, 2)] {
+            let (mut callers, connection) = (callers(), ConnectionId(1));
+            let found = (Arc::new(Bearer::Node(NodeId(1))), SocketAddr::from(([127, 0, 0, 1], 1)));
+            callers.rights(connection, || Some(found));
+            callers.end(connection, 1, &welcome(version), &Metrics::new());
+            let mut measured = Measured {
+                operations: vec![named("put"), named("dynamodb.PutItem")],
+                ..Measured::default()
+            };
+            callers.withhold_apis(connection, &mut measured);
+            assert_eq!(
+                (measured.operations.len(), &measured.operations[0]),
+                (expected, &named("put"))
             );
         }
     }

@@ -239,6 +239,13 @@ impl Metrics {
         took: Duration,
     ) {
         self.apis.request(api, operation, outcome, took);
+        // A false condition is an answer like any other.
+        self.recent.api_request(
+            api,
+            operation,
+            matches!(outcome, "done" | "condition_false"),
+            took,
+        );
     }
 
     /// Adds the number of siblings that a read of one key has found.

@@ -128,6 +128,9 @@ fn text() -> String {
     );
     metrics.set_status(&status());
     metrics.set_layout(Some(&layout()));
+    for outcome in ["done", "condition_false", "refused", "overloaded", "unavailable", "unknown"] {
+        metrics.api_request("dynamodb", "PutItem", outcome, Duration::ZERO);
+    }
     metrics
         .set_certificates(["node", "authority", "https"].map(|name| (name, UNIX_EPOCH)).to_vec());
     metrics.set_transport(&TransportStats {
@@ -245,6 +248,9 @@ fn row_of(metric: &str) -> String {
         // The values of these labels differ between clusters.
         "commit" | "datacenter" | "member" | "peer" | "target" | "version" => {
             Some(format!("`{label}`"))
+        }
+        "operation" if name.starts_with("quoit_api_") => {
+            Some(format!("`{label}`, such as PutItem"))
         }
         _ => Some(format!("`{label}`: {}", Vec::from_iter(values).join(", "))),
     });

@@ -127,7 +127,8 @@ fn nodes(overview: &ClusterOverview) -> Rows {
         let status = overview.view.answers.get(&member.id);
         let measured = overview.measured(member.id);
         let rate = measured.map(|measured| {
-            measured.operations.iter().map(|operation| operation.per_second).sum::<u64>()
+            let native = measured.operations.iter().filter(|operation| !operation.is_of_api());
+            native.map(|operation| operation.per_second).sum::<u64>()
         });
         let p99 = |name: &str| {
             measured
@@ -192,7 +193,7 @@ fn operations(overview: &ClusterOverview) -> Rows {
         headings: &["OPERATION", "DONE/S", "NOT DONE/S", "P50", "P99", "MAX"],
         numeric: &[1, 2, 3, 4, 5],
         expendable: &[],
-        rows: overview.operations.iter().map(row).collect(),
+        rows: overview.operations.iter().chain(&overview.api_operations).map(row).collect(),
     }
 }
 

@@ -84,6 +84,7 @@ impl EventLoop {
                     self.report_files(status);
                     if let Some(activity) = &mut status.activity {
                         activity.measured = self.metrics.measured();
+                        self.callers.withhold_apis(connection, &mut activity.measured);
                     }
                 }
                 self.transport.send_client(connection, request, &message);

@@ -36,7 +36,9 @@ impl EventLoop {
             );
             self.damage_logged.clone_from(&held.damage);
         }
-        self.metrics.set_status(&self.core.status(held, now));
+        let mut status = self.core.status(held, now);
+        self.report_files(&mut status);
+        self.metrics.set_status(&status);
         self.metrics.set_storage_queued_bytes(self.storage.waiting_bytes());
         if let Some(activity) = self.core.activity(now) {
             self.metrics.set_activity(&activity);

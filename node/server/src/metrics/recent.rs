@@ -2,8 +2,9 @@
 //! from the other metrics.)
 //!
 //! Rates cover the last whole second. Times cover the last 5 to 10 seconds: see [`RecentTimes`]. Adding a sample
-//! allocates no memory.
+//! allocates no memory, except for the first one of an API's operation.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,8 @@ const TIME_US_MAX: u64 = 100_000_000;
 pub(super) struct Recent {
     /// Indexed like [`SHOWN`].
     operations: Vec<Mutex<RecentRequests>>,
+    /// By API and operation. An entry exists while it has recent times.
+    apis: Mutex<BTreeMap<(&'static str, &'static str), RecentRequests>>,
     /// Syncs of the commit log.
     syncs: Mutex<RecentTimes>,
     /// How long the event loop has worked in the current second, and when that second began.
@@ -55,10 +58,9 @@ struct RecentTimes {
 
 impl Recent {
     pub(super) fn new() -> Self {
-        let requests =
-            |_| Mutex::new(RecentRequests { done: 0, failed: 0, times: RecentTimes::new() });
         Self {
-            operations: SHOWN.iter().map(requests).collect(),
+            operations: SHOWN.iter().map(|_| Mutex::new(RecentRequests::new())).collect(),
+            apis: Mutex::default(),
             syncs: Mutex::new(RecentTimes::new()),
             busy: Mutex::new((Duration::ZERO, Instant::now())),
             measured: Mutex::default(),
@@ -68,15 +70,20 @@ impl Recent {
     pub(super) fn request(&self, operation: Operation, outcome: RequestOutcome, took: Duration) {
         let at = SHOWN.iter().position(|shown| *shown == operation);
         let Some(requests) = at.map(|at| &self.operations[at]) else { return };
-        let mut requests = lock(requests);
-        match outcome {
-            RequestOutcome::Done => requests.done += 1,
-            RequestOutcome::Refused
-            | RequestOutcome::Overloaded
-            | RequestOutcome::Unavailable
-            | RequestOutcome::Unknown => requests.failed += 1,
-        }
-        requests.times.add(took);
+        lock(requests).add(outcome == RequestOutcome::Done, took);
+    }
+
+    pub(super) fn api_request(
+        &self,
+        api: &'static str,
+        operation: &'static str,
+        is_done: bool,
+        took: Duration,
+    ) {
+        lock(&self.apis)
+            .entry((api, operation))
+            .or_insert_with(RecentRequests::new)
+            .add(is_done, took);
     }
 
     pub(super) fn sync(&self, took: Duration) {
@@ -108,22 +115,18 @@ impl Recent {
                 u32::try_from(permille).unwrap_or(1_000).min(1_000);
             passed
         };
-        let per_second = |count: u64| (count as f64 / passed.as_secs_f64()).round() as u64;
-        let operations = SHOWN.iter().zip(&self.operations).map(|(operation, requests)| {
-            let mut requests = lock(requests);
-            let done = std::mem::take(&mut requests.done);
-            let failed = std::mem::take(&mut requests.failed);
-            let [p50_us, p99_us, max_us] = requests.times.percentiles(now);
-            OperationActivity {
-                name: operation.name().to_owned(),
-                per_second: per_second(done),
-                failed_per_second: per_second(failed),
-                p50_us,
-                p99_us,
-                max_us,
-            }
+        let shown = SHOWN.iter().zip(&self.operations);
+        let mut operations: Vec<_> = shown
+            .map(|(operation, requests)| {
+                lock(requests).end_second(operation.name().to_owned(), passed, now)
+            })
+            .collect();
+        lock(&self.apis).retain(|(api, operation), requests| {
+            let activity = requests.end_second(format!("{api}.{operation}"), passed, now);
+            let is_recent = activity.max_us > 0;
+            operations.extend(is_recent.then_some(activity));
+            is_recent
         });
-        let operations = operations.collect();
         let [sync_p50_us, sync_p99_us, _] = lock(&self.syncs).percentiles(now);
         // The other fields are those of the transport, and `busy_permille` from above: keep them.
         let mut measured = lock(&self.measured);
@@ -134,6 +137,26 @@ impl Recent {
     /// The results of the last whole second.
     pub(super) fn measured(&self) -> Measured {
         lock(&self.measured).clone()
+    }
+}
+
+impl RecentRequests {
+    fn new() -> Self {
+        Self { done: 0, failed: 0, times: RecentTimes::new() }
+    }
+
+    fn add(&mut self, is_done: bool, took: Duration) {
+        *if is_done { &mut self.done } else { &mut self.failed } += 1;
+        self.times.add(took);
+    }
+
+    /// Returns the results of a second that has really lasted for `passed`, and begins the next one.
+    fn end_second(&mut self, name: String, passed: Duration, now: Instant) -> OperationActivity {
+        let rate =
+            |count: &mut u64| (std::mem::take(count) as f64 / passed.as_secs_f64()).round() as u64;
+        let (per_second, failed_per_second) = (rate(&mut self.done), rate(&mut self.failed));
+        let [p50_us, p99_us, max_us] = self.times.percentiles(now);
+        OperationActivity { name, per_second, failed_per_second, p50_us, p99_us, max_us }
     }
 }
 
@@ -193,6 +216,23 @@ mod tests {
         let later = recent.measured();
         // Nothing more came; the times are still those of the last seconds.
         assert_eq!((later.operations[1].per_second, later.operations[1].p50_us), (0, put.p50_us));
+    }
+
+    #[test]
+    fn an_operation_of_an_api_is_shown_while_it_has_recent_times() {
+        let recent = Recent::new();
+        recent.api_request("dynamodb", "PutItem", false, Duration::from_micros(70));
+        let after_window = || {
+            lock(&recent.apis).values_mut().for_each(|requests| requests.times.began -= WINDOW);
+            recent.second_is_over();
+            recent.measured().operations.into_iter().find(OperationActivity::is_of_api)
+        };
+        let shown = after_window().unwrap();
+        assert_eq!(
+            (shown.name.as_str(), shown.per_second, shown.p50_us),
+            ("dynamodb.PutItem", 0, 70)
+        );
+        assert!(after_window().is_some() && after_window().is_none());
     }
 
     #[test]
