@@ -112,6 +112,20 @@ async fn data_requires_https_and_a_token_or_client_certificate() {
     let with_certificate = connector(&certificate, Some(&client));
     assert_eq!(ask_encrypted(&with_certificate, address, &[]).await.status, 200);
 
+    // The same holds for the DynamoDB API. With a client certificate, the signature does not matter.
+    let list_tables = || {
+        let request =
+            client::request("POST", "/").header("x-amz-target", "DynamoDB_20120810.ListTables");
+        ANY_SIGNATURE.iter().fold(request, |request, (name, value)| request.header(*name, *value))
+    };
+    let plain = ask(address, list_tables(), "{}").await;
+    assert!(plain.json().to_string().contains("use https://"), "{plain:?}");
+    for (connector, status) in [(&anonymous, 400), (&with_certificate, 200)] {
+        let stream = connect(connector, address).await.expect("the certificate is good");
+        assert_eq!(client::ask_on(stream, address, list_tables(), "{}").await.status, status);
+    }
+    assert_eq!([TOKEN, "guessed"].map(|secret| bench_signed(&nodes, secret)), [Some(0), Some(5)]);
+
     // Replace the certificate and the token while the node runs.
     let issued = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).expect("made");
     let write = |name: &str, text: &str| fs::write(nodes.directory.path().join(name), text);
@@ -134,6 +148,8 @@ async fn data_requires_https_and_a_token_or_client_certificate() {
     assert_eq!(ask_encrypted(&renewed, address, &with_token).await.status, 401);
     let bearer = [("authorization", "Bearer another-token-that-nobody-guesses")];
     assert_eq!(ask_encrypted(&renewed, address, &bearer).await.status, 200);
+    let secrets = [TOKEN, "another-token-that-nobody-guesses"];
+    assert_eq!(secrets.map(|secret| bench_signed(&nodes, secret)), [Some(5), Some(0)]);
 
     // A revocation in the cluster record also holds on a connection that is open already.
     let open = connect(&connector(&issued.cert.pem(), Some(&client)), address)
@@ -144,6 +160,24 @@ async fn data_requires_https_and_a_token_or_client_certificate() {
     let revoked = client::ask_on(open, address, client::request("GET", "/v1/tables"), "").await;
     assert_eq!(revoked.problem(), (401, "unauthorized".into()));
     nodes.stop().await;
+}
+
+/// Writes some items by HTTPS, signed with a token that has no name in the file. Returns the exit code.
+fn bench_signed(nodes: &Nodes, secret: &str) -> Option<i32> {
+    let output = Command::new(PROGRAM)
+        .args(
+            "bench --workload put --operations 4 --in-flight 2 --api dynamodb --endpoint"
+                .split(' '),
+        )
+        .arg(format!("https://{}", nodes.address(0)))
+        .envs([
+            ("AWS_ACCESS_KEY_ID", "token"),
+            ("AWS_SECRET_ACCESS_KEY", secret),
+            ("AWS_SESSION_TOKEN", ""),
+        ])
+        .env("AWS_CA_BUNDLE", nodes.directory.path().join("http.pem"))
+        .output();
+    output.expect("the program runs").status.code()
 }
 
 /// Runs `quoit ca` with arguments that are separated by spaces.

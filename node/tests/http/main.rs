@@ -35,6 +35,15 @@ use ports::free_base_port;
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quoit");
 /// The header of a batch.
 const LINES: [(&str, &str); 1] = [("content-type", "application/x-ndjson")];
+/// The headers of a call of the DynamoDB API, but its target, from a caller whose signature is not verified.
+const ANY_SIGNATURE: [(&str, &str); 3] = [
+    ("content-type", "application/x-amz-json-1.0"),
+    ("x-amz-date", "20150830T123600Z"),
+    (
+        "authorization",
+        "AWS4-HMAC-SHA256 Credential=a/20150830/b/dynamodb/aws4_request, SignedHeaders=host, Signature=0",
+    ),
+];
 
 /// A cluster of three nodes. They stop when this is dropped, because their standard input ends.
 struct Nodes {

@@ -15,7 +15,7 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
 
 use super::client::LIMIT;
-use super::{LINES, Nodes, PROGRAM};
+use super::{ANY_SIGNATURE, LINES, Nodes, PROGRAM};
 
 const KEY: &str = "the-key-of-alice";
 const VALUE: &str = "three-secret-apples";
@@ -169,6 +169,41 @@ fn check_request(spans: &[(String, Span)], operation: &str, level: &str) {
     assert!(nodes.len() >= 2 && nodes.contains(node), "{nodes:?}");
 }
 
+/// Checks that the span of a call of the DynamoDB API is named after the operation.
+async fn check_dynamodb_call(nodes: &Nodes, collector: &mut Collector) {
+    let call = async |operation: &str, trace: &str, body: &str| {
+        let target = format!("DynamoDB_20120810.{operation}");
+        let headers =
+            [&ANY_SIGNATURE[..], &[("x-amz-target", &target), ("x-amzn-trace-id", trace)]].concat();
+        nodes.ask("POST", "/", &headers, body.as_bytes()).await
+    };
+    let table = r#"{"TableName":"orders","BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"id","KeyType":"HASH"}],
+        "AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"}]}"#;
+    assert_eq!(call("CreateTable", "", table).await.status, 200);
+    let item = format!(
+        r#"{{"TableName":"orders","Item":{{"id":{{"S":"{KEY}"}},"v":{{"S":"{VALUE}"}}}},"ConditionExpression":"attribute_exists(id)"}}"#
+    );
+    let answer = call(
+        "PutItem",
+        "Root=1-5759e988-bd862e3fe1be46a994272793;Parent=53995c3f42cd8ad8;Sampled=1",
+        &item,
+    )
+    .await;
+    let spans = collector.wait_for("5759e988bd862e3fe1be46a994272793", &["DynamoDB.PutItem"]);
+    let (_, span) =
+        spans.iter().find(|(_, span)| span.name == "DynamoDB.PutItem").expect("waited for");
+    assert_eq!(span.parent_span_id, decode_hex("53995c3f42cd8ad8"));
+    for (key, expected) in [
+        ("db.system.name", "aws.dynamodb"),
+        ("db.operation.name", "PutItem"),
+        ("db.collection.name", "orders"),
+        ("aws.request_id", answer.header("x-amzn-requestid")),
+        ("error.type", "ConditionalCheckFailedException"),
+    ] {
+        assert_eq!(text(&span.attributes, key), expected);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn traced_requests_export_spans_of_every_node_without_keys_or_values() {
     let mut collector = Collector::start();
@@ -198,12 +233,14 @@ async fn traced_requests_export_spans_of_every_node_without_keys_or_values() {
     assert_eq!(text(&request_span.attributes, "http.response.status_code"), "200");
     check_request(&rest, "get", "quorum");
 
+    check_dynamodb_call(&nodes, &mut collector).await;
+
     for ignored in [traceparent.replace("-01", "-00"), format!("{trace}-01")] {
         let answer = nodes.ask("GET", &path, &[("traceparent", &ignored)], b"").await;
         assert_eq!(answer.status, 200, "{ignored}");
     }
     let known = collector.spans.len();
-    assert_eq!(known, 3, "what carries no trace, or is not sampled, is not exported");
+    assert_eq!(known, 4, "what carries no trace, or is not sampled, is not exported");
     let sent: usize = collector.spans.values().map(Vec::len).sum();
     let began = Instant::now();
     while nodes.sum("quoit_spans_total{outcome=\"exported\"}").await < sent as u64 {

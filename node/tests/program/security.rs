@@ -1,6 +1,7 @@
 //! Roles of clients, revocation, and the replacement of certificates, tokens and authorities while a cluster serves.
 
 mod recorded;
+mod signed;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -6,7 +6,7 @@ const ADMIN: &str = "data/client";
 const KEY: &str = "/v1/tables/carts/keys/one";
 
 /// A node that a test has started. It is killed when this is dropped.
-struct Node(Child);
+pub(super) struct Node(Child);
 
 impl Drop for Node {
     fn drop(&mut self) {
@@ -27,7 +27,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn until_done(&self, words: &str) {
+    pub(super) fn until_done(&self, words: &str) {
         until(|| self.quoit(ADMIN, words).status.success(), &|| {
             format!("{:?}", self.quoit(ADMIN, words))
         });
@@ -42,7 +42,7 @@ impl Cluster {
     }
 
     /// Starts a node, and waits until it listens for HTTP.
-    fn serve(&self, number: u16) -> Node {
+    pub(super) fn serve(&self, number: u16) -> Node {
         let mut command = Command::new(PROGRAM);
         command.args(["serve", "--config"]).arg(self.node(number.into()).join("quoit.toml"));
         command
