@@ -124,7 +124,12 @@ async fn data_requires_https_and_a_token_or_client_certificate() {
         let stream = connect(connector, address).await.expect("the certificate is good");
         assert_eq!(client::ask_on(stream, address, list_tables(), "{}").await.status, status);
     }
-    assert_eq!([TOKEN, "guessed"].map(|secret| bench_signed(&nodes, secret)), [Some(0), Some(5)]);
+    // The first table with a schema needs connections between all members.
+    let began = std::time::Instant::now();
+    while bench_signed(&nodes, TOKEN) != Some(0) {
+        assert!(began.elapsed() < LIMIT, "the token of the file does not sign");
+    }
+    assert_eq!(bench_signed(&nodes, "guessed"), Some(5));
 
     // Replace the certificate and the token while the node runs.
     let issued = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).expect("made");

@@ -105,7 +105,7 @@ fn every_workload_measures_its_kinds_of_operations() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let mut up = Up::start(&scratch.path().join("data"));
     // With --idempotent, no write ends with an unknown outcome, which may happen shortly after a cluster has started.
-    measure_every_workload(&up, 600, "--keys 300 --idempotent");
+    measure(&up, |_| true, 600, "--keys 300 --idempotent");
     let report = up.run("--workload put --policy register --operations 9 --idempotent --json");
     assert!(report.contains("bench-register"), "{report}");
     up.fails("--workload put --policy register --table bench", 2, "has the policy latest");
@@ -118,7 +118,13 @@ fn every_workload_measures_its_kinds_of_operations() {
     up.client = scratch.path().join("nowhere");
     let [first, second] = [100, 101].map(|at| format!("http://127.0.0.1:{}", up.base_port + at));
     let api = format!("--api dynamodb --endpoint {first},{second}");
-    measure_every_workload(&up, 200, &format!("--keys 100 {api}"));
+    // These workloads make all kinds of calls.
+    measure(
+        &up,
+        |name| ["a", "e", "add", "cas", "update"].contains(&name),
+        200,
+        &format!("--keys 100 {api}"),
+    );
     let report = up.run(&format!(
         "--workload get --keys 100 --value-bytes 64 --operations 50 --processes 2 {api} --json"
     ));
@@ -132,7 +138,8 @@ fn every_workload_measures_its_kinds_of_operations() {
     up.fails("--workload get --api dynamodb", 2, "needs --endpoint");
 }
 
-fn measure_every_workload(up: &Up, operations: u64, arguments: &str) {
+/// Runs the workloads whose names are chosen, and checks their results.
+fn measure(up: &Up, is_chosen: fn(&str) -> bool, operations: u64, arguments: &str) {
     let few = format!(
         "--value-bytes 64 --in-flight 8 --operations {operations} --partition-items 50 {arguments}"
     );
@@ -149,6 +156,9 @@ fn measure_every_workload(up: &Up, operations: u64, arguments: &str) {
         ("cas", &["cas"]),
         ("update", &["read-modify-write"]),
     ] {
+        if !is_chosen(workload) {
+            continue;
+        }
         let text = up.run(&format!("--workload {workload} {few} --json"));
         let report: Value = serde_json::from_str(&text).expect("JSON");
         let results = &report["results"];
