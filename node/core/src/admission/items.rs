@@ -25,7 +25,9 @@ pub(super) fn edit_task(
     let mut item_bytes = 0;
     if let EditAction::Put { item, checksum } = &edit.action {
         check_value(&routed.stored_key, item, *checksum, turn.cluster)?;
-        item_bytes = checked_item(item, &key, &rules)?.size_bytes();
+        let item = item_with_key(item, &key, &rules)?;
+        rules.check_index_keys(&item, None).map_err(|error| invalid(error.to_string()))?;
+        item_bytes = item.size_bytes();
     } else if rules.keys.decode_key(&key.partition, &key.sort).is_none() {
         return Err(invalid(format!(
             "the key does not fit the table's keys: {}",
@@ -59,7 +61,8 @@ pub(super) fn check_task(
     };
     let Some(value) = new.bytes() else { return Ok(()) };
     let rules = ItemRules::of(schema);
-    let item = checked_item(value, key, &rules)?;
+    // An item that is older than an index need not fit it, and a restore or an import must be able to write that item again.
+    let item = item_with_key(value, key, &rules)?;
     check_expiry(new, rules.expiry_ms(&item, corrected_time(turn).wall().0))
 }
 
@@ -74,13 +77,14 @@ fn check_expiry(new: &NewValue, expiry_ms: Option<u64>) -> Result<(), Failure> {
     }
 }
 
-fn checked_item(value: &[u8], key: &Key, rules: &ItemRules<'_>) -> Result<Item, Failure> {
+fn item_with_key(value: &[u8], key: &Key, rules: &ItemRules<'_>) -> Result<Item, Failure> {
     let item = Item::decode(value).map_err(|error| {
         invalid(format!(
             "the table has a schema, and the value is no item ({error}): write items, with a client of this version"
         ))
     })?;
-    if rules.check(&item).map_err(|error| invalid(error.to_string()))? != *key {
+    if Key::from(rules.keys.key_of_item(&item).map_err(|error| invalid(error.to_string()))?) != *key
+    {
         return Err(invalid(
             "the key attributes of the item are not the key under which it is written",
         ));
