@@ -160,6 +160,12 @@ fn check_levels(options: &TableOptions, is_separate: bool) -> Result<(), ChangeR
 /// The result of a create if a table with its name exists. `datacenters` are the numbers of replicas that the request
 /// names, if it does.
 fn result_for(table: &Table, options: &TableOptions, datacenters: &[(String, u8)]) -> ChangeResult {
+    if table.schema.is_some() {
+        return ChangeResult::Invalid(format!(
+            "a table {:?} exists with a schema, and takes only items: drop it first, or choose another name",
+            table.name
+        ));
+    }
     let mut options = options.clone();
     if !datacenters.is_empty() {
         // No table has 0 replicas.
