@@ -1,7 +1,7 @@
 //! The access rules of the cluster record, for the event loop and the HTTP server.
 //!
 //! A starting node could serve clients through other members. But it may have missed any number of revocations. So the
-//! rules count as unknown until the node has caught up, unless the node's record has never had any.
+//! rules count as unknown until the node has caught up, unless the node's record has none.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -64,7 +64,7 @@ impl RecordedRules {
     pub fn follow(&self, record: &ClusterRecord, has_caught_up: bool) -> bool {
         let rules = record.access();
         let has_revoked = self.revoked.replace(rules.revoked.iter().map(Revocation::certificate));
-        if has_caught_up || record.extension.is_none() || self.are_known() {
+        if has_caught_up || rules == Access::NONE || self.are_known() {
             self.rules.send_replace(Some(Arc::new(rules.clone())));
             self.are_known.store(true, Ordering::Relaxed);
         }
