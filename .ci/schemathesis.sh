@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Compares the HTTP API of a running cluster with its OpenAPI document: sends valid and invalid requests, and checks the
-# answers. Takes at most two and a half minutes. If schemathesis cannot be installed, nothing is tested, and the script says so.
+# answers. Takes at most three minutes. If schemathesis cannot be installed, nothing is tested, and the script says so.
 #
 # Usage: .ci/schemathesis.sh [PROGRAM]. Without PROGRAM, the node is built first. SCHEMATHESIS_SEED determines the
 # requests. It is 1 by default, so that a failure is due to the change that is tested. Try others too.
@@ -72,6 +72,9 @@ for policy in siblings latest register; do
     narrowed "$policy" >"$scratch/$policy.json"
     compare --max-time 30 --include-path-regex '/(keys|batch)' "$scratch/$policy.json"
 done
+curl -sS --fail-with-body -o /dev/null -X PUT --json '{"key": "id:S"}' "$address/v1/tables/items"
+narrowed items >"$scratch/items.json"
+compare --max-time 15 --include-path-regex '/(keys|batch)' "$scratch/items.json"
 # Requests for tables are compared with the whole document. Only the coverage phase gets a list of possible tags,
 # because there the tool takes `If-None-Match: 0` for valid, although the document's pattern forbids it.
 tables=(--max-time 20 --exclude-path-regex '/(keys|batch)')

@@ -42,6 +42,18 @@ impl Client {
     /// # Errors
     /// See [`SettleExpiryError`].
     pub async fn settle_expiry(&self, name: &str) -> Result<u64, SettleExpiryError> {
+        self.settle_expiry_with_progress(name, |_| {}).await
+    }
+
+    /// As [`Client::settle_expiry`]. Calls `on_progress` after each page, with the number of items that were read so far.
+    ///
+    /// # Errors
+    /// See [`SettleExpiryError`].
+    pub async fn settle_expiry_with_progress(
+        &self,
+        name: &str,
+        on_progress: impl FnMut(u64),
+    ) -> Result<u64, SettleExpiryError> {
         let table = self.table(name).await?;
         let Some(schema) = table.schema().filter(|schema| schema.is_expiry_pending) else {
             return Ok(0);
@@ -49,7 +61,7 @@ impl Client {
         // This must hold before the items are read. Otherwise an item could be written by the earlier schema after the pass
         // has gone by.
         let is_followed = self.is_followed(&self.record(), &table).await;
-        let corrected = correct_items(&table, schema).await?;
+        let corrected = correct_items(&table, schema, on_progress).await?;
         if !is_followed {
             return Err(SettleExpiryError::MembersBehind);
         }
@@ -77,10 +89,15 @@ impl Client {
     }
 }
 
-async fn correct_items(table: &Table, schema: &TableSchema) -> Result<u64, SettleExpiryError> {
+async fn correct_items(
+    table: &Table,
+    schema: &TableSchema,
+    mut on_progress: impl FnMut(u64),
+) -> Result<u64, SettleExpiryError> {
     let (rules, edit) = (ItemRules::of(schema), Edit::renew_expiry());
-    let (mut pages, mut corrected) = (table.export(), 0);
+    let (mut pages, mut read, mut corrected) = (table.export(), 0, 0);
     while let Some(items) = pages.next().await? {
+        read += items.len() as u64;
         let is_wrong = |value: &crate::Value| {
             // Times more than five years ago mean no expiry. Judged at the time of the write, an item is asked for once too
             // often at worst: its coordinator judges by the present time.
@@ -93,6 +110,7 @@ async fn correct_items(table: &Table, schema: &TableSchema) -> Result<u64, Settl
         corrected += keys.len() as u64;
         let edits = stream::iter(keys).map(|key| table.edit(key, &edit));
         edits.buffer_unordered(EDITS_IN_FLIGHT).try_for_each(async |_| Ok(())).await?;
+        on_progress(read);
     }
     Ok(corrected)
 }

@@ -7,7 +7,7 @@ use clap::{Command, Subcommand};
 /// The headings of `quoit help`, each with its commands. A test requires that each visible command is in one group.
 pub const GROUPS: [(&str, &[&str]); 8] = [
     ("Run nodes", &["up", "serve", "reload"]),
-    ("Read and write", &["tables", "put", "get", "delete", "add", "scan", "keys"]),
+    ("Read and write", &["tables", "put", "get", "delete", "add", "edit", "scan", "keys"]),
     ("Copy and back up data", &["import", "export", "snapshot", "restore"]),
     ("Watch and measure", &["status", "top", "ring", "bench"]),
     ("Change members", &["join", "leave", "replace", "remove", "alter", "plan", "apply", "cancel"]),

@@ -14,7 +14,7 @@ use crate::config::Config;
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 18] = [
+pub const TARGETS: [(&str, Target); 19] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("seen", quoit_protocol::decoding::seen),
@@ -32,6 +32,7 @@ pub const TARGETS: [(&str, Target); 18] = [
     ("http_requests", http_requests),
     ("http_batches", http_batches),
     ("dynamodb_requests", quoit_dynamodb::decoding::requests),
+    ("imported_items", imported_items),
     ("signatures", quoit_signature::decoding::signatures),
 ];
 
@@ -66,4 +67,9 @@ pub fn http_requests(bytes: &[u8]) {
 /// The lines of an HTTP batch request.
 pub fn http_batches(bytes: &[u8]) {
     quoit_http::decoding::batches(bytes);
+}
+
+/// A file with items for `quoit import`, and the manifests of an export from DynamoDB.
+pub fn imported_items(bytes: &[u8]) {
+    quoit_cli::decoding::imported_items(bytes);
 }

@@ -10,6 +10,7 @@ mod merge;
 mod replicas;
 mod report;
 mod search;
+mod tables;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,12 +20,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use quoit_admin::stored_name;
 use quoit_cli::{
-    CommandError, ConnectionOptions, Output, Progress, Restoration, note, remove_when_interrupted,
+    CommandError, ConnectionOptions, Output, Progress, Restoration, remove_when_interrupted,
     run_to_end,
 };
-use quoit_client::{Client, ConflictPolicy, HybridTime, Key, Level, TableError, with_sources};
-use quoit_ring::{ClusterRecord, Table, TableId, TableOptions};
+use quoit_client::{Client, HybridTime, Key, with_sources};
+use quoit_ring::{ClusterRecord, Table, TableId};
 use tokio::sync::mpsc;
 
 use folders::Folders;
@@ -119,7 +121,7 @@ struct Contents {
 /// The tables to restore: all of the snapshot, or the one with this name.
 fn selected_tables(record: &ClusterRecord, name: Option<&str>) -> Result<Vec<Table>, CommandError> {
     let Some(name) = name else { return Ok(record.tables.clone()) };
-    match record.table(name) {
+    match record.table(&stored_name(name)) {
         Some(table) => Ok(vec![table.clone()]),
         None => {
             let names: Vec<_> = record.tables.iter().map(|table| table.name.as_str()).collect();
@@ -164,13 +166,8 @@ async fn restore(
         true => Some(Beginning { of_nodes: exact::beginning(client).await?, of_host: now() }),
         false => None,
     };
-    let mut targets = BTreeMap::new();
-    for table in &report.tables {
-        let name = arguments.into.as_deref().unwrap_or(&table.name);
-        let target = open_table(client, name, table, timeout).await?;
-        report.created |= target.is_new;
-        targets.insert(table.id, target);
-    }
+    let targets = open_targets(client, &report.tables, arguments.into.as_deref(), timeout).await?;
+    report.created = targets.values().any(|target| target.is_new);
     let is_first =
         |(_, target): &(&TableId, &Target)| exact::is_cleared_first(target.restoration.table());
     let (cleared_first, cleared_last): (Vec<_>, Vec<_>) = targets.iter().partition(is_first);
@@ -203,6 +200,32 @@ async fn restore(
         delete_others(client, contents, &cleared_last, began, report).await?;
     }
     Ok(())
+}
+
+/// Opens or creates the table into which each of the old tables is restored.
+async fn open_targets(
+    client: &Client,
+    old_tables: &[Table],
+    into: Option<&str>,
+    timeout: Duration,
+) -> Result<BTreeMap<TableId, Target>, CommandError> {
+    // All tables are checked first, so that a refusal leaves no new table behind.
+    let mut found = Vec::new();
+    for was in old_tables {
+        let name = into.unwrap_or(was.schema.as_ref().map_or(&was.name, |it| &it.full_name));
+        found.push((was, name, tables::find(client, name, was).await?));
+    }
+    let mut targets = BTreeMap::new();
+    for (was, name, existing) in found {
+        let is_new = existing.is_none();
+        let table = match existing {
+            Some(table) => table,
+            None => tables::create(client, name, was).await?,
+        };
+        let restoration = Restoration::new(table.with_timeout(timeout).idempotent(true));
+        targets.insert(was.id, Target { restoration, is_new });
+    }
+    Ok(targets)
 }
 
 /// Merges the folders, and sends the results in batches. Ends early if the receiver is dropped.
@@ -256,135 +279,4 @@ async fn delete_others(
             exact::delete_others(client, handle, began.of_nodes, &mut is_wanted).await?;
     }
     Ok(())
-}
-
-/// Opens the table into which rows are written, or creates it with the options of the old table.
-async fn open_table(
-    client: &Client,
-    name: &str,
-    was: &Table,
-    timeout: Duration,
-) -> Result<Target, CommandError> {
-    let target = |table: quoit_client::Table, is_new| {
-        let restoration = Restoration::new(table.with_timeout(timeout).idempotent(true));
-        Target { restoration, is_new }
-    };
-    match client.table(name).await {
-        Ok(table) => {
-            let policy = table.definition().options.policy;
-            if was.options.policy == ConflictPolicy::Siblings && policy.keeps_one() {
-                return Err(CommandError::BadInput(format!(
-                    "the table {name} keeps only the latest value, and {} kept siblings: of several \
-                     one would be left; restore into another table with --into",
-                    was.name
-                )));
-            }
-            if policy != was.options.policy {
-                note(&format!(
-                    "the table {name} has the policy {policy}, and {} had {}",
-                    was.name, was.options.policy
-                ));
-            }
-            Ok(target(table, false))
-        }
-        Err(TableError::Unknown { .. }) => {
-            let record = client.record();
-            let former = TableOptions { replication: was.replicas_max(), ..was.options.clone() };
-            let options = adapted_options(&former, record.members.len());
-            if options != former {
-                let TableOptions { replication, read_level, write_level, .. } = &options;
-                note(&format!(
-                    "the table {name} is made with N={replication}, R={read_level}, \
-                     W={write_level}, because this cluster has fewer nodes"
-                ));
-            }
-            let datacenters = kept_datacenters(was, &record);
-            if !datacenters.is_empty() {
-                client.create_table_in_datacenters(name, options, datacenters).await?;
-            } else {
-                if !was.datacenters.is_empty() {
-                    note(&format!(
-                        "the table {name} is made with N={}, and not with N={}, because this cluster does not have these \
-                         datacenters",
-                        options.replication,
-                        was.replicas_text()
-                    ));
-                }
-                client.create_table(name, options).await?;
-            }
-            Ok(target(client.table(name).await?, true))
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// The number of replicas of the old table in each datacenter of this cluster. Empty if the table had one number for all,
-/// or if the cluster lacks a datacenter with a number of its own.
-fn kept_datacenters(was: &Table, record: &ClusterRecord) -> Vec<(String, u8)> {
-    let present = record.datacenters();
-    if !was.datacenters.iter().all(|(name, _)| present.contains(&name.as_str())) {
-        return Vec::new();
-    }
-    let named = present.into_iter().filter(|_| !was.datacenters.is_empty());
-    named.map(|name| (name.to_owned(), was.replicas_in(name))).collect()
-}
-
-/// The options of the old table, adapted to a cluster that may have fewer members.
-fn adapted_options(was: &TableOptions, members: usize) -> TableOptions {
-    let most = u8::try_from(members).unwrap_or(u8::MAX);
-    let replication = was.replication.min(most);
-    let level = |level: Level| match level.required(replication) {
-        Ok(_) => level,
-        Err(_) => Level::All,
-    };
-    TableOptions {
-        replication,
-        read_level: level(was.read_level),
-        write_level: level(was.write_level),
-        ..was.clone()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quoit_client::{ClusterId, NodeId};
-    use quoit_ring::assignment::initial_record;
-    use quoit_ring::{Member, RingKey, VnodeCount, Zone};
-
-    use super::*;
-
-    #[test]
-    fn a_table_keeps_its_numbers_of_replicas_if_the_cluster_has_its_datacenters() {
-        let member = |id: u64, datacenter: &str| Member {
-            id: NodeId(id),
-            address: std::net::SocketAddr::from(([127, 0, 0, 1], 7_000)),
-            zone: Zone { datacenter: datacenter.to_owned(), rack: format!("r{id}") },
-            capacity: 1,
-        };
-        let record = |names: [&str; 3]| {
-            let vnodes = VnodeCount::new(1).expect("a power of two");
-            let members = (1..).zip(names).map(|(id, name)| member(id, name)).collect();
-            initial_record(ClusterId(7), RingKey(1, 2), vnodes, 3, members).expect("three members")
-        };
-        let mut was = Table::new(TableId(1), "t", TableOptions::default());
-        let numbers = |numbers: &[(&str, u8)]| -> Vec<(String, u8)> {
-            numbers.iter().map(|(name, replicas)| ((*name).to_owned(), *replicas)).collect()
-        };
-        let all = record(["dc1", "dc2", "dc3"]);
-        assert_eq!(kept_datacenters(&was, &all), []);
-        was.datacenters = numbers(&[("dc1", 3), ("dc2", 2)]);
-        let kept = numbers(&[("dc1", 3), ("dc2", 2), ("dc3", 3)]);
-        assert_eq!(kept_datacenters(&was, &all), kept);
-        assert_eq!(kept_datacenters(&was, &record(["dc1", "dc1", "dc3"])), []);
-    }
-
-    #[test]
-    fn table_options_are_adapted_to_a_smaller_cluster() {
-        let was = TableOptions { write_level: Level::Three, ..TableOptions::default() };
-        assert_eq!(adapted_options(&was, 5), was);
-        let made = adapted_options(&was, 2);
-        assert_eq!((made.replication, made.write_level), (2, Level::All));
-        assert_eq!(made.read_level, Level::Quorum);
-        assert!(made.check("t", 2).is_ok());
-    }
 }

@@ -7,7 +7,7 @@ use quoit_ring::{Member, Table};
 use serde_json::{Map, Value, json};
 
 /// Returns a key as JSON. An empty sort key is left out.
-pub fn key_json(key: &Key) -> Map<String, Value> {
+pub(crate) fn key_json(key: &Key) -> Map<String, Value> {
     let mut object = Map::new();
     put_bytes(&mut object, "key", &key.partition);
     if !key.sort.is_empty() {
@@ -17,10 +17,13 @@ pub fn key_json(key: &Key) -> Map<String, Value> {
 }
 
 /// Returns values as JSON, with the times at which they were written and expire, in milliseconds since 1970.
-pub fn siblings_json(siblings: &[quoit_client::Value]) -> Value {
+pub(crate) fn values_json(
+    siblings: &[quoit_client::Value],
+    put_value: impl Fn(&mut Map<String, Value>, &[u8]),
+) -> Value {
     let values = siblings.iter().map(|value| {
         let mut object = Map::new();
-        put_bytes(&mut object, "value", &value.bytes);
+        put_value(&mut object, &value.bytes);
         object.insert("written_ms".into(), value.written.wall().0.into());
         if let Some(expires) = value.expires {
             object.insert("expires_ms".into(), expires.wall().0.into());

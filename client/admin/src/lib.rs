@@ -12,17 +12,21 @@
 //! | [`Proposal`] | a plan that was computed, and not started yet |
 //! | [`Changes`] | the staged changes of members, and the progress of the running plan |
 //! | [`KeyChange`] | a write that depends on what a key holds |
+//! | [`Notation`], [`WrittenEdit`] | keys, items and edits of a table with a schema, as users write them |
 
 mod advice;
 pub mod command;
 mod hints;
+mod item_edit;
 mod json;
 mod key_change;
 mod load;
 mod members;
+mod notation;
 mod overview;
 mod problem;
 pub mod sample;
+mod schemas;
 mod shares;
 mod shortage;
 mod status;
@@ -30,16 +34,23 @@ mod text;
 
 pub use advice::{advise_for, certificate_advice};
 pub use hints::{hint_json, hint_kind_text, hint_seconds_left};
-pub use json::{datacenters_json, holder_json, key_json, put_bytes, siblings_json};
+pub use item_edit::{WrittenAction, WrittenEdit};
+pub use json::{datacenters_json, holder_json, put_bytes};
 pub use key_change::{ChangeDone, KeyChange};
 pub use load::Load;
 pub use members::{
     Changes, CopyRates, Disks, KnownChanges, Learner, PlanRow, Proposal, RackChanges, staged_in,
     staged_text,
 };
+pub use notation::{Notation, Unfit, item_json, key_value, read_item};
 pub use overview::{ClusterOverview, HotKeyRow, LargeSetRow, SlowKeyRow};
 pub use problem::Problem;
+pub use schemas::{
+    NewItemTable, keys_text, parse_key_attribute, schema_json, set_expiry_attribute, stored_name,
+};
 pub use shares::{Share, answered_share, replicas_of, share_json, shares};
 pub use shortage::{Shortage, shortages, shortages_among, tables_at_risk};
 pub use status::{ClusterView, STATUS_PATIENCE, tables_text};
-pub use text::{bytes_text, count_of, count_text, list_text, names_text, uptime_text};
+pub use text::{
+    bytes_text, count_of, count_text, list_text, names_text, safe_json, safe_text, uptime_text,
+};

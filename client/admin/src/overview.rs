@@ -16,6 +16,7 @@ use serde_json::{Map, Value, json};
 use crate::hints;
 use crate::json::put_bytes;
 use crate::members::KnownChanges;
+use crate::notation::Notation;
 use crate::shares::{Share, share_json, shares};
 use crate::status::ClusterView;
 
@@ -87,7 +88,8 @@ impl ClusterOverview {
             };
             view.answers.iter().filter_map(of).collect::<Vec<(NodeId, Activity)>>()
         };
-        let activities = activities();
+        let mut activities = activities();
+        activities.iter_mut().for_each(|(_, activity)| write_keys(activity, &view.record));
         let (mut api_operations, operations): (Vec<_>, _) =
             operations(&activities).into_iter().partition(OperationActivity::is_of_api);
         api_operations.sort_by(|one, other| one.name.cmp(&other.name));
@@ -312,6 +314,17 @@ fn operations_json<'a>(operations: impl IntoIterator<Item = &'a OperationActivit
         })
     };
     operations.into_iter().map(row).collect()
+}
+
+/// Gives the keys the form in which users write them. Nodes report the stored form.
+fn write_keys(activity: &mut Activity, record: &ClusterRecord) {
+    let hot = activity.hot_keys.iter_mut().map(|it| &mut it.key);
+    let large = activity.large_sets.iter_mut().map(|it| &mut it.key);
+    for shown in hot.chain(large).chain(activity.slow_keys.iter_mut().map(|it| &mut it.key)) {
+        if let Some(table) = record.table_by_id(shown.table) {
+            shown.key = Notation::of(table).written_key(&shown.key);
+        }
+    }
 }
 
 /// Combines the operations of all nodes: the sum of the rates, and the times of the slowest node.

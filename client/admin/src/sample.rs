@@ -206,3 +206,10 @@ pub fn reading(values: &[&'static [u8]]) -> Reading {
         },
     }
 }
+
+/// The notation of a table with these key attributes, such as `id:S`.
+pub fn notation(partition: &str, sort: Option<&str>) -> crate::Notation {
+    let key = |text: &str| crate::parse_key_attribute(text).expect("it has a name and a type");
+    let keys = quoit_ring::SchemaKeys { partition: key(partition), sort: sort.map(key) };
+    std::sync::Arc::new(quoit_ring::TableSchema::new("orders", keys)).into()
+}

@@ -1,4 +1,6 @@
-//! Formats counts, sizes, durations and lists of names for messages.
+//! Formats counts, sizes, durations and lists of names for messages, and makes texts safe for terminals.
+
+use std::borrow::Cow;
 
 use quoit_ring::NodeId;
 pub use quoit_ring::bytes_text;
@@ -46,6 +48,33 @@ pub fn names_text<T: AsRef<str>>(names: &[T]) -> String {
         [one] => (*one).to_owned(),
         [most @ .., last] => format!("{} and {last}", most.join(", ")),
     }
+}
+
+/// Replaces the characters that would control a terminal, or reorder the text on it, by escapes such as `\u001b`.
+pub fn safe_text(text: &str) -> Cow<'_, str> {
+    if !text.contains(controls_terminals) {
+        return text.into();
+    }
+    let mut safe = String::with_capacity(text.len());
+    for character in text.chars() {
+        match controls_terminals(character) {
+            true => safe.push_str(&format!("\\u{:04x}", u32::from(character))),
+            false => safe.push(character),
+        }
+    }
+    safe.into()
+}
+
+/// Like [`safe_text`], for one line of JSON. Such characters occur only in its strings, where the escapes mean the same.
+pub fn safe_json(line: String) -> String {
+    match safe_text(&line) {
+        Cow::Borrowed(_) => line,
+        Cow::Owned(safe) => safe,
+    }
+}
+
+fn controls_terminals(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ enum Action {
         #[arg(long, value_parser = parse_granted)]
         role: Role,
         /// Limit the role to this table (may be repeated).
-        #[arg(long, value_name = "NAME")]
+        #[arg(value_parser = crate::tables::parse_stored_name, long, value_name = "NAME")]
         table: Vec<String>,
         /// Keep the roles of earlier grants. Those in certificates and configurations are replaced all the same.
         #[arg(long)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use quoit_admin::advise_for;
+use quoit_admin::{Notation, advise_for};
 use quoit_client::{Client, ClientBuilder, Key, Level, Table};
 
 use crate::command;
@@ -118,15 +118,22 @@ fn program_for(client_directory: &Path, implied: &Path) -> String {
 pub struct KeyArguments {
     /// The table.
     pub(crate) table: String,
-    /// The key: any bytes.
+    /// The key: any bytes. In a table with a schema: a text, a number or base64, by the type of the key.
+    #[arg(allow_negative_numbers = true)]
     pub(crate) key: OsString,
     /// The sort key: items with the same key are ordered by it.
-    #[arg(long, value_name = "SORTKEY")]
+    #[arg(long, value_name = "SORTKEY", allow_negative_numbers = true)]
     sort: Option<OsString>,
 }
 
 impl KeyArguments {
-    pub(crate) fn to_key(&self) -> Key {
+    /// Returns the key as the table stores it.
+    pub(crate) fn to_key(&self, notation: &Notation) -> Result<Key, CommandError> {
+        Ok(notation.stored_key(self.written_key())?)
+    }
+
+    /// Returns the key as the command line has it.
+    pub(crate) fn written_key(&self) -> Key {
         let sort = self.sort.clone().unwrap_or_default();
         Key { partition: to_bytes(self.key.clone()), sort: to_bytes(sort) }
     }

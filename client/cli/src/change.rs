@@ -7,7 +7,8 @@ use std::ffi::OsString;
 
 use bytes::Bytes;
 use clap::Args;
-use quoit_admin::{ChangeDone, KeyChange, put_bytes, siblings_json};
+use quoit_admin::{ChangeDone, KeyChange, Notation};
+use quoit_client::items::limits::excerpt;
 use quoit_client::{
     ChangeId, Client, ConditionError, Context, Key, KeyAction, KeyCondition, Reading, Table,
     TraceId,
@@ -19,6 +20,7 @@ use crate::duration::TimeToLive;
 use crate::failure::CommandError;
 use crate::items::{report_written, written_json};
 use crate::output::Output;
+use crate::tables;
 use crate::trace::{self, TraceArguments};
 
 /// Maximum length of a key or a value in a message, in characters.
@@ -71,16 +73,26 @@ pub(crate) struct ConditionArguments {
 impl ConditionArguments {
     /// Returns the change that the command line describes, or `None` for a write without a condition. `is_for_absent`
     /// says whether the key must have no value.
-    pub(crate) fn change(&self, is_for_absent: bool, action: KeyAction) -> Option<KeyChange> {
-        let of_value = || self.if_value.clone().map(|value| KeyCondition::Value(to_bytes(value)));
+    pub(crate) fn change(
+        &self,
+        is_for_absent: bool,
+        action: KeyAction,
+        notation: &Notation,
+        key: &Key,
+    ) -> Result<Option<KeyChange>, CommandError> {
+        let expected = self
+            .if_value
+            .clone()
+            .map(|value| notation.compared_value(key, to_bytes(value)))
+            .transpose()?;
         let bytes = |context: &Context| Bytes::copy_from_slice(context.as_bytes());
         let of_context = || self.if_context.as_ref().map(bytes).map(KeyCondition::Context);
         let condition = is_for_absent
             .then_some(KeyCondition::Absent)
-            .or_else(of_value)
+            .or(expected.map(KeyCondition::Value))
             .or_else(of_context)
-            .or_else(|| self.repeats.map(|_| KeyCondition::Any))?;
-        Some(KeyChange { condition, action, repeats: self.repeats })
+            .or_else(|| self.repeats.map(|_| KeyCondition::Any));
+        Ok(condition.map(|condition| KeyChange { condition, action, repeats: self.repeats }))
     }
 }
 
@@ -89,9 +101,10 @@ pub(crate) async fn add(
     arguments: &AddArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let (key, trace) = (arguments.key.to_key(), arguments.trace.id());
+    let (key, trace) = (arguments.key.written_key(), arguments.trace.id());
     let AddArguments { amount, ttl, repeats, .. } = *arguments;
     let table = trace::apply(table(client, &arguments.key.table, repeats, output).await?, trace);
+    Notation::of(table.definition()).check_addition()?;
     let action = KeyAction::add(amount, ttl.map(TimeToLive::as_millis));
     let change = KeyChange { condition: KeyCondition::Any, action, repeats };
     run(change, "added", &table, &key, trace, output).await
@@ -104,7 +117,7 @@ pub(crate) async fn table(
     repeats: Option<ChangeId>,
     output: Output,
 ) -> Result<Table, CommandError> {
-    client.table(name).await.map_err(|error| not_sent(error.into(), repeats, output))
+    tables::find(client, name).await.map_err(|error| not_sent(error.into(), repeats, output))
 }
 
 /// Converts the error for which a write was not sent. If it repeats an earlier change, that one's outcome stays unknown.
@@ -134,11 +147,12 @@ pub(crate) async fn run(
     let ChangeDone { written, sum } = match change.make(table, key).await {
         Ok(made) => made,
         Err(ConditionError::NotMet(reading)) => {
+            let notation = Notation::of(table.definition());
             if output.is_json() {
                 // If the output cannot be written, the exit code and the message still say that nothing was changed.
-                let _ = output.json(&not_met_json(&reading).into());
+                let _ = output.json(&not_met_json(&reading, &notation).into());
             }
-            return Err(CommandError::ConditionFalse(not_met_text(key, &reading)));
+            return Err(CommandError::ConditionFalse(not_met_text(key, &reading, &notation)));
         }
         Err(error) => {
             if output.is_json() && error.is_unknown() {
@@ -170,16 +184,16 @@ pub(crate) async fn run(
 }
 
 /// Returns the result of a change whose condition is false, as JSON: what the key holds instead.
-fn not_met_json(reading: &Reading) -> Map<String, Json> {
+fn not_met_json(reading: &Reading, notation: &Notation) -> Map<String, Json> {
     let mut object = Map::new();
     object.insert("done".into(), false.into());
     object.insert("acknowledged".into(), 0.into());
     object.insert("context".into(), reading.context.to_string().into());
     match reading.siblings.as_slice() {
         [] => {}
-        [value] => put_bytes(&mut object, "value", &value.bytes),
+        [value] => notation.put_value(&mut object, &value.bytes),
         siblings => {
-            object.insert("siblings".into(), siblings_json(siblings));
+            object.insert("siblings".into(), notation.siblings_json(siblings));
         }
     }
     object
@@ -194,7 +208,7 @@ fn unknown_json(error: &ConditionError) -> Map<String, Json> {
 }
 
 /// Returns an unknown outcome as JSON, with the id under which the change can be repeated, if there is one.
-fn unresolved_json(id: Option<ChangeId>) -> Map<String, Json> {
+pub(crate) fn unresolved_json(id: Option<ChangeId>) -> Map<String, Json> {
     let mut object = Map::new();
     object.insert("done".into(), Json::Null);
     if let Some(id) = id {
@@ -203,13 +217,20 @@ fn unresolved_json(id: Option<ChangeId>) -> Map<String, Json> {
     object
 }
 
-fn not_met_text(key: &Key, reading: &Reading) -> String {
+fn not_met_text(key: &Key, reading: &Reading, notation: &Notation) -> String {
+    let key = notation.written_key(key);
     let mut shown_key = shown(&key.partition, "a key");
     if !key.sort.is_empty() {
         shown_key.push_str(&format!(" with the sort key {}", shown(&key.sort, "one")));
     }
     let held = match reading.siblings.as_slice() {
         [] => "has no value".to_owned(),
+        [value] if notation.schema().is_some() => {
+            format!(
+                "holds {}",
+                excerpt(&String::from_utf8_lossy(&notation.written_value(&value.bytes)))
+            )
+        }
         [value] => format!("holds {}", shown(&value.bytes, "a value")),
         siblings => format!("holds {} concurrent values", siblings.len()),
     };
@@ -235,13 +256,16 @@ mod tests {
     #[test]
     fn a_false_condition_shows_what_the_key_holds() {
         let key = Key { partition: "lock".into(), sort: Bytes::new() };
-        let text = |values: &[&'static [u8]]| not_met_text(&key, &reading(values));
+        let text =
+            |values: &[&'static [u8]]| not_met_text(&key, &reading(values), &Notation::default());
         let begin = "not written: the condition is false; \"lock\"";
         assert_eq!(text(&[]), format!("{begin} has no value"));
         assert_eq!(text(&[b"ann\n"]), format!("{begin} holds \"ann\\n\""));
         assert_eq!(text(&[b"\xff\x00"]), format!("{begin} holds a value of 2 bytes"));
         assert_eq!(text(&[b"a", b"b"]), format!("{begin} holds 2 concurrent values"));
-        let json = |values: &[&'static [u8]]| Json::from(not_met_json(&reading(values)));
+        let json = |values: &[&'static [u8]]| {
+            Json::from(not_met_json(&reading(values), &Notation::default()))
+        };
         let absent = json!({"done": false, "acknowledged": 0, "context": "ab"});
         assert_eq!(json(&[]), absent);
         assert_eq!(json(&[b"\xff"])["value_base64"], "/w==");

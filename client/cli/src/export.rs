@@ -7,8 +7,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quoit_admin::{bytes_text, count_of, count_text};
-use quoit_client::{Client, ConflictPolicy, Item, Value};
+use quoit_admin::{Notation, bytes_text, count_of, count_text, safe_json, safe_text};
+use quoit_client::{Client, ConflictPolicy, Item, TableSchema};
 use sorter::{Line, Sorter};
 
 use crate::arguments::{ConnectionOptions, ReadLevelArguments};
@@ -18,6 +18,7 @@ use crate::items::item_json;
 use crate::order::Order;
 use crate::output::{Output, note};
 use crate::progress::{Progress, rate};
+use crate::tables;
 use writer::{ExportWriter, is_pipe_or_device, is_standard_output};
 
 /// Write all values of a table, one per line.
@@ -27,6 +28,8 @@ use writer::{ExportWriter, is_pipe_or_device, is_standard_output};
 /// byte for byte. Otherwise it has the last line of each key. Writes during an export may be in it or not.
 ///
 /// The format `jsonl` writes the keys too: `quoit import --restore` restores the items of such a file.
+///
+/// The format `dynamodb-json` is that of DynamoDB's exports to S3. `quoit import` and DynamoDB's import read it.
 #[derive(Debug, Args)]
 pub struct ExportArguments {
     /// The table.
@@ -35,15 +38,15 @@ pub struct ExportArguments {
     /// The table, as an option.
     #[arg(long, value_name = "NAME")]
     table: Option<String>,
-    /// The format of the lines.
-    #[arg(long, default_value = "raw")]
-    format: ExportFormat,
+    /// The format of the lines [default: raw; dynamodb-json for a table with a schema].
+    #[arg(long)]
+    format: Option<ExportFormat>,
     /// Write to this file, or to standard output with '-' [default: standard output].
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// The order of the lines.
-    #[arg(long, default_value = "length")]
-    order: Order,
+    /// The order of the lines [default: length; key for a table with a schema, whose numbers then ascend].
+    #[arg(long)]
+    order: Option<Order>,
     /// Write this line first, such as the header of the imported file.
     #[arg(long, value_name = "TEXT")]
     header_line: Option<String>,
@@ -63,6 +66,21 @@ pub struct ExportArguments {
 }
 
 impl ExportArguments {
+    /// Returns the format and the order for a table.
+    fn layout(&self, notation: &Notation) -> Result<(ExportFormat, Order), CommandError> {
+        if notation.schema().is_some() {
+            return Ok((
+                self.format.unwrap_or(ExportFormat::DynamodbJson),
+                self.order.unwrap_or(Order::Key),
+            ));
+        }
+        if self.format == Some(ExportFormat::DynamodbJson) {
+            let text = "the table has no schema, so its values are no items with attributes: use --format jsonl or raw";
+            return Err(CommandError::BadInput(text.to_owned()));
+        }
+        Ok((self.format.unwrap_or(ExportFormat::Raw), self.order.unwrap_or_default()))
+    }
+
     /// Returns the file to write to, or `None` for standard output, whatever its name is.
     fn file(&self) -> Option<&Path> {
         self.output.as_deref().filter(|path| !is_standard_output(path))
@@ -72,10 +90,12 @@ impl ExportArguments {
 /// The format of the lines of an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum ExportFormat {
-    /// The values unchanged, each sibling on a line.
+    /// The values unchanged, each sibling on a line. Items are in DynamoDB JSON.
     Raw,
     /// A JSON object for each key, with the sort key, the value (or all siblings) and times.
     Jsonl,
+    /// A line {"Item":{...}} for each item of a table with a schema.
+    DynamodbJson,
 }
 
 pub(crate) async fn run(
@@ -86,21 +106,24 @@ pub(crate) async fn run(
 ) -> Result<(), CommandError> {
     let name = arguments.name.as_ref().or(arguments.table.as_ref());
     let name = name.expect("the command line has one of the two");
-    let table = arguments.level.apply(client.table(name).await?);
+    let table = arguments.level.apply(tables::find(client, name).await?);
+    let notation = Notation::of(table.definition());
+    let (format, order) = arguments.layout(&notation)?;
     let file = arguments.file();
     let mut writer = ExportWriter::create(file, arguments.header_line.as_deref())?;
     let mut tally = Tally::default();
     let mut progress = Progress::new("export", None);
     let mut pages = table.export();
     let memory_bytes_max = (arguments.memory_mib as usize) << 20;
-    let mut sorter = Sorter::new(arguments.order, memory_bytes_max);
+    let mut sorter = Sorter::new(order, memory_bytes_max);
     while let Some(items) = pages.next().await.map_err(|error| {
         CommandError::from(error).advised("the export is not complete; start it again")
     })? {
         for item in &items {
             tally.add(item);
-            for line in item_lines(item, arguments.format) {
-                if arguments.order == Order::None {
+            for line in item_lines(item, format, &notation) {
+                tally.with_line_ends += u64::from(line.text.contains(&b'\n'));
+                if order == Order::None {
                     writer.write(&line)?;
                 } else {
                     sorter.push(line).map_err(sort_error)?;
@@ -131,22 +154,33 @@ pub(crate) async fn run(
     let seconds = progress.seconds();
     progress.finish();
     let policy = table.definition().options.policy;
-    let restore = restore_command(&options.program(), name, policy, file);
-    tally.report(arguments, policy, &restore, seconds, output)?;
+    let flags = match notation.schema() {
+        Some(schema) => Some(schema_flags(schema)),
+        None => (format == ExportFormat::Jsonl).then(|| format!("--policy {policy} --restore")),
+    };
+    let restore = flags.map(|flags| restore_command(&options.program(), name, &flags, file));
+    tally.report(arguments, policy, restore.as_deref(), seconds, output)?;
     tally.check_complete()
 }
 
-/// The command that restores the items of an export with the format `jsonl`.
-fn restore_command(
-    program: &str,
-    table: &str,
-    policy: ConflictPolicy,
-    exported: Option<&Path>,
-) -> String {
+/// The options with which an import creates a table with this schema.
+fn schema_flags(schema: &TableSchema) -> String {
+    let flags = [
+        ("--key", Some(schema.keys.partition.to_string())),
+        ("--sort", schema.keys.sort.as_ref().map(ToString::to_string)),
+        ("--ttl-attribute", schema.expiry_attribute.clone()),
+    ];
+    let flags =
+        flags.iter().filter_map(|(flag, value)| Some(command::option(flag, value.as_ref()?)));
+    safe_text(&flags.collect::<Vec<_>>().join(" ")).into_owned()
+}
+
+/// The command that restores the items of an export. `flags` describe the table and the file.
+fn restore_command(program: &str, table: &str, flags: &str, exported: Option<&Path>) -> String {
     let exported = exported.filter(|path| !is_pipe_or_device(path));
     let file = exported.map_or_else(|| "FILE".to_owned(), command::file);
     let table = command::option("--table", table);
-    format!("{program} import {table} --create --policy {policy} --restore {file}")
+    format!("{program} import {table} --create {flags} {file}")
 }
 
 /// Converts an error of the temporary files that sorting needs.
@@ -160,15 +194,21 @@ fn sort_error(error: io::Error) -> CommandError {
 }
 
 /// Returns the lines for an item.
-fn item_lines(item: &Item, format: ExportFormat) -> Vec<Line> {
+fn item_lines(item: &Item, format: ExportFormat, notation: &Notation) -> Vec<Line> {
     let line = |text: Vec<u8>| Line {
         partition: item.key.partition.to_vec(),
         sort: item.key.sort.to_vec(),
         text,
     };
+    let values = item.siblings.iter().map(|value| notation.written_value(&value.bytes));
     match format {
-        ExportFormat::Raw => item.siblings.iter().map(|value| line(value.bytes.to_vec())).collect(),
-        ExportFormat::Jsonl => vec![line(item_json(item).to_string().into_bytes())],
+        ExportFormat::Raw => values.map(|value| line(value.to_vec())).collect(),
+        ExportFormat::Jsonl => {
+            vec![line(safe_json(item_json(item, notation).to_string()).into_bytes())]
+        }
+        ExportFormat::DynamodbJson => {
+            values.map(|item| line([&b"{\"Item\":"[..], &item, b"}"].concat())).collect()
+        }
     }
 }
 
@@ -202,8 +242,6 @@ impl Tally {
                 key.chars().take(SHOWN_CHARACTERS_MAX).collect()
             });
         }
-        let has_line_end = |value: &&Value| value.bytes.contains(&b'\n');
-        self.with_line_ends += item.siblings.iter().filter(has_line_end).count() as u64;
         self.bytes += item.siblings.iter().map(|value| value.bytes.len() as u64 + 1).sum::<u64>();
     }
 
@@ -211,7 +249,7 @@ impl Tally {
         &self,
         arguments: &ExportArguments,
         policy: ConflictPolicy,
-        restore: &str,
+        restore: Option<&str>,
         seconds: f64,
         output: Output,
     ) -> Result<(), CommandError> {
@@ -232,7 +270,7 @@ impl Tally {
             let written = if *incomplete == 0 { ": all were written" } else { "" };
             note(&format!("{} with siblings{written}", count_of(*with_siblings, "key")));
         }
-        if *with_line_ends > 0 && arguments.format == ExportFormat::Raw {
+        if *with_line_ends > 0 {
             note(&format!(
                 "{} with several lines; use --format jsonl to keep values apart",
                 count_of(*with_line_ends, "value")
@@ -244,7 +282,7 @@ impl Tally {
             bytes_text(*bytes),
             count_text(rate(*items, seconds)),
         ));
-        if arguments.format == ExportFormat::Jsonl {
+        if let Some(restore) = restore {
             note(&format!("to restore these items: `{restore}`"));
         }
         Ok(())
@@ -269,7 +307,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use bytes::{BufMut, Bytes, BytesMut};
-    use quoit_client::{Context, HybridTime, Key};
+    use quoit_client::{Context, HybridTime, Key, Value};
     use quoit_protocol::Seen;
 
     use super::*;
@@ -306,7 +344,9 @@ mod tests {
         let target: Box<dyn Write> = Box::new(shared.clone());
         let mut writer = ExportWriter::new(target, None);
         let mut sorter = Sorter::new(order, 1 << 20);
-        for line in items.iter().flat_map(|item| item_lines(item, ExportFormat::Raw)) {
+        for line in
+            items.iter().flat_map(|item| item_lines(item, ExportFormat::Raw, &Notation::default()))
+        {
             sorter.push(line).expect("memory");
         }
         sorter.finish(|line| writer.write_text(&line.text)).expect("memory");
@@ -327,14 +367,14 @@ mod tests {
         let command = restore_command(
             "quoit",
             "carts",
-            ConflictPolicy::Register,
+            "--policy register --restore",
             Some(Path::new("my carts.jsonl")),
         );
         assert_eq!(
             command,
             "quoit import --table carts --create --policy register --restore 'my carts.jsonl'"
         );
-        let command = restore_command("quoit", "-old", ConflictPolicy::Latest, None);
+        let command = restore_command("quoit", "-old", "--policy latest --restore", None);
         assert_eq!(command, "quoit import --table=-old --create --policy latest --restore FILE");
     }
 
@@ -357,7 +397,7 @@ mod tests {
 
     #[test]
     fn json_lines_hold_keys_and_values() {
-        let lines = item_lines(&item("k", &["v"]), ExportFormat::Jsonl);
+        let lines = item_lines(&item("k", &["v"]), ExportFormat::Jsonl, &Notation::default());
         let text = String::from_utf8(lines[0].text.clone()).expect("text");
         assert_eq!(text, r#"{"key":"k","value":"v","written_ms":0}"#);
     }

@@ -5,10 +5,10 @@ use std::error::Error;
 use std::io;
 use std::process::ExitCode;
 
-use quoit_admin::certificate_advice;
+use quoit_admin::{Unfit, certificate_advice, safe_text};
 use quoit_client::{
-    CERTIFICATE_REFUSED, ChangeId, ConditionError, ConnectError, DatacenterError, FailureCode,
-    ReadError, TableChangeError, TableError, Trail, WriteError, with_sources,
+    CERTIFICATE_REFUSED, ChangeId, ConditionError, ConnectError, DatacenterError, EditError,
+    FailureCode, ReadError, TableChangeError, TableError, Trail, WriteError, with_sources,
 };
 
 use crate::command;
@@ -184,6 +184,28 @@ impl From<ConditionError> for CommandError {
     }
 }
 
+impl From<Unfit> for CommandError {
+    fn from(error: Unfit) -> Self {
+        Self::BadInput(error.to_string())
+    }
+}
+
+impl From<EditError> for CommandError {
+    fn from(error: EditError) -> Self {
+        // The reason may quote stored attributes.
+        let text = safe_text(&one_line(&error)).into_owned();
+        match error {
+            EditError::ConditionFalse { .. } | EditError::ItemsLost { is_done: false } => {
+                Self::ConditionFalse(text)
+            }
+            EditError::Invalid { .. } => Self::BadInput(text),
+            EditError::Write(error) => error.into(),
+            EditError::Unknown { id, error } => Self::Unknown(unknown_change(id, &error)),
+            _ => Self::Unknown(text),
+        }
+    }
+}
+
 /// Returns the message for a change whose outcome is unknown, and the reason.
 fn unknown_change(id: ChangeId, error: &WriteError) -> String {
     let reason = match error {
@@ -218,6 +240,9 @@ impl From<TableChangeError> for CommandError {
             TableChangeError::Forbidden { .. } => Self::Forbidden(text),
             TableChangeError::Options(_)
             | TableChangeError::Datacenters(_)
+            | TableChangeError::Schema(_)
+            | TableChangeError::Exists
+            | TableChangeError::Full
             | TableChangeError::UnknownTable { .. } => Self::BadInput(text),
             TableChangeError::Refused { code, .. } if is_permanent(code) => Self::BadInput(text),
             TableChangeError::Unknown { .. } | TableChangeError::Closed => Self::Unknown(text),

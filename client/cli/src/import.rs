@@ -1,7 +1,7 @@
 //! `quoit import`: every record of a file becomes an item.
 //!
 //! The key is the content of a column or field. The value is the whole record, byte for byte, without its line
-//! end, so that an export returns the same lines. A thread reads the file and splits it into records. The
+//! end, so that an export returns the same lines. Tables with a schema get items instead ([`items`]). A thread reads the file and splits it into records. The
 //! writer keeps a limited number of rows and bytes in flight.
 //!
 //! Files come from many programs. [`source`] converts their bytes to text, and [`form`] determines how the text
@@ -16,8 +16,10 @@ mod delimiter;
 mod destination;
 mod exported;
 mod form;
+pub(crate) mod items;
 mod json;
-mod malformed;
+pub(crate) mod malformed;
+mod plan;
 pub(crate) mod reader;
 pub(crate) mod records;
 mod report;
@@ -30,20 +32,21 @@ mod writer;
 
 use std::time::Duration;
 
-use quoit_client::{Client, ConflictPolicy, Table, TableError, TableOptions};
+use quoit_admin::NewItemTable;
+use quoit_client::{Client, ConflictPolicy, Table, TableError, TableOptions, TableSchema};
 
 use crate::arguments::ConnectionOptions;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
 use crate::progress::Progress;
 use crate::restoration::{COUNTERS_GO_BACK, Restoration};
-use crate::tables::{default_table_options, options_text};
+use crate::tables::{self, default_table_options, options_text};
 
 pub use arguments::{Format, ImportArguments, OnError};
 pub use columns::{Column, ColumnError};
 pub use delimiter::{Delimiter, ParseDelimiterError};
 
-use form::prepare;
+use plan::{Opened, Plan};
 use report::Report;
 use writer::Writer;
 
@@ -58,14 +61,27 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<(), CommandError> {
     // Open the file first, so that a wrong path does not leave a new table behind.
-    let (input, total_bytes) = source::open(&arguments.file)?;
+    let opened = Opened::new(arguments)?;
+    let existing = find_table(client, arguments).await?;
+    let schema =
+        items::schema_for(arguments, existing.as_ref().map(Table::definition), opened.sample())?;
     let key_bytes_max = client.limits().key_bytes_max as usize;
-    let prepared = prepare(input, total_bytes.is_none(), arguments, key_bytes_max)?;
-    if !output.is_json() {
-        prepared.notes.iter().for_each(|text| note(text));
+    let (plan, total_bytes) = Plan::new(opened, arguments, schema.as_ref(), key_bytes_max)?;
+    let (mut left_out, mut may_be_export) = (Vec::new(), false);
+    if let Plan::Records(prepared) = &plan {
+        (left_out, may_be_export) = (prepared.left_out.clone(), prepared.reader.may_be_export());
+        if !output.is_json() {
+            prepared.notes.iter().for_each(|text| note(text));
+        }
     }
-    let may_be_export = prepared.reader.may_be_export();
-    let table = open_table(client, arguments, may_be_export).await?;
+    if existing.is_none() && arguments.on_error == OnError::Stop {
+        plan.check_first_item(arguments)?;
+    }
+    let table = match existing {
+        Some(table) => table,
+        None => create_table(client, arguments, schema, may_be_export).await?,
+    };
+    let has_items = table.schema().is_some();
     let policy = table.definition().options.policy;
     if let Some(wanted) = arguments.policy.filter(|wanted| *wanted != policy) {
         return Err(CommandError::BadInput(format!(
@@ -82,49 +98,59 @@ pub(crate) async fn run(
         .with_timeout(options.timeout().unwrap_or(ROW_TIMEOUT))
         .idempotent(true);
 
-    let total_bytes = total_bytes.filter(|_| !prepared.is_converted);
     let mut progress = Progress::new("import", total_bytes);
     let restoration = Restoration::new(table);
     let mut writer =
         Writer::new(restoration.clone(), arguments.in_flight.into(), arguments.on_error);
     writer.prints_notes = !output.is_json();
-    writer.tally.bytes = prepared.header_bytes;
-    let result = writer.run(prepared.reader.start(), &mut progress).await;
+    let result = plan.run(&mut writer, &mut progress).await;
     let seconds = progress.seconds();
     progress.finish();
     let report = Report {
         tally: writer.tally,
         seconds,
-        left_out: prepared.left_out,
+        left_out,
+        has_items,
         has_inexact_expiry: restoration.is_inexact(),
         result,
     };
     report.show(arguments, options, output)
 }
 
-async fn open_table(
+/// The table; `None` if the import is to create it.
+async fn find_table(
     client: &Client,
     arguments: &ImportArguments,
-    may_be_export: bool,
-) -> Result<Table, CommandError> {
-    let name = &arguments.table;
-    match client.table(name).await {
-        Err(TableError::Unknown { .. }) if arguments.create => {
-            let options = default_table_options(client.record().members.len());
-            let policy = arguments.policy.unwrap_or(options.policy);
-            client.create_table(name, TableOptions { policy, ..options }).await?;
-            let table = client.table(name).await?;
-            if may_be_export && arguments.policy.is_none() {
-                note(&format!(
-                    "the table {name} is created with {}: an export has no options, so use --policy for another policy",
-                    options_text(table.definition())
-                ));
-            }
-            Ok(table)
-        }
+) -> Result<Option<Table>, CommandError> {
+    match tables::find(client, &arguments.table).await {
+        Err(TableError::Unknown { .. }) if arguments.create => Ok(None),
         Err(error @ TableError::Unknown { .. }) => {
             Err(CommandError::from(error).advised("or let the import make it with --create"))
         }
-        other => Ok(other?),
+        other => Ok(Some(other?)),
     }
+}
+
+async fn create_table(
+    client: &Client,
+    arguments: &ImportArguments,
+    schema: Option<TableSchema>,
+    may_be_export: bool,
+) -> Result<Table, CommandError> {
+    let name = &arguments.table;
+    if let Some(schema) = schema {
+        NewItemTable { schema, replication: None, datacenters: Vec::new() }.create(client).await?;
+    } else {
+        let options = default_table_options(client.record().members.len());
+        let policy = arguments.policy.unwrap_or(options.policy);
+        client.create_table(name, TableOptions { policy, ..options }).await?;
+    }
+    let table = tables::find(client, name).await?;
+    if may_be_export && arguments.policy.is_none() {
+        note(&format!(
+            "the table {name} is created with {}: an export has no options, so use --policy for another policy",
+            options_text(table.definition())
+        ));
+    }
+    Ok(table)
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
-use quoit_admin::{count_of, key_json, put_bytes, siblings_json};
+use quoit_admin::{Notation, count_of, safe_json};
 use quoit_client::{
     ChangeId, Client, ConflictPolicy, Context, Item, Key, KeyAction, Reading, ScanRange, Table,
     TraceId, Written,
@@ -19,8 +19,8 @@ use crate::command;
 use crate::duration::TimeToLive;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
-use crate::partition;
 use crate::trace::{self, TraceArguments};
+use crate::{keys, partition, tables};
 
 /// Write a value.
 ///
@@ -30,6 +30,9 @@ use crate::trace::{self, TraceArguments};
 /// With --if-absent, --if-value or --if-context, put writes only if the condition is true. Otherwise the exit code
 /// is 1. In a table with the policy `register`, exactly one of several writers with the same condition succeeds. In a
 /// table with the policy `siblings`, one at most does.
+///
+/// In a table with a schema, the value is an item in DynamoDB JSON, such as '{"city": {"S": "Oslo"}}'. It may leave out
+/// its key attributes. `quoit edit` has conditions on attributes.
 #[derive(Debug, Args)]
 pub struct PutArguments {
     #[command(flatten)]
@@ -104,12 +107,13 @@ pub struct ScanArguments {
     /// The table.
     table: String,
     /// The key whose items are listed.
+    #[arg(allow_negative_numbers = true)]
     partition_key: OsString,
     /// List only this sort key and greater ones.
-    #[arg(long)]
+    #[arg(long, allow_negative_numbers = true)]
     from: Option<OsString>,
     /// List only sort keys less than this one.
-    #[arg(long)]
+    #[arg(long, allow_negative_numbers = true)]
     to: Option<OsString>,
     /// Begin with the greatest sort key. With --limit 1, this shows the last item without reading the others.
     #[arg(long)]
@@ -190,15 +194,20 @@ pub(crate) async fn put(
     output: Output,
 ) -> Result<(), CommandError> {
     let value = read_value(arguments)?;
-    let key = arguments.key.to_key();
     let trace = arguments.trace.id();
     let table = change::table(client, &arguments.key.table, arguments.repeats(), output).await?;
+    let notation = Notation::of(table.definition());
+    notation.check_ttl(arguments.ttl.is_some())?;
+    let key = arguments.key.to_key(&notation)?;
+    let value = notation.stored_value(&key, value)?;
     let mut table = arguments.levels.apply(table);
     table = trace::apply(table, trace);
     let ttl_ms = arguments.ttl.map(TimeToLive::as_millis);
     // The client library computes the checksum.
     let action = KeyAction::Put { value: value.clone(), checksum: 0, ttl_ms };
-    if let Some(change) = arguments.condition.change(arguments.if_absent, action) {
+    if let Some(change) =
+        arguments.condition.change(arguments.if_absent, action, &notation, &key)?
+    {
         return change::run(change, "written", &table, &key, trace, output).await;
     }
     if let Some(ttl) = arguments.ttl {
@@ -218,17 +227,20 @@ fn read_value(arguments: &PutArguments) -> Result<Bytes, CommandError> {
     }
     match &arguments.value {
         Some(value) if value != "-" => Ok(to_bytes(value.clone())),
-        _ => {
-            if io::stdin().is_terminal() {
-                note("type the value; Ctrl-D at the start of a line ends it");
-            }
-            let mut value = Vec::new();
-            io::stdin().lock().read_to_end(&mut value).map_err(|error| {
-                CommandError::BadInput(format!("standard input cannot be read: {error}"))
-            })?;
-            Ok(value.into())
-        }
+        _ => read_standard_input(),
     }
+}
+
+/// Reads a value from standard input.
+pub(crate) fn read_standard_input() -> Result<Bytes, CommandError> {
+    if io::stdin().is_terminal() {
+        note("type the value; Ctrl-D at the start of a line ends it");
+    }
+    let mut value = Vec::new();
+    io::stdin().lock().read_to_end(&mut value).map_err(|error| {
+        CommandError::BadInput(format!("standard input cannot be read: {error}"))
+    })?;
+    Ok(value.into())
 }
 
 /// Prints the result of a write. `done` says in one word what was done.
@@ -261,21 +273,23 @@ pub(crate) async fn delete(
     arguments: &DeleteArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let key = arguments.key.to_key();
     let trace = arguments.trace.id();
     let table = change::table(client, &arguments.key.table, arguments.repeats(), output).await?;
     let table = trace::apply(arguments.levels.apply(table), trace);
+    let notation = Notation::of(table.definition());
     if arguments.all_items {
-        return partition::delete(&table, key.partition, output).await;
+        let partition = notation.stored_partition(arguments.key.written_key().partition)?;
+        return partition::delete(&table, partition, output).await;
     }
-    if let Some(change) = arguments.condition.change(false, KeyAction::Delete) {
+    let key = arguments.key.to_key(&notation)?;
+    if let Some(change) = arguments.condition.change(false, KeyAction::Delete, &notation, &key)? {
         change::run(change, "deleted", &table, &key, trace, output).await?;
     } else {
         let context = arguments.replaced.context(&table, &key, trace).await?;
         let written = table.delete(&key, &context).await?;
         report_written("deleted", &written, trace, output)?;
     }
-    if key.sort.is_empty() {
+    if key.sort.is_empty() && notation.schema().is_none() {
         partition::note_items_left(&table, &arguments.key).await;
     }
     Ok(())
@@ -286,12 +300,13 @@ pub(crate) async fn get(
     arguments: &GetArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let key = arguments.key.to_key();
     let trace = arguments.trace.id();
-    let table = arguments.level.apply(client.table(&arguments.key.table).await?);
+    let table = arguments.level.apply(tables::find(client, &arguments.key.table).await?);
+    let notation = Notation::of(table.definition());
+    let key = arguments.key.to_key(&notation)?;
     let reading = trace::apply(table, trace).get(&key).await?;
     if output.is_json() {
-        let mut object = reading_json(&key, &reading);
+        let mut object = reading_json(&key, &reading, &notation);
         trace::add_stages(&mut object, trace, &reading.service);
         output.json(&object.into())?;
     } else {
@@ -304,6 +319,9 @@ pub(crate) async fn get(
             Err(CommandError::NotFound(format!("the table {table} has no value under {shown:?}")))
         }
         _ if output.is_json() => Ok(()),
+        [item] if notation.schema().is_some() => {
+            output.bytes(&[&notation.written_value(&item.bytes), &b"\n"[..]].concat())
+        }
         [value] => output.value(&value.bytes),
         siblings => {
             if reading.context.is_partial() {
@@ -326,13 +344,13 @@ pub(crate) async fn get(
     }
 }
 
-fn reading_json(key: &Key, reading: &Reading) -> Map<String, Json> {
-    let mut object = key_json(key);
+fn reading_json(key: &Key, reading: &Reading, notation: &Notation) -> Map<String, Json> {
+    let mut object = notation.key_json(key);
     if let Some(value) = reading.single() {
-        put_bytes(&mut object, "value", &value.bytes);
+        notation.put_value(&mut object, &value.bytes);
     }
     object.insert("found".into(), (!reading.is_absent()).into());
-    object.insert("siblings".into(), siblings_json(&reading.siblings));
+    object.insert("siblings".into(), notation.siblings_json(&reading.siblings));
     object.insert("context".into(), reading.context.to_string().into());
     if reading.context.is_partial() {
         object.insert("partial".into(), true.into());
@@ -343,16 +361,16 @@ fn reading_json(key: &Key, reading: &Reading) -> Map<String, Json> {
 }
 
 /// Returns an item as JSON, in the form that `scan` and `export` write.
-pub(crate) fn item_json(item: &Item) -> Json {
-    let mut object = key_json(&item.key);
+pub(crate) fn item_json(item: &Item, notation: &Notation) -> Json {
+    let mut object = notation.key_json(&item.key);
     if let [value] = item.siblings.as_slice() {
-        put_bytes(&mut object, "value", &value.bytes);
+        notation.put_value(&mut object, &value.bytes);
         object.insert("written_ms".into(), value.written.wall().0.into());
         if let Some(expires) = value.expires {
             object.insert("expires_ms".into(), expires.wall().0.into());
         }
     } else {
-        object.insert("siblings".into(), siblings_json(&item.siblings));
+        object.insert("siblings".into(), notation.siblings_json(&item.siblings));
     }
     object.into()
 }
@@ -362,13 +380,15 @@ pub(crate) async fn scan(
     arguments: &ScanArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let table = arguments.level.apply(client.table(&arguments.table).await?);
+    let table = arguments.level.apply(tables::find(client, &arguments.table).await?);
+    let notation = Notation::of(table.definition());
     let range = ScanRange {
-        from: to_bytes(arguments.from.clone().unwrap_or_default()),
-        to: arguments.to.clone().map(to_bytes),
+        from: notation.stored_bound(to_bytes(arguments.from.clone().unwrap_or_default()))?,
+        to: arguments.to.clone().map(|to| notation.stored_bound(to_bytes(to))).transpose()?,
         limit: arguments.limit,
     };
-    let mut pages = table.scan(to_bytes(arguments.partition_key.clone()), range);
+    let partition = notation.stored_partition(to_bytes(arguments.partition_key.clone()))?;
+    let mut pages = table.scan(partition, range);
     if arguments.descending {
         pages = pages.descending();
     }
@@ -376,13 +396,19 @@ pub(crate) async fn scan(
         let mut text = Vec::new();
         for item in &items {
             if output.is_json() {
-                text.extend_from_slice(format!("{}\n", item_json(item)).as_bytes());
+                text.extend_from_slice(
+                    format!("{}\n", safe_json(item_json(item, &notation).to_string())).as_bytes(),
+                );
                 continue;
             }
+            let key = match notation.schema() {
+                Some(_) => keys::escaped(&notation.written_key(&item.key)),
+                None => item.key.clone(),
+            };
             for value in &item.siblings {
-                text.extend_from_slice(&item.key.sort);
+                text.extend_from_slice(&key.sort);
                 text.push(b'\t');
-                text.extend_from_slice(&value.bytes);
+                text.extend_from_slice(&notation.written_value(&value.bytes));
                 text.push(b'\n');
             }
         }
@@ -401,7 +427,9 @@ mod tests {
     #[test]
     fn a_reading_shows_its_value_or_all_siblings() {
         let key = Key { partition: "k".into(), sort: Bytes::new() };
-        let shown = |values: &[&'static [u8]]| Json::from(reading_json(&key, &reading(values)));
+        let shown = |values: &[&'static [u8]]| {
+            Json::from(reading_json(&key, &reading(values), &Notation::default()))
+        };
         assert_eq!(
             shown(&[b"v"]),
             json!({
@@ -420,7 +448,7 @@ mod tests {
         let key = Key { partition: "k".into(), sort: "s".into() };
         let item = Item { key, siblings: vec![value(b"v")], context: Context::none() };
         assert_eq!(
-            item_json(&item),
+            item_json(&item, &Notation::default()),
             json!({"key": "k", "sort": "s", "value": "v", "written_ms": 1_000})
         );
     }

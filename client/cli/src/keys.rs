@@ -1,16 +1,17 @@
 //! `quoit keys`: lists the keys of a table.
 
 use std::ffi::OsString;
+use std::io::{self, IsTerminal};
 
 use clap::Args;
+use quoit_admin::{Notation, safe_json, safe_text};
 use quoit_client::{Client, Key};
 use serde_json::Value as Json;
-
-use quoit_admin::key_json;
 
 use crate::arguments::{ReadLevelArguments, to_bytes};
 use crate::failure::CommandError;
 use crate::output::Output;
+use crate::tables;
 
 /// List the keys of a table.
 ///
@@ -35,20 +36,24 @@ pub(crate) async fn list(
     arguments: &KeysArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let table = arguments.level.apply(client.table(&arguments.table).await?);
+    let table = arguments.level.apply(tables::find(client, &arguments.table).await?);
+    let notation = Notation::of(table.definition());
+    // Programs need the keys unchanged.
+    let escapes = notation.schema().is_some() && io::stdout().is_terminal();
     let prefix = to_bytes(arguments.prefix.clone().unwrap_or_default());
     let mut left = arguments.limit.unwrap_or(u64::MAX);
     let mut pages = table.export();
     while left > 0
         && let Some(items) = pages.next().await?
     {
-        let keys = items.into_iter().map(|item| item.key);
+        let keys = items.into_iter().map(|item| notation.written_key(&item.key));
         let mut text = Vec::new();
         for key in keys.filter(|key| key.partition.starts_with(&prefix)) {
             if left == 0 {
                 break;
             }
             left -= 1;
+            let key = if escapes && !output.is_json() { escaped(&key) } else { key };
             put_line(&mut text, &key, output.is_json());
         }
         output.bytes(&text)?;
@@ -56,9 +61,17 @@ pub(crate) async fn list(
     Ok(())
 }
 
+/// The written key of an item, safe for a terminal.
+pub(crate) fn escaped(key: &Key) -> Key {
+    let part = |text: &[u8]| safe_text(&String::from_utf8_lossy(text)).into_owned().into();
+    Key { partition: part(&key.partition), sort: part(&key.sort) }
+}
+
 fn put_line(text: &mut Vec<u8>, key: &Key, is_json: bool) {
     if is_json {
-        text.extend_from_slice(Json::from(key_json(key)).to_string().as_bytes());
+        text.extend_from_slice(
+            safe_json(Json::from(Notation::default().key_json(key)).to_string()).as_bytes(),
+        );
     } else {
         text.extend_from_slice(&key.partition);
         if !key.sort.is_empty() {

@@ -23,7 +23,9 @@ mod access;
 mod arguments;
 mod change;
 mod clock;
+pub mod decoding;
 mod duration;
+mod edit;
 mod export;
 mod failure;
 mod help;
@@ -63,6 +65,7 @@ pub use access::{AccessArguments, TokenArguments, change_access};
 pub use arguments::{ConnectionOptions, KeyArguments, LevelArguments, ReadLevelArguments};
 pub use change::AddArguments;
 pub use duration::{ParseTimeToLiveError, TimeToLive};
+pub use edit::EditArguments;
 pub use export::{ExportArguments, ExportFormat};
 pub use failure::CommandError;
 pub use help::parse_command_line;
@@ -103,6 +106,7 @@ pub enum DataCommand {
     Delete(DeleteArguments),
     #[command(alias = "incr")]
     Add(AddArguments),
+    Edit(EditArguments),
     Scan(ScanArguments),
     Keys(KeysArguments),
     #[command(visible_alias = "ls", alias = "table")]
@@ -126,6 +130,7 @@ impl DataCommand {
             Self::Put(arguments) => arguments.repeats(),
             Self::Delete(arguments) => arguments.repeats(),
             Self::Add(arguments) => arguments.repeats,
+            Self::Edit(arguments) => arguments.repeats,
             _ => None,
         };
         let connected = options.connect().await;
@@ -135,6 +140,7 @@ impl DataCommand {
             Self::Get(arguments) => items::get(&client, arguments, output).await,
             Self::Delete(arguments) => items::delete(&client, arguments, of_change).await,
             Self::Add(arguments) => change::add(&client, arguments, of_change).await,
+            Self::Edit(arguments) => edit::run(&client, arguments, of_change).await,
             Self::Scan(arguments) => items::scan(&client, arguments, output).await,
             Self::Keys(arguments) => keys::list(&client, arguments, output).await,
             Self::Tables(arguments) => tables::run(&client, arguments, output).await,

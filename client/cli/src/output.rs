@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 
+use quoit_admin::safe_json;
 use serde_json::Value;
 
 use crate::failure::CommandError;
@@ -34,7 +35,7 @@ impl Output {
 
     /// Writes a JSON document on one line.
     pub fn json(self, value: &Value) -> Result<(), CommandError> {
-        self.bytes(format!("{value}\n").as_bytes())
+        self.bytes(format!("{}\n", safe_json(value.to_string())).as_bytes())
     }
 
     /// Writes text for people. On a terminal, lines that are too long are broken between words.

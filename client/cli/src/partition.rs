@@ -41,7 +41,8 @@ pub(crate) async fn delete(
 /// Says so if a key has items with sort keys, which a deletion without a sort key has left.
 pub(crate) async fn note_items_left(table: &Table, key: &KeyArguments) {
     let range = ScanRange { from: Bytes::from_static(&[0]), to: None, limit: Some(1) };
-    let mut pages = table.clone().with_timeout(SEARCH_TIMEOUT).scan(key.to_key().partition, range);
+    let mut pages =
+        table.clone().with_timeout(SEARCH_TIMEOUT).scan(key.written_key().partition, range);
     if let Ok(Some(_)) = pages.next().await {
         note(&format!(
             "the items of this key that have sort keys stay; to delete them: `{} delete {} --all-items`",

@@ -160,6 +160,13 @@ impl Lines {
         Self { bar, shown_at: None }
     }
 
+    /// Like [`Lines::new`], but without a terminal, work that takes only a moment prints nothing.
+    pub(crate) fn delayed() -> Self {
+        let mut lines = Self::new();
+        lines.shown_at = Some(Instant::now());
+        lines
+    }
+
     pub(crate) fn set(&mut self, text: &str) {
         if let Some(bar) = &self.bar {
             bar.set_message(text.to_owned());

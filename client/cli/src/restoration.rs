@@ -99,7 +99,9 @@ impl Target for Table {
         value: StoredValue,
         context: &Context,
     ) -> Result<bool, WriteError> {
-        let table = self.clone().with_expiry(value.expiry);
+        // The nodes derive the expiry of an item from the table's present schema, and refuse any other.
+        let expiry = if self.schema().is_some() { Expiry::TableDefault } else { value.expiry };
+        let table = self.clone().with_expiry(expiry);
         let written = Table::put(&table, key, value.bytes, context).await?;
         Ok(written.service.trail.attempts > 1)
     }

@@ -19,7 +19,7 @@ use crate::render::Grid;
 pub struct RingArguments {
     /// Show the nodes that hold this key: its replicas in order, then the fallbacks, which stand in for replicas
     /// of sloppy tables. The sort key of an item does not matter.
-    #[arg(conflicts_with = "vnodes")]
+    #[arg(conflicts_with = "vnodes", allow_negative_numbers = true)]
     key: Option<OsString>,
     /// The table of the key; it determines how many replicas the key has [default: one for each owner of a
     /// virtual node].

@@ -1,12 +1,15 @@
 //! `quoit tables`: create, list, alter and drop tables.
 
+mod creation;
 mod replicas;
+mod schemas;
 
 use clap::{Args, Subcommand};
 use quoit_admin::{
     ClusterView, answered_share, bytes_text, count_text, datacenters_json, list_text, replicas_of,
+    schema_json, stored_name,
 };
-use quoit_client::{Client, ConflictPolicy, DefaultTtl, Level, TableAlteration, TableOptions};
+use quoit_client::{Client, DefaultTtl, Level, TableAlteration, TableError, TableOptions};
 use quoit_ring::Table;
 use serde_json::{Value, json};
 
@@ -15,7 +18,7 @@ use crate::duration::{ParseTimeToLiveError, TimeToLive, compact};
 use crate::failure::CommandError;
 use crate::output::{Output, confirm, note};
 use crate::render::Grid;
-use replicas::{Replicas, ReplicasParser};
+use creation::{CreateArguments, create};
 
 /// Default N of a new table in a cluster that has enough members.
 const REPLICATION_DEFAULT: usize = 3;
@@ -39,36 +42,12 @@ enum TablesAction {
     /// The new levels hold for requests that name none. Reads may miss writes from before the change until the
     /// replicas are in sync (`quoit repair status`), unless R + W > N holds for the new R and the old W. Values that
     /// exist keep the time to live that they have.
+    ///
+    /// In a table with a schema, --ttl-attribute and --no-ttl-attribute also apply to the items that exist. The command
+    /// reads all items for that.
     Alter(AlterArguments),
     /// Drop a table and all its data, for good.
     Drop(DropArguments),
-}
-
-#[derive(Debug, Args)]
-struct CreateArguments {
-    /// The table's name: letters, digits, '_', '-' and '.'.
-    name: String,
-    /// N: how many replicas each key has [default: 3, or the number of nodes if that is less]. If datacenters count
-    /// separately, each has this number. Or name a number for each, such as dc1=3,dc2=2.
-    #[arg(long = "n", value_name = "N", value_parser = ReplicasParser)]
-    replicas: Option<Replicas>,
-    /// R: how many replicas must answer a read, unless the read says otherwise.
-    #[arg(long = "r", value_name = "LEVEL", default_value_t = Level::Quorum)]
-    read: Level,
-    /// W: how many replicas must acknowledge a write, unless the write says otherwise.
-    #[arg(long = "w", value_name = "LEVEL", default_value_t = Level::Quorum)]
-    write: Level,
-    /// What happens to concurrent writes: `latest` keeps one value, `siblings` keeps all. `register` puts them in
-    /// order: reads and writes of a key are linearizable, and conditions are exact.
-    #[arg(long, default_value_t = ConflictPolicy::Latest)]
-    policy: ConflictPolicy,
-    /// How long values live, such as 1h30m [default: forever].
-    #[arg(long)]
-    ttl: Option<TimeToLive>,
-    /// Let other nodes take writes for replicas that cannot be reached. Writes succeed more often, but reads may
-    /// be stale, even if R + W > N.
-    #[arg(long)]
-    sloppy: bool,
 }
 
 #[derive(Debug, Args)]
@@ -84,6 +63,12 @@ struct AlterArguments {
     /// How long values live, such as 1h30m, or `none` for ever.
     #[arg(long, value_name = "TTL", value_parser = parse_default_ttl)]
     ttl: Option<DefaultTtl>,
+    /// In a table with a schema: the attribute with the time at which an item expires, in seconds since 1970.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["read", "write", "ttl"])]
+    ttl_attribute: Option<String>,
+    /// In a table with a schema: let no item expire.
+    #[arg(long, conflicts_with_all = ["read", "write", "ttl", "ttl_attribute"])]
+    no_ttl_attribute: bool,
     /// Options of `create` that cannot be altered. They are accepted here so that the error can say why.
     #[arg(long = "n", hide = true)]
     replication: Option<String>,
@@ -91,6 +76,8 @@ struct AlterArguments {
     policy: Option<String>,
     #[arg(long, hide = true)]
     sloppy: bool,
+    #[arg(long, alias = "sort", alias = "sort-key", hide = true)]
+    key: Option<String>,
 }
 
 fn parse_default_ttl(text: &str) -> Result<DefaultTtl, ParseTimeToLiveError> {
@@ -105,13 +92,22 @@ impl AlterArguments {
         if self.replication.is_some() || self.policy.is_some() || self.sloppy {
             return Err(CommandError::BadInput(format!("not altered: {}", TableAlteration::FIXED)));
         }
+        if self.key.is_some() {
+            let text = "not altered: the keys of a table cannot change: create another table, and copy the data";
+            return Err(CommandError::BadInput(text.to_owned()));
+        }
         let alteration =
             TableAlteration { read_level: self.read, write_level: self.write, ttl: self.ttl };
-        if alteration == TableAlteration::default() {
-            let text = "nothing to alter: say what is to change with --r, --w or --ttl";
+        if alteration == TableAlteration::default() && !self.alters_expiry_attribute() {
+            let text =
+                "nothing to alter: say what is to change with --r, --w, --ttl or --ttl-attribute";
             return Err(CommandError::BadInput(text.to_owned()));
         }
         Ok(alteration)
+    }
+
+    fn alters_expiry_attribute(&self) -> bool {
+        self.ttl_attribute.is_some() || self.no_ttl_attribute
     }
 }
 
@@ -147,65 +143,29 @@ pub fn default_table_options(members: usize) -> TableOptions {
     TableOptions { replication, ..TableOptions::default() }
 }
 
-async fn create(
-    client: &Client,
-    arguments: &CreateArguments,
-    output: Output,
-) -> Result<(), CommandError> {
-    let defaults = default_table_options(client.record().members.len());
-    let options = TableOptions {
-        replication: match arguments.replicas {
-            Some(Replicas::Same(replication)) => replication,
-            Some(Replicas::Each(_)) | None => defaults.replication,
-        },
-        read_level: arguments.read,
-        write_level: arguments.write,
-        policy: arguments.policy,
-        ttl_ms: arguments.ttl.map(TimeToLive::as_millis),
-        sloppy: arguments.sloppy,
-    };
-    let name = &arguments.name;
-    let record = match &arguments.replicas {
-        Some(Replicas::Each(numbers)) => {
-            let numbers = numbers.iter().map(|(name, replicas)| (name, *replicas));
-            client.create_table_in_datacenters(name, options.clone(), numbers).await?
-        }
-        Some(Replicas::Same(_)) | None => client.create_table(name, options.clone()).await?,
-    };
-    let Some(table) = record.table(&arguments.name) else {
-        return Err(CommandError::Unknown(format!(
-            "the table {} was made, but the newest record does not have it: another client may \
-             have dropped it; list the tables",
-            arguments.name
-        )));
-    };
-    if output.is_json() {
-        return output.json(&table_json(table));
-    }
-    // The nodes have checked that the table has these replicas.
-    let options = TableOptions { replication: table.options.replication, ..options };
-    note(&created_text(table, &options));
-    Ok(())
+/// Finds a table by the name that a user has written, which may be the full name of a table with a schema.
+pub(crate) async fn find(client: &Client, name: &str) -> Result<quoit_client::Table, TableError> {
+    client.table(&stored_name(name)).await.map_err(|error| match error {
+        TableError::Unknown { known, .. } => TableError::Unknown { name: name.to_owned(), known },
+        other => other,
+    })
 }
 
-/// Returns the message for a table that was created with the options `wanted`, or existed already. An existing table
-/// may have been altered since its creation.
-fn created_text(table: &Table, wanted: &TableOptions) -> String {
-    let text = format!("the table {} is there: {}", table.name, options_text(table));
-    if table.options == *wanted {
-        return text;
-    }
-    format!(
-        "{text}; the levels and the time to live are not those of this command, because the table was altered since \
-         its creation"
-    )
+/// Reads the name of a table for a role. Roles refer to the names under which the cluster knows the tables.
+#[expect(clippy::unnecessary_wraps, reason = "clap's parsers return results")]
+pub(crate) fn parse_stored_name(name: &str) -> Result<String, std::convert::Infallible> {
+    Ok(stored_name(name))
 }
 
 pub(crate) fn options_text(table: &Table) -> String {
     let TableOptions { read_level, write_level, policy, .. } = &table.options;
     let sloppy = if table.options.sloppy { ", sloppy" } else { "" };
     let replicas = table.replicas_text();
-    format!("N={replicas}, R={read_level}, W={write_level}, {policy}{sloppy}")
+    let schema = table.schema.as_deref().map(|it| format!("; {}", schemas::schema_text(it)));
+    format!(
+        "N={replicas}, R={read_level}, W={write_level}, {policy}{sloppy}{}",
+        schema.unwrap_or_default()
+    )
 }
 
 async fn alter(
@@ -213,9 +173,14 @@ async fn alter(
     arguments: &AlterArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let name = &arguments.name;
-    let record = client.alter_table(name, arguments.alteration()?).await?;
-    let Some(table) = record.table(name) else {
+    let (name, alteration) = (&arguments.name, arguments.alteration()?);
+    let record = if arguments.alters_expiry_attribute() {
+        schemas::alter_expiry(client, name, arguments.ttl_attribute.as_deref()).await?;
+        client.record()
+    } else {
+        client.alter_table(&stored_name(name), alteration).await?
+    };
+    let Some(table) = record.table(&stored_name(name)) else {
         return Err(CommandError::Unknown(format!(
             "the table {name} was altered, but the newest record does not have it: another client may have \
              dropped it; list the tables"
@@ -225,7 +190,9 @@ async fn alter(
         return output.json(&table_json(table));
     }
     let lives = table.options.ttl_ms.map_or_else(|| "for ever".to_owned(), compact);
-    note(&format!("the table {name} has {}; new values live {lives}", options_text(table)));
+    let lives =
+        if table.schema.is_some() { String::new() } else { format!("; new values live {lives}") };
+    note(&format!("the table {name} has {}{lives}", options_text(table)));
     Ok(())
 }
 
@@ -238,7 +205,7 @@ async fn drop_table(
     if !arguments.yes {
         confirm_drop(name)?;
     }
-    client.drop_table(name).await?;
+    client.drop_table(&stored_name(name)).await?;
     if output.is_json() {
         return output.json(&json!({ "dropped": name }));
     }
@@ -330,7 +297,7 @@ fn render(view: &ClusterView) -> String {
             bytes_text(bytes),
         ]);
     }
-    grid.render()
+    grid.render() + &schemas::render(&view.record.tables)
 }
 
 fn list_json(view: &ClusterView) -> Value {
@@ -362,6 +329,9 @@ fn table_json(table: &Table) -> Value {
     });
     if let Some(datacenters) = datacenters_json(table) {
         object["datacenters"] = datacenters;
+    }
+    if let Some(schema) = schema_json(table) {
+        object["schema"] = schema;
     }
     object
 }
@@ -455,34 +425,26 @@ mod tests {
             replication: None,
             policy: None,
             sloppy: false,
+            ttl_attribute: None,
+            no_ttl_attribute: false,
+            key: None,
         };
         let refusal = |arguments: AlterArguments| match arguments.alteration() {
             Err(CommandError::BadInput(text)) => text,
             other => panic!("{other:?}"),
         };
-        assert!(refusal(arguments()).contains("--r, --w or --ttl"));
+        assert!(refusal(arguments()).contains("--r, --w, --ttl or"));
         for fixed in [
             AlterArguments { replication: Some("5".to_owned()), ..arguments() },
             AlterArguments { policy: Some("siblings".to_owned()), ..arguments() },
             AlterArguments { sloppy: true, ..arguments() },
+            AlterArguments { key: Some("id:S".to_owned()), ..arguments() },
         ] {
             assert!(refusal(fixed).contains("create another table, and copy the data"));
         }
         let lasting = AlterArguments { ttl: parse_default_ttl("none").ok(), ..arguments() };
         let expected = TableAlteration { ttl: Some(DefaultTtl::Forever), ..Default::default() };
         assert_eq!(lasting.alteration(), Ok(expected));
-    }
-
-    #[test]
-    fn an_altered_table_is_shown_with_its_present_options() {
-        let wanted = TableOptions::default();
-        let created = Table::new(quoit_ring::TableId(1), "t", wanted.clone());
-        let text = "the table t is there: N=3, R=quorum, W=quorum, latest";
-        assert_eq!(created_text(&created, &wanted), text);
-        let altered = created.altered(TableOptions { write_level: Level::All, ..wanted.clone() });
-        let text = created_text(&altered, &wanted);
-        assert!(text.starts_with("the table t is there: N=3, R=quorum, W=all, latest; "), "{text}");
-        assert!(text.contains("altered since its creation"), "{text}");
     }
 
     #[test]

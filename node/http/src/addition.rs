@@ -28,6 +28,7 @@ pub(crate) async fn add(
     let conditions =
         ExactConditions::new(preconditions, changes::repeats_of_headers(request.headers())?);
     let target = requester.writable_table(table, query.timeout()?).await?;
+    keys::notation(&target).check_addition()?;
     let key = keys::key(partition, &query, &target)?;
     let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let action = changes::add_action(amount(&held.bytes)?, ttl);

@@ -16,7 +16,7 @@ use crate::response::{self, JSON, Response};
 use crate::rights::{self, bearer_token};
 use crate::route::{DataRoute, Route};
 use crate::tag::{self, Preconditions, Unmet};
-use crate::{addition, batch, health, items, keys, listing, owners, partition, tables};
+use crate::{addition, batch, edit, health, items, keys, listing, owners, partition, tables};
 
 /// Deadline for the beginning of an answer, whatever the request. Each route has a shorter deadline of its own; this
 /// one is a safety net.
@@ -202,16 +202,21 @@ async fn dispatch(
     };
     let response = match route {
         DataRoute::Tables => tables::list(&requester, received.take()).await?,
-        DataRoute::Table { table }
+        DataRoute::Table { table, full_name }
             if matches!(*received.request().method(), Method::PUT | Method::PATCH) =>
         {
             let method = received.request().method().clone();
-            let changed = tables::serve(&requester, &table, received.take()).await;
+            let changed = tables::serve(&requester, &full_name, received.take()).await;
             rights::note_change(&requester, &method, &table, &changed);
             changed?
         }
-        DataRoute::Table { table } => tables::serve(&requester, &table, received.take()).await?,
+        DataRoute::Table { full_name, .. } => {
+            tables::serve(&requester, &full_name, received.take()).await?
+        }
         DataRoute::Keys { table } => listing::serve(&requester, &table, received.take()).await?,
+        DataRoute::Key { table, partition } if received.request().method() == Method::PATCH => {
+            edit::serve(&requester, &table, partition, received.take()).await?
+        }
         DataRoute::Key { table, partition } => {
             keys::serve(&requester, &table, partition, received.take()).await?
         }

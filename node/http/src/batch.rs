@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream};
 use hyper::Request;
 use hyper::body::{Body as _, Frame, Incoming};
-use quoit_admin::{ChangeDone, KeyChange};
+use quoit_admin::{ChangeDone, KeyChange, Notation};
 use quoit_client::{ConditionError, ConflictPolicy, Key, Table, Written};
 use quoit_gateway::{Need, Requester};
 use serde_json::{Value as Json, json};
@@ -28,6 +28,7 @@ pub(crate) use self::operation::check_reading;
 use self::operation::Operation;
 use crate::body::{check_headers, media_type};
 use crate::changes::problem_of;
+use crate::edit;
 use crate::lines::{Line, Lines};
 use crate::problem::{Kind, Problem, WriteOutcome};
 use crate::query::Query;
@@ -274,10 +275,11 @@ async fn run(table: &Table, requester: &Requester, line: &[u8]) -> Result<Json, 
     {
         tag::check_use(context, table)?;
     }
-    match operation {
+    let notation = Notation::of(table.definition());
+    match operation.stored(&notation)? {
         Operation::Get(key) => {
             let reading = table.get(key).await?;
-            let mut document = reading_json(&reading);
+            let mut document = reading_json(&reading, &notation);
             document["status"] = match reading.siblings.len() {
                 0 => 404,
                 1 => 200,
@@ -301,6 +303,13 @@ async fn run(table: &Table, requester: &Requester, line: &[u8]) -> Result<Json, 
             Ok(written(&table.delete(key, &context.unwrap_or_default()).await?))
         }
         Operation::Change { key, change } => make_change(table, &key, change).await,
+        Operation::Edit { key, edit, repeats } => {
+            let items = edit::make(table, &key, &edit, repeats).await?;
+            let status = if items.is_some() { 200 } else { 204 };
+            let mut document = items.unwrap_or_else(|| json!({}));
+            document["status"] = status.into();
+            Ok(document)
+        }
     }
 }
 
@@ -317,7 +326,7 @@ async fn make_change(table: &Table, key: &Key, change: KeyChange) -> Result<Json
         // The answer shows what the key holds, which saves the client a read.
         Err(ConditionError::NotMet(reading)) => {
             let problem = tag::precondition_failed(&reading).with_outcome(WriteOutcome::NotDone);
-            let mut document = reading_json(&reading);
+            let mut document = reading_json(&reading, &Notation::of(table.definition()));
             document["status"] = problem.status().as_u16().into();
             document["problem"] = json!(problem.document());
             Ok(document)

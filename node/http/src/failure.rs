@@ -3,9 +3,10 @@
 //! A write whose outcome is unknown always gets status 504 with `"outcome": "unknown"`. A write that is certainly not
 //! done never gets that outcome.
 
+use quoit_admin::Unfit;
 use quoit_client::{
-    ConditionError, DatacenterError, FailureCode, ReadError, TableChangeError, TableError,
-    TableOptionsError, WriteError, with_sources,
+    ConditionError, DatacenterError, FailureCode, ReadError, SchemaError, TableChangeError,
+    TableError, TableOptionsError, WriteError, with_sources,
 };
 use quoit_gateway::Refusal;
 
@@ -61,6 +62,12 @@ impl From<Refusal> for Problem {
             Refusal::Table(error) => error.into(),
             Refusal::KeyTooLong { .. } => problem(Kind::KeyTooLong),
         }
+    }
+}
+
+impl From<Unfit> for Problem {
+    fn from(error: Unfit) -> Self {
+        Self::new(Kind::Unfit, error.to_string()).with_outcome(WriteOutcome::NotDone)
     }
 }
 
@@ -162,21 +169,23 @@ impl From<TableError> for Problem {
 impl From<TableChangeError> for Problem {
     fn from(error: TableChangeError) -> Self {
         let kind = match &error {
-            TableChangeError::Options(TableOptionsError::Name(_) | TableOptionsError::ZeroTtl) => {
-                Kind::Invalid
-            }
+            TableChangeError::Options(TableOptionsError::Name(_) | TableOptionsError::ZeroTtl)
+            | TableChangeError::Schema(SchemaError::Name) => Kind::Invalid,
             TableChangeError::Options(
                 TableOptionsError::Replication { .. }
                 | TableOptionsError::Read(_)
                 | TableOptionsError::Write(_),
             )
-            | TableChangeError::Datacenters(_) => Kind::CannotBeHad,
+            | TableChangeError::Datacenters(_)
+            | TableChangeError::Schema(_)
+            | TableChangeError::Full => Kind::CannotBeHad,
+            TableChangeError::Exists => Kind::TableDiffers,
             // The options were valid when they were sent, so the cause is a table of that name with other options.
             TableChangeError::Refused { code: FailureCode::Invalid, .. } => Kind::TableDiffers,
             TableChangeError::Refused { code, .. } => kind_of(*code),
             TableChangeError::Forbidden { .. } => Kind::Forbidden,
             TableChangeError::UnknownTable { .. } => Kind::UnknownTable,
-            TableChangeError::NotSent(_) => Kind::Unavailable,
+            TableChangeError::NotSent(_) | TableChangeError::SchemaChanged => Kind::Unavailable,
             TableChangeError::Unknown { .. } | TableChangeError::Closed => Kind::UnknownOutcome,
             _ => Kind::Internal,
         };

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream};
 use hyper::Request;
 use hyper::body::{Frame, Incoming};
+use quoit_admin::Notation;
 use quoit_client::{Item, ScanRange, Table};
 use quoit_gateway::Requester;
 use serde_json::json;
@@ -55,15 +56,19 @@ pub(crate) async fn serve(
     let level = query.level("r")?;
     let limit = query.limit()?;
     let is_descending = query.is_descending()?;
+    let cursor = cursor(&query, if is_descending { "to" } else { "from" })?;
+    let target = requester.readable_table(table, timeout).await?;
+    let notation = Notation::of(target.table.definition());
+    let partition = notation.stored_partition(partition)?;
+    let bound = |name| query.bytes(name).map(|written| notation.stored_bound(written)).transpose();
     let (from, to) = match is_descending {
-        true => (query.bytes("from"), bound_or_cursor(&query, "to")?),
-        false => (bound_or_cursor(&query, "from")?, query.bytes("to")),
+        true => (bound("from")?, cursor.or(bound("to")?)),
+        false => (cursor.or(bound("from")?), bound("to")?),
     };
     let from = from.unwrap_or_default();
     if to.as_ref().is_some_and(|to| *to < from) {
         return Err(Problem::new(Kind::CannotBeHad, "the range ends before it begins"));
     }
-    let target = requester.readable_table(table, timeout).await?;
     target.check_key_length(partition.len() + from.len().max(to.as_ref().map_or(0, Bytes::len)))?;
     let mut table = target.table_until_deadline();
     if let Some(level) = level {
@@ -76,12 +81,12 @@ pub(crate) async fn serve(
     Ok(response::json_lines(lines(scan, first)))
 }
 
-/// The bound of the range at which the scan begins: the parameter `name`, or a cursor in its place.
-fn bound_or_cursor(query: &Query, name: &str) -> Result<Option<Bytes>, Problem> {
+/// The stored bound at which the scan continues, if a cursor takes the place of the parameter `name`.
+fn cursor(query: &Query, name: &str) -> Result<Option<Bytes>, Problem> {
     match (query.bytes(name), query.bytes("cursor")) {
         (Some(_), Some(_)) => Err(contradiction(name, "cursor")),
         (None, Some(cursor)) => from_cursor(&cursor).map(Some),
-        (bound, None) => Ok(bound),
+        (_, None) => Ok(None),
     }
 }
 
@@ -138,9 +143,9 @@ fn just_after(sort: &[u8]) -> Bytes {
 fn lines(scan: Scan, first: Vec<Item>) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> {
     stream::unfold(Some((scan, first)), |page| async move {
         let (mut scan, items) = page.filter(|(_, items)| !items.is_empty())?;
-        let mut text = String::new();
+        let (mut text, notation) = (String::new(), Notation::of(scan.table.definition()));
         for item in &items {
-            text.push_str(&item_json(item).to_string());
+            text.push_str(&item_json(item, &notation).to_string());
             text.push('\n');
         }
         let mut next = None;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{EXPECT, HeaderName};
 use hyper::{HeaderMap, Method, Request, StatusCode};
+use quoit_admin::Notation;
 use quoit_client::{ChangeId, ConflictPolicy, Context, Key, KeyAction, Reading, Written};
 use quoit_gateway::{Requester, Target};
 
@@ -62,7 +63,9 @@ async fn get(
             representation::put_validators(response.headers_mut(), &reading, form);
             Ok(response)
         }
-        Ok(()) | Err(Unmet::NoneMatch) => Ok(representation::render(&reading, form)),
+        Ok(()) | Err(Unmet::NoneMatch) => {
+            Ok(representation::render(&reading, form, &notation(&target)))
+        }
     }
 }
 
@@ -81,6 +84,7 @@ async fn put(
     let timeout = query.timeout()?;
     let target = requester.writable_table(table, timeout).await?;
     let key = key(partition, &query, &target)?;
+    notation(&target).check_ttl(ttl.is_some())?;
     conditions.check_context(&target)?;
     if request.headers().contains_key(EXPECT) && !conditions.is_repeated() {
         // `Expect: 100-continue`: the client sends the body only after an interim answer, which reading the body
@@ -91,8 +95,9 @@ async fn put(
     let body =
         requester.body_memory().read(request.into_body(), target.limits.value_bytes_max).await?;
     let target = target.with_timeout(timeout);
+    let value = notation(&target).stored_value(&key, body.bytes.clone())?;
     if let Some(exact) = conditions.exact(&target) {
-        let action = changes::put_action(body.bytes.clone(), ttl);
+        let action = changes::put_action(value, ttl);
         let Changed { done, was_absent } = exact.change(&target, &key, action).await?;
         let mut response = acknowledged(status_of_put(was_absent), &done.written);
         put_tag(response.headers_mut(), &Tag::of_single(done.written.context), "");
@@ -111,7 +116,7 @@ async fn put(
     if let Some(level) = level {
         table = table.with_write_level(level);
     }
-    let written = table.put(key, body.bytes.clone(), &context).await?;
+    let written = table.put(key, value, &context).await?;
     let mut response = acknowledged(status_of_put(is_new), &written);
     // If the returned context differs from the one sent, it covers this write, and the coordinator knows of no
     // concurrent value. The entity tag is then that of a single value. If a replica has a concurrent write after all,
@@ -176,9 +181,15 @@ pub(crate) fn put_written(headers: &mut HeaderMap, written: &Written) {
     headers.insert(ACKNOWLEDGED, u16::from(written.acknowledged).into());
 }
 
-/// The key of a request: its partition key from the path, and its sort key from the parameter `sort`.
+/// How the keys and the values of a table are written in requests and answers.
+pub(crate) fn notation(target: &Target) -> Notation {
+    Notation::of(target.table.definition())
+}
+
+/// The stored key of a request: its partition key from the path, and its sort key from the parameter `sort`.
 pub(crate) fn key(partition: Bytes, query: &Query, target: &Target) -> Result<Key, Problem> {
-    let key = Key { partition, sort: query.bytes("sort").unwrap_or_default() };
+    let key = notation(target)
+        .stored_key(Key { partition, sort: query.bytes("sort").unwrap_or_default() })?;
     target.check_key_length(key.partition.len() + key.sort.len())?;
     Ok(key)
 }

@@ -8,7 +8,7 @@
 //! GET    /v1/tables
 //! GET    /v1/tables/{table}                        PUT creates one, and PATCH alters it
 //! GET    /v1/tables/{table}/keys                   the keys of the table, as JSON lines
-//! GET    /v1/tables/{table}/keys/{key}             PUT and DELETE write it
+//! GET    /v1/tables/{table}/keys/{key}             PUT and DELETE write it, and PATCH edits an item
 //! POST   /v1/tables/{table}/keys/{key}/add         adds a number to the value
 //! GET    /v1/tables/{table}/keys/{key}/items       the key's items, by sort key, as JSON lines
 //! GET    /v1/tables/{table}/keys/{key}/owners      the nodes that hold the key
@@ -19,7 +19,7 @@
 //! passes these modules:
 //!
 //! 1. `api` finds the route (`route`), and has the gateway authenticate the client and check its rights (`rights`).
-//! 2. `keys`, `addition`, `listing`, `items`, `owners`, `batch` or `tables` serves the route.
+//! 2. `keys`, `addition`, `edit`, `listing`, `items`, `owners`, `batch` or `tables` serves the route.
 //! 3. If that fails, `failure` converts the error into a problem document (`problem`).
 //!
 //! `node/examples/http.lua` measures the throughput of reads.
@@ -32,6 +32,7 @@ mod batch;
 mod body;
 mod changes;
 pub mod decoding;
+mod edit;
 mod failure;
 mod health;
 mod items;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream};
 use hyper::Request;
 use hyper::body::{Frame, Incoming};
-use quoit_admin::key_json;
+use quoit_admin::Notation;
 use quoit_client::{Key, Pages};
 use quoit_gateway::Requester;
 use serde_json::{Value, json};
@@ -31,7 +31,8 @@ const LIFETIME: Duration = Duration::from_secs(60);
 /// A listing in progress.
 struct Listing {
     pages: Pages,
-    /// Only partition keys that begin with these bytes are listed.
+    notation: Notation,
+    /// Only partition keys whose written form begins with these bytes are listed.
     prefix: Bytes,
     /// Number of keys that may still be sent.
     left: u64,
@@ -62,8 +63,14 @@ pub(crate) async fn serve(
         table = table.with_read_level(level);
     }
     let until = Instant::now() + LIFETIME;
-    let mut listing =
-        Listing { pages: table.export_after(last.clone()), prefix, left, until, last };
+    let mut listing = Listing {
+        pages: table.export_after(last.clone()),
+        notation: Notation::of(table.definition()),
+        prefix,
+        left,
+        until,
+        last,
+    };
     // Read the first page before the answer begins, so that an error still determines the status.
     let first = listing.next().await?.unwrap_or_default();
     Ok(response::json_lines(lines(listing, first)))
@@ -82,9 +89,11 @@ impl Listing {
         let Some(items) = self.pages.next().await? else { return Ok(None) };
         let mut text = String::new();
         for item in items {
-            if self.left > 0 && item.key.partition.starts_with(&self.prefix) {
+            if self.left > 0
+                && self.notation.written_key(&item.key).partition.starts_with(&self.prefix)
+            {
                 self.left -= 1;
-                let mut line = key_json(&item.key);
+                let mut line = self.notation.key_json(&item.key);
                 if self.left == 0 {
                     // There may be no more keys, but only further reads would tell.
                     line.insert("cursor".into(), cursor_of(&item.key).into());

@@ -10,6 +10,7 @@ use quoit_gateway::{Need, Requester, TableDefinition};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
+use crate::keys;
 use crate::problem::Problem;
 use crate::query::{Query, TIMEOUT};
 use crate::response::{self, Response};
@@ -23,15 +24,21 @@ pub(crate) async fn serve(
 ) -> Result<Response, Problem> {
     Query::parse(request.uri().query(), &[])?;
     let target = requester.readable_table(table, TIMEOUT).await?;
-    target.check_key_length(partition.len())?;
+    let stored = keys::notation(&target).stored_partition(partition.clone())?;
+    target.check_key_length(stored.len())?;
     let record = requester.client(Need::Read(table), Instant::now() + TIMEOUT).await?.record();
-    let owners = owners_json(&record, target.table.definition(), &partition);
+    let owners = owners_json(&record, target.table.definition(), &partition, &stored);
     Ok(response::json(StatusCode::OK, &owners))
 }
 
 /// The answer, as JSON. `quoit ring KEY --json` has the same fields, and more.
-fn owners_json(record: &ClusterRecord, table: &TableDefinition, partition: &[u8]) -> Value {
-    let token = record.token(partition);
+fn owners_json(
+    record: &ClusterRecord,
+    table: &TableDefinition,
+    partition: &[u8],
+    stored: &[u8],
+) -> Value {
+    let token = record.token(stored);
     let vnode = record.vnodes.vnode_of(token);
     let replicas = record.primaries(vnode, table.placement());
     let replicas = replicas.filter_map(|node| record.member(node)).map(holder_json);

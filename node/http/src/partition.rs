@@ -6,6 +6,7 @@ use hyper::{Request, StatusCode};
 use quoit_gateway::Requester;
 use serde_json::json;
 
+use crate::keys;
 use crate::problem::{Kind, Problem, WriteOutcome};
 use crate::query::{Query, TIMEOUT_MAX};
 use crate::response::{self, Response};
@@ -22,6 +23,7 @@ pub(crate) async fn delete(
     let (read, write, timeout) = (query.level("r")?, query.level("w")?, query.timeout()?);
     let preconditions = Preconditions::of_headers(request.headers())?;
     let target = requester.writable_table(table, timeout).await?;
+    let partition = keys::notation(&target).stored_partition(partition)?;
     target.check_key_length(partition.len())?;
     preconditions.check_untagged_write()?;
     let mut table = target.table.with_timeout(timeout);

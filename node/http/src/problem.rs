@@ -5,6 +5,7 @@ use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use quoit_client::ChangeId;
 use serde::Serialize;
+use serde_json::Value as Json;
 
 use crate::response::{self, Response};
 
@@ -58,6 +59,8 @@ pub(crate) enum Kind {
     /// The request is well-formed, but this table or cluster, or any, cannot satisfy it. An example is a level that
     /// needs more replicas than the table has.
     CannotBeHad,
+    /// The key, the item or the edit does not fit the schema of the table, or the edit does not fit the present item.
+    Unfit,
     /// The request needs a context.
     ContextRequired,
     /// Too many requests are in progress. The request is certainly not done.
@@ -110,6 +113,11 @@ impl Kind {
                 "cannot-be-had",
                 "This table or cluster cannot satisfy the request",
             ),
+            Self::Unfit => (
+                S::UNPROCESSABLE_ENTITY,
+                "unfit",
+                "The request does not fit the table's schema or the item",
+            ),
             Self::ContextRequired => {
                 (S::PRECONDITION_REQUIRED, "context-required", "Context required")
             }
@@ -148,6 +156,7 @@ pub(crate) struct Problem {
     answered: Option<u8>,
     required: Option<u8>,
     change_id: Option<ChangeId>,
+    old: Option<Box<Json>>,
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
@@ -167,6 +176,8 @@ pub(crate) struct Document {
     required: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
     change_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    old: Option<Box<Json>>,
 }
 
 impl Problem {
@@ -180,6 +191,7 @@ impl Problem {
             answered: None,
             required: None,
             change_id: None,
+            old: None,
             headers: Vec::new(),
         }
     }
@@ -214,6 +226,12 @@ impl Problem {
     /// Adds the id with which a change can be repeated whose outcome is unknown. It is in the document and in a header.
     pub(crate) fn with_change_id(mut self, id: ChangeId) -> Self {
         self.change_id = Some(id);
+        self
+    }
+
+    /// Adds the item for which the condition of an edit is false; `null` if the key has none.
+    pub(crate) fn with_old(mut self, item: Json) -> Self {
+        self.old = Some(Box::new(item));
         self
     }
 
@@ -257,6 +275,7 @@ impl Problem {
             answered: self.answered,
             required: self.required,
             change_id: self.change_id.map(|id| id.to_string()),
+            old: self.old.clone(),
         }
     }
 

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{BufMut, Bytes, BytesMut};
 use hyper::header::{CACHE_CONTROL, HeaderName, HeaderValue, VARY};
 use hyper::{HeaderMap, StatusCode};
-use quoit_admin::{put_bytes, siblings_json};
+use quoit_admin::{Notation, put_bytes};
 use quoit_client::{Item, Reading, Value};
 use serde_json::{Map, Value as Json, json};
 
@@ -58,16 +58,18 @@ impl Form {
 }
 
 /// The answer in the given form. The key must have a value.
-pub(crate) fn render(reading: &Reading, form: Form) -> Response {
+pub(crate) fn render(reading: &Reading, form: Form, notation: &Notation) -> Response {
     let several = reading.siblings.len() > 1;
     let status = if several { StatusCode::MULTIPLE_CHOICES } else { StatusCode::OK };
     let mut response = match form {
         Form::Plain => {
-            let bytes = reading.single().map(|value| value.bytes.clone());
+            let bytes = reading.single().map(|value| notation.written_value(&value.bytes));
             response::with_body(status, OCTETS, bytes.unwrap_or_default())
         }
         Form::Multipart => multipart(status, reading),
-        Form::Json => response::with_body(status, JSON, reading_json(reading).to_string()),
+        Form::Json => {
+            response::with_body(status, JSON, reading_json(reading, notation).to_string())
+        }
     };
     let headers = response.headers_mut();
     if let Some(value) = reading.single() {
@@ -146,10 +148,10 @@ fn contains(bytes: &Bytes, part: &[u8]) -> bool {
 }
 
 /// The siblings and the context of a key, as JSON.
-pub(crate) fn reading_json(reading: &Reading) -> Json {
+pub(crate) fn reading_json(reading: &Reading, notation: &Notation) -> Json {
     let mut document = json!({
         "context": context_text(&reading.context),
-        "siblings": siblings_json(&reading.siblings),
+        "siblings": notation.siblings_json(&reading.siblings),
     });
     if reading.context.is_partial() {
         document["partial"] = true.into();
@@ -158,11 +160,11 @@ pub(crate) fn reading_json(reading: &Reading) -> Json {
 }
 
 /// An item of a scan, as JSON.
-pub(crate) fn item_json(item: &Item) -> Json {
+pub(crate) fn item_json(item: &Item, notation: &Notation) -> Json {
     let mut object = Map::new();
-    put_bytes(&mut object, "sort", &item.key.sort);
+    put_bytes(&mut object, "sort", &notation.written_key(&item.key).sort);
     object.insert("context".into(), context_text(&item.context).into());
-    object.insert("siblings".into(), siblings_json(&item.siblings));
+    object.insert("siblings".into(), notation.siblings_json(&item.siblings));
     object.into()
 }
 
@@ -203,7 +205,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_single_value_is_the_body_of_the_answer() {
-        let response = render(&reading(&[b"\0\xff"]), Form::Plain);
+        let response = render(&reading(&[b"\0\xff"]), Form::Plain, &Notation::default());
         assert_eq!(response.status(), 200);
         let headers = response.headers();
         assert_eq!(headers["etag"], "\"1.AQID\"");
@@ -219,7 +221,7 @@ mod tests {
         let siblings = reading(&[b"a", hostile]);
         let other = boundary(&siblings);
         assert_ne!(first, other);
-        let response = render(&siblings, Form::Multipart);
+        let response = render(&siblings, Form::Multipart, &Notation::default());
         assert_eq!(response.status(), 300);
         assert_eq!(response.headers()["etag"], "\"2m.AQID\"");
         let text = String::from_utf8(body(response).await).unwrap();
@@ -232,7 +234,8 @@ mod tests {
 
     #[tokio::test]
     async fn siblings_can_be_a_json_document() {
-        let response = render(&reading(&["é".as_bytes(), b"\xff"]), Form::Json);
+        let response =
+            render(&reading(&["é".as_bytes(), b"\xff"]), Form::Json, &Notation::default());
         assert_eq!(
             (response.status().as_u16(), &response.headers()["etag"]),
             (300, &HeaderValue::from_static("\"2j.AQID\""))

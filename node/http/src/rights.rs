@@ -46,12 +46,12 @@ fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
     let is_read = matches!(*method, Method::GET | Method::HEAD);
     match route {
         DataRoute::Tables => Need::Connect,
-        DataRoute::Table { table } if !is_read => Need::Change(table),
+        DataRoute::Table { table, .. } if !is_read => Need::Change(table),
         DataRoute::Key { table, .. } | DataRoute::Items { table, .. } if !is_read => {
             Need::Write(table)
         }
         DataRoute::Add { table, .. } => Need::Write(table),
-        DataRoute::Table { table }
+        DataRoute::Table { table, .. }
         | DataRoute::Keys { table }
         | DataRoute::Key { table, .. }
         | DataRoute::Items { table, .. }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use hyper::Method;
+use quoit_admin::stored_name;
 
 use crate::assets::Asset;
 use crate::problem::{Kind, Problem};
@@ -32,8 +33,10 @@ pub(crate) enum DataRoute {
     Tables,
     /// `/v1/tables/{table}`
     Table {
-        /// Name of the table.
+        /// The table's name.
         table: String,
+        /// The name in the path, which may be longer: see [`stored_name`].
+        full_name: String,
     },
     /// `/v1/tables/{table}/keys`
     Keys {
@@ -108,7 +111,7 @@ impl DataRoute {
     pub(crate) fn table(&self) -> Option<&str> {
         match self {
             Self::Tables => None,
-            Self::Table { table }
+            Self::Table { table, .. }
             | Self::Keys { table }
             | Self::Key { table, .. }
             | Self::Add { table, .. }
@@ -123,11 +126,13 @@ impl Route {
     /// Finds the route of a percent-encoded path.
     pub(crate) fn of(path: &str) -> Result<Self, Problem> {
         let parts: Vec<&str> = path.strip_prefix('/').unwrap_or(path).splitn(8, '/').collect();
-        let table = |text: &str| {
+        let full_name = |text: &str| {
             let bytes = decode(text, false)?;
             String::from_utf8(bytes.into())
                 .map_err(|_| Problem::new(Kind::UnknownTable, "the name of a table must be text"))
         };
+        // Roles refer to the stored name, so the rights must be checked with it.
+        let table = |text: &str| full_name(text).map(|name| stored_name(&name));
         Ok(match parts.as_slice() {
             ["healthz"] => Self::Healthz,
             ["readyz"] => Self::Readyz,
@@ -141,7 +146,7 @@ impl Route {
             },
             ["v1", "tables"] => Self::Data(DataRoute::Tables),
             ["v1", "tables", name] if !name.is_empty() => {
-                Self::Data(DataRoute::Table { table: table(name)? })
+                Self::Data(DataRoute::Table { table: table(name)?, full_name: full_name(name)? })
             }
             ["v1", "tables", name, "batch"] => Self::Data(DataRoute::Batch { table: table(name)? }),
             ["v1", "tables", name, "keys"] => Self::Data(DataRoute::Keys { table: table(name)? }),
@@ -174,7 +179,9 @@ impl Route {
                 DataRoute::Tables | DataRoute::Keys { .. } => GET,
                 DataRoute::Items { .. } => &[Method::GET, Method::HEAD, Method::DELETE],
                 DataRoute::Table { .. } => &[Method::GET, Method::HEAD, Method::PUT, Method::PATCH],
-                DataRoute::Key { .. } => &[Method::GET, Method::HEAD, Method::PUT, Method::DELETE],
+                DataRoute::Key { .. } => {
+                    &[Method::GET, Method::HEAD, Method::PUT, Method::PATCH, Method::DELETE]
+                }
                 DataRoute::Add { .. } | DataRoute::Batch { .. } => &[Method::POST],
                 DataRoute::Owners { .. } => GET,
             },

@@ -1,10 +1,12 @@
 //! `/v1/tables` and `/v1/tables/{table}`: lists, shows, creates and alters tables.
 
+mod schemas;
+
 use std::collections::BTreeMap;
 
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
-use quoit_admin::datacenters_json;
+use quoit_admin::{NewItemTable, datacenters_json, schema_json, set_expiry_attribute, stored_name};
 use quoit_client::{
     ClusterRecord, ConflictPolicy, DefaultTtl, Level, TableAlteration, TableChangeError,
     TableOptions,
@@ -14,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
+use self::schemas::{ExpiryAlteration, SchemaOptions, impossible};
 use crate::body;
 use crate::problem::{Kind, Problem, WriteOutcome};
 use crate::query::{Query, TIMEOUT};
@@ -56,6 +59,14 @@ struct OptionsJson {
     sloppy: bool,
 }
 
+/// A table that is to be created.
+struct NewTable {
+    options: TableOptions,
+    /// The number of replicas in each datacenter; empty unless the request names them.
+    replicas: BTreeMap<String, u8>,
+    with_schema: Option<NewItemTable>,
+}
+
 /// A table in an answer.
 #[derive(Debug, Serialize)]
 struct TableJson<'a> {
@@ -70,6 +81,9 @@ struct TableJson<'a> {
     /// The number of replicas in each datacenter. Absent unless datacenters count separately.
     #[serde(skip_serializing_if = "Option::is_none")]
     datacenters: Option<Json>,
+    /// Absent unless the values are items with key attributes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema: Option<Json>,
 }
 
 impl<'a> TableJson<'a> {
@@ -85,6 +99,7 @@ impl<'a> TableJson<'a> {
             ttl_ms,
             sloppy,
             datacenters: datacenters_json(table),
+            schema: schema_json(table),
         }
     }
 }
@@ -104,12 +119,13 @@ pub(crate) async fn list(
 /// Answers a request for one table: shows, creates or alters it.
 pub(crate) async fn serve(
     requester: &Requester,
-    name: &str,
+    full_name: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
     Query::parse(request.uri().query(), &[])?;
+    let name = &stored_name(full_name);
     match *request.method() {
-        Method::PUT => create(requester, name, request).await,
+        Method::PUT => create(requester, full_name, request).await,
         Method::PATCH => alter(requester, name, request).await,
         _ => {
             // Another client may have altered the table since this node's client asked for the record.
@@ -126,23 +142,28 @@ pub(crate) async fn serve(
 
 async fn create(
     requester: &Requester,
-    name: &str,
+    full_name: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
+    let name = &stored_name(full_name);
     body::check_headers(request.headers())?;
     check_json(&request)?;
     let preconditions = Preconditions::of_headers(request.headers())?;
     let client = requester.client(Need::Change(name), Instant::now() + TIMEOUT).await?;
     let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let known = client.refresh_record().await?;
-    let (options, replicas) = options(&held.bytes, &known)?;
-    options.check(name, known.members.len()).map_err(TableChangeError::Options)?;
+    let NewTable { options, replicas, with_schema } = new_table(&held.bytes, full_name, &known)?;
+    // Only a table with a schema may have a longer name.
+    options
+        .check(if with_schema.is_some() { name } else { full_name }, known.members.len())
+        .map_err(TableChangeError::Options)?;
     // Conditions count only for a request that is right otherwise (RFC 9110, section 13.2.1).
     let existed = check_exists(&preconditions, &known, name)?;
     let differs = existed || (options.policy != ConflictPolicy::Register && replicas.is_empty());
-    let record = match replicas.is_empty() {
-        true => client.create_table(name, options).await,
-        false => client.create_table_in_datacenters(name, options, replicas).await,
+    let record = match with_schema {
+        Some(table) => table.create(&client).await,
+        None if replicas.is_empty() => client.create_table(name, options).await,
+        None => client.create_table_in_datacenters(name, options, replicas).await,
     };
     let record = record.map_err(|error| refusal(error, differs))?;
     let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
@@ -159,15 +180,26 @@ async fn alter(
     let preconditions = Preconditions::of_headers(request.headers())?;
     let client = requester.client(Need::Change(name), Instant::now() + TIMEOUT).await?;
     let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
-    let alteration = alteration(&held.bytes)?;
+    let mut document = document(&held.bytes)?;
+    let expiry = ExpiryAlteration::of(&mut document)?;
+    let alteration = alteration(document)?;
     let known = client.refresh_record().await?;
     let Some(table) = known.table(name) else {
         return Err(TableChangeError::UnknownTable { table: name.to_owned() }.into());
     };
     let altered = table.altered(alteration.apply(&table.options));
     altered.check(known.members.len()).map_err(TableChangeError::Options)?;
+    if expiry.is_some() && (table.schema.is_none() || alteration != TableAlteration::default()) {
+        return Err(impossible(
+            "ttl_attribute needs a table with a schema, and no other change in the same request",
+        ));
+    }
     check_exists(&preconditions, &known, name)?;
-    let record = client.alter_table(name, alteration).await;
+    let record = match expiry {
+        // Every node that serves this route has a DynamoDB endpoint, which corrects the expiry of the existing items.
+        Some(expiry) => set_expiry_attribute(&client, name, expiry.attribute.as_deref()).await,
+        None => client.alter_table(name, alteration).await,
+    };
     let record = record.map_err(|error| refusal(error, false))?;
     changed(&record, name, StatusCode::OK)
 }
@@ -175,6 +207,7 @@ async fn alter(
 /// The problem of a change that a node has refused. Usually a table with this name has other options (`differs`).
 /// Otherwise no `register` table can have these options, or a node is too old for such tables.
 fn refusal(error: TableChangeError, differs: bool) -> Problem {
+    let differs = differs || error == TableChangeError::Exists;
     let mut problem = Problem::from(error);
     if problem.kind == Kind::TableDiffers && !differs {
         problem.kind = Kind::CannotBeHad;
@@ -223,22 +256,20 @@ fn invalid(message: String) -> Problem {
     Problem::invalid(message).with_outcome(WriteOutcome::NotDone)
 }
 
-/// Reads the options of a new table, and its number of replicas in each datacenter if they name one. An empty body means
-/// the defaults.
-fn options(
-    bytes: &[u8],
-    record: &ClusterRecord,
-) -> Result<(TableOptions, BTreeMap<String, u8>), Problem> {
-    let mut replicas = BTreeMap::new();
+/// Reads the options of a new table. An empty body means the defaults.
+fn new_table(bytes: &[u8], full_name: &str, record: &ClusterRecord) -> Result<NewTable, Problem> {
+    let (mut replicas, mut schema) = (BTreeMap::new(), SchemaOptions::default());
     let given = match bytes {
         [] => OptionsJson::default(),
         _ => {
             let mut document = document(bytes)?;
             replicas = take_replicas(&mut document)?;
+            schema = SchemaOptions::take(&mut document)?;
             options_of(document)?
         }
     };
     let policy = match given.policy {
+        None if schema.has_key() => ConflictPolicy::Register,
         None => ConflictPolicy::Latest,
         Some(word) => word.parse().map_err(|error| invalid(format!("policy: {error}")))?,
     };
@@ -251,7 +282,11 @@ fn options(
         ttl_ms: given.ttl_ms,
         sloppy: given.sloppy,
     };
-    Ok((options, replicas))
+    let datacenters = replicas.clone().into_iter().collect();
+    let with_schema = schema.table(full_name, &options)?;
+    let with_schema =
+        with_schema.map(|table| NewItemTable { replication: given.n, datacenters, ..table });
+    Ok(NewTable { options, replicas, with_schema })
 }
 
 /// Removes `n` from the options if it is an object, which has a number of replicas for each datacenter. Otherwise the
@@ -275,8 +310,7 @@ fn take_replicas(options: &mut Json) -> Result<BTreeMap<String, u8>, Problem> {
 }
 
 /// Reads the changes of an existing table. `"ttl_ms": null` removes the default time to live.
-fn alteration(bytes: &[u8]) -> Result<TableAlteration, Problem> {
-    let document = document(bytes)?;
+fn alteration(document: Json) -> Result<TableAlteration, Problem> {
     if FIXED_OPTIONS.iter().any(|name| document.get(name).is_some()) {
         return Err(invalid(TableAlteration::FIXED.to_owned()));
     }

@@ -10,6 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quoit_admin::Notation;
 use quoit_cli::{CommandError, Progress, Restoration};
 use quoit_client::HybridTime;
 use quoit_ring::{TableId, WallTime};
@@ -120,7 +121,9 @@ impl<'a> Writer<'a> {
         let Some(Done { row, result }) = self.in_flight.next().await else { return Ok(()) };
         self.bytes_in_flight -= row.bytes();
         let is_written = result.map_err(|error| {
-            let key = String::from_utf8_lossy(&row.key.partition);
+            let table = self.targets[&row.table].restoration.table().definition();
+            let key = Notation::of(table).written_key(&row.key);
+            let key = String::from_utf8_lossy(&key.partition);
             error.prefixed(&format!("key {:?}", key.chars().take(80).collect::<String>()))
         })?;
         let tally = self.tallies.entry(row.table).or_default();

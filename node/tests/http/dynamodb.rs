@@ -5,6 +5,7 @@ mod bad_input;
 mod calls;
 mod expiry;
 mod items;
+mod native;
 mod pages;
 mod rights;
 mod tables;
@@ -41,6 +42,7 @@ async fn programs_use_tables_and_items_through_any_node() {
     calls::that_write_items_are_made_once(&sdk).await;
     calls::that_change_tables_succeed_once(&sdk).await;
     expiry::follows_the_setting_also_for_existing_items(&sdk).await;
+    native::tables_are_served_too(&sdk).await;
     bad_input::is_refused_and_changes_nothing(&sdk).await;
     // From the first token on, requests need one.
     rights::are_those_of_the_token(&sdk).await;

@@ -16,6 +16,7 @@ mod dynamodb;
 mod examples;
 mod keys;
 mod page;
+mod schemas;
 mod spans;
 mod tables;
 

@@ -20,5 +20,6 @@ mod modes;
 mod ports;
 mod registers;
 mod reload;
+mod schemas;
 mod security;
 mod up;

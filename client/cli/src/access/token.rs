@@ -34,7 +34,7 @@ enum Action {
         #[arg(long, value_parser = parse_granted)]
         role: Option<Role>,
         /// Limit the role to this table (may be repeated).
-        #[arg(long, value_name = "NAME", requires = "role")]
+        #[arg(value_parser = crate::tables::parse_stored_name, long, value_name = "NAME", requires = "role")]
         table: Vec<String>,
     },
     /// Delete the tokens of a client.

@@ -10,7 +10,7 @@ use super::columns::Column;
 use super::delimiter::Delimiter;
 use crate::arguments::LevelArguments;
 
-/// Import a CSV or JSON Lines file: each record becomes an item.
+/// Import a CSV or JSON Lines file, or an export from DynamoDB: each record becomes an item.
 ///
 /// One column or field is the key. The value is the whole record, unchanged, so `quoit export` returns the same lines.
 /// Repeating an import does no harm. If several records have the same key, the last one stays. Blank lines are skipped.
@@ -20,15 +20,19 @@ use crate::arguments::LevelArguments;
 ///
 /// --restore imports the items of `quoit export --format jsonl`: keys, sort keys, siblings and times of expiry. So does
 /// --key key, if the lines have exactly the fields of such an export.
+///
+/// In a table with a schema, each record becomes an item with attributes. The input is the folder of a full export from
+/// DynamoDB, or DynamoDB JSON, such as the output of `aws dynamodb scan`. CSV needs --header, and ordinary JSON needs
+/// --format jsonl. To create such a table, name its keys with their types: --create --key id:S --sort day:N.
 #[derive(Debug, Args)]
 pub struct ImportArguments {
-    /// The file, or '-' for standard input.
+    /// The file, '-' for standard input, or the folder of an export from DynamoDB.
     pub(super) file: PathBuf,
     /// The table.
     #[arg(long, value_name = "NAME")]
     pub(super) table: String,
     /// The format of the file [default: jsonl for *.jsonl, *.ndjson, *.json and files that begin like JSON, otherwise
-    /// csv].
+    /// csv; in a table with a schema, JSON is dynamodb-json].
     #[arg(long)]
     pub(super) format: Option<Format>,
     /// The delimiter of the columns: one character, or 'tab' [default: a comma, or a tab for *.tsv, unless the first
@@ -36,12 +40,15 @@ pub struct ImportArguments {
     #[arg(long, value_name = "CHARACTER")]
     pub(super) delimiter: Option<Delimiter>,
     /// The column with the key: its name (with --header) or its number, beginning with 1. For jsonl the name of a
-    /// field, such as id or user.id.
-    #[arg(long, value_name = "COLUMN", required_unless_present = "restore")]
+    /// field, such as id or user.id. For a new table with a schema the attribute and its type, such as id:S.
+    #[arg(long, value_name = "COLUMN")]
     pub(super) key: Option<Column>,
     /// The column with the sort key.
-    #[arg(long, value_name = "COLUMN")]
+    #[arg(long, alias = "sort-key", value_name = "COLUMN")]
     pub(super) sort: Option<Column>,
+    /// For a new table with a schema: the attribute with the time at which an item expires, in seconds since 1970.
+    #[arg(long, value_name = "NAME")]
+    pub(super) ttl_attribute: Option<String>,
     /// The first line has the names of the columns, and is not stored. If it lacks the named columns, and exactly one of
     /// the next lines has them, that line is the header, and those above it are left out.
     #[arg(long)]
@@ -91,6 +98,8 @@ pub enum Format {
     Csv,
     /// JSON objects, usually one on each line.
     Jsonl,
+    /// Items whose values name their types, such as {"Item":{"id":{"S":"a7"}}}, for a table with a schema.
+    DynamodbJson,
 }
 
 /// What an import does with a malformed record.

@@ -26,6 +26,11 @@ impl FromStr for Column {
 }
 
 impl Column {
+    /// The column with this name.
+    pub(crate) fn named(name: &str) -> Self {
+        Self(name.to_owned())
+    }
+
     /// Returns the name.
     pub(crate) fn name(&self) -> &str {
         &self.0

@@ -98,7 +98,7 @@ mod tests {
             };
             let key = Key { partition: partition.into(), sort: sort.into() };
             let siblings = values.iter().map(value).collect();
-            let line = item_json(&Item { key: key.clone(), siblings, context: Context::none() });
+            let line = item_json(&Item { key: key.clone(), siblings, context: Context::none() }, &quoit_admin::Notation::default());
             let stored = |(bytes, expires): (Vec<u8>, Option<u32>)| StoredValue {
                 bytes: bytes.into(),
                 expiry: expires.map_or(Expiry::Never, |ms| Expiry::AtMs(ms.into())),

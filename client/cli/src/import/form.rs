@@ -4,10 +4,14 @@
 use std::path::Path;
 
 use quoit_admin::{count_of, names_text};
+use quoit_client::{SchemaKey, TableSchema};
 
 use super::arguments::{Format, ImportArguments};
-use super::columns::{ColumnError, KeyFinder, columns_of_lines, count_fields, without_line_end};
+use super::columns::{
+    Column, ColumnError, KeyFinder, columns_of_lines, count_fields, without_line_end, without_mark,
+};
 use super::delimiter::{Delimiter, FirstLines, delimiter_name, named_for_excel};
+use super::items::rows::CsvItems;
 use super::json::{JsonLines, is_json, needs_conversion};
 use super::malformed::Malformed;
 use super::reader::{Content, Reader, is_blank};
@@ -35,37 +39,75 @@ pub(super) struct Prepared {
 }
 
 /// The error for a file that is refused before anything is stored.
-fn refused(text: impl std::fmt::Display) -> CommandError {
+pub(super) fn refused(text: impl std::fmt::Display) -> CommandError {
     CommandError::BadInput(format!("{text}; nothing was imported"))
 }
 
-/// Determines the format of the file, reads the header, if there is one, and finds the columns.
-pub(super) fn prepare(
+/// Converts the file to text, and leaves out the lines of `--skip-lines`.
+pub(super) fn read_text(
     input: Input,
     is_live: bool,
     arguments: &ImportArguments,
-    key_bytes_max: usize,
-) -> Result<Prepared, CommandError> {
+) -> Result<Text, CommandError> {
     let mut text = source::text(input, is_live, arguments.encoding)
         .map_err(|error| refused(format!("{}: {error}", arguments.file.display())))?;
     if text.is_binary && arguments.format.is_none() {
         return Err(refused(binary_text(arguments, text.input.sample())));
     }
-    let mut skipped_bytes = 0;
     if arguments.skip_lines > 0 {
         let line_end = line_end(text.input.sample(), false);
         let rest = text.input.skip_lines(arguments.skip_lines, line_end, is_live);
         let rest = rest.map_err(|error| source::unreadable(&arguments.file, &error))?;
-        (text.input, skipped_bytes) =
+        (text.input, text.skipped_bytes) =
             rest.ok_or_else(|| refused("the file has fewer lines than --skip-lines leaves out"))?;
         text.left_out.push("the lines of --skip-lines".to_owned());
     }
+    Ok(text)
+}
+
+/// Determines the format of the text, reads the header, if there is one, and finds the columns. With a schema, the text is
+/// CSV, and its rows become items.
+pub(super) fn prepare(
+    text: Text,
+    arguments: &ImportArguments,
+    schema: Option<&TableSchema>,
+    key_bytes_max: usize,
+) -> Result<Prepared, CommandError> {
     let format = arguments.format.unwrap_or_else(|| format_of(arguments, text.input.sample()));
-    let prepared = match arguments.restore || format == Format::Jsonl {
-        true => prepare_json(text, arguments, key_bytes_max)?,
-        false => prepare_csv(text, arguments, key_bytes_max)?,
+    let skipped_bytes = text.skipped_bytes;
+    let prepared = match (schema, &arguments.key) {
+        (Some(_), _) if !arguments.header => {
+            return Err(refused(
+                "the table has a schema, and the file is no JSON: to import it as CSV, begin it with the names of the \
+                 attributes, and use --header",
+            ));
+        }
+        (Some(schema), _) => {
+            let column = |key: &SchemaKey| Column::named(&key.name);
+            let (key, sort) =
+                (column(&schema.keys.partition), schema.keys.sort.as_ref().map(column));
+            prepare_csv(text, arguments, (&key, sort.as_ref()), Some(schema), key_bytes_max)?
+        }
+        (None, None) if !arguments.restore => {
+            return Err(refused(
+                "name the column or the field that has the key with --key, or use --restore for an export",
+            ));
+        }
+        (None, Some(key)) if format == Format::Csv => {
+            prepare_csv(text, arguments, (key, arguments.sort.as_ref()), None, key_bytes_max)?
+        }
+        (None, _) => prepare_json(text, arguments, key_bytes_max)?,
     };
     Ok(Prepared { header_bytes: prepared.header_bytes + skipped_bytes, ..prepared })
+}
+
+/// Whether a file for a table with a schema is CSV. An empty file is the export of an empty table.
+pub(super) fn is_csv_of_items(arguments: &ImportArguments, sample: &[u8]) -> bool {
+    let may_be_json = || matches!(sample.trim_ascii_start().first(), None | Some(b'{' | b'['));
+    match arguments.format {
+        Some(format) => format == Format::Csv,
+        None => arguments.header || (format_of(arguments, sample) == Format::Csv && !may_be_json()),
+    }
 }
 
 /// Why a file without text is refused, and which commands take its bytes as they are.
@@ -162,11 +204,11 @@ fn prepare_json(
 fn prepare_csv(
     text: Text,
     arguments: &ImportArguments,
+    (key, sort): (&Column, Option<&Column>),
+    schema: Option<&TableSchema>,
     key_bytes_max: usize,
 ) -> Result<Prepared, CommandError> {
     let Text { input, mut left_out, is_converted, .. } = text;
-    let key = arguments.key.as_ref().expect("only an import of an export has no key");
-    let sort = arguments.sort.as_ref();
     let quoting = !arguments.no_quote;
     let line_end = line_end(input.sample(), quoting);
     let sample = input.sample().to_vec();
@@ -216,7 +258,11 @@ fn prepare_csv(
         refused(no_column(&error, &first_lines.header_lines(delimiter), skipped))
     })?;
     let columns = header.map(|header| count_fields(without_line_end(header), delimiter, quoting));
+    let items = schema
+        .zip(header)
+        .map(|(schema, header)| CsvItems::new(schema, without_mark(header), &finder));
     let reader = Reader::new(cutter, finder, key_bytes_max)
+        .with_items(items.transpose().map_err(|why| refused(format_args!("the header: {why}")))?)
         .with_columns(columns)
         .trimming_keys(arguments.trim);
     Ok(Prepared { reader, header_bytes, left_out, notes, is_converted })

@@ -19,7 +19,7 @@ const EXPONENT_MAX: usize = 40;
 const ENDS_LATER: &str =
     "it does not end on its line; `jq -c . FILE` writes each object on a line of its own";
 
-const NOT_UTF_8: &str =
+pub(super) const NOT_UTF_8: &str =
     "it is not UTF-8; name the file's encoding, such as --encoding windows-1252";
 
 /// Length of the text that the message about a syntax error shows, in characters.
@@ -55,7 +55,7 @@ pub(crate) fn json_keys(
 
 /// Describes a syntax error, and shows the text at its place. Leaves out the line number of the error: it is always 1,
 /// because the parser sees only this line.
-fn syntax_error(record: &str, error: &serde_json::Error) -> String {
+pub(super) fn syntax_error(record: &str, error: &serde_json::Error) -> String {
     let (text, column) = (error.to_string(), error.column().max(1));
     let what = text.split(" at line ").next().unwrap_or(&text);
     let rest = record.get(column - 1..).unwrap_or_default();

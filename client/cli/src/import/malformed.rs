@@ -80,6 +80,12 @@ pub(crate) enum Malformed {
         /// Maximum length of a record.
         limit: usize,
     },
+    /// The record is no item of the table. The text is a whole sentence.
+    #[error("{0}")]
+    Item(String),
+    /// The file ends inside a JSON object or array.
+    #[error("the file ends inside an object or an array: it was cut off")]
+    CutOff,
     /// The cluster refuses the item, and would always do so.
     #[error("the cluster refuses it: {0}")]
     Refused(String),

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use super::columns::{KeyFinder, MARK, columns_of_lines, count_fields, fields, without_line_end};
 use super::exported;
+use super::items::rows::CsvItems;
 use super::malformed::Malformed;
 use super::records::{Cut, RecordCutter};
 use super::warnings::{KeysSeen, NumberWatch, Warning, Warnings};
@@ -16,7 +17,7 @@ use crate::order::{Order, OrderWatch};
 use crate::restoration::StoredValue;
 
 /// Maximum number of batches that wait for the writer.
-const BATCHES_WAITING_MAX: usize = 4;
+pub(super) const BATCHES_WAITING_MAX: usize = 4;
 /// Maximum number of rows in a batch.
 const BATCH_ROWS_MAX: usize = 128;
 /// Size of a batch, in bytes, at which it is sent even if it has few rows.
@@ -80,6 +81,8 @@ pub(crate) struct Reader {
     finder: KeyFinder,
     key_bytes_max: usize,
     content: Content,
+    /// Converts the rows, if the table has a schema.
+    items: Option<CsvItems>,
     trims_keys: bool,
     /// The number of columns of the first line.
     columns: Option<usize>,
@@ -102,6 +105,7 @@ impl Reader {
             finder,
             key_bytes_max,
             content: Content::Values,
+            items: None,
             trims_keys: false,
             columns: None,
             watch: OrderWatch::default(),
@@ -115,6 +119,11 @@ impl Reader {
     /// Sets the content of the lines.
     pub(crate) fn with_content(self, content: Content) -> Self {
         Self { content, ..self }
+    }
+
+    /// Sets the conversion of the rows into items with attributes.
+    pub(crate) fn with_items(self, items: Option<CsvItems>) -> Self {
+        Self { items, ..self }
     }
 
     /// Whether the lines are exported items, or may be.
@@ -216,7 +225,10 @@ impl Reader {
             if self.seen.has(partition, sort) {
                 self.end.warnings.add(Warning::Repeated, line, partition);
             }
-            Ok(item)
+            match &self.items {
+                Some(items) => items.stored(&item.0, &item.1[0].bytes),
+                None => Ok(item),
+            }
         });
         Some(Row { line, file_bytes, item })
     }

@@ -19,6 +19,8 @@ pub(super) struct Report {
     pub(super) seconds: f64,
     /// The parts of the file that are not stored, such as "the byte order mark".
     pub(super) left_out: Vec<String>,
+    /// Whether the table has a schema, so that the records have become items with attributes.
+    pub(super) has_items: bool,
     /// Whether the expiry of a value is not exact (see [`INEXACT_EXPIRY`]).
     pub(super) has_inexact_expiry: bool,
     pub(super) result: Result<FileEnd, CommandError>,
@@ -60,8 +62,13 @@ impl Report {
             unreported.for_each(|sentence| note(sentence));
             let table = command::option("--table", &arguments.table);
             let export = format!("{} export {table}", options.program());
+            if self.has_items && end.warnings.has_repeated_keys() {
+                note(
+                    "if these items differ in a sort key, import them into a new table that has one: see --sort",
+                );
+            }
             // For the items of an export, the text says that their times of expiry were restored. That would be wrong.
-            if !self.has_inexact_expiry {
+            if !self.has_inexact_expiry && !self.has_items {
                 note(&order_text(&end, &self.tally, self.left_out, &export));
             }
         }
@@ -76,7 +83,7 @@ impl Report {
         let more = more.map(|(count, what)| format!(", {} {what}", count_text(*count)));
         format!(
             "{} read, {} written, {} malformed{}; {} in {:.1} s, {} rows/s",
-            count_of(*lines, "line"),
+            count_of(*lines, if self.has_items { "item" } else { "line" }),
             count_text(*written),
             count_text(*malformed),
             more.collect::<String>(),

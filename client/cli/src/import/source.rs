@@ -160,6 +160,8 @@ pub(crate) struct Text {
     pub(crate) is_converted: bool,
     /// Whether the bytes are not text in any encoding. Then `input` has them unchanged.
     pub(crate) is_binary: bool,
+    /// Length of the lines that were left out before `input`, in bytes.
+    pub(crate) skipped_bytes: u64,
 }
 
 /// Converts the bytes of a file to text. A byte order mark has priority over `encoding`.
@@ -195,7 +197,7 @@ pub(crate) fn text(
     if let Some(unsupported) = unsupported::of_text(input.sample()) {
         return Err(SourceError::UnsupportedFormat(unsupported));
     }
-    Ok(Text { input, left_out, is_converted, is_binary })
+    Ok(Text { input, left_out, is_converted, is_binary, skipped_bytes: 0 })
 }
 
 /// Recognises UTF-16 without a byte order mark. In such a text one byte of each ASCII character is NUL, nearly

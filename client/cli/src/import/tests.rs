@@ -44,7 +44,9 @@ impl Imported {
 /// Reads a file with this name. The error is the one with which the import would stop.
 fn import(name: &str, bytes: &[u8], options: &str) -> Result<Imported, String> {
     let line: Vec<_> = options.split(' ').chain([name]).collect();
-    let prepared = prepare(Box::new(Cursor::new(bytes.to_vec())), false, &parse(&line), 4_096)
+    let arguments = parse(&line);
+    let prepared = form::read_text(Box::new(Cursor::new(bytes.to_vec())), false, &arguments)
+        .and_then(|text| form::prepare(text, &arguments, None, 4_096))
         .map_err(|error| error.to_string())?;
     let mut receiver = prepared.reader.start();
     let mut rows = Vec::new();
@@ -386,6 +388,8 @@ fn a_wrong_column_is_refused_before_anything_is_written() {
         assert!(error.ends_with("nothing was imported"), "{error}");
     }
     let input = Box::new(&b"a,b\n1,2\n"[..]);
-    let prepared = prepare(input, false, &parse(&["--key", "1", "-", "--header"]), 4_096);
+    let arguments = parse(&["--key", "1", "-", "--header"]);
+    let prepared = form::read_text(input, false, &arguments)
+        .and_then(|text| form::prepare(text, &arguments, None, 4_096));
     assert_eq!(prepared.expect("fine").header_bytes, 4);
 }

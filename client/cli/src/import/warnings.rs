@@ -157,6 +157,11 @@ impl Warnings {
         }
     }
 
+    /// Whether a row has replaced an earlier one.
+    pub(crate) fn has_repeated_keys(&self) -> bool {
+        self.0.contains_key(&Warning::Repeated)
+    }
+
     /// Returns a sentence for each kind of warning.
     pub(crate) fn sentences(&self) -> Vec<String> {
         self.0.iter().map(sentence).collect()

@@ -47,11 +47,11 @@ pub(crate) struct Tally {
 
 impl Tally {
     /// Counts a malformed line, and says whether it is one of the examples.
-    fn malformed(&mut self, line: u64, why: &Malformed) -> bool {
+    fn malformed(&mut self, line: u64, why: &str) -> bool {
         self.malformed += 1;
         let is_example = self.examples.len() < EXAMPLES_MAX;
         if is_example {
-            self.examples.push((line, why.to_string()));
+            self.examples.push((line, why.to_owned()));
         }
         is_example
     }
@@ -91,6 +91,10 @@ pub(crate) struct Writer<D> {
     bytes_in_flight: usize,
     /// Whether malformed lines and warnings are printed as they occur.
     pub(crate) prints_notes: bool,
+    /// The name of the present file, if the import has several.
+    pub(crate) file_name: Option<String>,
+    /// The line of the last row of the present file.
+    last_line: u64,
     /// The counts so far.
     pub(crate) tally: Tally,
 }
@@ -105,6 +109,8 @@ impl<D: Destination> Writer<D> {
             keys_in_flight: HashSet::new(),
             bytes_in_flight: 0,
             prints_notes: false,
+            file_name: None,
+            last_line: 0,
             tally: Tally::default(),
         }
     }
@@ -116,6 +122,7 @@ impl<D: Destination> Writer<D> {
         mut rows: mpsc::Receiver<FromReader>,
         progress: &mut Progress,
     ) -> Result<FileEnd, CommandError> {
+        self.last_line = 0;
         let result = self.write_all(&mut rows, progress).await;
         let drained = self.drain(progress).await;
         // Writes finish in any order, so the first malformed line may not be the first in the list.
@@ -155,8 +162,9 @@ impl<D: Destination> Writer<D> {
                 Event::Read(Some(FromReader::End(end))) => return Ok(end),
                 Event::Read(Some(FromReader::Failed(error))) => {
                     let why = format!(
-                        "the file cannot be read beyond line {}: {error}",
-                        self.tally.lines
+                        "{} cannot be read beyond line {}: {error}",
+                        self.file_name.as_deref().unwrap_or("the file"),
+                        self.last_line
                     );
                     return Err(StopReason::Failed(if is_of_the_file(&error) {
                         CommandError::BadInput(why)
@@ -185,6 +193,7 @@ impl<D: Destination> Writer<D> {
     /// Starts to write a row. Waits first until the limits allow it and no write of the same key is in flight.
     async fn start_write(&mut self, row: Row, progress: &mut Progress) -> Result<(), StopReason> {
         self.tally.lines += 1;
+        self.last_line = row.line;
         let item = row.item.and_then(|(key, mut values)| {
             values.retain(|value| !value.has_expired());
             match values.len() {
@@ -278,7 +287,11 @@ impl<D: Destination> Writer<D> {
         why: &Malformed,
         progress: &Progress,
     ) -> Result<(), StopReason> {
-        let is_example = self.tally.malformed(line, why);
+        let why = match &self.file_name {
+            Some(name) => format!("in {name}, {why}"),
+            None => why.to_string(),
+        };
+        let is_example = self.tally.malformed(line, &why);
         match self.on_error {
             OnError::Stop => Err(StopReason::Malformed),
             OnError::Count => {

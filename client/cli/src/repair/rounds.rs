@@ -57,7 +57,7 @@ impl ReplicaSelection {
     fn request(&self, client: &Client) -> Result<AskRepair, CommandError> {
         let record = client.record();
         let table = match &self.table {
-            Some(name) => match record.table(name) {
+            Some(name) => match record.table(&quoit_admin::stored_name(name)) {
                 Some(table) => Some(table.id),
                 None => {
                     return Err(CommandError::BadInput(format!(

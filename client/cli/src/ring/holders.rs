@@ -4,7 +4,7 @@
 
 use std::ffi::OsStr;
 
-use quoit_admin::{ClusterView, datacenters_json, holder_json, put_bytes};
+use quoit_admin::{ClusterView, Notation, datacenters_json, holder_json, put_bytes};
 use quoit_client::Client;
 use quoit_ring::{ClusterRecord, NodeId, Preference, Table, Token, VnodeIndex};
 use serde_json::{Map, Value, json};
@@ -13,6 +13,7 @@ use crate::arguments::to_bytes;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
 use crate::render::Grid;
+use crate::tables;
 
 pub(super) async fn show(
     client: &Client,
@@ -21,12 +22,14 @@ pub(super) async fn show(
     output: Output,
 ) -> Result<(), CommandError> {
     let table = match table {
-        Some(name) => Some(client.table(name).await?.definition().clone()),
+        Some(name) => Some(tables::find(client, name).await?.definition().clone()),
         None => None,
     };
     let (view, forbidden) = ClusterView::ask_reachable(client).await;
     let key = to_bytes(key.to_owned());
-    let placement = Placement::of(&view.record, &key, table);
+    let stored =
+        table.as_ref().map(Notation::of).unwrap_or_default().stored_partition(key.clone())?;
+    let placement = Placement::of(&view.record, &stored, table);
     // A client that may not ask for the status still learns which nodes hold the key.
     let states = if forbidden.is_some() && view.answers.is_empty() { None } else { Some(&view) };
     if output.is_json() {

@@ -5,12 +5,14 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use quoit_admin::KeyChange;
+use quoit_admin::{KeyChange, Notation, Unfit, WrittenEdit};
 use quoit_client::{ChangeId, Context, Key, KeyAction, KeyCondition};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
 use crate::changes::{add_action, change_id, put_action};
+use crate::edit::{self, given};
 use crate::problem::Problem;
 use crate::query::ttl_of;
 use crate::tag::{context_of, context_text, unchanged};
@@ -26,6 +28,9 @@ struct OperationJson {
     sort_base64: Option<String>,
     value: Option<String>,
     value_base64: Option<String>,
+    /// The value as a JSON document, as tables with a schema show it.
+    item: Option<Box<RawValue>>,
+    edit: Option<Box<RawValue>>,
     context: Option<String>,
     ttl: Option<f64>,
     #[serde(default, deserialize_with = "given")]
@@ -45,11 +50,6 @@ struct OperationJson {
     _cursor: Option<String>,
 }
 
-/// Reads a field that must not be `null`. Otherwise a condition without a value would count as no condition.
-fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(json: D) -> Result<Option<T>, D::Error> {
-    T::deserialize(json).map(Some)
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Verb {
@@ -57,6 +57,7 @@ enum Verb {
     Put,
     Delete,
     Add,
+    Edit,
 }
 
 /// The operation of a line.
@@ -78,6 +79,43 @@ pub(super) enum Operation {
         key: Key,
         change: KeyChange,
     },
+    Edit {
+        key: Key,
+        edit: WrittenEdit,
+        repeats: Option<ChangeId>,
+    },
+}
+
+impl Operation {
+    /// The operation with its key and its values in the form in which the table stores them.
+    pub(super) fn stored(mut self, notation: &Notation) -> Result<Self, Unfit> {
+        if matches!(&self, Self::Change { change, .. } if change.action.adds()) {
+            notation.check_addition()?;
+        }
+        let (Self::Get(key)
+        | Self::Put { key, .. }
+        | Self::Delete { key, .. }
+        | Self::Change { key, .. }
+        | Self::Edit { key, .. }) = &mut self;
+        *key = notation.stored_key(key.clone())?;
+        match &mut self {
+            Self::Put { key, value, ttl, .. } => {
+                notation.check_ttl(ttl.is_some())?;
+                *value = notation.stored_value(key, value.clone())?;
+            }
+            Self::Change { key, change } => {
+                if let KeyCondition::Value(value) = &mut change.condition {
+                    *value = notation.compared_value(key, value.clone())?;
+                }
+                if let KeyAction::Put { value, ttl_ms, .. } = &mut change.action {
+                    notation.check_ttl(ttl_ms.is_some())?;
+                    *value = notation.stored_value(key, value.clone())?;
+                }
+            }
+            Self::Get(_) | Self::Delete { .. } | Self::Edit { .. } => {}
+        }
+        Ok(self)
+    }
 }
 
 /// Reads a line of the request.
@@ -90,7 +128,10 @@ pub(super) fn read(line: &[u8]) -> Result<Operation, Problem> {
         .ok_or_else(|| Problem::invalid("the line has no key"))?;
     let sort = bytes("sort", given.sort, given.sort_base64)?.unwrap_or_default();
     let key = Key { partition, sort };
-    let value = bytes("value", given.value, given.value_base64)?;
+    let value = match (bytes("value", given.value, given.value_base64)?, given.item) {
+        (Some(_), Some(_)) => return Err(Problem::invalid("give either value or item, not both")),
+        (value, item) => value.or(item.map(|item| item.get().to_owned().into())),
+    };
     // An empty context is the same as none.
     let context = given.context.as_deref().map(context_of).transpose()?;
     let context = context.filter(|context| !context.is_none());
@@ -100,8 +141,21 @@ pub(super) fn read(line: &[u8]) -> Result<Operation, Problem> {
     if given.amount.is_some() && given.op != Verb::Add {
         return Err(only("amount", "add"));
     }
+    if given.edit.is_some() && given.op != Verb::Edit {
+        return Err(only("edit", "the op edit"));
+    }
     let is_change = condition.is_some() || repeats.is_some();
     match (given.op, value) {
+        (Verb::Edit, value) => match given.edit {
+            Some(json)
+                if value.is_none() && ttl.is_none() && context.is_none() && condition.is_none() =>
+            {
+                Ok(Operation::Edit { key, edit: edit::read(json.get().as_bytes())?, repeats })
+            }
+            _ => {
+                Err(Problem::invalid("the op edit has a key, the field edit, and perhaps repeats"))
+            }
+        },
         (Verb::Put, None) => Err(Problem::invalid("the line has no value")),
         (Verb::Get | Verb::Delete | Verb::Add, Some(_)) => Err(only("value", "put")),
         (Verb::Get | Verb::Delete, None) if ttl.is_some() => Err(only("ttl", "put and add")),
@@ -181,6 +235,10 @@ const EXACT_SECONDS_MAX: f64 = 1e6;
 /// Checks the reading of a line, for [`crate::decoding`]: if the line is valid, the same operation with all bytes
 /// in base64 must read the same.
 pub(crate) fn check_reading(line: &[u8]) {
+    edit::check_reading(line);
+    if let Ok(operation) = read(line) {
+        let _ = operation.stored(&quoit_admin::sample::notation("id:N", Some("part:B")));
+    }
     let Ok(operation) = read(line) else { return };
     let given = |key: &Key| {
         let (partition, sort) = (STANDARD.encode(&key.partition), STANDARD.encode(&key.sort));
@@ -190,7 +248,8 @@ pub(crate) fn check_reading(line: &[u8]) {
         Operation::Get(key)
         | Operation::Delete { key, .. }
         | Operation::Put { key, .. }
-        | Operation::Change { key, .. } => given(key),
+        | Operation::Change { key, .. }
+        | Operation::Edit { key, .. } => given(key),
     };
     match &operation {
         Operation::Get(_) => again["op"] = "get".into(),
@@ -205,6 +264,8 @@ pub(crate) fn check_reading(line: &[u8]) {
             again["context"] = context.as_ref().map(context_text).into();
         }
         Operation::Change { change, .. } => put_change(&mut again, change),
+        // An edit has no bytes in base64.
+        Operation::Edit { .. } => return,
     }
     if again["ttl"].as_f64().is_some_and(|ttl| ttl > EXACT_SECONDS_MAX) {
         return;

@@ -1,0 +1,94 @@
+//! The parts of `quoit tables` for tables with a schema.
+
+use std::time::Duration;
+
+use quoit_admin::{count_of, keys_text, safe_text, set_expiry_attribute, stored_name};
+use quoit_client::{Client, SettleExpiryError, TableChangeError, TableSchema};
+use quoit_ring::Table;
+
+use crate::failure::{CommandError, one_line};
+use crate::output::note;
+use crate::progress::Lines;
+use crate::render::Grid;
+
+/// Maximum number of passes over a table. A pass does not count if members had not heard of the new schema at its start.
+const PASSES_MAX: u32 = 5;
+/// Time that members get to hear of the new schema before a further pass.
+const PASS_PAUSE: Duration = Duration::from_millis(500);
+
+/// The keys and the expiry attribute, for a message.
+pub(super) fn schema_text(schema: &TableSchema) -> String {
+    let expiry = match &schema.expiry_attribute {
+        Some(name) => format!("items expire by the attribute {}", safe_text(name)),
+        None => "items never expire".to_owned(),
+    };
+    format!("the key is {}, and {expiry}", keys_text(&schema.keys))
+}
+
+/// The schemas of tables as a table of their own, after an empty line; empty if no table has one.
+pub(super) fn render(tables: &[Table]) -> String {
+    let schemas: Vec<_> = tables.iter().filter_map(|table| table.schema.as_deref()).collect();
+    if schemas.is_empty() {
+        return String::new();
+    }
+    let mut grid = Grid::new(&["TABLE", "KEY", "SORT KEY", "TTL ATTRIBUTE", "INDEXES"], &[]);
+    for schema in schemas {
+        let pending = if schema.is_expiry_pending { " (pending)" } else { "" };
+        let indexes: Vec<&str> = schema.indexes.iter().map(|index| index.name.as_str()).collect();
+        let cells = [
+            schema.full_name.clone(),
+            schema.keys.partition.to_string(),
+            schema.keys.sort.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string),
+            format!("{}{pending}", schema.expiry_attribute.as_deref().unwrap_or("-")),
+            if indexes.is_empty() { "-".to_owned() } else { indexes.join(",") },
+        ];
+        grid.row(cells.map(|cell| safe_text(&cell).into_owned()));
+    }
+    format!("\n{}", grid.render())
+}
+
+/// Gives a table another expiry attribute, or none, and corrects the expiry of its items.
+pub(super) async fn alter_expiry(
+    client: &Client,
+    name: &str,
+    attribute: Option<&str>,
+) -> Result<(), CommandError> {
+    if super::find(client, name).await?.schema().is_none() {
+        return Err(CommandError::BadInput(format!(
+            "not altered: the table {name} has no schema, so its values have no attributes: use --ttl"
+        )));
+    }
+    let name = stored_name(name);
+    set_expiry_attribute(client, &name, attribute).await?;
+    settle(client, &name).await.map_err(|error| {
+        CommandError::NotDone(format!(
+            "the table is altered, but some items may still expire as before: {}; run the same command again",
+            one_line(&error)
+        ))
+    })
+}
+
+/// The DynamoDB endpoint of a node would make this pass too, but a cluster may have no such endpoint.
+async fn settle(client: &Client, name: &str) -> Result<(), SettleExpiryError> {
+    let (mut progress, mut passes) = (Lines::delayed(), 0);
+    let corrected = loop {
+        passes += 1;
+        let show = |read| progress.set(&format!("expiry: {} checked", count_of(read, "item")));
+        match client.settle_expiry_with_progress(name, show).await {
+            // If the schema has changed, an endpoint has usually finished the pass, and the next one has nothing to do.
+            Err(
+                SettleExpiryError::MembersBehind
+                | SettleExpiryError::Schema(TableChangeError::SchemaChanged),
+            ) if passes < PASSES_MAX => {
+                tokio::time::sleep(PASS_PAUSE).await;
+                client.refresh_record().await?;
+            }
+            result => break result?,
+        }
+    };
+    drop(progress);
+    if corrected > 0 && passes == 1 {
+        note(&format!("corrected the expiry of {}", count_of(corrected, "item")));
+    }
+    Ok(())
+}

@@ -1,0 +1,208 @@
+//! `PATCH .../keys/{key}`, and the operation `edit` of a batch: updates, writes or deletes an item of a table with a schema,
+//! if a condition on its attributes is true.
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::{HeaderMap, Request, StatusCode};
+use quoit_admin::{Notation, WrittenAction, WrittenEdit, item_json};
+use quoit_client::items::limits::excerpt;
+use quoit_client::{ChangeId, ConditionError, EditError, Key, Table};
+use quoit_gateway::Requester;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value as Json;
+use serde_json::value::RawValue;
+
+use crate::problem::{Kind, Problem, WriteOutcome};
+use crate::query::Query;
+use crate::response::{self, Response};
+use crate::tag::Preconditions;
+use crate::{body, changes, keys};
+
+/// An edit, as JSON. Items and values stay text here, because their own reader limits depth and size.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with update, put or delete")]
+struct EditJson {
+    #[serde(default, deserialize_with = "given")]
+    update: Option<String>,
+    #[serde(default, deserialize_with = "given")]
+    put: Option<Box<RawValue>>,
+    #[serde(default)]
+    delete: bool,
+    #[serde(default, deserialize_with = "given")]
+    condition: Option<String>,
+    #[serde(default, deserialize_with = "given")]
+    names: Option<Box<RawValue>>,
+    #[serde(default, deserialize_with = "given")]
+    values: Option<Box<RawValue>>,
+    #[serde(default, deserialize_with = "given", rename = "return")]
+    returned: Option<String>,
+}
+
+/// Reads a field that must not be `null`. Otherwise a condition without a value would count as no condition.
+pub(crate) fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    json: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(json).map(Some)
+}
+
+/// Answers `PATCH .../keys/{key}`.
+pub(crate) async fn serve(
+    requester: &Requester,
+    table: &str,
+    partition: Bytes,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    let query = Query::parse(request.uri().query(), &["sort", "timeout"])?;
+    check_headers(request.headers())?;
+    let repeats = changes::repeats_of_headers(request.headers())?;
+    // As for a `PUT`, the time begins again when the body has arrived.
+    let timeout = query.timeout()?;
+    let target = requester.writable_table(table, timeout).await?;
+    let key = keys::key(partition, &query, &target)?;
+    let held =
+        requester.body_memory().read(request.into_body(), target.limits.value_bytes_max).await?;
+    let table = target.with_timeout(timeout).table_until_deadline();
+    Ok(match make(&table, &key, &read(&held.bytes)?, repeats).await? {
+        Some(items) => response::json(StatusCode::OK, &items),
+        None => response::empty(StatusCode::NO_CONTENT),
+    })
+}
+
+fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
+    if !body::media_type(headers).is_some_and(|it| it.eq_ignore_ascii_case("application/json")) {
+        let detail = "an edit is JSON: send Content-Type: application/json";
+        return Err(Problem::new(Kind::UnsupportedMediaType, detail).closing());
+    }
+    if !Preconditions::of_headers(headers)?.is_empty() {
+        let detail = "an edit has no If-Match and no If-None-Match: write a condition in its body";
+        return Err(Problem::new(Kind::CannotBeHad, detail)
+            .with_outcome(WriteOutcome::NotDone)
+            .closing());
+    }
+    body::check_headers(headers)
+}
+
+/// Reads an edit.
+pub(crate) fn read(json: &[u8]) -> Result<WrittenEdit, Problem> {
+    let not_done =
+        |kind, detail: String| Problem::new(kind, detail).with_outcome(WriteOutcome::NotDone);
+    let invalid = |why: &str| not_done(Kind::Invalid, format!("the edit is not valid: {why}"));
+    // Serde would also take an array of the fields in their order.
+    if !json.trim_ascii_start().starts_with(b"{") {
+        return Err(invalid("write a JSON object with update, put or delete"));
+    }
+    let given: EditJson =
+        serde_json::from_slice(json).map_err(|error| invalid(&excerpt(&error.to_string())))?;
+    let (returns_old, returns_new) = match given.returned.as_deref() {
+        None => (false, false),
+        Some("old") => (true, false),
+        Some("new") => (false, true),
+        Some("both") => (true, true),
+        Some(_) => return Err(invalid("return is old, new or both")),
+    };
+    let text = |json: Box<RawValue>| String::from(Box::<str>::from(json));
+    let action = match (given.update, given.put, given.delete) {
+        (Some(update), None, false) => WrittenAction::Update(update),
+        (None, Some(item), false) => WrittenAction::Put(text(item).into()),
+        (None, None, true) => WrittenAction::Delete,
+        _ => {
+            return Err(not_done(
+                Kind::CannotBeHad,
+                "give exactly one of update, put and delete".to_owned(),
+            ));
+        }
+    };
+    let (names, values) = (given.names.map(text), given.values.map(text));
+    Ok(WrittenEdit { action, condition: given.condition, names, values, returns_old, returns_new })
+}
+
+/// Makes an edit under a stored key. Returns the items that were asked for; `None` if none were, or if an earlier attempt
+/// has made the edit and they are not known any more.
+pub(crate) async fn make(
+    table: &Table,
+    key: &Key,
+    written: &WrittenEdit,
+    repeats: Option<ChangeId>,
+) -> Result<Option<Json>, Problem> {
+    let edit = written.checked(&Notation::of(table.definition()), key)?;
+    let table = repeats.into_iter().fold(table.clone(), Table::repeating);
+    match table.edit(key, &edit).await {
+        Ok(edited) => {
+            let items = written.returned_json(edited.old.as_ref(), edited.new.as_ref());
+            Ok((!items.is_empty()).then(|| items.into()))
+        }
+        Err(EditError::ItemsLost { is_done: true }) => Ok(None),
+        Err(error) => Err(problem_of(error, written.returns_old)),
+    }
+}
+
+fn problem_of(error: EditError, returns_old: bool) -> Problem {
+    let decided = |kind| {
+        let mut problem = Problem::new(kind, error.to_string()).with_outcome(WriteOutcome::NotDone);
+        problem.is_searched = true;
+        problem
+    };
+    match &error {
+        EditError::ConditionFalse { item } if returns_old => {
+            decided(Kind::PreconditionFailed).with_old(item.as_ref().map_or(Json::Null, item_json))
+        }
+        EditError::ConditionFalse { .. } | EditError::ItemsLost { .. } => {
+            decided(Kind::PreconditionFailed)
+        }
+        EditError::Invalid { .. } => decided(Kind::Unfit),
+        EditError::Unknown { id, error } => {
+            changes::problem_of(ConditionError::Unknown { id: *id, error: error.clone() })
+        }
+        EditError::Write(error) => changes::problem_of(ConditionError::Write(error.clone())),
+        _ => Problem::new(Kind::UnknownOutcome, error.to_string())
+            .with_outcome(WriteOutcome::Unknown),
+    }
+}
+
+/// Checks the reading of an edit, for [`crate::decoding`]: a refusal never says that the edit may be done.
+pub(crate) fn check_reading(json: &[u8]) {
+    let (notation, key) = (
+        quoit_admin::sample::notation("id:S", None),
+        Key { partition: "a".into(), sort: Bytes::new() },
+    );
+    let checked = read(json).and_then(|edit| Ok(edit.checked(&notation, &key)?));
+    assert!(!checked.is_err_and(|problem| problem.is_unknown()), "nothing was sent");
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use quoit_client::{Trail, WriteError};
+
+    use super::*;
+
+    #[test]
+    fn an_edit_has_one_action_and_no_field_that_is_null_or_unknown() {
+        for (json, status) in [
+            ("{}", 422),
+            (r#"{"delete": true, "put": {}}"#, 422),
+            (r#"{"delete": true, "condition": null}"#, 400),
+            (r#"{"delete": true, "conditon": "a = b"}"#, 400),
+            (r#"{"delete": true, "return": "all"}"#, 400),
+            (r#"["REMOVE a"]"#, 400),
+        ] {
+            assert_eq!(read(json.as_bytes()).expect_err(json).status(), status, "{json}");
+        }
+    }
+
+    #[test]
+    fn an_edit_with_an_unknown_outcome_names_its_id() {
+        let digits = "00112233445566778899aabbccddeeff0011223344556677";
+        let error = WriteError::Unknown { acknowledged: 1, required: 2, trail: Trail::default() };
+        let problem = problem_of(EditError::Unknown { id: digits.parse().unwrap(), error }, false);
+        assert!(problem.is_unknown());
+        assert_eq!(problem.into_response().headers()["quoit-change-id"], digits);
+    }
+
+    proptest! {
+        #[test]
+        fn no_edit_panics(json in r##"\{("update":"(SET|ADD|REMOVE) [a#:id =]{0,8}",|"put":\{\},|"names":\{"#a":"id"\},|"values":[\[{}1]{1,3},){0,3}"delete":(true|false)\}"##) {
+            check_reading(json.as_bytes());
+        }
+    }
+}

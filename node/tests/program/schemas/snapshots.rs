@@ -1,0 +1,62 @@
+//! Restores of tables with a schema.
+
+use std::path::Path;
+
+use quoit_client::{SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
+
+use super::*;
+use crate::backup::{client, held};
+
+fn schema_of(up: &Up, name: &str) -> TableSchema {
+    let client = client(up);
+    client.table(name).expect("it is there").inner().schema().expect("it has one").clone()
+}
+
+/// Gives `orders` settings, and an index that one of its items does not fit.
+fn add_index(up: &Up) {
+    run(up, r#"put orders old {"tag":{"N":"1"}} --sort 1"#);
+    let mut schema = schema_of(up, "orders");
+    let keys = SchemaKeys { partition: SchemaKey::new("tag", SchemaKeyType::String), sort: None };
+    schema.indexes.push(SchemaIndex { name: "by-tag".to_owned(), keys });
+    schema.settings = "kept as it is".to_owned();
+    let client = client(up);
+    let id = client.table("orders").expect("it is there").inner().definition().id;
+    client.wait(client.inner().set_schema(id, schema)).expect("all nodes are up");
+}
+
+pub(super) fn check_restore(up: &Up, scratch: &Path) {
+    add_index(up);
+    let before = held(&client(up), "orders");
+    run(up, "snapshot create items");
+    let folder = |(id, _): &(String, u32)| {
+        up.directory.join(id).join("data/snapshots/items").display().to_string()
+    };
+    let restore = format!("restore {}", up.nodes.iter().map(folder).collect::<Vec<_>>().join(" "));
+
+    run(up, "delete orders old --sort 1");
+    ends(up, r#"put orders old {"tag":{"N":"1"}} --sort 1"#, 2, "by-tag");
+    run(up, "put orders later {} --sort 1");
+    ends(up, &format!("{restore} --table orders --exact"), 0, "1 written, 2 unchanged");
+    assert_eq!(held(&client(up), "orders"), before);
+    ends(
+        up,
+        &format!("{restore} --table orders --into plain"),
+        2,
+        "plain has no schema, and orders had the key",
+    );
+    ends(up, &format!("{restore} --table orders --into moved"), 2, "moved has the key id:N");
+    ends(up, &format!("{restore} --table plain --into orders"), 2, "plain had no schema");
+    run(up, "tables create lasting --key id:S --sort day:N");
+    ends(up, &format!("{restore} --table orders --into lasting"), 0, "expire by no attribute");
+    assert!(json_of(up, "get lasting cy --sort 1")["siblings"][0]["expires_ms"].is_null());
+
+    let small = Up::start_sized(&scratch.join("small"), free_base_port(), 1, &[]);
+    let said = describe(&small.command(&[]).args(words(&restore)).output().expect("it runs"));
+    assert!(said.starts_with("exit status: 0") && !said.contains("roles, tokens"), "{said}");
+    assert_eq!(held(&client(&small), "orders"), before);
+    let kept =
+        |it: TableSchema| (it.full_name, it.keys, it.indexes, it.expiry_attribute, it.settings);
+    assert_eq!(kept(schema_of(&small, "orders")), kept(schema_of(up, "orders")));
+    assert_eq!(run(&small, &format!("keys {}", long_name())), "AP8=\n");
+    small.stop();
+}
