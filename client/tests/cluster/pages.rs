@@ -14,8 +14,8 @@ async fn start(
 ) -> (FakeCluster, Table) {
     let authority = Authority::new();
     let cluster = FakeCluster::start(&authority, 1, move |_, request| react(request));
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    let client = cluster.builder(&authority).connect().await.expect("the node runs");
+    let table = client.table("t").await.expect("the node has this table");
     (cluster, table)
 }
 
@@ -24,7 +24,7 @@ async fn start_counting() -> (FakeCluster, Table, Arc<Mutex<Vec<u32>>>) {
     let limits = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&limits);
     let (cluster, table) = start(move |request| {
-        seen.lock().unwrap().extend(match request {
+        seen.lock().expect("no holder panics").extend(match request {
             ClientRequest::ScanDescending(scan) => Some(scan.0.limit),
             ClientRequest::Export(export) => Some(export.limit),
             _ => None,
@@ -37,7 +37,10 @@ async fn start_counting() -> (FakeCluster, Table, Arc<Mutex<Vec<u32>>>) {
 
 async fn put_keys(table: &Table, count: u32) {
     for number in 0..count {
-        table.put(format!("k{number}"), "v", &Context::none()).await.unwrap();
+        table
+            .put(format!("k{number}"), "v", &Context::none())
+            .await
+            .expect("the node takes writes");
     }
 }
 

@@ -195,7 +195,7 @@ fn a_page_ends_at_its_limits_and_the_next_page_continues_there() {
 /// A page that met the damaged key would be refused.
 #[test]
 fn a_page_does_not_read_through_a_large_partition_of_another_table() {
-    let mut rig = Rig::new(1);
+    let mut rig = Rig::with(1, StoreOptions { memory_bytes_max: 1 << 20, ..options() });
     let item = |token: u64, table, sort: u8| {
         StoredKey::new(Token(token << 60), TableId(table), b"p", &[sort]).unwrap()
     };
@@ -203,7 +203,8 @@ fn a_page_does_not_read_through_a_large_partition_of_another_table() {
     for token in 1..=2 {
         for table in 1..=3 {
             for sort in 0..150 {
-                rig.apply(write(&item(token, table, sort), 1, "v"));
+                let outcome = rig.apply(write(&item(token, table, sort), 1, "v"));
+                assert!(matches!(outcome, MutationOutcome::Merged(_)), "{outcome:?}");
             }
         }
         own.extend((0..150).map(|sort| item(token, 2, sort)));
