@@ -91,7 +91,8 @@ impl Edit {
         Self::of(Ok::<_, String>(EditAction::Delete))
     }
 
-    /// Computes the new item from the old one. An absent item is created.
+    /// Computes the new item from the old one. An absent item is created, unless the update
+    /// [only removes](Update::only_removes).
     pub fn update(update: &Update) -> Self {
         Self::of(update.encode().map(|update| EditAction::Update(update.into())))
     }

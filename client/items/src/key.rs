@@ -92,11 +92,6 @@ pub enum KeyError {
     /// An update changes this key attribute.
     #[error("{INVALID}Cannot update attribute {0}. This attribute is part of the key")]
     Updated(String),
-    /// A path leads into this key attribute.
-    #[error(
-        "Key attributes must be scalars; list random access '[]' and map lookup '.' are not allowed: Key: {0}"
-    )]
-    PathIntoKey(String),
     /// The filter of a query names a key attribute.
     #[error(
         "{parameter} can only contain non-primary key attributes: Primary key attribute: {name}"
@@ -235,15 +230,6 @@ impl KeySchema {
     pub fn check_update(&self, update: &Update) -> Result<(), KeyError> {
         let paths: Vec<_> = update.actions().iter().map(|action| action.path()).collect();
         self.first_in(&paths).map_or(Ok(()), |name| Err(KeyError::Updated(name)))
-    }
-
-    /// Checks that no path of a projection or a filter leads into a key attribute.
-    pub fn check_paths<'a>(
-        &self,
-        paths: impl IntoIterator<Item = &'a Path>,
-    ) -> Result<(), KeyError> {
-        let nested: Vec<_> = paths.into_iter().filter(|path| path.steps().len() > 1).collect();
-        self.first_in(&nested).map_or(Ok(()), |name| Err(KeyError::PathIntoKey(name)))
     }
 
     /// Checks that the filter of a query names no key attribute. `is_legacy` says that it came from `QueryFilter`.

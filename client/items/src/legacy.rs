@@ -146,14 +146,7 @@ pub fn filter(
 
 /// The key condition for `KeyConditions`.
 pub fn key_conditions(entries: BTreeMap<String, Comparison>) -> Result<KeyCondition, LegacyError> {
-    let parts = comparisons(entries)?;
-    if parts.len() > 2 {
-        return Err(KeyConditionError::Count.into());
-    }
-    match KeyCondition::new(&Condition::And(parts)) {
-        Err(KeyConditionError::Operator(_)) => Err(KeyConditionError::NotIndexable.into()),
-        other => Ok(other?),
-    }
+    Ok(KeyCondition::of_legacy(&comparisons(entries)?)?)
 }
 
 /// The update for `AttributeUpdates`.

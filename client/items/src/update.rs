@@ -95,6 +95,13 @@ impl Update {
         &self.actions
     }
 
+    /// Whether the update only takes something away. DynamoDB creates no item for such an update, although it does for an
+    /// update without actions.
+    pub fn only_removes(&self) -> bool {
+        let removes = |action: &Action| matches!(action, Action::Remove(_) | Action::Delete(..));
+        !self.actions.is_empty() && self.actions.iter().all(removes)
+    }
+
     /// Computes the new item, which is within all limits. `key` has the key attributes, which no action may change. If
     /// there is no old item, the update begins with `key`.
     pub fn apply(&self, key: &Item, old: Option<&Item>) -> Result<Item, UpdateError> {
@@ -106,6 +113,8 @@ impl Update {
         let mut replacements =
             self.replacements(item, old.is_none()).map_err(|error| match error {
                 UpdateError::WrongType if self.is_legacy => UpdateError::LegacyWrongType,
+                // DynamoDB calls it an overflow if a sum has too many digits.
+                UpdateError::Number(NumberError::TooManyDigits) => NumberError::Overflow.into(),
                 other => other,
             })?;
         replacements.sort_unstable_by_key(|replacement| replacement.path);

@@ -269,7 +269,8 @@ fn read_list<'de, A: SeqAccess<'de>>(
 ) -> Result<AttributeValue, A::Error> {
     let mut list = Vec::new();
     while let Some(element) = array.next_element_seed(Value { findings, level })? {
-        if findings.admit(1) {
+        // After a fault, no value is used any more. An invalid element can be as short as `{}`.
+        if findings.admit(1) && findings.fault.is_none() {
             list.push(element);
         }
     }

@@ -20,6 +20,8 @@ enum Test {
     GreaterOrEqual(AttributeValue),
     Between(AttributeValue, AttributeValue),
     BeginsWith(AttributeValue),
+    /// An operator of `KeyConditions` that selects no range. DynamoDB refuses it only after it has found the table.
+    NotIndexable,
 }
 
 /// The keys that a query reads. A bound may be one byte longer than the longest sort key.
@@ -104,14 +106,37 @@ impl KeyCondition {
         if (1..=2).contains(&tests.len()) { Ok(Self(tests)) } else { Err(KeyConditionError::Count) }
     }
 
+    /// Like [`KeyCondition::new`], for the entries of `KeyConditions`. Each tests another attribute.
+    pub(crate) fn of_legacy(entries: &[Condition]) -> Result<Self, KeyConditionError> {
+        if !(1..=2).contains(&entries.len()) {
+            return Err(KeyConditionError::Count);
+        }
+        let test = |entry: &Condition| match test_of(entry) {
+            Ok((name, test)) => (name.to_owned(), test),
+            Err(_) => (entry.paths()[0].attribute().to_owned(), Test::NotIndexable),
+        };
+        Ok(Self(entries.iter().map(test).collect()))
+    }
+
     /// The keys that fulfil the condition, in a table or an index with this schema.
     pub fn range(&self, schema: &KeySchema) -> Result<KeyRange, KeyConditionError> {
         let has_sort_test = self.0.len() > 1;
         if has_sort_test && schema.sort.is_none() {
             return Err(KeyConditionError::Unsupported);
         }
-        let Test::Equal(value) = self.test_for(&schema.partition)? else {
-            return Err(KeyConditionError::Unsupported);
+        let value = match self.test_for(&schema.partition)? {
+            Test::Equal(value) => value,
+            Test::NotIndexable => return Err(KeyConditionError::NotIndexable),
+            Test::Less(value)
+            | Test::LessOrEqual(value)
+            | Test::Greater(value)
+            | Test::GreaterOrEqual(value)
+            | Test::Between(value, _)
+            | Test::BeginsWith(value) => {
+                // DynamoDB reports a wrong type first.
+                bytes_of(Part::Partition, &schema.partition, value)?;
+                return Err(KeyConditionError::Unsupported);
+            }
         };
         let partition = bytes_of(Part::Partition, &schema.partition, value)?;
         let Some(sort) = schema.sort.as_ref().filter(|_| has_sort_test) else {
@@ -132,6 +157,7 @@ impl KeyCondition {
                 return Err(KeyConditionError::WrongType);
             }
             Test::BeginsWith(prefix) => (at(prefix)?, end_of_prefix(at(prefix)?)),
+            Test::NotIndexable => return Err(KeyConditionError::NotIndexable),
         };
         Ok(KeyRange { partition, from, to })
     }

@@ -109,11 +109,6 @@ fn updates_and_filters_must_leave_keys_alone() {
         refusal(schema.check_query_filter(&condition("a = :1 OR NOT size(s) > :1"), false)),
         "Filter Expression can only contain non-primary key attributes: Primary key attribute: s",
     );
-    assert_eq!(schema.check_paths(condition("p = s").paths()), Ok(()));
-    assert_eq!(
-        schema.check_paths(condition("p = s[0]").paths()),
-        Err(KeyError::PathIntoKey("s".into()))
-    );
 }
 
 #[test]

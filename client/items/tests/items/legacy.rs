@@ -1,7 +1,9 @@
 //! The legacy parameters become the same trees as expressions.
 
 use quoit_items::legacy::{self, Junction, LegacyError};
-use quoit_items::{ExpressionKind, KeyConditionError, Path, Update, json};
+use quoit_items::{
+    ExpressionKind, KeyAttribute, KeyConditionError, KeySchema, KeyType, Path, Update, json,
+};
 use serde::de::DeserializeOwned;
 
 use crate::examples::{INVALID, condition, item, parse, refusal, update};
@@ -116,9 +118,11 @@ fn key_conditions_allow_only_operators_that_select_a_range() {
     let parsed = parse(ExpressionKind::KeyCondition, "a = :a AND b <= :1");
     assert_eq!(legacy::key_conditions(read(&both)).ok(), parsed.key_condition);
     assert_eq!(legacy::key_conditions(read("{}")), Err(KeyConditionError::Count.into()));
+    let partition = KeyAttribute { name: "a".into(), key_type: KeyType::Number };
+    let schema = KeySchema { partition, sort: None };
     for operator in ["NE", "IN", "CONTAINS", "NOT_CONTAINS"] {
-        let found = legacy::key_conditions(for_a(&entry(operator, "ONE")));
-        assert_eq!(found, Err(KeyConditionError::NotIndexable.into()));
+        let found = legacy::key_conditions(for_a(&entry(operator, "ONE"))).unwrap();
+        assert_eq!(found.range(&schema), Err(KeyConditionError::NotIndexable));
     }
 }
 

@@ -105,7 +105,7 @@ fn an_update_that_does_not_fit_the_item_is_refused() {
         ("ADD m[0] :1", InvalidPath),
         ("REMOVE gone.x", InvalidPath),
         ("SET a = :huge + :huge", Number(NumberError::Overflow)),
-        ("ADD n :tiny", Number(NumberError::TooManyDigits)),
+        ("ADD n :tiny", Number(NumberError::Overflow)),
         ("REMOVE id", Key(KeyError::Updated("id".into()))),
     ] {
         assert_eq!(apply(text, old), Err(error), "{text}");

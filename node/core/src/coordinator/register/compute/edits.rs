@@ -114,7 +114,10 @@ impl Computed {
                 Proposal::Replaced { bytes: item.clone(), checksum: *checksum, expires, item: None }
             }
             EditAction::Update(update) => {
-                let item = updated(update, old, rules, basis)?;
+                let Some(item) = updated(update, old, rules, basis)? else {
+                    // Unlike an unchanged key, a deletion lists the edit. So no late attempt makes the edit again.
+                    return Ok(Proposal::Deleted);
+                };
                 let bytes = Bytes::from(item.encode().map_err(unfit)?);
                 if bytes.len() > basis.value_bytes_max {
                     let limit = basis.value_bytes_max;
@@ -201,20 +204,20 @@ impl Computed {
     }
 }
 
-/// The item after an update.
+/// The item after an update; `None` if the item stays absent.
 fn updated(
     update: &[u8],
     old: Option<&Item>,
     rules: &ItemRules<'_>,
     basis: &Basis<'_>,
-) -> Result<Item, Obstacle> {
+) -> Result<Option<Item>, Obstacle> {
     let update = Update::decode(update)
         .map_err(|error| unfit(format_args!("the update cannot be read: {error}")))?;
     let key = rules.keys.decode_key(&basis.key.partition, &basis.key.sort);
     let key = key.ok_or_else(|| unfit("the key does not fit the table's schema"))?;
     let item = update.apply(&key, old).map_err(unfit)?;
     rules.check_index_keys(&item, old).map_err(unfit)?;
-    Ok(item)
+    Ok((old.is_some() || !update.only_removes()).then_some(item))
 }
 
 impl Basis<'_> {
