@@ -175,6 +175,8 @@ pub(crate) mod tests {
 
     use quoit_gateway::GatewaySettings;
     use quoit_ring::ClusterId;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
 
     use super::*;
     use crate::up::fetch;
@@ -242,6 +244,19 @@ pub(crate) mod tests {
         assert!(text.contains("quoit_requests_total"), "{text}");
         http.stop().await;
         assert!(fetch(address, "/healthz", TIMEOUT).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn without_data_a_dynamodb_client_is_told_the_setting() {
+        let (server, endpoints) = open(([127, 0, 0, 1], 0).into(), NodeHealth::new()).unwrap();
+        let mut stream = TcpStream::connect(server.address()).await.unwrap();
+        let _http = server.start(endpoints).unwrap();
+        let request = "POST / HTTP/1.0\r\nX-Amz-Target: DynamoDB_20120810.ListTables\r\n\r\n";
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.contains("#AccessDeniedException"), "{answer}");
+        assert!(answer.contains("http.data = true"), "{answer}");
     }
 
     #[test]

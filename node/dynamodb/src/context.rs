@@ -7,11 +7,12 @@ use std::time::Duration;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use quoit_client::{
-    CallAttempt, Calls, Edit, Edited, ItemRules, Key, Table, TableSchema, WallTime,
+    CallAttempt, Calls, Edit, Edited, ItemRules, Key, SchemaKeys, Table, TableSchema, WallTime,
 };
 use quoit_gateway::{Gateway, Need, Requester};
+use quoit_items::Path;
 
-use crate::error::Error;
+use crate::error::{Error, refuse_if};
 use crate::expiry::ExpiryPasses;
 use crate::model::has_name_pattern;
 use crate::table_name::TableName;
@@ -122,5 +123,23 @@ impl ItemTable {
 
     pub(crate) fn rules(&self) -> ItemRules<'_> {
         ItemRules::of(self.schema())
+    }
+
+    /// Checks that no path leads into a key attribute of the table or of an index.
+    pub(crate) fn check_paths<'a>(
+        &self,
+        paths: impl IntoIterator<Item = &'a Path>,
+    ) -> Result<(), Error> {
+        let schema = self.schema();
+        for name in paths.into_iter().filter(|path| path.steps().len() > 1).map(Path::attribute) {
+            let has = |keys: &SchemaKeys| keys.iter().any(|key| key.name == name);
+            let role = if has(&schema.keys) { "Key" } else { "IndexKey" };
+            refuse_if! {
+                has(&schema.keys) || schema.indexes.iter().any(|index| has(&index.keys)) =>
+                    "Key attributes must be scalars; list random access '[]' and map lookup '.' are not \
+                     allowed: {role}: {name}",
+            }
+        }
+        Ok(())
     }
 }

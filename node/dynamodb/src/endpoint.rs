@@ -35,7 +35,7 @@ const UNKNOWN_OPERATION: &str = "Unknown";
 pub struct DynamoDb {
     is_enabled: bool,
     shared: Shared,
-    /// The random first half of the ids of requests. The second half counts them.
+    /// The random beginning of the ids of requests. The rest counts them.
     request_prefix: u64,
     request_count: AtomicU64,
 }
@@ -107,7 +107,8 @@ impl DynamoDb {
 
     fn next_request_id(&self) -> String {
         let count = self.request_count.fetch_add(1, Ordering::Relaxed);
-        format!("{:016X}{count:016X}", self.request_prefix)
+        // AWS's ids have 52 characters too.
+        format!("{:016X}{count:036X}", self.request_prefix)
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quoit_client::{NodeId, TableId, with_sources};
 use quoit_gateway::Gateway;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::context::TIMEOUT;
 use crate::error::Error;
@@ -20,6 +20,8 @@ use crate::error::Error;
 const LOOK_PAUSE: Duration = Duration::from_secs(30);
 /// Pause after a pass has failed. It doubles with each further failure, up to [`LOOK_PAUSE`].
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(500);
+/// How long the answer to UpdateTimeToLive waits for the pass.
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Operators name targets in `[log] level`, where `quoit_node` stands for the whole node.
 const LOG_TARGET: &str = "quoit_node::http::dynamodb";
 
@@ -29,17 +31,24 @@ pub(crate) struct ExpiryPasses {
     /// When this node makes the pass of each pending table.
     due: Mutex<BTreeMap<TableId, Instant>>,
     begun: Notify,
+    /// Notified when any pass has ended.
+    ended: Notify,
 }
 
 impl ExpiryPasses {
     pub(crate) fn new(node: NodeId) -> Self {
-        Self { node, due: Mutex::default(), begun: Notify::new() }
+        Self { node, due: Mutex::default(), begun: Notify::new(), ended: Notify::new() }
     }
 
-    /// Has the pass of a table made at once.
-    pub(crate) fn begin(&self, table: TableId) {
+    /// Has the pass of a table made at once, and waits a moment for its end. So a small table is never seen as pending.
+    pub(crate) async fn begin(&self, table: TableId) {
         self.due().insert(table, Instant::now());
         self.begun.notify_one();
+        let deadline = Instant::now() + END_TIMEOUT;
+        // Passes run on this thread, so none ends between the two conditions.
+        while self.due().contains_key(&table)
+            && timeout_at(deadline, self.ended.notified()).await.is_ok()
+        {}
     }
 
     /// Makes passes, until the future is dropped.
@@ -71,14 +80,21 @@ impl ExpiryPasses {
         let takeover = began + LOOK_PAUSE * u32::try_from(rank).unwrap_or(u32::MAX);
         let mut have_succeeded = true;
         for table in record.tables.iter().filter(|table| is_pending(table.id)) {
-            if *self.due().entry(table.id).or_insert(takeover) > Instant::now() {
+            let due = *self.due().entry(table.id).or_insert(takeover);
+            if due > Instant::now() {
                 continue;
             }
-            if let Err(error) = client.settle_expiry(&table.name).await {
-                let (table, error) = (&table.name, with_sources(&error));
-                tracing::warn!(target: LOG_TARGET, table, error, "the expiry of existing items is not corrected yet");
-                have_succeeded = false;
+            match client.settle_expiry(&table.name).await {
+                // A later change of the setting needs a pass of its own.
+                Ok(_) => self.due().retain(|id, latest| (*id, *latest) != (table.id, due)),
+                Err(error) => {
+                    let (table, error) = (&table.name, with_sources(&error));
+                    let text = "the expiry of existing items is not corrected yet";
+                    tracing::warn!(target: LOG_TARGET, table, error, "{text}");
+                    have_succeeded = false;
+                }
             }
+            self.ended.notify_waiters();
         }
         Ok(have_succeeded)
     }

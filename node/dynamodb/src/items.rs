@@ -42,8 +42,7 @@ fn key_to_read(
     key: &Item,
     projection: Option<&Projection>,
 ) -> Result<Key, Error> {
-    let keys = table.rules().keys;
-    let key = keys.encode_key(key)?;
-    keys.check_paths(projection.iter().flat_map(|projection| projection.paths()))?;
+    let key = table.rules().keys.encode_key(key)?;
+    table.check_paths(projection.iter().flat_map(|projection| projection.paths()))?;
     Ok(key.into())
 }

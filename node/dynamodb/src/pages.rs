@@ -168,9 +168,9 @@ impl Selection {
         )))
     }
 
-    fn check_paths(&self, keys: &KeySchema) -> Result<(), Error> {
-        keys.check_paths(self.projection.iter().flat_map(Projection::paths))?;
-        Ok(keys.check_paths(self.filter.iter().flat_map(Condition::paths))?)
+    fn check_paths(&self, table: &ItemTable) -> Result<(), Error> {
+        table.check_paths(self.projection.iter().flat_map(Projection::paths))?;
+        table.check_paths(self.filter.iter().flat_map(Condition::paths))
     }
 
     /// Reads items until the page ends.

@@ -39,7 +39,7 @@ pub(crate) use update::UpdateTable;
 /// How often a change is computed again because other changes of the same table came first.
 const CHANGE_TRIES_MAX: u32 = 8;
 /// How long the answer to a change waits for members that do not have its record yet.
-const SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before such a member is asked again.
 const SPREAD_PAUSE: Duration = Duration::from_millis(5);
 

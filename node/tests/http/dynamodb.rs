@@ -91,7 +91,7 @@ impl Sdk<'_> {
         *request.headers_mut().expect("it is valid") = head.headers;
         let answer = ask(address, request, body).await;
         assert_eq!(answer.header("x-amz-crc32"), crc32fast::hash(&answer.body).to_string());
-        assert_eq!(answer.header("x-amzn-requestid").len(), 32);
+        assert_eq!(answer.header("x-amzn-requestid").len(), 52);
         answer
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quoit_client::{Edit, Edited, ItemRules, Key};
 use quoit_items::json::UncheckedItem;
 use quoit_items::legacy::{self, ValueUpdate};
-use quoit_items::{Condition, ExpressionParameters, Item, KeyError, Update};
+use quoit_items::{Action, Condition, ExpressionParameters, Item, KeyError, Update};
 use serde::Serialize;
 
 use crate::capacity::{
@@ -226,6 +226,9 @@ impl Operation for ItemWrite {
     async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
         let table = context.writable(&self.table).await?;
         let key = self.change.key(&table.rules())?;
+        if let Change::Update { update, .. } = &self.change {
+            table.check_paths(update.actions().iter().map(Action::path))?;
+        }
         let edited = context.edit(&table, &key, &self.edit(), context.attempt).await?;
         let units = write_units(edited.size_bytes.max(self.change.size_bytes()));
         Ok(Reply::of(&Output {

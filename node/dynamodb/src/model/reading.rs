@@ -9,6 +9,7 @@ use std::marker::PhantomData;
 
 use quoit_items::json::shape::{Place, Seed, Shape, boolean_of_text, required};
 use quoit_items::json::{self, UncheckedItem, UncheckedValue, UncheckedValues};
+use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess};
 use serde::{Deserialize, Deserializer};
 
@@ -59,6 +60,15 @@ pub(crate) enum Position {
     Member,
     /// In a list or a map.
     Element,
+}
+
+impl Position {
+    fn of_structure(self, class: &'static str) -> Shape {
+        match self {
+            Self::Member => Shape::Member(class),
+            Self::Element => Shape::Element(class),
+        }
+    }
 }
 
 /// A type that a request can contain.
@@ -117,6 +127,7 @@ read_as_place! {
     impl for bool = "java.lang.Boolean";
     impl for i32 = "java.lang.Integer";
     impl for i64 = "java.lang.Long";
+    impl for UncheckedValue = "AttributeValue";
     impl<T: Read> for Vec<T> = "java.util.List";
     impl<T: Read> for BTreeMap<String, T> = "java.util.Map";
     impl<S: Structure> for S = <S as Structure>::CLASS;
@@ -136,7 +147,7 @@ macro_rules! read_as_attributes {
         }
     )*};
 }
-read_as_attributes!(UncheckedItem, UncheckedValue, UncheckedValues);
+read_as_attributes!(UncheckedItem, UncheckedValues);
 
 impl Place<'_> for Reader<'_, String> {
     type Output = String;
@@ -190,6 +201,18 @@ impl Place<'_> for Reader<'_, i64> {
     }
 }
 
+impl<'de> Place<'de> for Reader<'_, UncheckedValue> {
+    type Output = UncheckedValue;
+
+    fn shape(&self) -> Shape {
+        self.position.of_structure(UncheckedValue::CLASS)
+    }
+
+    fn object<A: MapAccess<'de>>(self, object: A) -> Result<UncheckedValue, A::Error> {
+        UncheckedValue::deserialize(MapAccessDeserializer::new(object))
+    }
+}
+
 impl<'de, T: Read> Place<'de> for Reader<'_, Vec<T>> {
     type Output = Vec<T>;
 
@@ -235,10 +258,7 @@ impl<'de, S: Structure> Place<'de> for Reader<'_, S> {
     type Output = S;
 
     fn shape(&self) -> Shape {
-        match self.position {
-            Position::Member => Shape::Member(S::CLASS),
-            Position::Element => Shape::Element(S::CLASS),
-        }
+        self.position.of_structure(S::CLASS)
     }
 
     fn object<A: MapAccess<'de>>(self, mut object: A) -> Result<S, A::Error> {

@@ -89,7 +89,7 @@ impl Operation for PartitionRead {
         if let Some(filter) = &selection.filter {
             keys.check_query_filter(filter, self.has_legacy_filter)?;
         }
-        selection.check_paths(&keys)?;
+        selection.check_paths(&table)?;
         if to.as_ref().is_some_and(|to| *to <= from) {
             return selection.reply(&keys, Page::default(), End::Exhausted);
         }

@@ -87,9 +87,9 @@ impl Operation for TableRead {
         let selection = &self.selection;
         let table = context.readable(&selection.table).await?;
         selection.refuse_index(&table)?;
+        selection.check_paths(&table)?;
         let (keys, table) = (table.rules().keys, &table.0);
         let start = self.start_key(table, &keys)?;
-        selection.check_paths(&keys)?;
         let first = start.as_ref().map(|start| table.vnode_of(&start.partition));
         let mut pages = table.export_part(self.segment, self.segments, start);
         if let Some(limit) = selection.limit {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quoit_client::{SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys};
+use quoit_items::limits::excerpt;
 
 use super::settings::{IndexSettings, Settings, Throughput, Units};
 use crate::error::{Error, INVALID, refuse_if};
@@ -149,8 +150,7 @@ impl Attributes {
     }
 
     pub(super) fn check_distinct(&self) -> Result<(), Error> {
-        let mut seen = BTreeSet::new();
-        match self.names().find(|name| !seen.insert(*name)) {
+        match first_repeated(self.names()) {
             Some(name) => Err(Error::invalid(format!("{INVALID}Duplicate AttributeName: {name}"))),
             None => Ok(()),
         }
@@ -183,9 +183,14 @@ impl Attributes {
     }
 }
 
+fn first_repeated<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let mut seen = BTreeSet::new();
+    names.find(|name| !seen.insert(*name))
+}
+
 /// Names, as AWS's errors list them.
 pub(super) fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
-    format!("[{}]", quoit_items::limits::excerpt(&names.collect::<Vec<_>>().join(", ")))
+    format!("[{}]", excerpt(&names.collect::<Vec<_>>().join(", ")))
 }
 
 impl IndexDefinition {
@@ -234,6 +239,11 @@ impl IndexDefinition {
                 "{INVALID}ProjectionType is {name}, but NonKeyAttributes is specified",
             name == "INCLUDE" && included.is_none() =>
                 "{INVALID}ProjectionType is INCLUDE, but NonKeyAttributes is not specified",
+        }
+        if let Some(name) = first_repeated(included.iter().flatten().map(String::as_str)) {
+            return Err(Error::invalid(format!(
+                "{INVALID}Duplicate element in NonKeyAttributes: {name}"
+            )));
         }
         Ok(IndexSettings { projection: projection_type, included, ..IndexSettings::default() })
     }

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use quoit_client::{TableChangeError, TableId};
 use serde_json::json;
 
-use super::description::describe;
+use super::description::describe_deleted;
 use super::{Catalog, audited, not_found};
 use crate::context::Context;
 use crate::error::{Error, refuse_if};
@@ -76,9 +76,7 @@ impl Deletion {
             Err(TableChangeError::UnknownTable { .. }) => return if_absent(),
             Err(error) => return Err(error.into()),
         }
-        let mut description = describe(&table, &catalog.place(context));
-        description["TableStatus"] = "DELETING".into();
-        Ok(description)
+        Ok(describe_deleted(&table, &catalog.place(context)))
     }
 }
 

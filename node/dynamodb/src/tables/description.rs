@@ -63,6 +63,23 @@ pub(super) fn describe(table: &StoredTable, place: &Place<'_>) -> Value {
     description
 }
 
+/// The description in the answer to DeleteTable, from which AWS leaves out the definitions.
+pub(super) fn describe_deleted(table: &StoredTable, place: &Place<'_>) -> Value {
+    let mut description = describe(table, place);
+    description["TableStatus"] = "DELETING".into();
+    for member in [
+        "CreationDateTime",
+        "AttributeDefinitions",
+        "KeySchema",
+        "LocalSecondaryIndexes",
+        "GlobalSecondaryIndexes",
+    ] {
+        description[member].take();
+    }
+    remove_nulls(&mut description);
+    description
+}
+
 /// The key attributes of a table and its indexes, each once.
 pub(super) fn key_attributes(schema: &TableSchema) -> Vec<&SchemaKey> {
     let mut attributes: Vec<&SchemaKey> = Vec::new();
@@ -131,7 +148,10 @@ fn add_throughput(description: &mut Value, throughput: &Throughput) {
 /// An id in the form of a UUID. A new table with the same name has another one.
 fn uuid(table: &StoredTable, place: &Place<'_>) -> String {
     let seed = [place.cluster.0, table.id.0.into()].map(u128::to_le_bytes);
-    let digits = format!("{:032x}", xxh3_128(seed.as_flattened()));
+    let mut digits = format!("{:032x}", xxh3_128(seed.as_flattened()));
+    // The version and the variant of a random UUID.
+    digits.replace_range(12..13, "4");
+    digits.replace_range(16..17, "8");
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
 }
 

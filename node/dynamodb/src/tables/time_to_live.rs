@@ -58,7 +58,7 @@ impl Operation for ExpiryChange {
         let mut catalog = Catalog::for_changing(context, &self.table).await?;
         let change = catalog.change(context, &self.table, |table| self.apply(&mut table.schema));
         let table = audited(context, &self.table, change).await?;
-        context.shared.expiry.begin(table.id);
+        context.shared.expiry.begin(table.id).await;
         let specification = json!({ "Enabled": self.is_enabled, "AttributeName": self.attribute });
         Ok(Reply::of(&json!({ "TimeToLiveSpecification": specification })))
     }

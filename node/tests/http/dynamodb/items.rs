@@ -58,9 +58,16 @@ pub(super) async fn are_written_under_conditions(sdk: &Sdk<'_>) {
     let expected = |text| json!({ "Expected": { "n": { "Value": { "N": text } } }, "ReturnValues": "ALL_OLD" });
     let error = sdk.refused("DeleteItem", with(of_key.clone(), expected("1"))).await;
     assert_begins(&error, "ConditionalCheckFailedException");
-    let deleted = sdk.done("DeleteItem", with(of_key, expected("4.750"))).await;
+    let deleted = sdk.done("DeleteItem", with(of_key.clone(), expected("4.750"))).await;
     assert_eq!(deleted["Attributes"], with(all_types, number("4.75")));
     assert_eq!(sdk.get("orders", "all").await, Value::Null);
+
+    // An update that only removes creates no item, but an empty one does.
+    let removal = json!({ "UpdateExpression": "REMOVE n", "ReturnValues": "ALL_NEW" });
+    assert_eq!(sdk.done("UpdateItem", with(of_key.clone(), removal)).await, json!({}));
+    assert_eq!(sdk.get("orders", "all").await, Value::Null);
+    sdk.done("UpdateItem", of_key).await;
+    assert_eq!(sdk.get("orders", "all").await, key("all"));
 
     let metrics = sdk.nodes.ask_node(2, "GET", "/metrics", &[], b"").await.body;
     let line = r#"{api="dynamodb",operation="PutItem",outcome="condition_false"} 1"#;

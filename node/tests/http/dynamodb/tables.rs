@@ -83,6 +83,11 @@ pub(super) async fn keep_the_definitions_of_indexes(sdk: &Sdk<'_>) {
         sdk.refused("Scan", json!({ "TableName": "orders", "IndexName": "by-price" })).await;
     assert_begins(&error, "ValidationException: Quoit does not support reading from indexes yet");
 
+    for (path, key) in [("id.a", " Key: id"), ("price[0]", " IndexKey: price")] {
+        let scan = json!({ "TableName": "orders", "ProjectionExpression": path });
+        assert!(sdk.refused("Scan", scan).await.ends_with(key));
+    }
+
     let deletion = update(json!({ "Delete": { "IndexName": "by-price" } }));
     let table = sdk.done("UpdateTable", deletion.clone()).await["TableDescription"].take();
     assert_eq!(table["AttributeDefinitions"], definition("orders", false)["AttributeDefinitions"]);
