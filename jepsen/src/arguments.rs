@@ -85,6 +85,10 @@ pub(crate) struct TestArguments {
     /// End the test at the first anomaly.
     #[arg(long)]
     pub(crate) until_found: bool,
+    /// Send calls of the DynamoDB endpoint without invocation ids. Repeated calls are then made twice, and the checker
+    /// must notice that.
+    #[arg(long)]
+    pub(crate) no_invocation_ids: bool,
     /// The `quoit` program of an earlier version, with which the nodes begin in `upgrade`.
     #[arg(long, value_name = "PATH")]
     pub(crate) old: Option<PathBuf>,

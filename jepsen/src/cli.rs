@@ -122,6 +122,9 @@ fn test(mut arguments: TestArguments) -> Result<bool, Box<dyn Error>> {
         (Nemesis::Upgrade, Some(_)) | (_, None) => {}
         (_, Some(_)) => return Err("--old is only for the nemesis upgrade: leave it out".into()),
     }
+    if arguments.no_invocation_ids && !arguments.workload.uses_dynamodb() {
+        return Err("--no-invocation-ids is only for the workloads dynamodb-*: leave it out".into());
+    }
     let datacenters = arguments.datacenters()?;
     // A build takes minutes, so missing rights are reported before.
     check_rights(&arguments.common)?;
@@ -171,6 +174,7 @@ async fn test_inside(
         directory: directory.clone(),
         plant: common.plant,
         until_found: arguments.until_found,
+        sends_invocation_ids: !arguments.no_invocation_ids,
     };
     println!("{name}, seed {seed}, results in {}", directory.display());
     let run = runner::run(&options, interrupt).await?;
@@ -181,7 +185,8 @@ async fn test_inside(
 fn finish(options: &TestOptions, run: TestRun) -> Result<bool, Box<dyn Error>> {
     let directory = &options.directory;
     let model = options.workload.model();
-    let verdict = checker::check(model, &run.history)?;
+    let mut verdict = checker::check(model, &run.history)?;
+    verdict.notes.extend(run.calls.clone());
     report::write(directory, options, &run, &verdict)?;
     report::print(&verdict, &run.history);
     if verdict.is_valid() && run.cluster_error.is_none() {

@@ -3,6 +3,7 @@
 
 mod directory;
 mod disk;
+mod endpoint;
 mod error;
 mod http;
 mod membership;
@@ -16,14 +17,17 @@ mod upgrade;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
 use quoit_client::{Client, ClientBuilder, NodeId, NodeStatus};
+use rustls::ClientConfig;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use directory::new_directory;
 pub(crate) use disk::{CutReport, Disk, DiskFaults, DiskKind, Keep};
+pub(crate) use endpoint::HttpsCertificate;
 pub(crate) use error::{ClusterError, file};
 pub(crate) use membership::{MEMBERS_MIN, Standing};
 pub(crate) use network::{LOSS_PERCENT_MAX, Network, NetworkKind};
@@ -65,6 +69,8 @@ pub(crate) struct ClusterOptions {
     pub(crate) plant: Option<String>,
     /// Whether a fault will delay, reorder, duplicate or damage packets, which needs a relay.
     pub(crate) is_network_disturbed: bool,
+    /// Whether the nodes serve data on their HTTP ports.
+    pub(crate) serves_dynamodb: bool,
     /// Seed of the relay's and the disks' random choices.
     pub(crate) seed: u64,
 }
@@ -79,6 +85,10 @@ pub(crate) struct Cluster {
     authority: PathBuf,
     client_directory: PathBuf,
     repair_interval_seconds: u8,
+    /// Further lines of `[http]`, for all nodes.
+    http_lines: &'static str,
+    /// The settings of clients for HTTPS, if the nodes serve data.
+    https: Option<Arc<ClientConfig>>,
 }
 
 impl Cluster {
@@ -104,13 +114,18 @@ impl Cluster {
         let client_directory = directory.join("client");
         program.ca_issue_client(&authority, &client_directory, &addresses).await?;
         let cluster_id = cluster_id(&client_directory.join("client.toml"))?;
+        let (mut http_lines, mut https) = ("", None);
+        if options.serves_dynamodb {
+            let certificate = HttpsCertificate::new()?;
+            (http_lines, https) = (certificate.install(directory)?, Some(certificate.trusted()?));
+        }
         let mut nodes = Vec::new();
         for number in 1..=options.nodes {
             let mut node = Node::new(number, directory, program.clone(), options.plant.clone());
             if number <= options.initial_members {
                 program.ca_issue_node(&authority, number, &node.directory).await?;
                 node.mount_disk(options.disks, options.seed).await?;
-                let text = configuration(&cluster_id, &network, number, options);
+                let text = configuration(&cluster_id, &network, number, http_lines, options);
                 let path = node.configuration();
                 fs::write(&path, text).map_err(file("written", &path))?;
             } else {
@@ -128,6 +143,8 @@ impl Cluster {
             authority,
             client_directory,
             repair_interval_seconds: options.repair_interval_seconds,
+            http_lines,
+            https,
         })
     }
 
@@ -323,9 +340,9 @@ fn cluster_id(path: &Path) -> Result<String, ClusterError> {
 /// The settings that are the same for initial members and for nodes that join later. Memtables,
 /// segments and intervals are small, so that flushes, compactions and anti-entropy happen within a short
 /// test.
-fn settings(network: &Network, at: usize, repair_seconds: u8) -> String {
+fn settings(network: &Network, at: usize, http_lines: &str, repair_seconds: u8) -> String {
     format!(
-        "[http]\nlisten = \"{}\"\n\n\
+        "[http]\nlisten = \"{}\"\n{http_lines}\n\
          [storage]\nmemtable_mib = 1\nblock_cache_mib = 8\nsegment_mib = 2\n\n\
          [repair]\ninterval_seconds = {repair_seconds}\n",
         network.http_address(at),
@@ -337,6 +354,7 @@ fn configuration(
     cluster: &str,
     network: &Network,
     number: u16,
+    http_lines: &str,
     options: &ClusterOptions,
 ) -> String {
     let at = usize::from(number) - 1;
@@ -351,7 +369,7 @@ fn configuration(
          [cluster]\nid = \"{cluster}\"\nvnodes = 64\nreplication = {}\n",
         network.listen(at),
         network.address(at),
-        settings(network, at, options.repair_interval_seconds),
+        settings(network, at, http_lines, options.repair_interval_seconds),
         initial_members.min(3),
     );
     for (at, address) in network.addresses().iter().enumerate().take(initial_members) {

@@ -85,6 +85,11 @@
 //!
 //! `all --changes` runs these, and all other tests in which members or datacenters change.
 //!
+//! **The DynamoDB endpoint.** The workloads `dynamodb-*` send signed requests by HTTPS, with a client that repeats calls as
+//! AWS's SDKs do, and spoils 15 % of its attempts on purpose (`sdk`). One operation of the history is one call with all
+//! its attempts. It has failed only if all attempts were refused, or if its condition was false. An error that no fault
+//! justifies, such as an unknown table or access key, fails the test. The verdict has the counts of the calls.
+//!
 //! `stories` plays what operators and clients do with several datacenters, step by step (`stories`).
 //!
 //! # What is checked
@@ -103,6 +108,9 @@
 //! | `lock` | `register`; a process writes a number of its own if the key is absent, and later deletes it | the same: never two holders |
 //! | `add` | `register`; additions are repeated under their id until the outcome is known, once at most | each acknowledged addition counts once, and the sums that additions return form one line |
 //! | `append` | `register`; a list grows by writes with the context of a read | each read is a prefix of every later one |
+//! | `dynamodb-add` | UpdateItem with `ADD` | as `add`: an acknowledged call counts once, a refused one never, any other at most once |
+//! | `dynamodb-claim` | PutItem with `attribute_not_exists` | linearizable: one put wins, and is never told that its condition was false |
+//! | `dynamodb-item` | conditional updates, plain puts that are sent once; GetItem, Query in both directions, Scan | linearizable, whichever operation reads the item |
 //!
 //! A false condition tells what the key held, so it counts as a read.
 //!
@@ -147,5 +155,6 @@ mod recorder;
 mod relay;
 mod report;
 mod runner;
+mod sdk;
 mod stories;
 mod workload;

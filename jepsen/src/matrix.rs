@@ -17,10 +17,12 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Scan, Nemesis::Kill),
     (Workload::Set, Nemesis::Mix),
     (Workload::Latest, Nemesis::Partition),
+    (Workload::DynamodbAdd, Nemesis::Kill),
     (Workload::Cas, Nemesis::Partition),
     (Workload::Delete, Nemesis::Wipe),
     (Workload::Add, Nemesis::Pause),
     (Workload::Counter, Nemesis::Pause),
+    (Workload::DynamodbItem, Nemesis::Partition),
     (Workload::Register, Nemesis::Members),
     (Workload::Set, Nemesis::Upgrade),
     (Workload::Insert, Nemesis::DatacenterCut),
@@ -28,12 +30,14 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Latest, Nemesis::DatacenterLoss),
     (Workload::Cas, Nemesis::DiskHang),
     (Workload::Lock, Nemesis::Mix),
+    (Workload::DynamodbClaim, Nemesis::Pause),
     (Workload::Insert, Nemesis::Corrupt),
     (Workload::Sloppy, Nemesis::Partition),
     (Workload::Append, Nemesis::Wipe),
     (Workload::Latest, Nemesis::DatacenterCut),
     (Workload::Session, Nemesis::Partition),
     (Workload::Cas, Nemesis::Members),
+    (Workload::DynamodbAdd, Nemesis::Members),
     (Workload::Register, Nemesis::ClockJump),
     (Workload::Delete, Nemesis::Delay),
     (Workload::Cas, Nemesis::ClockJump),
@@ -42,11 +46,13 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Scan, Nemesis::FailFsync),
     (Workload::Delete, Nemesis::Partition),
     (Workload::Cas, Nemesis::Restore),
+    (Workload::DynamodbAdd, Nemesis::Partition),
     (Workload::Register, Nemesis::Clock),
     (Workload::Delete, Nemesis::Age),
     (Workload::Insert, Nemesis::Restore),
     (Workload::Sloppy, Nemesis::Hints),
     (Workload::Add, Nemesis::Mix),
+    (Workload::DynamodbClaim, Nemesis::Kill),
     (Workload::Set, Nemesis::Kill),
     (Workload::Insert, Nemesis::GrowShrink),
     (Workload::Set, Nemesis::DatacenterBurn),
@@ -55,30 +61,38 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Latest, Nemesis::DiskHang),
     (Workload::Scan, Nemesis::DiskFull),
     (Workload::Append, Nemesis::Partition),
+    (Workload::DynamodbItem, Nemesis::Members),
     (Workload::Latest, Nemesis::Mix),
     (Workload::Counter, Nemesis::Mix),
     (Workload::Sloppy, Nemesis::Mix),
     (Workload::Blind, Nemesis::PowerBlink),
     (Workload::Lock, Nemesis::Pause),
+    (Workload::DynamodbAdd, Nemesis::Pause),
     (Workload::Register, Nemesis::Loss),
     (Workload::Insert, Nemesis::LastCopyRot),
     (Workload::Insert, Nemesis::KillAll),
     (Workload::Cas, Nemesis::Mix),
+    (Workload::DynamodbAdd, Nemesis::ClockJump),
     (Workload::Delete, Nemesis::Mix),
     (Workload::Counter, Nemesis::SlowFsync),
     (Workload::Scan, Nemesis::DiskErrors),
     (Workload::Latest, Nemesis::Rolling),
     (Workload::Cas, Nemesis::Wipe),
+    (Workload::DynamodbClaim, Nemesis::Partition),
     (Workload::Set, Nemesis::Reorder),
     (Workload::Session, Nemesis::Pause),
     (Workload::Cas, Nemesis::Pause),
+    (Workload::DynamodbItem, Nemesis::Kill),
     (Workload::Counter, Nemesis::Duplicate),
     (Workload::Scan, Nemesis::CorruptPackets),
+    (Workload::DynamodbClaim, Nemesis::Clock),
     (Workload::Append, Nemesis::Mix),
+    (Workload::DynamodbItem, Nemesis::Mix),
     (Workload::Delete, Nemesis::Members),
     (Workload::Scan, Nemesis::Members),
     (Workload::Sloppy, Nemesis::Members),
     (Workload::Append, Nemesis::Members),
+    (Workload::DynamodbClaim, Nemesis::Members),
     (Workload::Add, Nemesis::DatacenterJoin),
     (Workload::Insert, Nemesis::DatacenterJoin),
     (Workload::Add, Nemesis::DatacenterLoss),
@@ -134,7 +148,7 @@ pub(crate) fn run(
         let own = share.saturating_sub(overhead).max(TIME_MIN);
         if left < own {
             not_run += 1;
-            lines.push(format!("{name:26} {NOT_RUN}"));
+            lines.push(format!("{name:28} {NOT_RUN}"));
             continue;
         }
         println!(
@@ -159,7 +173,7 @@ pub(crate) fn run(
         };
         valid &= code != Some(1);
         not_run += usize::from(!matches!(code, Some(0 | 1)));
-        lines.push(format!("{name:26} seed {seed:<12} {:4} s  {word}", took.as_secs()));
+        lines.push(format!("{name:28} seed {seed:<12} {:4} s  {word}", took.as_secs()));
     }
     println!("\n{}", lines.join("\n"));
     println!("{} tests in {} s", tests.len(), began.elapsed().as_secs());

@@ -18,7 +18,8 @@ use crate::datacenters::Datacenters;
 use crate::history::{Kind, Operation, Process, Value, not_met};
 use crate::nemesis::{self, Nemesis};
 use crate::recorder::{Details, Recorder};
-use crate::workload::{Completion, Memory, Plan, ReplicaState, Request, Workload, name};
+use crate::sdk::Sdk;
+use crate::workload::{Completion, Items, Memory, Plan, ReplicaState, Request, Workload, name};
 
 /// Number of clients that the processes share. Each has connections of its own.
 const CLIENTS: usize = 4;
@@ -60,6 +61,8 @@ pub(crate) struct TestOptions {
     pub(crate) plant: Option<String>,
     /// End the test at the first anomaly.
     pub(crate) until_found: bool,
+    /// Whether calls of the DynamoDB endpoint have invocation ids.
+    pub(crate) sends_invocation_ids: bool,
 }
 
 impl TestOptions {
@@ -91,6 +94,8 @@ pub(crate) struct TestRun {
     pub(crate) history: Vec<Operation>,
     /// Whether a signal ended the test early.
     pub(crate) interrupted: bool,
+    /// The counts of the calls of the DynamoDB endpoint, as a line for the verdict.
+    pub(crate) calls: Option<String>,
     /// Why the cluster did not recover, or a fault could not be caused. The history is checked all the
     /// same.
     pub(crate) cluster_error: Option<ClusterError>,
@@ -117,15 +122,14 @@ pub(crate) async fn run(
         seed: options.seed,
         plant: options.plant.clone(),
         is_network_disturbed: options.nemesis.disturbs_packets(),
+        serves_dynamodb: options.workload.uses_dynamodb(),
     })
     .await?;
     cluster.start_all()?;
     let client = cluster.client().await?;
     cluster.wait_until_recovered(&client).await?;
     cluster.check_planted_bug()?;
-    make_table(&client, options).await?;
-    let shares = if options.are_levels_local() { options.datacenters.count } else { 1 };
-    let plan = Arc::new(Plan::new(options.workload, shares));
+    let plan = Arc::new(make_plan(options, &cluster, &client).await?);
     let recorder = Recorder::start();
     if options.fails_no_request() {
         recorder.nemesis(AVAILABLE, "no request may fail", "");
@@ -157,7 +161,31 @@ pub(crate) async fn run(
     };
     progress.abort();
     println!();
-    Ok(TestRun { history: recorder.history(), interrupted, cluster_error: ended.err() })
+    let counts = plan.items.as_ref().map(|items| items.sdk.take_counts());
+    let calls = counts.as_ref().map(ToString::to_string);
+    let unexpected = counts
+        .and_then(|counts| counts.unexpected)
+        .map(|error| ClusterError::Wrong(format!("no fault justifies this answer to {error}")));
+    let cluster_error = ended.err().or(unexpected);
+    Ok(TestRun { history: recorder.history(), interrupted, calls, cluster_error })
+}
+
+/// Creates the table, and the plan of the operations on it.
+async fn make_plan(
+    options: &TestOptions,
+    cluster: &Cluster,
+    client: &Client,
+) -> Result<Plan, ClusterError> {
+    let shares = if options.are_levels_local() { options.datacenters.count } else { 1 };
+    let mut plan = Plan::new(options.workload, shares);
+    if options.workload.uses_dynamodb() {
+        let sdk = Sdk::new(cluster.endpoint().await?, options.sends_invocation_ids, options.seed);
+        let items = Items::create(sdk, options.workload).await;
+        plan.items = Some(items.map_err(ClusterError::Program)?);
+    } else {
+        make_table(client, options).await?;
+    }
+    Ok(plan)
 }
 
 /// Waits until the history so far has an anomaly. Waits forever unless an anomaly is to end the test.

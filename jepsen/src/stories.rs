@@ -188,6 +188,7 @@ async fn start(
         disks: DiskKind::Plain,
         repair_interval_seconds: 5,
         plant: None,
+        serves_dynamodb: false,
         is_network_disturbed: false,
         seed: 1,
     })

@@ -7,6 +7,7 @@ mod append;
 mod cas;
 mod change;
 mod counter;
+mod dynamodb;
 mod elements;
 mod encoding;
 mod latest;
@@ -28,6 +29,7 @@ use crate::history::Value;
 
 use self::allocation::Allocation;
 use self::cas::LastValues;
+pub(crate) use self::dynamodb::Items;
 pub(crate) use self::encoding::name;
 pub(crate) use self::memory::Memory;
 use self::request::actor_name;
@@ -71,6 +73,12 @@ pub(crate) enum Workload {
     Append,
     /// Locks in a register table: a lock never has two holders.
     Lock,
+    /// Counters by ADD, through the DynamoDB endpoint: a call counts once, however often the client sends it.
+    DynamodbAdd,
+    /// Competing conditional puts, through the DynamoDB endpoint: one wins, and is never told that it has lost.
+    DynamodbClaim,
+    /// Like `cas`, through the DynamoDB endpoint, with reads by GetItem, Query and Scan.
+    DynamodbItem,
 }
 
 impl Workload {
@@ -91,6 +99,9 @@ impl Workload {
             Self::Add => "add",
             Self::Append => "append",
             Self::Lock => "lock",
+            Self::DynamodbAdd => "dynamodb-add",
+            Self::DynamodbClaim => "dynamodb-claim",
+            Self::DynamodbItem => "dynamodb-item",
         }
     }
 
@@ -99,10 +110,10 @@ impl Workload {
             Self::Set | Self::Insert | Self::Scan | Self::Blind => Model::Set,
             Self::Register | Self::Delete => Model::Siblings,
             Self::Latest => Model::Latest,
-            Self::Counter | Self::Add => Model::Counter,
+            Self::Counter | Self::Add | Self::DynamodbAdd => Model::Counter,
             Self::Sloppy => Model::Sloppy,
             Self::Session => Model::Session,
-            Self::Cas | Self::Lock => Model::Register,
+            Self::Cas | Self::Lock | Self::DynamodbClaim | Self::DynamodbItem => Model::Register,
             Self::Append => Model::Append,
         }
     }
@@ -124,7 +135,13 @@ impl Workload {
             | Self::Counter
             | Self::Sloppy
             | Self::Session => ConflictPolicy::Siblings,
-            Self::Cas | Self::Add | Self::Append | Self::Lock => ConflictPolicy::Register,
+            Self::Cas
+            | Self::Add
+            | Self::Append
+            | Self::Lock
+            | Self::DynamodbAdd
+            | Self::DynamodbClaim
+            | Self::DynamodbItem => ConflictPolicy::Register,
         };
         TableOptions { policy, sloppy: self == Self::Sloppy, ..TableOptions::default() }
     }
@@ -133,6 +150,11 @@ impl Workload {
     /// read alone.
     pub(crate) fn is_register_table(self) -> bool {
         self.table().policy == ConflictPolicy::Register
+    }
+
+    /// Whether the operations go through the DynamoDB endpoint.
+    pub(crate) fn uses_dynamodb(self) -> bool {
+        matches!(self, Self::DynamodbAdd | Self::DynamodbClaim | Self::DynamodbItem)
     }
 
     /// Whether the model holds if all reads and writes have this level.
@@ -154,7 +176,9 @@ impl Workload {
             // A node that stands still may receive a change only after another node has made it, and must
             // recognise it then. The nodes remember some 60 changes of a key (`node/docs/promises.md`). So no
             // key may change much more often than once a second.
-            Self::Add => 100,
+            Self::Add | Self::DynamodbAdd => 100,
+            // The puts of a key follow each other closely, so that they compete.
+            Self::DynamodbClaim => 1,
             Self::Lock => 20,
             _ => KEYS_ACTIVE,
         }
@@ -166,12 +190,22 @@ impl Workload {
         match self {
             // Every insert has a key of its own.
             Self::Insert => i64::MAX,
-            Self::Latest | Self::Set | Self::Register | Self::Sloppy | Self::Cas | Self::Lock => {
-                150
-            }
+            Self::Latest
+            | Self::Set
+            | Self::Register
+            | Self::Sloppy
+            | Self::Cas
+            | Self::Lock
+            | Self::DynamodbItem => 150,
+            Self::DynamodbClaim => 6,
             // A key may have 32 siblings, and each write adds one.
             Self::Blind => 30,
-            Self::Delete | Self::Counter | Self::Session | Self::Add | Self::Append => 300,
+            Self::Delete
+            | Self::Counter
+            | Self::Session
+            | Self::Add
+            | Self::Append
+            | Self::DynamodbAdd => 300,
             Self::Scan => 400,
         }
     }
@@ -213,8 +247,10 @@ pub(crate) struct Plan {
     workload: Workload,
     /// The shares of the keys and values, at least one.
     allocations: Vec<Allocation>,
-    /// Only for [`Workload::Cas`].
+    /// Only for [`Workload::Cas`] and [`Workload::DynamodbItem`].
     last_values: LastValues,
+    /// The table of a workload that [uses the DynamoDB endpoint](Workload::uses_dynamodb).
+    pub(crate) items: Option<Items>,
 }
 
 impl Plan {
@@ -224,7 +260,7 @@ impl Plan {
         let shares = i64::from(shares);
         let share = |share| Allocation::new(active, operations, share, shares);
         let allocations = (0..shares).map(share).collect();
-        Self { workload, allocations, last_values: LastValues::default() }
+        Self { workload, allocations, last_values: LastValues::default(), items: None }
     }
 
     /// All keys that were used.
@@ -250,11 +286,15 @@ impl Plan {
             Workload::Register | Workload::Sloppy => register::next(allocation, memory, 10, random),
             Workload::Delete => register::next(allocation, memory, 35, random),
             Workload::Latest => latest::next(allocation, random),
-            Workload::Counter | Workload::Add => counter::next(allocation, random),
+            Workload::Counter | Workload::Add | Workload::DynamodbAdd => {
+                counter::next(allocation, random)
+            }
             Workload::Session => session::next(allocation, memory, random),
             Workload::Cas => cas::next(allocation, &self.last_values, random),
             Workload::Append => append::next(allocation, random),
             Workload::Lock => lock::next(allocation, memory, random),
+            Workload::DynamodbClaim => dynamodb::next_claim(allocation, random),
+            Workload::DynamodbItem => dynamodb::next_of_item(allocation, &self.last_values, random),
         }
     }
 
@@ -280,6 +320,12 @@ impl Plan {
             Workload::Add => add::perform(request, table).await,
             Workload::Append => append::perform(request, table).await,
             Workload::Lock => lock::perform(request, table, memory).await,
+            Workload::DynamodbAdd | Workload::DynamodbClaim | Workload::DynamodbItem => {
+                let items = self.items.as_ref().expect("the runner has created the table");
+                let completion = items.perform(request, table).await;
+                self.last_values.note(request, &completion);
+                completion
+            }
         }
     }
 

@@ -108,7 +108,11 @@ const ARROWS: [(&str, &str, &[&str]); 26] = [
             "quoit-dynamodb",
         ],
     ),
-    ("quoit-jepsen", "jepsen", &["quoit-ring", "quoit-protocol", "quoit-client", "quoit-planted"]),
+    (
+        "quoit-jepsen",
+        "jepsen",
+        &["quoit-ring", "quoit-protocol", "quoit-signature", "quoit-client", "quoit-planted"],
+    ),
     (
         "quoit-simulations",
         "simulations",

@@ -35,6 +35,12 @@ impl TestArguments {
                 "{nemesis} checks promises of quorums: choose another workload than {workload}"
             ));
         }
+        if nemesis.fails_no_request() && workload.uses_dynamodb() {
+            let (nemesis, workload) = (nemesis.name(), workload.name());
+            return Err(format!(
+                "with {nemesis} requests must succeed, but {workload} spoils some on purpose: choose another workload"
+            ));
+        }
         if *nemesis == Nemesis::DatacenterBurn {
             // Otherwise most of the voters could be lost.
             if count < 3 {
@@ -106,6 +112,7 @@ mod tests {
             ("set --datacenters 3 --nodes 2", "choose more --nodes"),
             ("cas --nemesis datacenter-join", "add --datacenters 2"),
             ("session --datacenters 2 --nemesis datacenter-loss", "another workload"),
+            ("dynamodb-add --nemesis disk-hang", "another workload"),
             ("set --levels one", "choose local-quorum"),
             ("cas --levels quorum", "choose local-quorum"),
         ] {

@@ -32,6 +32,9 @@ pub(crate) enum ClusterError {
     /// The relay cannot bind its sockets.
     #[error("the relay between the nodes cannot listen")]
     Relay(#[source] io::Error),
+    /// The certificate for HTTPS cannot be made.
+    #[error("the certificate for HTTPS cannot be made")]
+    Certificate(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// No range of free ports was found.
     #[error("no free ports were found on 127.0.0.1: end what uses them")]
     Ports,

@@ -108,7 +108,8 @@ impl Cluster {
         let (listen, distance) = (self.network.listen(at), self.datacenters.distance_line());
         let listen = format!("listen = \"{listen}\"\nadvertise = \"{address}\"\n{distance}");
         let invitation = invitation.replace(&format!("listen = \"{address}\""), listen.trim_end());
-        let text = invitation + "\n" + &settings(&self.network, at, self.repair_interval_seconds);
+        let settings = settings(&self.network, at, self.http_lines, self.repair_interval_seconds);
+        let text = invitation + "\n" + &settings;
         fs::write(&path, text).map_err(file("written", &path))?;
         self.nodes[at].standing = Standing::Member;
         self.start(at)?;

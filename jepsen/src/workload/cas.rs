@@ -28,6 +28,13 @@ impl LastValues {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&key).copied()
     }
 
+    /// Remembers what the key held after a request, if the completion tells it.
+    pub(super) fn note(&self, request: &Request, completion: &Completion) {
+        if let Some(held) = change::held(request, completion).and_then(Value::as_int) {
+            self.set(request.key, held);
+        }
+    }
+
     fn set(&self, key: i64, value: i64) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(key, value);
     }
@@ -46,9 +53,7 @@ pub(super) fn next(allocation: &Allocation, last: &LastValues, random: &mut Rng)
 
 pub(super) async fn perform(request: &Request, table: &Table, last: &LastValues) -> Completion {
     let completion = change::perform(request, table).await;
-    if let Some(held) = change::held(request, &completion).and_then(Value::as_int) {
-        last.set(request.key, held);
-    }
+    last.note(request, &completion);
     completion
 }
 

@@ -1,0 +1,66 @@
+//! Access to the DynamoDB endpoint. Beyond loopback, a node serves data only by HTTPS and only to known clients. So the
+//! nodes get a certificate, and the client gets an access token.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use quoit_signature::Credentials;
+use rcgen::{CertifiedKey, KeyPair};
+use rustls::{ClientConfig, RootCertStore};
+
+use super::{Cluster, ClusterError, READY_TIMEOUT, file};
+use crate::sdk::{Endpoint, SERVER_NAME};
+
+/// The name of the client, which is its access key id.
+const CLIENT: &str = "jepsen";
+
+/// A self-signed certificate for HTTPS, which all nodes share.
+pub(crate) struct HttpsCertificate(pub(crate) CertifiedKey<KeyPair>);
+
+impl HttpsCertificate {
+    pub(crate) fn new() -> Result<Self, ClusterError> {
+        let made = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()]);
+        made.map(Self).map_err(|error| ClusterError::Certificate(error.into()))
+    }
+
+    /// The settings of a client that trusts this certificate alone.
+    pub(crate) fn trusted(&self) -> Result<Arc<ClientConfig>, ClusterError> {
+        let mut roots = RootCertStore::empty();
+        let added = roots.add(self.0.cert.der().clone());
+        added.map_err(|error| ClusterError::Certificate(error.into()))?;
+        Ok(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()))
+    }
+
+    /// Writes the certificate and its key into the cluster's directory, which has the nodes' directories too. Returns the
+    /// lines of `[http]` with which a node serves data.
+    pub(super) fn install(&self, directory: &Path) -> Result<&'static str, ClusterError> {
+        let CertifiedKey { cert, signing_key } = &self.0;
+        for (name, text) in [("http.pem", cert.pem()), ("http.key", signing_key.serialize_pem())] {
+            let path = directory.join(name);
+            fs::write(&path, text).map_err(file("written", &path))?;
+        }
+        Ok(
+            "data = true\nrequire_token = true\ncertificate = \"../http.pem\"\nkey = \"../http.key\"\n",
+        )
+    }
+}
+
+impl Cluster {
+    /// Creates an access token. The cluster record has it, so it must also sign at nodes that join later.
+    ///
+    /// # Panics
+    /// If the cluster was prepared without [`ClusterOptions::serves_dynamodb`](super::ClusterOptions::serves_dynamodb).
+    pub(crate) async fn endpoint(&self) -> Result<Endpoint, ClusterError> {
+        let tls = self.https.clone().expect("the workload has asked for the endpoint");
+        let arguments = ["token", "create", CLIENT, "--role", "admin"];
+        let token = self.program.output(&self.client_directory, &arguments, READY_TIMEOUT).await?;
+        let (id, secret) = (CLIENT.to_owned(), token.trim().to_owned());
+        let addresses = (0..self.nodes.len()).map(|at| self.network.http_address(at)).collect();
+        Ok(Endpoint {
+            addresses,
+            tls,
+            credentials: Credentials { id, secret, session_token: None },
+        })
+    }
+}
