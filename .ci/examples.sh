@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Runs the examples for `register` tables while each node in turn is killed, and checks that their counts are exact.
+# Then runs the examples for the DynamoDB endpoint, with the real SDKs.
 #
 # Usage: .ci/examples.sh [FOLDER]. FOLDER has the program `quoit` and the folder `examples`. Without it, they are built.
 set -euo pipefail
@@ -11,6 +12,7 @@ if [ -z "$built" ]; then
     built="${CARGO_TARGET_DIR:-target}/debug"
 fi
 program="$built/quoit"
+source .ci/sdks.sh
 source .ci/cluster.sh
 export QUOIT_CLIENT="$scratch/data/client"
 
@@ -49,3 +51,23 @@ expect "visits of 31 runs" 620 "$("$program" get counters visits)"
 expect "buyers with a seat" 93 "$(grep -c 'has the seat' "$scratch/seats")"
 expect "seats that are sold" 93 "$("$program" export --table seats 2>/dev/null | wc -l)"
 expect "tokens of the leaders" "1 2 3 4 5 6 7" "$(grep -oP 'with token \K[0-9]+' "$scratch/leader" | sort -n | xargs)"
+
+endpoint="http://127.0.0.1:$((port + 100))"
+# Runs a program without the user's own settings for AWS and for proxies.
+with_sdk() {
+    env -i PATH="$PATH" HOME="$scratch" AWS_EC2_METADATA_DISABLED=true QUOIT_ENDPOINT="$endpoint" "$@"
+}
+orders="order 2 is paid now order 2 is paid already order 3 has plums order 2 has pears"
+
+first="$(<"$sdk_examples/python/first.py")"
+# shellcheck disable=SC2016
+shown="$(sed -n '/^```python$/,/^```$/{/^```/!p}' README.md)"
+[[ "$first" == *"$shown"* ]] || { echo "the Python in README.md differs from $sdk_examples/python/first.py"; exit 1; }
+if [ -n "$python_sdk" ]; then
+    # Only the port differs from the README's lines.
+    expect "first.py" 4 "$(with_sdk "$python_sdk/bin/python" -c "${first/http:\/\/127.0.0.1:7201/$endpoint}")"
+    expect "orders.py" "$orders" "$(with_sdk "$python_sdk/bin/python" "$sdk_examples/python/orders.py" | xargs)"
+fi
+if [ -n "$javascript_sdk" ]; then
+    expect "orders.js" "$orders" "$(with_sdk node "$javascript_sdk/orders.js" | xargs)"
+fi
