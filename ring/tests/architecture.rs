@@ -402,7 +402,7 @@ fn pure_packages_use_no_clocks_files_threads_or_randomly_ordered_maps() {
 #[test]
 fn only_the_code_that_creates_tables_reads_their_replication() {
     const CREATING: [&str; 3] = [
-        "node/core/src/cluster/record/changes.rs",
+        "node/core/src/cluster/record/tables.rs",
         "client/cli/src/tables.rs",
         "client/admin/src/sample.rs",
     ];
