@@ -3,7 +3,8 @@
 
 Builds the programs that are not given, and starts its own clusters on loopback. Each
 part replaces its earlier rows in results.json, so parts can be measured separately.
-The part `peers` needs the programs that client/cli/compare/README.md names.
+The part `peers` needs the programs that client/cli/compare/README.md names,
+and the part `api-rates` needs `dynoxide` (from the crate dynoxide-rs) in the PATH.
 
 Needs Python 3.11. Check this folder with `ruff check`, `ruff format --check` and
 `mypy --strict`.

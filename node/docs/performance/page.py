@@ -21,6 +21,10 @@ STORES = {
     "garage-no-fsync": ("Garage {} K2V, defaults", False, "asks 2 of 3"),
     "redis-wait": ("Redis {}, `WAIT 1`, `everysec`", False, "asks the primary"),
 }
+API_TARGETS = {
+    "native": "Quoit, `register` table, native",
+    "endpoint": "Quoit, DynamoDB API",
+}
 INK, BLUE, GREY = "#1f2937", "#2563eb", "#6b7280"
 
 
@@ -149,6 +153,31 @@ def peers(part: Part, _: Results) -> str:
     )
 
 
+def api_rates(part: Part, _: Results) -> str:
+    sizes = part["sizes"]
+    native = {row["workload"]: row for row in part["rows"] if row["name"] == "native"}
+    rows = [
+        [
+            API_TARGETS.get(row["name"]) or row["name"],
+            row["workload"],
+            rate(row["per_second"]),
+            f"{row['per_second'] / native[row['workload']]['per_second']:.2f}",
+            milliseconds(row["p99_us"]),
+        ]
+        for row in sorted(part["rows"], key=lambda row: row["workload"] == "get")
+    ]
+    return (
+        f"Profile `release`, {sizes['keys']:,} keys, 128 in flight, "
+        f"{sizes['warm_up']} s of warm-up, {sizes['seconds']} s measured. "
+        f"{failures(part['rows'])}\n\n"
+    ) + table("store | workload | operations/s | ratio | p99", rows)
+
+
+def api_calls(part: Part, _: Results) -> str:
+    rows = [[row["name"], milliseconds(row["p50_us"])] for row in part["rows"]]
+    return table("call | median", rows)
+
+
 def plot(part: Part) -> str:
     """A bar for each store, grouped by whether the store syncs its writes."""
     left, width, step = 300, 400, 28
@@ -196,6 +225,8 @@ TABLES: dict[str, Callable[[Part, Results], str]] = {
     "growth": growth,
     "profiles": profiles,
     "peers": peers,
+    "api-rates": api_rates,
+    "api-calls": api_calls,
 }
 
 

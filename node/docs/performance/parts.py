@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+import dynamodb
 from cluster import Cluster, MeasurementError, run
 from results import Row, Sizes
 
@@ -181,9 +182,21 @@ def version_of(peer: str, setup: Setup) -> str:
     return found[0]
 
 
+def api_rates(setup: Setup) -> Iterator[Row]:
+    with ExitStack() as stack:
+        yield from dynamodb.rates(stack, setup.cluster(stack), setup.sizes)
+
+
+def api_calls(setup: Setup) -> Iterator[Row]:
+    with ExitStack() as stack:
+        yield from dynamodb.calls(stack, setup.cluster(stack), setup.sizes)
+
+
 PARTS: dict[str, Callable[[Setup], Iterator[Row]]] = {
     "quoit": quoit,
     "profiles": profiles,
     "growth": growth,
     "peers": peers,
+    "api-rates": api_rates,
+    "api-calls": api_calls,
 }
