@@ -62,7 +62,7 @@ orders="order 2 is paid now order 2 is paid already order 3 has plums order 2 ha
 first="$(<"$sdk_examples/python/first.py")"
 # shellcheck disable=SC2016
 shown="$(sed -n '/^```python$/,/^```$/{/^```/!p}' README.md)"
-[[ "$first" == *"$shown"* ]] || { echo "the Python in README.md differs from $sdk_examples/python/first.py"; exit 1; }
+[ "$first" = "$shown" ] || { echo "the Python in README.md differs from $sdk_examples/python/first.py"; exit 1; }
 if [ -n "$python_sdk" ]; then
     # Only the port differs from the README's lines.
     expect "first.py" 4 "$(with_sdk "$python_sdk/bin/python" -c "${first/http:\/\/127.0.0.1:7201/$endpoint}")"

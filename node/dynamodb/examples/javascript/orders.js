@@ -18,7 +18,7 @@ const client = new DynamoDBClient({
   credentials: { accessKeyId: env.QUOIT_KEY_ID ?? "any", secretAccessKey: env.QUOIT_KEY_SECRET ?? "any" },
 });
 const db = DynamoDBDocument.from(client);
-const TableName = "orders";
+const TableName = "shop-orders";
 
 await client.send(
   new CreateTableCommand({

@@ -14,7 +14,7 @@ db = boto3.resource(
     aws_secret_access_key=os.environ.get("QUOIT_KEY_SECRET", "any"),
 )
 orders = db.create_table(
-    TableName="orders",
+    TableName="shop-orders",
     KeySchema=[
         {"AttributeName": "customer", "KeyType": "HASH"},
         {"AttributeName": "id", "KeyType": "RANGE"},
