@@ -109,6 +109,15 @@ impl Edit {
         }))
     }
 
+    /// Has the coordinator look for other attempts of the edit in any case. An edit without a condition may otherwise skip
+    /// that. For a first attempt that was so long on its way that its client may have repeated it elsewhere.
+    pub fn delayed(self) -> Self {
+        match &self.0 {
+            Ok(edit) if edit.is_plain() => self.only_if(&Condition::And(Vec::new())),
+            Ok(_) | Err(_) => self,
+        }
+    }
+
     /// Asks for the item before the edit: see [`Edited::old`].
     pub fn returning_old(self) -> Self {
         self.returning(|returned| returned.old = true)

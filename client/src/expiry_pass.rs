@@ -3,15 +3,24 @@
 //! Coordinators derive the expiry of each item that they write from the schema. The pass reads the table, and asks them to
 //! derive it again wherever it differs. Any client may make the pass at any time, also several at once.
 
+use std::time::Duration;
+
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quoit_items::Item;
 use quoit_protocol::schema::ItemRules;
-use quoit_ring::{ClusterRecord, TableSchema};
+use quoit_ring::{ClusterRecord, TableId, TableSchema};
 
-use crate::{Client, Edit, EditError, ReadError, Table, TableChangeError, TableError};
+use crate::{
+    Client, Edit, EditError, Key, Pages, ReadError, Table, TableChangeError, TableError, WriteError,
+};
 
 /// Maximum number of edits that a pass has in flight. It is small, so that the pass leaves room for other requests.
 const EDITS_IN_FLIGHT: usize = 16;
+
+/// Pauses before a failed page or edit is tried again, in milliseconds. A pass that gives up has to read the table again.
+const RETRY_PAUSES_MS: [u64; 4] = [100, 1_000, 5_000, 15_000];
+/// How often the end of a pass is proposed while other changes of the schema come first.
+const END_TRIES_MAX: u32 = 8;
 
 /// Why [`Client::settle_expiry`] has not ended the pass. Call it again later.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -26,7 +35,7 @@ pub enum SettleExpiryError {
     /// An item could not be corrected.
     #[error(transparent)]
     Edit(#[from] EditError),
-    /// The end of the pass could not be noted in the schema, for example because the schema has changed again.
+    /// The end of the pass could not be noted in the schema, for example because the expiry attribute has changed again.
     #[error(transparent)]
     Schema(#[from] TableChangeError),
     /// All items that were found are corrected. But so many members are away, or follow an older cluster record, that
@@ -65,10 +74,31 @@ impl Client {
         if !is_followed {
             return Err(SettleExpiryError::MembersBehind);
         }
-        let mut settled = schema.clone();
-        settled.is_expiry_pending = false;
-        self.set_schema(table.definition.id, settled).await?;
+        self.end_pass(table.definition.id, schema.clone()).await?;
         Ok(corrected)
+    }
+
+    /// Notes that the pass for this schema has ended. The pass stays valid if other parts of the schema have changed.
+    async fn end_pass(
+        &self,
+        table: TableId,
+        mut schema: TableSchema,
+    ) -> Result<(), SettleExpiryError> {
+        for _ in 0..END_TRIES_MAX {
+            schema.is_expiry_pending = false;
+            match self.set_schema(table, schema.clone()).await {
+                Err(TableChangeError::SchemaChanged) => {}
+                ended => return Ok(ended.map(drop)?),
+            }
+            let record = self.refresh_record().await?;
+            match record.table_by_id(table).and_then(|table| table.schema.as_deref()) {
+                Some(newer) if newer.expiry_version != schema.expiry_version => break,
+                Some(newer) if !newer.is_expiry_pending => return Ok(()),
+                Some(newer) => schema = newer.clone(),
+                None => break,
+            }
+        }
+        Err(TableChangeError::SchemaChanged.into())
     }
 
     /// Whether the members that may follow an older record than this one are no majority of any key's replicas.
@@ -94,9 +124,9 @@ async fn correct_items(
     schema: &TableSchema,
     mut on_progress: impl FnMut(u64),
 ) -> Result<u64, SettleExpiryError> {
-    let (rules, edit) = (ItemRules::of(schema), Edit::renew_expiry());
+    let rules = ItemRules::of(schema);
     let (mut pages, mut read, mut corrected) = (table.export(), 0, 0);
-    while let Some(items) = pages.next().await? {
+    while let Some(items) = next_page(&mut pages).await? {
         read += items.len() as u64;
         let is_wrong = |value: &crate::Value| {
             // Times more than five years ago mean no expiry. Judged at the time of the write, an item is asked for once too
@@ -108,9 +138,43 @@ async fn correct_items(
         let wrong = items.into_iter().filter(|item| item.siblings.iter().any(is_wrong));
         let keys: Vec<_> = wrong.map(|item| item.key).collect();
         corrected += keys.len() as u64;
-        let edits = stream::iter(keys).map(|key| table.edit(key, &edit));
-        edits.buffer_unordered(EDITS_IN_FLIGHT).try_for_each(async |_| Ok(())).await?;
-        on_progress(read);
+        let edits = stream::iter(keys).map(|key| renew(table, key));
+        edits.buffer_unordered(EDITS_IN_FLIGHT).try_collect::<()>().await?;
     }
     Ok(corrected)
+}
+
+async fn next_page(pages: &mut Pages) -> Result<Option<Vec<crate::Item>>, ReadError> {
+    for pause_ms in RETRY_PAUSES_MS {
+        match pages.next().await {
+            Err(
+                ReadError::Unavailable { .. }
+                | ReadError::Timeout { .. }
+                | ReadError::Overloaded { .. }
+                | ReadError::Refused { .. },
+            ) => {
+                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            }
+            other => return other,
+        }
+    }
+    pages.next().await
+}
+
+async fn renew(table: &Table, key: Key) -> Result<(), EditError> {
+    let edit = Edit::renew_expiry();
+    for pause_ms in RETRY_PAUSES_MS {
+        match table.edit(&key, &edit).await {
+            Ok(_) => return Ok(()),
+            Err(
+                error @ EditError::Write(
+                    WriteError::UnknownTable { .. }
+                    | WriteError::Forbidden { .. }
+                    | WriteError::Closed,
+                ),
+            ) => return Err(error),
+            Err(_) => tokio::time::sleep(Duration::from_millis(pause_ms)).await,
+        }
+    }
+    table.edit(key, &edit).await.map(drop)
 }

@@ -100,6 +100,8 @@ pub struct Pages {
     /// Number of items to ask for in each request.
     page_items: u32,
     state: State,
+    /// The key after which the latest page says to continue.
+    position: Option<Key>,
 }
 
 #[derive(Debug)]
@@ -116,7 +118,7 @@ impl Pages {
     }
 
     fn new(table: Table, state: State) -> Self {
-        Self { table, page_items: PAGE_ITEMS, state }
+        Self { table, page_items: PAGE_ITEMS, state, position: None }
     }
 
     /// Reads the range of a scan from its end, descending by sort key. The range stays the same: `from` is its least
@@ -168,10 +170,27 @@ impl Pages {
         }
     }
 
+    /// The key up to which a scan or an ordered export has returned all items, if the latest page names one. The key may
+    /// have no item. So it tells how far a read has come that finds only deleted and expired items.
+    ///
+    /// ```
+    /// # quoit_sandbox::with_table(async |diary| {
+    /// for day in ["1", "2", "3"] {
+    ///     diary.replace(("alice", day), "rain").await?;
+    /// }
+    /// let mut pages = diary.scan("alice", Default::default()).page_items(2);
+    /// pages.next().await?;
+    /// assert_eq!(pages.position().unwrap().sort, "2");
+    /// # Ok(()) });
+    /// ```
+    pub fn position(&self) -> Option<&Key> {
+        self.position.as_ref()
+    }
+
     /// Returns the next items, at least one; `None` at the end. No item is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Option<Vec<Item>>, ReadError> {
         loop {
-            let items = match &mut self.state {
+            let page = match &mut self.state {
                 State::Scan(scan) => scan.next(&self.table, self.page_items).await?,
                 State::Export(export) => export.next(&self.table, self.page_items).await?,
                 State::Invalid(reason) => {
@@ -179,10 +198,10 @@ impl Pages {
                     return Err(ReadError::Refused { code: FailureCode::Invalid, message, trail });
                 }
             };
-            match items {
-                Some(items) if items.is_empty() => {}
-                Some(items) => return Ok(Some(items.into_iter().map(Item::from).collect())),
-                None => return Ok(None),
+            let Some(page) = page else { return Ok(None) };
+            self.position = page.after;
+            if !page.items.is_empty() {
+                return Ok(Some(page.items.into_iter().map(Item::from).collect()));
             }
         }
     }

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 
 use memchr::memmem;
 
+use crate::limits::WORK_BYTES_MAX;
 use crate::{AttributeType, AttributeValue, Item, Path};
 
 /// A condition, as a tree in which all placeholders are replaced.
@@ -36,6 +37,13 @@ pub enum Condition {
     /// One of the conditions. False if there are none.
     Or(Vec<Condition>),
 }
+
+/// A condition is too costly for an item: see [`Condition::work_bytes`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "The expression is too costly for an item of this size; use contains, size and comparisons between attributes less often"
+)]
+pub struct TooCostly;
 
 /// What a [`Condition`] tests.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,6 +101,34 @@ impl Condition {
             Self::Not(inner) => !inner.holds(item),
             Self::And(parts) => parts.iter().all(|part| part.holds(item)),
             Self::Or(parts) => parts.iter().any(|part| part.holds(item)),
+        }
+    }
+
+    /// A measure of the work of [`Condition::holds`] for an item of this size. A test that may read a whole attribute counts
+    /// as the item. Any other test reads no more than the request has brought, and counts as a few bytes.
+    ///
+    /// # Errors
+    /// [`TooCostly`] above [`WORK_BYTES_MAX`]. Nodes do not evaluate the condition then.
+    pub fn work_bytes(&self, item_bytes: usize) -> Result<usize, TooCostly> {
+        Some(self.work(item_bytes)).filter(|work| *work <= WORK_BYTES_MAX).ok_or(TooCostly)
+    }
+
+    fn work(&self, item_bytes: usize) -> usize {
+        const TEST_BYTES: usize = 16;
+        let of_pair = |left: &Operand, right: &Operand| match (left, right) {
+            (Operand::Path(_), Operand::Path(_))
+            | (Operand::Size(_), _)
+            | (_, Operand::Size(_)) => item_bytes + TEST_BYTES,
+            _ => TEST_BYTES,
+        };
+        match self {
+            Self::Compare(left, _, right) | Self::BeginsWith(left, right) => of_pair(left, right),
+            Self::Between(subject, low, high) => of_pair(subject, low) + of_pair(subject, high),
+            Self::In(subject, list) => list.iter().map(|other| of_pair(subject, other)).sum(),
+            Self::Contains(..) | Self::HasType(Operand::Size(_), _) => item_bytes + TEST_BYTES,
+            Self::Exists(_) | Self::NotExists(_) | Self::HasType(..) => TEST_BYTES,
+            Self::Not(inner) => inner.work(item_bytes),
+            Self::And(parts) | Self::Or(parts) => parts.iter().map(|it| it.work(item_bytes)).sum(),
         }
     }
 

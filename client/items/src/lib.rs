@@ -54,7 +54,7 @@ mod set;
 mod update;
 mod value;
 
-pub use condition::{Comparator, Condition, Operand};
+pub use condition::{Comparator, Condition, Operand, TooCostly};
 pub use encoding::{DecodeError, TreeError};
 pub use expression::{
     ExpressionError, ExpressionFault, ExpressionKind, ExpressionParameters, Expressions,

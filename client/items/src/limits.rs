@@ -44,6 +44,10 @@ pub const TREE_LEVELS_MAX: usize = OPERATORS_MAX + 1;
 /// may have to read a whole item. Every expression fits: only a comparison such as `a=b` has more nodes than bytes.
 pub const CONDITION_NODES_MAX: usize = EXPRESSION_BYTES_MAX + 2 * OPERATORS_MAX;
 
+/// Quoit's maximum work of a condition for one item ([`Condition::work_bytes`](crate::Condition::work_bytes)). Other requests
+/// wait during that work. The limit allows 160 calls of `contains` on the largest item.
+pub const WORK_BYTES_MAX: usize = 64 << 20;
+
 /// Quoit's maximum number of actions, operators, operands and steps of paths in an update. Only `AttributeUpdates` can
 /// come near it.
 pub const UPDATE_NODES_MAX: usize = 1 << 16;

@@ -57,7 +57,7 @@ pub enum EditAction {
     },
     /// Deletes the item.
     Delete,
-    /// Applies this encoded `quoit_items::Update`. An absent item is created.
+    /// Applies this encoded `quoit_items::Update`. An absent item is created, unless the update only removes.
     Update(Bytes),
     /// Gives the item the expiry that follows from the present schema. An absent item stays absent.
     RenewExpiry,

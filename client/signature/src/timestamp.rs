@@ -32,6 +32,11 @@ impl Timestamp {
         Some(Self(time.assume_utc().unix_timestamp()))
     }
 
+    /// The beginning of this second, in milliseconds since 1970; 0 for earlier times.
+    pub fn unix_ms(self) -> u64 {
+        u64::try_from(self.0).unwrap_or(0) * 1_000
+    }
+
     pub(crate) fn plus_seconds(self, seconds: i64) -> Self {
         Self((self.0 + seconds).min(SECONDS_MAX))
     }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use quoit_protocol::{Head, Item, Key};
+use quoit_protocol::{Head, Key, Page};
 use quoit_ring::{VnodeCount, VnodeIndex};
 use quoit_session::Request;
 
@@ -158,7 +158,7 @@ impl Export {
         &mut self,
         table: &Table,
         page_items: u32,
-    ) -> Result<Option<Vec<Item>>, ReadError> {
+    ) -> Result<Option<Page>, ReadError> {
         self.fill(table, page_items)?;
         let Some((_, submission)) = self.in_flight.front_mut() else { return Ok(None) };
         // The submission stays in the queue while it is awaited. So no page is lost if the caller drops this
@@ -168,10 +168,10 @@ impl Export {
         match outcome {
             Ok(page) => {
                 if page.after.is_some() {
-                    self.waiting.push_front(Position { after: page.after, ..position });
+                    self.waiting.push_front(Position { after: page.after.clone(), ..position });
                 }
                 self.read_ahead.note(&page.items);
-                Ok(Some(page.items))
+                Ok(Some(page))
             }
             Err(error) => {
                 self.waiting.push_front(position);

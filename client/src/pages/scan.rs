@@ -1,7 +1,7 @@
 //! The progress of a scan of one partition key.
 
 use bytes::Bytes;
-use quoit_protocol::{Head, Item, Scan, ScanDescending};
+use quoit_protocol::{Head, Page, Scan, ScanDescending};
 use quoit_session::Request;
 
 use super::{ScanRange, page};
@@ -28,7 +28,7 @@ impl PartitionScan {
         &mut self,
         table: &Table,
         page_items: u32,
-    ) -> Result<Option<Vec<Item>>, ReadError> {
+    ) -> Result<Option<Page>, ReadError> {
         if self.is_done {
             return Ok(None);
         }
@@ -47,13 +47,13 @@ impl PartitionScan {
         };
         let page = page(table, &mut table.read(request)?).await?;
         let left = left.saturating_sub(page.items.len() as u64);
-        match page.after.filter(|_| left > 0) {
+        match page.after.clone().filter(|_| left > 0) {
             Some(after) if self.is_descending => range.to = Some(after.sort),
             // The sort key with a zero byte appended is the least one after it.
             Some(after) => range.from = [&after.sort[..], &[0]].concat().into(),
             None => self.is_done = true,
         }
         range.limit = range.limit.map(|_| left);
-        Ok(Some(page.items))
+        Ok(Some(page))
     }
 }

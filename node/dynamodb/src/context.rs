@@ -12,6 +12,7 @@ use quoit_client::{
 use quoit_gateway::{Gateway, Need, Requester};
 use quoit_items::Path;
 
+use crate::attempt;
 use crate::error::{Error, refuse_if};
 use crate::expiry::ExpiryPasses;
 use crate::model::has_name_pattern;
@@ -75,14 +76,16 @@ impl Context<'_> {
         &self,
         table: &ItemTable,
         key: &Key,
-        edit: &Edit,
+        edit: Edit,
         attempt: Option<CallAttempt>,
     ) -> Result<Edited, Error> {
         let edited = match attempt {
             Some(attempt) => {
-                self.shared.calls.edit(&table.0, key, edit, attempt, || self.now()).await
+                let is_delayed = attempt.number == 1 && attempt::is_old(self.headers, self.now());
+                let edit = if is_delayed { edit.delayed() } else { edit };
+                self.shared.calls.edit(&table.0, key, &edit, attempt, || self.now()).await
             }
-            None => table.0.edit(key, edit).await,
+            None => table.0.edit(key, &edit).await,
         };
         Ok(edited?)
     }

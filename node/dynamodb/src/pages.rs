@@ -1,6 +1,7 @@
 //! Query and Scan: what both have in common, from their parameters to the page that they return.
 //!
-//! A page ends after `Limit` examined items, after 1 MB of them, or when its time is up. The filter and the projection are
+//! A page ends after `Limit` examined items, after 1 MB of them, after too much work of its filter, or when its
+//! time is up. The filter and the projection are
 //! applied after that, so a page can be empty although more follow.
 
 use std::collections::BTreeMap;
@@ -8,6 +9,7 @@ use std::collections::BTreeMap;
 use quoit_client::{Key, Pages};
 use quoit_items::json::{UncheckedItem, UncheckedValues};
 use quoit_items::legacy::{self, Comparison};
+use quoit_items::limits::WORK_BYTES_MAX;
 use quoit_items::{Condition, ExpressionParameters, Item, KeyCondition, KeySchema, Projection};
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
@@ -68,6 +70,8 @@ struct Page {
     count: u32,
     examined_count: u32,
     examined_bytes: usize,
+    /// The work of the filter. All other requests of the node wait during it.
+    work_bytes: usize,
     /// The key after which the next page begins.
     last: Option<Key>,
 }
@@ -174,21 +178,28 @@ impl Selection {
     }
 
     /// Reads items until the page ends.
-    async fn fill(&self, pages: &mut Pages) -> Result<(Page, End), Error> {
+    async fn fill(&self, keys: &KeySchema, pages: &mut Pages) -> Result<(Page, End), Error> {
         let (mut page, deadline) = (Page::default(), Instant::now() + TIMEOUT);
         loop {
             let read = timeout_at(deadline, pages.next()).await.map_err(|_| Error::timed_out());
             let stored = match read.and_then(|read| Ok(read?)) {
                 Ok(Some(stored)) => stored,
                 Ok(None) => return Ok((page, End::Exhausted)),
-                Err(error) if error.is_temporary() => return Ok((page, End::Interrupted(error))),
+                Err(error) if error.is_temporary() => {
+                    // The next request must not begin with the same deleted items again, or it may never get further.
+                    let is_key = |key: &&Key| keys.decode_key(&key.partition, &key.sort).is_some();
+                    page.last = pages.position().filter(is_key).cloned().or(page.last);
+                    return Ok((page, End::Interrupted(error)));
+                }
                 Err(error) => return Err(error),
             };
             for stored in stored {
                 let Some(value) = stored.siblings.first() else { continue };
-                self.examine(&Item::decode(&value.bytes)?, &mut page);
+                self.examine(&Item::decode(&value.bytes)?, &mut page)?;
                 page.last = Some(stored.key);
-                if Some(page.examined_count) == self.limit || page.examined_bytes >= PAGE_BYTES_MAX
+                if Some(page.examined_count) == self.limit
+                    || page.examined_bytes >= PAGE_BYTES_MAX
+                    || page.work_bytes >= WORK_BYTES_MAX
                 {
                     return Ok((page, End::Full));
                 }
@@ -196,11 +207,15 @@ impl Selection {
         }
     }
 
-    fn examine(&self, item: &Item, page: &mut Page) {
+    fn examine(&self, item: &Item, page: &mut Page) -> Result<(), Error> {
+        let size_bytes = item.size_bytes();
         page.examined_count += 1;
-        page.examined_bytes += item.size_bytes();
-        if self.filter.as_ref().is_some_and(|filter| !filter.holds(item)) {
-            return;
+        page.examined_bytes += size_bytes;
+        if let Some(filter) = &self.filter {
+            page.work_bytes += filter.work_bytes(size_bytes).map_err(Error::invalid)?;
+            if !filter.holds(item) {
+                return Ok(());
+            }
         }
         page.count += 1;
         match &self.projection {
@@ -208,6 +223,7 @@ impl Selection {
             Some(projection) => page.items.push(&projection.apply(item)),
             None => page.items.push(item),
         }
+        Ok(())
     }
 
     fn reply(&self, keys: &KeySchema, page: Page, end: End) -> Result<Reply, Error> {

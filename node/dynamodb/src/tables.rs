@@ -38,6 +38,8 @@ pub(crate) use update::UpdateTable;
 
 /// How often a change is computed again because other changes of the same table came first.
 const CHANGE_TRIES_MAX: u32 = 8;
+/// Number of changes for which a table lists the call that has made them.
+const CALLS_LISTED_MAX: usize = 16;
 /// How long the answer to a change waits for members that do not have its record yet.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before such a member is asked again.
@@ -98,7 +100,7 @@ impl Catalog {
         let call = context.attempt.map(|attempt| attempt.call);
         for _ in 0..CHANGE_TRIES_MAX {
             let old = self.table(context, name)?;
-            if call.is_some() && old.settings.changed_by == call {
+            if call.is_some_and(|call| old.settings.changed_by.contains(&call)) {
                 return Ok(old);
             }
             let mut new = old.clone();
@@ -106,7 +108,8 @@ impl Catalog {
             if new == old {
                 return Ok(old);
             }
-            new.settings.changed_by = call;
+            let calls = call.into_iter().chain(old.settings.changed_by);
+            new.settings.changed_by = calls.take(CALLS_LISTED_MAX).collect();
             new.schema.settings = new.settings.encode();
             match self.client.set_schema(new.id, new.schema.clone()).await {
                 Ok(record) => {

@@ -51,7 +51,7 @@ pub use requester::Requester;
 pub use response::{Body, HttpResponse, holding};
 pub use server::{HttpError, HttpServer, HttpThread};
 pub use settings::{ClusterSettings, GatewaySettings, HttpTlsSettings};
-pub use signed::{SignatureRefusal, SignedRequest};
+pub use signed::{SignatureRefusal, SignedRequest, signed_at};
 pub use target::Target;
 pub use tls::HttpsError;
 pub use trace_parent::TraceParent;

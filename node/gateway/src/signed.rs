@@ -112,3 +112,9 @@ impl Gateway {
         Ok((access.rights_of_token(&recorded, token), body))
     }
 }
+
+/// When a request was signed, by the clock of its client; `None` if it does not say so.
+pub fn signed_at(headers: &hyper::HeaderMap) -> Option<crate::WallTime> {
+    let date = Timestamp::parse(headers.get("x-amz-date")?.to_str().ok()?)?;
+    Some(crate::WallTime(date.unix_ms()))
+}

@@ -24,13 +24,16 @@ struct Sdk<'a> {
     nodes: &'a Nodes,
     name: &'a str,
     secret: &'a str,
+    /// How long its requests are on their way, in seconds.
+    delay_s: u64,
     request_count: Cell<usize>,
 }
 
 #[tokio::test]
 async fn programs_use_tables_and_items_through_any_node() {
     let nodes = Nodes::start().await;
-    let sdk = Sdk { nodes: &nodes, name: "any", secret: "any", request_count: Cell::new(0) };
+    let sdk =
+        Sdk { nodes: &nodes, name: "any", secret: "any", delay_s: 0, request_count: Cell::new(0) };
     tables::are_created_changed_and_deleted(&sdk).await;
     tables::keep_the_definitions_of_indexes(&sdk).await;
     tables::have_long_names_and_tags(&sdk).await;
@@ -40,10 +43,12 @@ async fn programs_use_tables_and_items_through_any_node() {
     pages::of_all_segments_have_each_item_once(&sdk).await;
     pages::and_batches_end_at_their_sizes(&sdk).await;
     calls::that_write_items_are_made_once(&sdk).await;
+    calls::whose_first_attempt_is_late_replace_no_later_write(&sdk).await;
     calls::that_change_tables_succeed_once(&sdk).await;
     expiry::follows_the_setting_also_for_existing_items(&sdk).await;
     native::tables_are_served_too(&sdk).await;
     bad_input::is_refused_and_changes_nothing(&sdk).await;
+    bad_input::cannot_keep_a_node_busy(&sdk).await;
     // From the first token on, requests need one.
     rights::are_those_of_the_token(&sdk).await;
     nodes.stop().await;
@@ -85,7 +90,7 @@ impl Sdk<'_> {
         signer.expect("plain text").sign(
             &mut head,
             body.as_bytes(),
-            Timestamp::of_unix_ms(now_s() * 1000),
+            Timestamp::of_unix_ms((now_s() - self.delay_s) * 1000),
         );
         let mut request = client::request("POST", "/");
         *request.headers_mut().expect("it is valid") = head.headers;

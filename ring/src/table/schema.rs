@@ -31,6 +31,8 @@ pub struct TableSchema {
     pub expiry_attribute: Option<String>,
     /// Whether items may still have an expiry that follows from an earlier `expiry_attribute`.
     pub is_expiry_pending: bool,
+    /// The version in which `expiry_attribute` was last changed.
+    pub expiry_version: u64,
     /// Tags and other settings that only the DynamoDB endpoint reads.
     pub settings: String,
     /// Counts the changes of the schema.
@@ -122,6 +124,7 @@ impl TableSchema {
             indexes: Vec::new(),
             expiry_attribute: None,
             is_expiry_pending: false,
+            expiry_version: 0,
             settings: String::new(),
             version: 0,
             created_by: (0, 0),
@@ -149,7 +152,7 @@ impl TableSchema {
         let texts = self.full_name.len()
             + self.expiry_attribute.as_ref().map_or(0, String::len)
             + self.settings.len();
-        80 + texts + self.keys.size_bytes() + self.indexes.iter().map(of_index).sum::<usize>()
+        90 + texts + self.keys.size_bytes() + self.indexes.iter().map(of_index).sum::<usize>()
     }
 
     /// Checks the schema for the table with this name.

@@ -126,7 +126,7 @@ impl Operation for BatchWrite {
         for (position, write) in writes.iter().enumerate() {
             let attempt = context.attempt.map(|batch| attempt::of_part(batch, position));
             let (table, edit) = (&tables[write.part_at], write.change.edit());
-            edits.push(async move { context.edit(table, &write.key, &edit, attempt).await });
+            edits.push(async move { context.edit(table, &write.key, edit, attempt).await });
         }
         let outcomes = join_all(edits).await;
         if let Some(failure) = failure_of_all(&outcomes) {

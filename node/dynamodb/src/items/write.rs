@@ -229,7 +229,7 @@ impl Operation for ItemWrite {
         if let Change::Update { update, .. } = &self.change {
             table.check_paths(update.actions().iter().map(Action::path))?;
         }
-        let edited = context.edit(&table, &key, &self.edit(), context.attempt).await?;
+        let edited = context.edit(&table, &key, self.edit(), context.attempt).await?;
         let units = write_units(edited.size_bytes.max(self.change.size_bytes()));
         Ok(Reply::of(&Output {
             attributes: self.returned_attributes(edited),

@@ -97,7 +97,7 @@ impl Operation for PartitionRead {
         let range = ScanRange { from: from.into(), to: to.map(Into::into), limit };
         let pages = table.0.scan(partition, range);
         let mut pages = if self.is_descending { pages.descending() } else { pages };
-        let (page, end) = selection.fill(&mut pages).await?;
+        let (page, end) = selection.fill(&keys, &mut pages).await?;
         selection.reply(&keys, page, end)
     }
 }

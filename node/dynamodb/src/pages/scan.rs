@@ -95,7 +95,7 @@ impl Operation for TableRead {
         if let Some(limit) = selection.limit {
             pages = pages.page_items(limit);
         }
-        let (mut page, end) = selection.fill(&mut pages).await?;
+        let (mut page, end) = selection.fill(&keys, &mut pages).await?;
         if matches!(end, End::Interrupted(_)) && page.last.is_none() {
             // Only empty virtual nodes were read. The next request must not begin with them again, or it may never get
             // further. A key in the virtual node of the start key will not do: it could lie before that key.

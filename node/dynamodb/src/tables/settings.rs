@@ -22,8 +22,8 @@ pub(crate) struct Settings {
     pub(super) tags: BTreeMap<String, String>,
     pub(super) class: Option<String>,
     pub(super) is_protected: bool,
-    /// The call that has made the latest change. By it, a repeated call recognises its own change.
-    pub(super) changed_by: Option<(u64, u64)>,
+    /// The calls that have made the latest changes, the newest first. By them, a repeated call recognises its own change.
+    pub(super) changed_by: Vec<(u64, u64)>,
     /// The fields of later versions, which a change by this version must keep.
     #[serde(flatten)]
     pub(super) unknown: BTreeMap<String, serde_json::Value>,

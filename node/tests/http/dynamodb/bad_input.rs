@@ -40,3 +40,24 @@ pub(super) async fn is_refused_and_changes_nothing(sdk: &Sdk<'_>) {
     assert_begins(&client::send_raw(sdk.nodes.address(0), &head(signature)).await, "HTTP/1.1 413");
     assert_eq!(sdk.get("stock", "bad").await, Value::Null);
 }
+
+pub(super) async fn cannot_keep_a_node_busy(sdk: &Sdk<'_>) {
+    sdk.done("CreateTable", definition("costly", true)).await;
+    let long = |last: &str| json!({ "S": "x".repeat(50_000) + last });
+    let key_of = |day: u32| with(key("a"), json!({ "day": { "N": day.to_string() } }));
+    for day in 0..3 {
+        sdk.put("costly", with(key_of(day), json!({ "a": long("a"), "b": long("b") }))).await;
+    }
+    let tests = |hundreds| vec![format!("a IN(b{})", ",b".repeat(99)); hundreds].join(" OR ");
+    let scan = |hundreds| json!({ "TableName": "costly", "FilterExpression": tests(hundreds) });
+    let delete =
+        json!({ "TableName": "costly", "Key": key_of(0), "ConditionExpression": tests(7) });
+    for (operation, input) in [("Scan", scan(7)), ("DeleteItem", delete)] {
+        assert_begins(
+            &sdk.refused(operation, input).await,
+            "ValidationException: The expression is too costly",
+        );
+    }
+    let page = sdk.done("Scan", scan(4)).await;
+    assert_eq!((&page["ScannedCount"], &page["LastEvaluatedKey"]), (&json!(2), &key_of(1)));
+}

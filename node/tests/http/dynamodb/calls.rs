@@ -64,13 +64,34 @@ pub(super) async fn that_write_items_are_made_once(sdk: &Sdk<'_>) {
     assert_eq!(sdk.get("stock", "other").await, key("other"));
 }
 
+pub(super) async fn whose_first_attempt_is_late_replace_no_later_write(sdk: &Sdk<'_>) {
+    let put = json!({ "TableName": "stock", "Item": key("late") });
+    assert_eq!(attempt(sdk, 1, ("late", 2), "PutItem", &put).await.status, 200);
+    let change = json!({ "AttributeUpdates": { "v": { "Value": { "S": "new" } } } });
+    sdk.done("UpdateItem", with(json!({ "TableName": "stock", "Key": key("late") }), change)).await;
+    let slow = Sdk { delay_s: 5, ..sdk.clone() };
+    assert_eq!(attempt(&slow, 0, ("late", 1), "PutItem", &put).await.status, 200);
+    assert_eq!(sdk.get("stock", "late").await["v"]["S"], "new");
+    // A client whose clock is behind can still write.
+    assert_eq!(attempt(&slow, 0, ("slow", 1), "PutItem", &put).await.status, 200);
+    assert_eq!(sdk.get("stock", "late").await, key("late"));
+}
+
 pub(super) async fn that_change_tables_succeed_once(sdk: &Sdk<'_>) {
     let (name, create) = (json!({ "TableName": "again" }), definition("again", false));
     let created = repeat(sdk, "create", "CreateTable", &create).await;
     assert!(created.iter().all(|output| *output == created[0]), "{created:?}");
     let enabled =
         json!({ "TimeToLiveSpecification": { "Enabled": true, "AttributeName": "until" } });
-    repeat(sdk, "enable", "UpdateTimeToLive", &with(name.clone(), enabled)).await;
+    let enable = with(name.clone(), enabled);
+    repeat(sdk, "enable", "UpdateTimeToLive", &enable).await;
+    let protect = with(name.clone(), json!({ "DeletionProtectionEnabled": true }));
+    repeat(sdk, "protect", "UpdateTable", &protect).await;
+    sdk.done("UpdateTable", with(name.clone(), json!({ "DeletionProtectionEnabled": false })))
+        .await;
+    // Late attempts find their calls, although other changes came in between. The table stays unprotected.
+    assert_eq!(attempt(sdk, 0, ("enable", 5), "UpdateTimeToLive", &enable).await.status, 200);
+    assert_eq!(attempt(sdk, 0, ("protect", 5), "UpdateTable", &protect).await.status, 200);
     repeat(sdk, "delete", "DeleteTable", &name).await;
     let other = attempt(sdk, 0, ("another", 1), "DeleteTable", &name).await;
     assert_begins(&error_of(&other), "ResourceNotFoundException");

@@ -23,7 +23,7 @@ pub(super) fn result_of_creation(table: &Table, schema: &TableSchema) -> ChangeR
 
 /// The schema of a new table. The table has no items whose expiry could be wrong.
 pub(super) fn first_version(mut schema: TableSchema) -> Arc<TableSchema> {
-    (schema.version, schema.is_expiry_pending) = (0, false);
+    (schema.version, schema.expiry_version, schema.is_expiry_pending) = (0, 0, false);
     schema.changed_by = schema.created_by;
     Arc::new(schema)
 }
@@ -43,7 +43,10 @@ pub(super) fn with_schema(table: &Table, wanted: &TableSchema) -> Result<Table, 
     }
     let mut schema = wanted.clone();
     (schema.version, schema.created_by) = (held.version + 1, held.created_by);
-    schema.is_expiry_pending |= held.expiry_attribute != wanted.expiry_attribute;
+    schema.expiry_version = held.expiry_version;
+    if held.expiry_attribute != wanted.expiry_attribute {
+        (schema.expiry_version, schema.is_expiry_pending) = (schema.version, true);
+    }
     Ok(Table { schema: Some(Arc::new(schema)), ..table.clone() })
 }
 

@@ -119,9 +119,13 @@ impl RegisterTask {
         }
     }
 
-    /// The size of the edit, if the request is one.
+    /// The size of the edit, if the request is one. A byte of a condition counts many times, because a test of a few bytes
+    /// may read the whole item.
     pub(crate) fn edit_bytes(&self) -> usize {
-        if let Self::Edit(task) = self { task.edit.size_bytes() } else { 0 }
+        const CONDITION_WEIGHT: usize = 256;
+        let Self::Edit(task) = self else { return 0 };
+        task.edit.size_bytes()
+            + CONDITION_WEIGHT * task.edit.condition.as_ref().map_or(0, Bytes::len)
     }
 }
 

@@ -12,7 +12,10 @@ fn expiring(client: &mut Client, seconds: u64) -> (Item, Option<HybridTime>) {
 fn set_attribute(client: &mut Client, attribute: Option<&str>) {
     let set = |schema: &mut TableSchema| schema.expiry_attribute = attribute.map(str::to_owned);
     client.change_schema(set).expect("all are up");
-    assert!(client.schema().is_expiry_pending);
+    let changed = client.schema().version;
+    client.change_schema(|schema| schema.expiry_version = 0).expect("all are up");
+    let schema = client.schema();
+    assert_eq!((schema.is_expiry_pending, schema.expiry_version), (true, changed));
 }
 
 fn expiry(client: &mut Client) -> Option<HybridTime> {

@@ -103,6 +103,7 @@ impl Computed {
         if let Some(condition) = &task.edit.condition {
             let condition = Condition::decode(condition)
                 .map_err(|error| unfit(format_args!("the condition cannot be read: {error}")))?;
+            condition.work_bytes(self.item_bytes() as usize).map_err(unfit)?;
             if !condition.holds(old.unwrap_or(&Item::new())) {
                 return Err(Obstacle::ConditionFalse);
             }
