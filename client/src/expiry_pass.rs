@@ -140,6 +140,7 @@ async fn correct_items(
         corrected += keys.len() as u64;
         let edits = stream::iter(keys).map(|key| renew(table, key));
         edits.buffer_unordered(EDITS_IN_FLIGHT).try_collect::<()>().await?;
+        on_progress(read);
     }
     Ok(corrected)
 }
