@@ -135,7 +135,12 @@ fn end_of(outcome: &Outcome) -> CallEnd<Remembered> {
                 item.value = Bytes::copy_from_slice(&item.value);
                 size_bytes += item.value.len();
             }
-            CallEnd::Answered { answer: (answer, answered.service.coordinator), size_bytes }
+            let is_done = answer.verdict == edit::EditVerdict::Done;
+            CallEnd::Answered {
+                answer: (answer, answered.service.coordinator),
+                is_done,
+                size_bytes,
+            }
         }
         // Without its id, the edit may have begun at any time.
         Err(failed) if failed.error.is_unknown() => {

@@ -12,6 +12,9 @@
 //! | an attempt has an unknown outcome | repeats the edit, as begun with that attempt |
 //! | no attempt can have made the edit | sends a first edit, which begins now |
 //!
+//! The refusal of a first edit is not final if the node has missed an attempt. Keys list only the refusals of repeated edits,
+//! so another node may have made the call since.
+//!
 //! Invariant: the beginning of each edit is earlier than all attempts that may have made it, unless an attempt at another
 //! node was more than [`LOOK_BACK_MS`] ago. To forget a call is safe, because its attempts then count as not seen.
 
@@ -54,10 +57,12 @@ pub enum CallStep<A> {
 /// How the edit of an attempt has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CallEnd<A> {
-    /// With an answer that holds for all further attempts.
+    /// With an answer of the key's coordinator.
     Answered {
         /// The answer.
         answer: A,
+        /// Whether the edit is done. Otherwise it was refused because of what the key held.
+        is_done: bool,
         /// The memory that the answer refers to.
         size_bytes: usize,
     },
@@ -84,6 +89,8 @@ struct Call<A> {
     /// A time before all attempts that may have made the edit; `None` if there is no such attempt.
     begun: Option<HybridTime>,
     answer: Option<A>,
+    /// Whether the answer holds for attempts at other nodes too.
+    is_final: bool,
     size_bytes: usize,
 }
 
@@ -125,8 +132,8 @@ impl<A: Clone> CallTable<A> {
         let Some(call) = self.calls.get_mut(&attempt.call) else { return };
         call.is_running = false;
         match end {
-            CallEnd::Answered { answer, size_bytes } => {
-                call.answer = Some(answer);
+            CallEnd::Answered { answer, is_done, size_bytes } => {
+                (call.answer, call.is_final) = (Some(answer), is_done || call.begun.is_some());
                 call.size_bytes += size_bytes;
                 self.size_bytes += size_bytes;
             }
@@ -147,9 +154,19 @@ impl<A: Clone> CallTable<A> {
         let call = self.calls.entry(attempt.call).or_insert_with(|| {
             self.order.push_back((now, attempt.call));
             self.size_bytes += CALL_BYTES;
-            Call { seen: 0, is_running: false, begun: None, answer: None, size_bytes: CALL_BYTES }
+            Call {
+                seen: 0,
+                is_running: false,
+                begun: None,
+                answer: None,
+                is_final: false,
+                size_bytes: CALL_BYTES,
+            }
         });
         call.seen |= 1 << (attempt.number.clamp(1, u64::BITS) - 1);
+        if call.has_gap() && !call.is_final && call.answer.take().is_some() {
+            self.size_bytes -= std::mem::replace(&mut call.size_bytes, CALL_BYTES) - CALL_BYTES;
+        }
         call
     }
 
@@ -201,9 +218,22 @@ mod tests {
         let mut calls = CallTable::default();
         assert_eq!(sent(&mut calls, 1, NOW), (at(NOW.0), false));
         assert_eq!(calls.begin(attempt(2), NOW), CallStep::Wait);
-        calls.end(attempt(1), CallEnd::Answered { answer: 5, size_bytes: 0 });
+        calls.end(attempt(1), CallEnd::Answered { answer: 5, is_done: true, size_bytes: 0 });
         assert_eq!(calls.begin(attempt(2), NOW), CallStep::Answer(5));
         assert_eq!(calls.begin(attempt(9), NOW), CallStep::Answer(5));
+    }
+
+    #[test]
+    fn the_refusal_of_a_first_edit_holds_only_until_an_attempt_is_missed() {
+        let refusal = |answer| CallEnd::Answered { answer, is_done: false, size_bytes: 100 };
+        let mut calls = CallTable::default();
+        sent(&mut calls, 1, NOW);
+        calls.end(attempt(1), refusal(5));
+        assert_eq!(calls.begin(attempt(2), NOW), CallStep::Answer(5));
+        assert_eq!(sent(&mut calls, 4, NOW), (at(NOW.0 - LOOK_BACK_MS), true));
+        assert_eq!(calls.size_bytes, CALL_BYTES);
+        calls.end(attempt(4), refusal(6));
+        assert_eq!(calls.begin(attempt(6), NOW), CallStep::Answer(6));
     }
 
     #[test]
@@ -260,7 +290,7 @@ mod tests {
         for (size_bytes, later_ms) in [(0, CALL_MS_MAX + 1), (CALLS_BYTES_MAX, 0)] {
             let mut calls = CallTable::default();
             sent(&mut calls, 1, NOW);
-            calls.end(attempt(1), CallEnd::Answered { answer: 5, size_bytes });
+            calls.end(attempt(1), CallEnd::Answered { answer: 5, is_done: true, size_bytes });
             let later = WallTime(NOW.0 + later_ms);
             assert_eq!(sent(&mut calls, 2, later), (at(later.0 - LOOK_BACK_MS), true));
             assert_eq!((calls.calls.len(), calls.size_bytes), (1, CALL_BYTES));
