@@ -120,6 +120,7 @@ const ARROWS: [(&str, &str, &[&str]); 26] = [
             "quoit-ring",
             "quoit-gossip",
             "quoit-storage",
+            "quoit-items",
             "quoit-protocol",
             "quoit-session",
             "quoit-core",

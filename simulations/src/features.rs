@@ -125,6 +125,8 @@ features! {
     TimedSteps = 30,
     /// Additions name a time to live.
     ExpiringCounters = 40,
+    /// SDKs edit the items of a table with a schema, and its expiry attribute changes.
+    Items = 35,
 }
 
 impl Feature {
@@ -183,6 +185,7 @@ impl Feature {
                 |it| matches!(it, Action::PutLarge(bytes) | Action::ReplaceLarge(bytes) if bytes >= OUT_OF_LINE_BYTES),
             ),
             Self::Revocations => !schedule.extras.revocations_ms.is_empty(),
+            Self::Items => schedule.extras.items.is_some(),
             Self::TimedSteps => schedule.extras.step_us.is_some(),
             Self::ExpiringCounters => {
                 schedule.extras.counter_ttl_ms.is_some() && action(|it| it == Action::AddOne)

@@ -19,6 +19,7 @@ pub(crate) mod expiry;
 pub(crate) mod floors;
 pub(crate) mod fsyncs;
 pub(crate) mod hints;
+pub(crate) mod items;
 pub(crate) mod lines;
 pub(crate) mod lists;
 pub(crate) mod losses;
@@ -31,6 +32,7 @@ pub(crate) mod promises;
 pub(crate) mod reads;
 pub(crate) mod records;
 pub(crate) mod refused;
+pub(crate) mod retries;
 pub(crate) mod revocations;
 pub(crate) mod settling;
 pub(crate) mod sums;
@@ -118,6 +120,7 @@ pub(crate) struct Checks {
     pub(crate) promises: promises::Promises,
     pub(crate) progress: Verdict,
     pub(crate) revocations: revocations::Revocations,
+    pub(crate) items: items::ItemHistory,
 }
 
 impl Checks {
@@ -153,11 +156,12 @@ impl Checks {
             promises: promises::Promises::new(schedule),
             progress: Verdict::default(),
             revocations: revocations::Revocations::default(),
+            items: items::ItemHistory::default(),
         }
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 28] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 30] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -187,6 +191,8 @@ impl Checks {
             (27, "nodes keep their promises in register tables", &self.promises.verdict),
             (28, "requests do not fail without need", &self.progress),
             (29, "an acknowledged revocation reaches every member", &self.revocations.verdict),
+            (30, "a call takes effect once, and each item is linearizable", &self.items.calls),
+            (31, "after a pass, each item expires as its schema says", &self.items.expiry),
         ]
     }
 

@@ -67,6 +67,9 @@ struct RunOptions {
     /// Go on after a failure, and print one line for each failing seed.
     #[arg(long, requires = "seeds")]
     keep_going: bool,
+    /// Skip the seeds whose runs do not have this feature, such as items or lost-disks.
+    #[arg(long, requires = "seeds", conflicts_with = "hashes", value_parser = feature_of)]
+    with: Option<Feature>,
     #[command(flatten)]
     selection: Selection,
 }
@@ -148,6 +151,13 @@ fn kind_of(name: &str) -> Result<plan::Kind, String> {
     let (all, plain) = (plan::Kind::ALL, name.replace('-', ""));
     let kind = all.into_iter().find(|kind| format!("{kind:?}").eq_ignore_ascii_case(&plain));
     kind.ok_or_else(|| format!("the kinds are {all:?}"))
+}
+
+/// The feature with this name, regardless of case and hyphens; the error lists all names.
+fn feature_of(name: &str) -> Result<Feature, String> {
+    let (all, plain) = (Feature::ALL, name.replace('-', ""));
+    let feature = all.iter().find(|feature| format!("{feature:?}").eq_ignore_ascii_case(&plain));
+    feature.copied().ok_or_else(|| format!("the features are {all:?}"))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -299,9 +309,13 @@ fn play_batch(options: &RunOptions, seeds: u64) -> ExitCode {
             if seed >= options.from + seeds * options.step {
                 return;
             }
-            let report = options.selection.play(seed, false);
-            operations.fetch_add(report.tally.submitted, Ordering::Relaxed);
             bar.inc(1);
+            let schedule = plan::draw(seed, options.selection.profile());
+            if options.with.is_some_and(|feature| !feature.is_planned(&schedule)) {
+                continue;
+            }
+            let report = run(&schedule, false);
+            operations.fetch_add(report.tally.submitted, Ordering::Relaxed);
             let has = |feature: Feature| feature.has_occurred(&report);
             pairs.lock().expect("no thread panics with the lock").add(has);
             if let Some(Violation { number, text }) = &report.violation {
@@ -327,6 +341,9 @@ fn play_batch(options: &RunOptions, seeds: u64) -> ExitCode {
         println!("{pairs}");
     }
     println!("{}", pairs.summary());
+    if let Some(feature) = options.with {
+        println!("{} runs had the feature {feature:?}", pairs.count(feature, feature));
+    }
     let Some(report) = failed.into_inner().expect("no thread panics with the lock") else {
         println!(
             "{seeds} seeds from {} on: every invariant held over {} operations",

@@ -11,6 +11,7 @@ mod cluster;
 mod fault_mix;
 pub mod faults;
 mod focus;
+mod items;
 mod kinds;
 pub mod levels;
 mod load;
@@ -25,6 +26,7 @@ use quoit_ring::{ConflictPolicy, TableAlteration};
 use serde::{Deserialize, Serialize};
 
 pub use faults::{Fault, PlannedFault};
+pub use items::{ItemOperation, Items};
 pub use kinds::Kind;
 pub use levels::{Datacenters, Levels, Place};
 pub use members::{Command, Membership, PlannedCommand};
@@ -89,7 +91,7 @@ pub struct Schedule {
     /// The datacenters of the machines, if they count separately; `None` if all machines are in one.
     #[serde(default)]
     pub datacenters: Option<Datacenters>,
-    /// Features that need no faults or operations of their own.
+    /// Features that the other fields do not depend on.
     #[serde(default)]
     pub extras: Extras,
 }
@@ -104,6 +106,9 @@ pub struct Extras {
     pub step_us: Option<u64>,
     /// The time to live that additions name, in milliseconds. It must outlast the run: the checkers need all additions.
     pub counter_ttl_ms: Option<u64>,
+    /// A further table, which has a schema, with its own operations.
+    #[serde(default)]
+    pub items: Option<Items>,
 }
 
 /// Default of [`Schedule::bucket_ends_ms`]: early enough for floors to rise during a run of half a
@@ -331,6 +336,11 @@ impl Schedule {
     pub fn is_late(&self, table: usize) -> bool {
         let first = self.changes.iter().find(|change| change.table as usize == table);
         first.is_some_and(|change| change.action == TableAction::Create)
+    }
+
+    /// The operations in the table with a schema.
+    pub fn item_operations(&self) -> &[ItemOperation] {
+        self.extras.items.as_ref().map_or(&[], |items| &items.operations)
     }
 
     /// Adds an operation. [`Schedule::put_in_order`] assigns its number.

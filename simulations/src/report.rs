@@ -18,6 +18,8 @@ pub struct Tally {
     /// Number of requests to sessions, by outcome. An operation that reads and writes makes two
     /// requests.
     pub outcomes: BTreeMap<&'static str, u64>,
+    /// Number of calls of SDKs, by their last answer, and of other events in the table with a schema.
+    pub calls: BTreeMap<&'static str, u64>,
     /// Number of faults, by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// Number of commands that the operator has begun, by kind.
@@ -124,6 +126,12 @@ impl fmt::Display for Report {
             }
             write!(f, "{}", if table.sloppy { ", sloppy" } else { "" })?;
             writeln!(f, "{}", table.ttl_ms.map_or(String::new(), |ms| format!(", TTL {ms} ms")))?;
+        }
+        if let Some(items) = &schedule.extras.items {
+            writeln!(f, "table       with a schema, N={} {:?}", items.replication, items.numbers)?;
+            write!(f, "calls      ")?;
+            self.tally.calls.iter().try_for_each(|(name, count)| write!(f, " {count} {name};"))?;
+            writeln!(f)?;
         }
         if let (all, exposed @ 1..) = self.tally.tables {
             writeln!(

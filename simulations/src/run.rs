@@ -44,6 +44,7 @@ fn play(world: &mut World, cluster: &mut SimulatedCluster) {
         world.end(cluster);
     }
     world.check_lines();
+    world.check_items();
 }
 
 impl World {

@@ -40,6 +40,7 @@ pub fn shrink(schedule: &Schedule, runs_max: u32) -> Option<Shrunk> {
         shrinker.cut_tables();
         shrinker.cut_keys();
         shrinker.cut_operations();
+        shrinker.cut_item_operations();
         shrinker.cut_machines();
         if shrinker.size() == before || shrinker.runs >= runs_max {
             return Some(Shrunk { report: shrinker.best, runs: shrinker.runs });
@@ -55,6 +56,7 @@ impl Shrinker {
     fn size(&self) -> usize {
         let schedule = self.schedule();
         schedule.operations.len()
+            + schedule.item_operations().len()
             + schedule.faults.len()
             + schedule.changes.len()
             + schedule.membership.commands.len()
@@ -132,6 +134,13 @@ impl Shrinker {
 
     fn cut_operations(&mut self) {
         self.cut(|it| it.operations.clone(), |it, operations| it.operations = operations);
+    }
+
+    fn cut_item_operations(&mut self) {
+        self.cut(
+            |it| it.item_operations().to_vec(),
+            |it, left| it.extras.items.iter_mut().for_each(|it| it.operations.clone_from(&left)),
+        );
     }
 
     fn cut_tables(&mut self) {

@@ -14,6 +14,7 @@
 //! - `storage`, `responses`: what the checkers see of the storage thread, and of requests and answers;
 //! - `load`, `requests`, `conditions`, `changes`, `tables`: operations, conditional puts, changes of
 //!   keys in `register` tables, and changes of tables;
+//! - `items`: the table with a schema, its SDKs and gateways;
 //! - `access`, `bursts`: changes of the access rules, and requests that only keep nodes busy;
 //! - `faults`, `removal`: planned faults, and the removal of the damage that they leave;
 //! - `members`, `operator`, `moments`, `moves`: machines that join and leave, the commands for that,
@@ -40,6 +41,7 @@ mod faults;
 mod floors;
 mod hints;
 mod history;
+mod items;
 mod layout;
 mod learners;
 mod lists;
@@ -99,6 +101,7 @@ pub(crate) struct World {
     /// The newest cluster record that any node has adopted.
     record: Option<Box<ClusterRecord>>,
     tables: Tables,
+    items: items::ItemUsers,
     /// Conditional puts in progress, by operation number.
     conditions: BTreeMap<u32, conditions::Condition>,
     /// Changes of keys in `register` tables without a result, by operation number.
@@ -145,6 +148,7 @@ impl World {
             lasting: BTreeSet::new(),
             record: None,
             tables: Tables::default(),
+            items: items::ItemUsers::default(),
             conditions: BTreeMap::new(),
             key_changes: BTreeMap::new(),
             begun_us: 0,

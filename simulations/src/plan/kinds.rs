@@ -10,6 +10,7 @@ mod copies;
 mod datacenters;
 mod days;
 mod expiry;
+mod items;
 mod long_values;
 mod members;
 mod power;
@@ -52,11 +53,13 @@ pub enum Kind {
     Registers,
     /// Two or three datacenters count separately, and are cut off from each other.
     Datacenters,
+    /// SDKs edit a few items of a table with a schema at once, and repeat their calls at any gateway.
+    Items,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Conditions,
         Self::Expiry,
         Self::Tables,
@@ -68,6 +71,7 @@ impl Kind {
         Self::Recovery,
         Self::Registers,
         Self::Datacenters,
+        Self::Items,
     ];
 
     /// The kinds that the swarm draws. Each has the seeds that leave the second number as the remainder
@@ -129,6 +133,7 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
         Kind::Recovery => recovery::plan_run(&mut schedule),
         Kind::Registers => registers::plan_run(&mut schedule),
         Kind::Datacenters => datacenters::plan_run(&mut schedule),
+        Kind::Items => items::plan_run(&mut schedule),
     }
     schedule.put_in_order();
     schedule

@@ -14,6 +14,7 @@ mod tables;
 use quoit_core::random::Random;
 
 use super::cluster::{draw_hints, draw_machine, draw_network, draw_rarities};
+use super::items::{Items, Load};
 use super::kinds::synchronise_clocks;
 use super::{Bounds, Datacenters, Extras, Membership, Rarities, Schedule, narrow, stream};
 use crate::features::Feature;
@@ -192,7 +193,27 @@ fn draw_extras(run: &mut Run) {
         revocations_ms: times_ms.filter(|_| run.has(Feature::Revocations)).collect(),
         step_us: run.has(Feature::TimedSteps).then(|| pick(&[200, 2_000, 8_000], &mut random)),
         counter_ttl_ms: run.has(Feature::ExpiringCounters).then_some(COUNTER_TTL_MS),
+        items: run.has(Feature::Items).then(|| draw_items(run)),
     };
+}
+
+/// Draws a table with a schema. It has the replicas of another table that exists from the start, so the planned changes of
+/// members suit it. If several fit, the one with N = 1 is avoided: most losses would leave nothing to judge.
+fn draw_items(run: &Run) -> Items {
+    let (schedule, mut random) = (&run.schedule, run.random("table of items"));
+    let numbers = |at: usize| schedule.datacenters.as_ref().map(|it| it.numbers[at].clone());
+    let early = (0..schedule.tables.len()).filter(|at| !schedule.is_late(*at));
+    let model = early.max_by_key(|at| (schedule.tables[*at].replication > 1, random.draw()));
+    let replicas = match model {
+        Some(at) => (schedule.tables[at].replication, numbers(at).unwrap_or_default()),
+        None => (schedule.initial_members().min(3) as u8, Vec::new()),
+    };
+    let load = Load {
+        length_ms: run.length_ms,
+        every_ms: 80 + random.below(120),
+        has_large_items: run.has(Feature::LargeValues),
+    };
+    Items::draw(schedule.seed, replicas, load)
 }
 
 /// One of some choices.

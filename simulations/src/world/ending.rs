@@ -54,6 +54,7 @@ impl World {
     /// Runs the final phase.
     pub(crate) fn end(&mut self, cluster: &mut SimulatedCluster) {
         self.end_all_faults(cluster);
+        self.wait_for_item_users(cluster);
         let have_ended = self.wait_for_clients(cluster, OPERATIONS_END_US);
         if self.checks.is_violated() {
             return;
@@ -69,7 +70,8 @@ impl World {
         let is_large =
             |action: &Action| matches!(action, Action::PutLarge(_) | Action::ReplaceLarge(_));
         if self.histories.iter().any(|history| history.is_damaged)
-            && self.schedule.operations.iter().any(|operation| is_large(&operation.action))
+            && (self.schedule.operations.iter().any(|operation| is_large(&operation.action))
+                || self.items.table.is_some())
         {
             // A store gives up a damaged value that no other replica has only after this time.
             // Until then the key cannot be read.
@@ -84,7 +86,8 @@ impl World {
             // Clients must learn the ids of tables that were created again.
             self.refresh_clients_and_wait(cluster);
         }
-        let keys = self.ledger.keys().filter(|(table, _)| !self.tables.is_dropped(*table));
+        let keys = self.ledger.keys().chain(self.item_keys());
+        let keys = keys.filter(|(table, _)| !self.tables.is_dropped(*table));
         // A damaged key is rebuilt from the other replicas. Without any, it stays unreadable until it is written.
         let is_damaged = self.histories.iter().any(|history| history.is_damaged);
         let keys = keys.filter(|(table, _)| !(is_damaged && self.is_lost_with_one_replica(*table)));
@@ -126,6 +129,7 @@ impl World {
                 format!("n{} is down or still coordinates: {count:?}", node + 1)
             });
         }
+        self.end_items(cluster);
         if self.schedule.bounds.judges_quiet_period && !self.checks.is_violated() {
             self.check_quiet_period(cluster);
         }
@@ -305,7 +309,9 @@ impl World {
         keys: &BTreeSet<(u32, u32)>,
         judges: bool,
     ) {
-        let mut left: Vec<(u32, u32)> = keys.iter().copied().collect();
+        // Items have a history of their own, and are read later.
+        let mut left =
+            Vec::from_iter(keys.iter().copied().filter(|it| Some(it.0) != self.items.table));
         for round in 0..ROUNDS_MAX {
             let mut failed = Vec::new();
             let mut trouble = String::new();

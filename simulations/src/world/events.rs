@@ -3,6 +3,7 @@
 use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
+use super::items::ItemEvent;
 
 /// Number of events after which a run looks for a violation.
 const CHECKED_EVERY: u64 = 512;
@@ -31,6 +32,8 @@ pub(super) enum Event {
     },
     /// The voters that were cut off from the others are lost.
     LoseVoters(Vec<u32>),
+    /// A user of the table with a schema acts.
+    Items(ItemEvent),
     FaultBegins(usize),
     FaultEnds(usize),
 }
@@ -98,6 +101,7 @@ impl World {
             Event::NextCommand => self.begin_command(cluster),
             Event::Operate { request } => self.on_operator_waited(cluster, request),
             Event::LoseVoters(voters) => self.lose_voters(cluster, &voters),
+            Event::Items(event) => self.on_item_event(cluster, event),
             Event::FaultBegins(at) => self.begin_fault(cluster, at),
             Event::FaultEnds(at) => self.end_fault(cluster, at),
         }

@@ -43,6 +43,7 @@ impl World {
                 let is_register = |table: &Table| table.policy == ConflictPolicy::Register;
                 let may_lose = self.schedule.periodic_ms == 0
                     || self.schedule.tables.iter().any(is_register)
+                    || self.items.table.is_some()
                     || self.may_lose_disk(cluster, node as usize);
                 self.take_down(cluster, node as usize, power && may_lose);
             }
@@ -223,9 +224,10 @@ impl World {
     }
 
     /// The stored form of a key of the table that clients use now, by the table's position in the
-    /// schedule.
+    /// schedule. If there is a table with a schema, odd numbers mean its keys.
     fn planned_key(&self, table: u32, key: u32) -> Option<StoredKey> {
-        self.stored_key(self.tables.current(table)?, key)
+        let of_items = self.items.table.filter(|_| key % 2 == 1);
+        self.stored_key(of_items.or(self.tables.current(table))?, key)
     }
 
     /// Damages what the sorted tables hold of a key.

@@ -71,8 +71,12 @@ impl World {
                 return false;
             }
         }
+        if !self.create_item_table(cluster) {
+            return false;
+        }
         self.refresh_clients_and_wait(cluster);
         self.begun_us = cluster.time_us() + 200_000;
+        self.plan_items(cluster);
         for at in 0..self.schedule.operations.len() {
             let at_us = self.begun_us + self.schedule.operations[at].at_ms * 1_000;
             self.plan(cluster, at_us, Event::Submit(at));
@@ -118,10 +122,11 @@ impl World {
     /// Time at which the last operation, fault, change of a table or command has begun.
     pub(crate) fn load_ends_us(&self) -> u64 {
         let operations = self.schedule.operations.last().map_or(0, |it| it.at_ms);
+        let items = self.schedule.item_operations().last().map_or(0, |it| it.at_ms);
         let faults = self.schedule.faults.last().map_or(0, |it| it.at_ms);
         let changes = self.schedule.changes.last().map_or(0, |it| it.at_ms);
         let commands = self.schedule.membership.commands.last().map_or(0, |it| it.at_ms);
-        self.begun_us + operations.max(faults).max(changes).max(commands) * 1_000 + 1_000
+        self.begun_us + operations.max(items).max(faults).max(changes).max(commands) * 1_000 + 1_000
     }
 
     /// Submits a planned operation.

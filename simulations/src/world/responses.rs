@@ -29,6 +29,9 @@ impl World {
         {
             self.register_reads.insert(request);
         }
+        if let ClientRequest::EditKey(edit) = message {
+            self.items.retries.on_arrived(edit.id.write, edit.id.begun);
+        }
         self.checks.sums.on_request(request, message);
     }
 

@@ -26,6 +26,7 @@ impl World {
             | StorageRequest::Accept { mutation, .. } => {
                 let vnode = self.genesis.vnodes.vnode_of(mutation.key.token());
                 self.checks.dots.on_apply(node, life, Some(vnode), mutation);
+                self.observe_item_state(mutation, cluster.time_us());
             }
             StorageRequest::BeginEra if self.schedule.membership.is_planned() => {
                 let vnodes: Vec<VnodeIndex> = self.genesis.vnodes.all().collect();

@@ -19,6 +19,7 @@ use super::requests::{CHANGES_FROM, PATIENCE_US, RECORDS_FROM};
 use crate::features::Feature;
 use crate::invariants::settling;
 use crate::plan::{Datacenters, Levels, Table, TableAction};
+use crate::workloads::items;
 
 /// A table that the cluster has created.
 struct Made {
@@ -163,6 +164,27 @@ impl World {
             });
             self.expose_to_earlier_losses(cluster, self.tables.len() as u32 - 1);
         }
+        self.note_item_table(cluster);
+    }
+
+    /// Gives a number to the table with a schema. It has no position in the schedule, so the other clients leave it alone.
+    fn note_item_table(&mut self, cluster: &mut SimulatedCluster) {
+        let table = self.record.as_ref().and_then(|record| record.table(items::TABLE));
+        let (Some(table), Some(items), None) =
+            (table, &self.schedule.extras.items, self.items.table)
+        else {
+            return;
+        };
+        let (policy, replication) = (ConflictPolicy::Register, items.replication);
+        let (read, write) = (replication / 2 + 1, replication / 2 + 1);
+        let plan = Table { policy, replication, read, write, ttl_ms: None, sloppy: false };
+        let quorum = Levels { read: Level::Quorum, write: Level::Quorum };
+        let levels = self.schedule.datacenters.as_ref().map(|_| quorum);
+        let number = self.tables.len() as u32;
+        self.ledger.on_table(plan.clone());
+        self.tables.made.push(Made { plan, id: table.id, placement: table.placement(), levels });
+        self.items.table = Some(number);
+        self.expose_to_earlier_losses(cluster, number);
     }
 
     /// Lets the clients use a table, after it was created or found. Returns whether it is new to them.

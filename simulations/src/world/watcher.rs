@@ -11,6 +11,7 @@ use quoit_simulated_cluster::{
 
 use super::access::ADMINISTRATOR;
 use super::operator::OPERATOR;
+use super::requests::ITEMS_FROM;
 use super::{World, layout};
 use crate::invariants::moves;
 
@@ -86,6 +87,7 @@ impl Watcher for World {
         record: Box<ClusterRecord>,
     ) {
         self.observe_record(cluster, node, record);
+        self.plan_pass(cluster);
     }
 
     fn on_sent(
@@ -125,6 +127,9 @@ impl Watcher for World {
         outcome: Result<Answer, OperationError>,
         service: Service,
     ) {
+        if operation.0 >= ITEMS_FROM {
+            return self.on_item_result(cluster, operation.0, outcome, &service);
+        }
         self.note_coordinator(operation, service.coordinator);
         self.on_result(cluster, operation, outcome, service.change);
     }

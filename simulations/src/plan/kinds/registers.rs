@@ -14,7 +14,7 @@ use crate::plan::fault_mix::draw_faults;
 use crate::plan::{Action, Command, Fault, Schedule, Table, stream};
 use crate::workloads::changes;
 
-const LENGTH_MS: u64 = 20_000;
+pub(super) const LENGTH_MS: u64 = 20_000;
 /// Maximum length of a lease. A restarted replica refuses everything up to the end of its last lease,
 /// which moves hybrid time ahead. With leases of 10 s, the restarts of a run would move it by minutes.
 const LEASE_MS_MAX: u64 = 2_000;

@@ -1,0 +1,27 @@
+//! SDKs repeat their calls at any gateway, while nodes restart, lose disks and change their owners.
+
+use std::collections::BTreeMap;
+
+use quoit_simulations::plan::{self, Kind, Profile};
+use quoit_simulations::run::run;
+
+#[test]
+fn calls_take_effect_once_and_passes_correct_all_items() {
+    let mut calls: BTreeMap<&str, u64> = BTreeMap::new();
+    // One seed for each focus of the faults.
+    for seed in [0, 1, 2, 3, 4] {
+        let report = run(&plan::draw(seed, Profile::Only(Kind::Items)), false);
+        assert_eq!(report.violation, None, "seed {seed}:\n{report}");
+        for (name, count) in &report.tally.calls {
+            *calls.entry(*name).or_default() += count;
+        }
+    }
+    // Otherwise the runs would prove little.
+    let least = [
+        ("done when repeated", 50),
+        ("refused when repeated", 5),
+        ("unknown", 50),
+        ("renewals of an expiry", 1),
+    ];
+    assert!(least.iter().all(|(name, least)| calls.get(name) >= Some(least)), "{calls:?}");
+}
