@@ -143,6 +143,8 @@ pub(crate) struct Ledger {
     tables: Vec<Table>,
     /// The tables that a loss may have harmed.
     exposed: BTreeMap<u32, Harm>,
+    /// Whether any machine has lost data. It may have had the only copy of a write that was never acknowledged.
+    pub(crate) has_loss: bool,
     /// Maximum error of an expiry; `None` if the clocks of the run allow no conclusion.
     expiry_error_us: Option<u64>,
     /// Maximum time by which a value of a `register` table expires early, if that is less.
@@ -169,6 +171,7 @@ impl Ledger {
         Self {
             tables: Vec::new(),
             exposed: BTreeMap::new(),
+            has_loss: false,
             register_early_us: schedule.bounds.register_early_ms.map(|ms| ms * 1_000),
             expiry_error_us: schedule.bounds.expiry_error_ms.map(|ms| ms * 1_000),
             operations: BTreeMap::new(),

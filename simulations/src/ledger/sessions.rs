@@ -71,7 +71,14 @@ impl Ledger {
         }
         let greatest = |seen: &Seen| seen.entries.iter().map(|&(actor, time)| (time, actor)).max();
         let seen = Seen::of_context(&got.context).expect("a node made the context");
-        reads::check(verdict, greatest(&seen) >= greatest(asked), || {
+        // A read at level One may have returned a write that only one replica ever had.
+        let may_be_lost = || {
+            let mut acknowledged =
+                self.keys[&table_key].acknowledged.iter().map(|id| self.writes[id].dot);
+            self.has_loss
+                && !acknowledged.any(|dot| Some((dot.time, dot.actor.0)) == greatest(asked))
+        };
+        reads::check(verdict, greatest(&seen) >= greatest(asked) || may_be_lost(), || {
             format!("{table_key:?} gives {seen:?} in a session that has seen {asked:?}")
         });
     }

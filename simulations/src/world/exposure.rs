@@ -106,6 +106,7 @@ impl World {
 
     /// Exposes the tables that a loss may have harmed.
     pub(super) fn on_loss(&mut self, cluster: &mut SimulatedCluster, loss: Loss) {
+        self.ledger.has_loss = true;
         if !self.losses.contains(&loss) {
             self.losses.push(loss);
         }
