@@ -40,6 +40,14 @@ pub struct WholeBody {
     _reserved: OwnedSemaphorePermit,
 }
 
+/// What is known of the sender of a body while the body is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sender {
+    Known,
+    /// Only the whole body shows whether the request's signature is right.
+    Unverified,
+}
+
 impl BodyMemory {
     pub(crate) fn new() -> Self {
         let of = |kib: u32| Arc::new(Semaphore::new(kib as usize));
@@ -51,15 +59,17 @@ impl BodyMemory {
         take(&self.all, kib(bytes))
     }
 
-    /// Counts a body as unverified until the permit is dropped. The body is then read as usual.
-    pub(crate) fn reserve_unverified(
+    /// Reserves memory for a body, or for a part of it, whose signature is not verified yet. `whole_kib` is the size that
+    /// the body has with this part.
+    fn reserve_unverified(
         &self,
-        body: &impl hyper::body::Body,
-        bytes_max: u32,
+        kib: u32,
+        whole_kib: u32,
     ) -> Result<OwnedSemaphorePermit, Refusal> {
-        let kib = kib(size_bound(body, bytes_max)?);
         let permit = take(&self.unverified, kib)?;
-        if kib > SMALL_KIB_MAX && self.unverified.available_permits() < SMALL_ONLY_KIB as usize {
+        if whole_kib > SMALL_KIB_MAX
+            && self.unverified.available_permits() < SMALL_ONLY_KIB as usize
+        {
             return Err(Refusal::TooManyBodies);
         }
         Ok(permit)
@@ -67,20 +77,43 @@ impl BodyMemory {
 
     /// Reads a whole body of at most `bytes_max` bytes.
     pub async fn read(&self, mut body: Incoming, bytes_max: u32) -> Result<WholeBody, Refusal> {
-        self.read_from(&mut body, bytes_max).await
+        self.read_from(&mut body, bytes_max, Sender::Known).await
     }
 
     /// Like [`BodyMemory::read`]. After a refusal, the caller still has the rest of the body.
     pub(crate) async fn read_from(
         &self,
-        body: &mut Incoming,
+        body: &mut (impl hyper::body::Body<Data = Bytes, Error = hyper::Error> + Unpin),
         bytes_max: u32,
+        sender: Sender,
     ) -> Result<WholeBody, Refusal> {
-        let reserved = self.reserve(size_bound(body, bytes_max)?)?;
-        let read = read_whole(body, u64::from(bytes_max));
-        let bytes =
-            tokio::time::timeout(WHOLE_TIMEOUT, read).await.map_err(|_| Refusal::BodyTooSlow)??;
-        Ok(WholeBody { bytes, _reserved: reserved })
+        let (mut whole, bytes_max) = (BytesMut::new(), u64::from(bytes_max));
+        let (mut reserved, mut unverified) = (take(&self.all, 0)?, take(&self.unverified, 0)?);
+        let mut reserve = |bytes: u64| {
+            if bytes > bytes_max {
+                return Err(Refusal::BodyTooLarge(bytes_max));
+            }
+            let held = u32::try_from(reserved.num_permits()).unwrap_or(u32::MAX);
+            if let more @ 1.. = kib(bytes).saturating_sub(held) {
+                if sender == Sender::Unverified {
+                    unverified.merge(self.reserve_unverified(more, kib(bytes))?);
+                }
+                reserved.merge(take(&self.all, more)?);
+            }
+            Ok(())
+        };
+        // A chunked body does not say its size. It gets its memory as it arrives.
+        reserve(body.size_hint().lower())?;
+        let read = async {
+            while let Some(frame) = body.frame().await {
+                let Ok(data) = frame.map_err(Refusal::BodyBroken)?.into_data() else { continue };
+                reserve((whole.len() + data.len()) as u64)?;
+                whole.extend_from_slice(&data);
+            }
+            Ok::<_, Refusal>(())
+        };
+        tokio::time::timeout(WHOLE_TIMEOUT, read).await.map_err(|_| Refusal::BodyTooSlow)??;
+        Ok(WholeBody { bytes: whole.freeze(), _reserved: reserved })
     }
 }
 
@@ -103,16 +136,6 @@ pub fn discard_body(request: HttpRequest) {
     }));
 }
 
-/// The greatest size that a body can have, or the refusal of a body that is known to exceed `bytes_max`.
-fn size_bound(body: &impl hyper::body::Body, bytes_max: u32) -> Result<u64, Refusal> {
-    let (hint, bytes_max) = (body.size_hint(), u64::from(bytes_max));
-    if hint.lower() > bytes_max {
-        return Err(Refusal::BodyTooLarge(bytes_max));
-    }
-    // A chunked body does not say its size.
-    Ok(hint.exact().unwrap_or(bytes_max))
-}
-
 fn kib(bytes: u64) -> u32 {
     u32::try_from(bytes / 1_024 + 1).unwrap_or(u32::MAX)
 }
@@ -121,36 +144,40 @@ fn take(memory: &Arc<Semaphore>, kib: u32) -> Result<OwnedSemaphorePermit, Refus
     Arc::clone(memory).try_acquire_many_owned(kib).map_err(|_| Refusal::TooManyBodies)
 }
 
-async fn read_whole(body: &mut Incoming, bytes_max: u64) -> Result<Bytes, Refusal> {
-    let mut whole = BytesMut::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(Refusal::BodyBroken)?;
-        let Ok(data) = frame.into_data() else { continue };
-        if (whole.len() + data.len()) as u64 > bytes_max {
-            return Err(Refusal::BodyTooLarge(bytes_max));
-        }
-        whole.extend_from_slice(&data);
-    }
-    Ok(whole.freeze())
-}
-
 #[cfg(test)]
 mod tests {
-    use http_body_util::Full;
+    use futures_util::{FutureExt, StreamExt, stream};
+    use http_body_util::StreamBody;
+    use hyper::body::Frame;
 
     use super::*;
 
     #[test]
     fn unverified_bodies_get_a_quarter_of_the_memory_and_large_ones_leave_room_for_small_ones() {
         let memory = BodyMemory::new();
-        let fill = |kib: usize| {
-            let body = Full::new(Bytes::from(vec![0; kib * 1_024 - 1]));
-            std::iter::from_fn(|| memory.reserve_unverified(&body, u32::MAX).ok())
-                .collect::<Vec<_>>()
+        let fill = |kib| {
+            std::iter::from_fn(|| memory.reserve_unverified(kib, kib).ok()).collect::<Vec<_>>()
         };
         let (large, small) = (fill(1_024), fill(16));
         assert_eq!((large.len(), small.len()), (28, 256));
         drop((large, small));
         assert_eq!(fill(16).len() * 16, BODIES_KIB_MAX as usize / 4);
+    }
+
+    #[tokio::test]
+    async fn a_chunked_body_takes_only_the_memory_of_what_has_arrived() {
+        let memory = BodyMemory::new();
+        let chunks = |count| {
+            stream::repeat_with(|| Ok(Frame::data(Bytes::from(vec![0; 1_000])))).take(count)
+        };
+        let mut stalled = StreamBody::new(chunks(3).chain(stream::pending()));
+        let mut reading = Box::pin(memory.read_from(&mut stalled, 16 << 20, Sender::Unverified));
+        assert!((&mut reading).now_or_never().is_none());
+        assert_eq!(memory.unverified.available_permits(), UNVERIFIED_KIB_MAX as usize - 3);
+        let long =
+            memory.read_from(&mut StreamBody::new(chunks(5)), 4_999, Sender::Unverified).await;
+        assert!(matches!(long, Err(Refusal::BodyTooLarge(4_999))));
+        drop(reading);
+        assert_eq!(memory.all.available_permits(), BODIES_KIB_MAX as usize);
     }
 }

@@ -13,6 +13,7 @@ use quoit_protocol::rights::Rights;
 use quoit_signature::{Authorization, Claim, SignatureError, Timestamp};
 
 use crate::access::Signatory;
+use crate::body::Sender;
 use crate::body::discard_body;
 use crate::{Caller, Gateway, HttpRequest, Refusal, Requester, WholeBody};
 
@@ -97,7 +98,10 @@ impl Gateway {
         let access = &authentication.access;
         let tokens = match access.signatory(&recorded, &caller.remote, authorization.id(), head)? {
             Signatory::Known(rights) => {
-                return Ok((rights, self.body_memory.read_from(body, body_bytes_max).await?));
+                return Ok((
+                    rights,
+                    self.body_memory.read_from(body, body_bytes_max, Sender::Known).await?,
+                ));
             }
             Signatory::OneOf(tokens) => tokens,
         };
@@ -106,8 +110,7 @@ impl Gateway {
         if tokens.is_empty() {
             return Err(SignatureRefusal::UnknownId);
         }
-        let _unverified = self.body_memory.reserve_unverified(body, body_bytes_max)?;
-        let body = self.body_memory.read_from(body, body_bytes_max).await?;
+        let body = self.body_memory.read_from(body, body_bytes_max, Sender::Unverified).await?;
         let token = authentication.keys.signer(&tokens, &claim, &body.bytes)?;
         Ok((access.rights_of_token(&recorded, token), body))
     }
