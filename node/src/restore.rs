@@ -5,6 +5,7 @@
 //! dots, they would lose against everything that has replaced or deleted them since.
 
 mod exact;
+mod expiry;
 mod folders;
 mod merge;
 mod replicas;
@@ -29,6 +30,7 @@ use quoit_client::{Client, HybridTime, Key, with_sources};
 use quoit_ring::{ClusterRecord, Table, TableId};
 use tokio::sync::mpsc;
 
+use expiry::Expiries;
 use folders::Folders;
 use merge::{Merge, MergeCounts, MergeError, Row, Source};
 use report::Report;
@@ -99,7 +101,10 @@ async fn execute(
     let sources = folders.read(&scratch)?;
     folders.check_enough(&sources, arguments.allow_missing)?;
     let mut report = Report::new(&folders, tables, arguments.into.as_deref());
-    let contents = Contents { sources: sources.into(), record: folders.record.into() };
+    let made = folders.made();
+    let expiries = Expiries::new(made, report.tables.iter().map(|table| (table, table)));
+    let contents =
+        Contents { sources: sources.into(), record: folders.record.into(), made, expiries };
     let Some(client) = client else {
         report.is_dry = true;
         count(&contents, &mut report)?;
@@ -116,6 +121,9 @@ async fn execute(
 struct Contents {
     sources: Arc<[Source]>,
     record: Arc<ClusterRecord>,
+    /// When the snapshot was made.
+    made: HybridTime,
+    expiries: Expiries,
 }
 
 /// The tables to restore: all of the snapshot, or the one with this name.
@@ -134,7 +142,7 @@ fn selected_tables(record: &ClusterRecord, name: Option<&str>) -> Result<Vec<Tab
 /// Counts the keys that would be restored, for `--dry-run`.
 fn count(contents: &Contents, report: &mut Report) -> Result<(), CommandError> {
     let mut progress = Progress::new("count", None);
-    let mut merge = Merge::new(&contents.sources, &contents.record);
+    let mut merge = Merge::new(&contents.sources, &contents.record, &contents.expiries);
     let wanted: BTreeSet<TableId> = report.tables.iter().map(|table| table.id).collect();
     let (mut bytes, mut keys) = (0, 0);
     while let Some(row) =
@@ -167,6 +175,10 @@ async fn restore(
         false => None,
     };
     let targets = open_targets(client, &report.tables, arguments.into.as_deref(), timeout).await?;
+    let tables =
+        report.tables.iter().map(|was| (was, targets[&was.id].restoration.table().definition()));
+    let expiries = Expiries::new(contents.made, tables);
+    let contents = &Contents { expiries, ..contents.clone() };
     report.created = targets.values().any(|target| target.is_new);
     let is_first =
         |(_, target): &(&TableId, &Target)| exact::is_cleared_first(target.restoration.table());
@@ -234,7 +246,7 @@ fn send_rows(
     wanted: &BTreeSet<TableId>,
     rows: &mpsc::Sender<Vec<Row>>,
 ) -> Result<MergeCounts, MergeError> {
-    let mut merge = Merge::new(&contents.sources, &contents.record);
+    let mut merge = Merge::new(&contents.sources, &contents.record, &contents.expiries);
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while let Some(row) = merge.next(now(), &|table| wanted.contains(&table))? {
         bytes += row.bytes();
@@ -271,8 +283,15 @@ async fn delete_others(
     for &(id, target) in targets.iter().filter(|(_, target)| !target.is_new) {
         let table = contents.record.table_by_id(*id).expect("targets are of the record's tables");
         let mut is_wanted = |key: &Key| {
-            merge::is_live(&contents.sources, &contents.record, table, key, began.of_host)
-                .map_err(merge_failed)
+            merge::is_live(
+                &contents.sources,
+                &contents.record,
+                table,
+                key,
+                &contents.expiries,
+                began.of_host,
+            )
+            .map_err(merge_failed)
         };
         let handle = target.restoration.table();
         report.deleted +=

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use quoit_cli::{CommandError, Progress, Shortage, note, shortages_among};
 use quoit_client::{NodeId, with_sources};
-use quoit_ring::ClusterRecord;
+use quoit_ring::{ClusterRecord, HybridTime, WallTime};
 use quoit_storage_files::snapshot::{ManifestError, Snapshot};
 use quoit_storage_files::tables::TablesOptions;
 
@@ -27,6 +27,12 @@ pub(super) struct Folders {
 }
 
 impl Folders {
+    /// When the last part of the snapshot was made.
+    pub(super) fn made(&self) -> HybridTime {
+        let made_ms = self.snapshots.iter().map(|(_, snapshot)| snapshot.manifest.made_ms).max();
+        HybridTime::at(WallTime(made_ms.unwrap_or_default()))
+    }
+
     /// Reads the manifests, and checks that the folders belong to the same snapshot.
     pub(super) fn open(paths: &[PathBuf]) -> Result<Self, CommandError> {
         let wrong = |text: String| CommandError::BadInput(format!("{text}; nothing was restored"));

@@ -16,6 +16,8 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{Frozen, FrozenRow, Known, Stream};
 use quoit_storage::version::{Content, OutOfLineValue, Version};
 
+use super::expiry::Expiries;
+
 /// Maximum number of rows that are read from a stream at once.
 const ROWS_MAX: usize = 256;
 /// Approximate maximum size of these rows, in bytes.
@@ -67,6 +69,7 @@ struct Cursor {
 pub(super) struct Merge<'a> {
     sources: &'a [Source],
     record: &'a ClusterRecord,
+    expiries: &'a Expiries,
     cursors: Vec<Cursor>,
     pub(super) counts: MergeCounts,
 }
@@ -78,7 +81,11 @@ struct Gathered {
 }
 
 impl<'a> Merge<'a> {
-    pub(super) fn new(sources: &'a [Source], record: &'a ClusterRecord) -> Self {
+    pub(super) fn new(
+        sources: &'a [Source],
+        record: &'a ClusterRecord,
+        expiries: &'a Expiries,
+    ) -> Self {
         let cursors = (0..sources.len()).flat_map(|source| {
             streams(record).map(move |stream| Cursor {
                 source,
@@ -88,7 +95,13 @@ impl<'a> Merge<'a> {
                 ended: false,
             })
         });
-        Self { sources, record, cursors: cursors.collect(), counts: MergeCounts::default() }
+        Self {
+            sources,
+            record,
+            expiries,
+            cursors: cursors.collect(),
+            counts: MergeCounts::default(),
+        }
     }
 
     /// The next key to restore, with the values that are live at `now`. Skips tables that `wants` refuses.
@@ -103,20 +116,21 @@ impl<'a> Merge<'a> {
             let damaged = gathered.rows.iter().filter(|(_, row)| row.is_damaged).count();
             self.counts.damaged += damaged as u64;
             let known = known(self.sources, self.record, table, &gathered);
-            let live: Vec<&Version> =
-                known.set.versions().iter().filter(|version| version.is_live(now)).collect();
-            if live.is_empty() {
-                self.counts.gone += 1;
-                continue;
+            let (mut values, mut is_lost) = (Vec::new(), false);
+            for version in known.set.versions() {
+                if !self.expiries.may_be_live(table.id, version, now) {
+                    continue;
+                }
+                let Some(bytes) = bytes_of(self.sources, &gathered, version)? else {
+                    is_lost = true;
+                    continue;
+                };
+                let expiry = self.expiries.of(table.id, version, &bytes, now);
+                values.extend(expiry.map(|expiry| StoredValue { bytes, expiry }));
             }
-            let mut values = Vec::with_capacity(live.len());
-            for version in &live {
-                let bytes = bytes_of(self.sources, &gathered, version)?;
-                let expiry = version.expires.into();
-                values.extend(bytes.map(|bytes| StoredValue { bytes, expiry }));
-            }
-            self.counts.lost += u64::from(values.len() < live.len());
+            self.counts.lost += u64::from(is_lost);
             if values.is_empty() {
+                self.counts.gone += u64::from(!is_lost);
                 continue;
             }
             let (partition, sort) = (gathered.key.partition(), gathered.key.sort());
@@ -233,6 +247,7 @@ pub(super) fn is_live(
     record: &ClusterRecord,
     table: &quoit_ring::Table,
     key: &Key,
+    expiries: &Expiries,
     now: HybridTime,
 ) -> Result<bool, MergeError> {
     let token = record.token(&key.partition);
@@ -249,7 +264,17 @@ pub(super) fn is_live(
         }
     }
     let gathered = Gathered { key, rows };
-    Ok(known(sources, record, table, &gathered).set.is_live(now))
+    let known = known(sources, record, table, &gathered);
+    let mut versions = known.set.versions().iter();
+    let Some(version) = versions.find(|it| expiries.may_be_live(table.id, it, now)) else {
+        return Ok(false);
+    };
+    // Tables whose values expire by their contents have one value for each key.
+    let bytes = match expiries.needs_bytes(table.id) {
+        true => bytes_of(sources, &gathered, version)?,
+        false => None,
+    };
+    Ok(bytes.is_none_or(|bytes| expiries.of(table.id, version, &bytes, now).is_some()))
 }
 
 #[cfg(test)]

@@ -107,7 +107,8 @@ fn write(key: &str, time: u64, value: Option<&str>, seen: &[(u64, u64)], expires
 
 fn merged(sources: &[Source], now_ms: u64) -> (BTreeMap<String, Vec<String>>, MergeCounts) {
     let record = record();
-    let mut merge = Merge::new(sources, &record);
+    let expiries = Expiries::default();
+    let mut merge = Merge::new(sources, &record, &expiries);
     let mut found = BTreeMap::new();
     while let Some(row) = merge.next(HybridTime::at(WallTime(now_ms)), &|_| true).unwrap() {
         let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
@@ -149,7 +150,15 @@ fn folders_are_merged_as_replicas_merge() {
     let record = record();
     let live = |key: &'static str| {
         let key = Key { partition: Bytes::from_static(key.as_bytes()), sort: Bytes::new() };
-        is_live(&sources, &record, &record.tables[0], &key, HybridTime::at(WallTime(999))).unwrap()
+        is_live(
+            &sources,
+            &record,
+            &record.tables[0],
+            &key,
+            &Expiries::default(),
+            HybridTime::at(WallTime(999)),
+        )
+        .unwrap()
     };
     assert!(live("both") && live("taken") && !live("deleted") && !live("never written"));
 }
@@ -162,7 +171,8 @@ fn keys_that_only_a_former_owner_has_or_that_are_held_for_a_former_member_are_ke
     let sources = [member.freeze(), former.freeze()];
     let layout = Layout { former: vec![NodeId(3), NodeId(4)], ..Layout::default() };
     let record = ClusterRecord { layout: Some(layout), ..record() };
-    let mut merge = Merge::new(&sources, &record);
+    let expiries = Expiries::default();
+    let mut merge = Merge::new(&sources, &record, &expiries);
     let mut found = Vec::new();
     while let Some(row) = merge.next(HybridTime::at(WallTime(999)), &|_| true).unwrap() {
         found.push(row.key.partition);
