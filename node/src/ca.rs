@@ -76,7 +76,7 @@ pub struct IssueArguments {
     #[arg(long, value_parser = parse_role, conflicts_with = "node")]
     role: Option<Role>,
     /// Limit the role to this table (may be repeated).
-    #[arg(long, value_name = "NAME", requires = "role")]
+    #[arg(long, value_name = "NAME", requires = "role", value_parser = parse_table)]
     table: Vec<String>,
     /// The address of a node, for client.toml (may be repeated).
     #[arg(long, value_name = "ADDRESS", conflicts_with = "node")]
@@ -197,6 +197,11 @@ impl CaError {
             | Self::Output(_) => false,
         }
     }
+}
+
+/// Roles refer to a table with a long name by its short one.
+fn parse_table(name: &str) -> Result<String, std::convert::Infallible> {
+    Ok(quoit_admin::stored_name(name))
 }
 
 fn parse_role(text: &str) -> Result<Role, Box<dyn Error + Send + Sync>> {

@@ -389,6 +389,7 @@ pub(crate) async fn scan(
     };
     let partition = notation.stored_partition(to_bytes(arguments.partition_key.clone()))?;
     let mut pages = table.scan(partition, range);
+    let escapes = notation.schema().is_some() && io::stdout().is_terminal();
     if arguments.descending {
         pages = pages.descending();
     }
@@ -401,10 +402,8 @@ pub(crate) async fn scan(
                 );
                 continue;
             }
-            let key = match notation.schema() {
-                Some(_) => keys::escaped(&notation.written_key(&item.key)),
-                None => item.key.clone(),
-            };
+            let key = notation.written_key(&item.key);
+            let key = if escapes { keys::escaped(&key) } else { key };
             for value in &item.siblings {
                 text.extend_from_slice(&key.sort);
                 text.push(b'\t');

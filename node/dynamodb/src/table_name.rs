@@ -18,8 +18,10 @@ pub(crate) struct TableName {
 }
 
 impl TableName {
+    /// Minimum length of a name.
+    pub(crate) const BYTES_MIN: usize = 3;
     pub(crate) const CONSTRAINTS: [Constraint; 3] =
-        [LengthAtMost(255), LengthAtLeast(3), NamePattern];
+        [LengthAtMost(255), LengthAtLeast(Self::BYTES_MIN), NamePattern];
 
     /// Reads `TableName` of an operation on items.
     pub(crate) fn of_items(given: Option<String>) -> Result<Self, Error> {

@@ -61,9 +61,11 @@ pub(super) fn schema_for(
 /// Whether the key has a type, or the file begins with an item in DynamoDB JSON. Neither could be imported as values.
 fn shows_items(arguments: &ImportArguments, sample: &[u8]) -> bool {
     let key = arguments.key.as_ref().map_or("", Column::name);
-    // A column may have a name such as a:S.
+    // A column or a field may have a name such as a:S.
+    let is_json = matches!(sample.trim_ascii_start().first(), Some(b'{' | b'['));
+    let name = if is_json && !key.contains('.') { format!("\"{key}\"") } else { key.to_owned() };
     let has_type =
-        parse_key_attribute(key).is_ok() && memchr::memmem::find(sample, key.as_bytes()).is_none();
+        parse_key_attribute(key).is_ok() && memchr::memmem::find(sample, name.as_bytes()).is_none();
     // A path such as Item.id.S finds a key in DynamoDB JSON, and stores the lines as they are.
     has_type || (!key.contains('.') && objects::begins_with_item(sample, key))
 }

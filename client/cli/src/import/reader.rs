@@ -222,13 +222,17 @@ impl Reader {
             };
             let Key { partition, sort } = &item.0;
             self.watch.observe(partition, sort);
-            if self.seen.has(partition, sort) {
+            // Different texts can be the same key, such as the numbers 7 and 007.
+            let stored = self
+                .items
+                .as_ref()
+                .map(|items| items.stored(&item.0, &item.1[0].bytes))
+                .transpose()?;
+            let (key, _) = stored.as_ref().unwrap_or(&item);
+            if self.seen.has(&key.partition, &key.sort) {
                 self.end.warnings.add(Warning::Repeated, line, partition);
             }
-            match &self.items {
-                Some(items) => items.stored(&item.0, &item.1[0].bytes),
-                None => Ok(item),
-            }
+            Ok(stored.unwrap_or(item))
         });
         Some(Row { line, file_bytes, item })
     }
@@ -254,8 +258,11 @@ impl Reader {
         if has_other_columns {
             self.end.warnings.add(Warning::Columns, line, &partition);
         }
-        self.end.warnings.inspect(line, &partition, &record);
-        self.numbers.observe(line, &partition);
+        // The warnings are about keys whose text matters.
+        if self.items.as_ref().is_none_or(CsvItems::has_text_key) {
+            self.end.warnings.inspect(line, &partition, &record);
+            self.numbers.observe(line, &partition);
+        }
         let key = Key { partition: partition.into(), sort: sort.into() };
         Ok((key, vec![StoredValue { bytes: record.into(), expiry: Expiry::TableDefault }]))
     }

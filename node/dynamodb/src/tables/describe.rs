@@ -92,7 +92,10 @@ impl Operation for ListTables {
         let mut names: Vec<&str> = tables
             .filter(|table| context.requester.has_right(Need::Read(&table.name)))
             .filter_map(|table| Some(table.schema.as_ref()?.full_name.as_str()))
-            .filter(|name| Some(*name) > self.start.as_deref())
+            // The commands can create tables with shorter names than requests may have.
+            .filter(|name| {
+                name.len() >= TableName::BYTES_MIN && Some(*name) > self.start.as_deref()
+            })
             .collect();
         names.sort_unstable();
         let limit = self.limit.map_or(NAMES_MAX.into(), i32::unsigned_abs) as usize;

@@ -39,6 +39,14 @@ pub(super) fn check_round_trips(up: &Up, scratch: &Path) {
     );
     ends(up, "keys wrong", 2, "no table");
 
+    let said =
+        piped(up, "import - --table codes --create --key id:N --header", b"id,v\n7,a\n007,b\n");
+    assert!(said.contains("line 3"), "the repeated key is named: {said}");
+    piped(
+        up,
+        "import - --table noted --create --key id:S --format jsonl",
+        br#"{"id":"a","note":"id:S is the key"}"#,
+    );
     piped(up, "import - --table copy-raw --header", b"id,day,zip\ncsv,2,007\n");
     piped(up, "import - --table copy-raw --format jsonl", br#"{"id": "csv", "day": 3, "zip": 7}"#);
     let scanned = run(up, "scan copy-raw csv");

@@ -46,6 +46,11 @@ impl CsvItems {
         Ok(Self { schema: schema.clone(), attributes, delimiter, quoting })
     }
 
+    /// Whether the partition key is a string.
+    pub(crate) fn has_text_key(&self) -> bool {
+        self.schema.keys.partition.key_type == SchemaKeyType::String
+    }
+
     /// The item of a record. `key` has the texts of its key columns.
     pub(crate) fn stored(
         &self,
