@@ -239,7 +239,7 @@ mod tests {
     fn long_names_are_shortened_in_a_way_that_never_changes() {
         assert_eq!(TableSchema::table_name(&"a".repeat(64)), "a".repeat(64));
         let short = TableSchema::table_name(&"a".repeat(65));
-        assert_eq!(short, format!("{}-HASH", "a".repeat(47)));
+        assert_eq!(short, format!("{}-f98268d41ad56f40", "a".repeat(47)));
         assert_ne!(short, TableSchema::table_name(&"a".repeat(66)));
         assert_eq!(TableSchema::new("a".repeat(65), keys("id", None)).check(&short), Ok(()));
     }
