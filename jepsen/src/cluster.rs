@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use directory::new_directory;
 pub(crate) use disk::{CutReport, Disk, DiskFaults, DiskKind, Keep};
-pub(crate) use endpoint::HttpsCertificate;
+pub(crate) use endpoint::{Endpoint, HttpsCertificate, SERVER_NAME};
 pub(crate) use error::{ClusterError, file};
 pub(crate) use membership::{MEMBERS_MIN, Standing};
 pub(crate) use network::{LOSS_PERCENT_MAX, Network, NetworkKind};

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fastrand::Rng;
-use quoit_signature::{Credentials, Signer, Timestamp};
+use quoit_signature::{Signer, Timestamp};
 use rustls::ClientConfig;
 use serde_json::Value as Json;
 use tokio::time::{sleep, timeout};
@@ -24,9 +24,8 @@ use tokio::time::{sleep, timeout};
 use self::answer::Answer;
 use self::connection::{Connection, Mishap};
 pub(crate) use self::counts::Counts;
+use crate::cluster::Endpoint;
 
-/// The name in the nodes' certificate for HTTPS. It is never resolved: the client connects to addresses.
-pub(crate) const SERVER_NAME: &str = "quoit.test";
 /// The choices for the maximum number of attempts of a call. Even the longest call ends well within the 55 s for which the
 /// endpoint promises to make it once.
 const ATTEMPTS_MAX: [u32; 4] = [1, 3, 5, 5];
@@ -35,15 +34,6 @@ const ATTEMPTS_MAX: [u32; 4] = [1, 3, 5, 5];
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum pause before the second attempt, in milliseconds. It doubles with each further attempt.
 const BACK_OFF_MS: u64 = 25;
-
-/// Where the endpoint is, and how to authenticate there.
-#[derive(Debug)]
-pub(crate) struct Endpoint {
-    /// The HTTP addresses of all hosts, also of those without a node.
-    pub(crate) addresses: Vec<SocketAddr>,
-    pub(crate) tls: Arc<ClientConfig>,
-    pub(crate) credentials: Credentials,
-}
 
 /// Whether a call is sent again if its attempt fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

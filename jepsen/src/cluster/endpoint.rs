@@ -2,6 +2,7 @@
 //! nodes get a certificate, and the client gets an access token.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,10 +11,20 @@ use rcgen::{CertifiedKey, KeyPair};
 use rustls::{ClientConfig, RootCertStore};
 
 use super::{Cluster, ClusterError, READY_TIMEOUT, file};
-use crate::sdk::{Endpoint, SERVER_NAME};
 
+/// The name in the nodes' certificate for HTTPS. It is never resolved: the client connects to addresses.
+pub(crate) const SERVER_NAME: &str = "quoit.test";
 /// The name of the client, which is its access key id.
 const CLIENT: &str = "jepsen";
+
+/// Where the endpoint is, and how to authenticate there.
+#[derive(Debug)]
+pub(crate) struct Endpoint {
+    /// The HTTP addresses of all hosts, also of those without a node.
+    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) tls: Arc<ClientConfig>,
+    pub(crate) credentials: Credentials,
+}
 
 /// A self-signed certificate for HTTPS, which all nodes share.
 pub(crate) struct HttpsCertificate(pub(crate) CertifiedKey<KeyPair>);

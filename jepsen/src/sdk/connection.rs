@@ -14,8 +14,8 @@ use tokio::time::sleep;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::SERVER_NAME;
 use super::answer::Answer;
+use crate::cluster::SERVER_NAME;
 
 /// Percentage of the attempts that have each kind of [`Mishap`].
 const MISHAP_PERCENT: u8 = 5;

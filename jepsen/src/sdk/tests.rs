@@ -1,5 +1,6 @@
 use std::collections::BTreeMap;
 
+use quoit_signature::Credentials;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::json;
