@@ -91,6 +91,8 @@ def calls(stack: ExitStack, cluster: Cluster, sizes: Sizes) -> Iterator[Row]:
     items = sizes.growth_keys[-1]
     load_partition(cluster, "long", items)
     cluster.wait_until_idle()
+    # The node has closed the first connection, which was idle during the load.
+    connection = Connection(stack, cluster.port + HTTP_PORT_STEP)
     key = {"id": {"S": "a"}, "at": {"N": str(items - 1)}}
     get = {"TableName": "long", "Key": key}
     # In turns, so that both meet the same noise.
