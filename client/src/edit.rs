@@ -109,8 +109,8 @@ impl Edit {
         }))
     }
 
-    /// Has the coordinator look for other attempts of the edit in any case. An edit without a condition may otherwise skip
-    /// that. For a first attempt that was so long on its way that its client may have repeated it elsewhere.
+    /// Makes the coordinator search the key's list of changes, which a plain edit may otherwise skip. Use this for a first
+    /// attempt that has arrived late: its client may have repeated the edit at another node.
     pub fn delayed(self) -> Self {
         match &self.0 {
             Ok(edit) if edit.is_plain() => self.only_if(&Condition::And(Vec::new())),

@@ -38,8 +38,8 @@ pub enum SettleExpiryError {
     /// The end of the pass could not be noted in the schema, for example because the expiry attribute has changed again.
     #[error(transparent)]
     Schema(#[from] TableChangeError),
-    /// All items that were found are corrected. But so many members are away, or follow an older cluster record, that
-    /// they could still write items by the earlier schema.
+    /// All items that were found are corrected. But a majority of some key's replicas is away or follows an older cluster
+    /// record, so these replicas could still accept items with the earlier expiry.
     #[error("too many members have not confirmed the table's schema: see `quoit status`")]
     MembersBehind,
 }

@@ -1,6 +1,6 @@
 //! How many virtual nodes an export reads at the same time.
 //!
-//! An export must ask every virtual node, even for a table of ten items. So many requests should be in flight while the
+//! An export must ask every virtual node, even for a table of ten items. It therefore keeps many requests in flight while the
 //! pages are empty or small. But a caller may want only the first items of a large table, and pages take memory until they
 //! are returned. Partition keys are spread evenly over the ring, so the pages so far predict the next ones. The export
 //! reads about as much ahead as it has returned, within fixed limits.

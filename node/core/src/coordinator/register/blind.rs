@@ -29,8 +29,8 @@ pub(crate) struct BlindWindow {
 }
 
 impl BlindWindow {
-    /// For a repetition that arrives now. The node has adopted the time of its beginning. If that time is only a lower
-    /// bound, the first attempt has still begun before now.
+    /// The window of a repetition that has just arrived. The first attempt began earlier than its repetition, so the window
+    /// counts from this node's hybrid time. The edit's own `begun` would not do: it may be only a lower bound.
     pub(crate) fn from_now(turn: &Turn<'_>) -> Self {
         Self { ends: turn.instant().plus_ms(BLIND_MS), ballot_max: turn.time().plus_ms(BLIND_MS) }
     }
