@@ -1,6 +1,7 @@
 //! `quoit ca`: creates a cluster's authority, and issues, renews, shows and revokes certificates.
 
 mod asking;
+mod https;
 mod invite;
 mod revoke;
 
@@ -20,6 +21,7 @@ use quoit_client::with_sources;
 use quoit_protocol::rights::{Grant, ParseRoleError, Role};
 use quoit_ring::{ClusterId, NodeId};
 
+pub use https::HttpsArguments;
 pub use invite::InviteArguments;
 pub use revoke::RevokeArguments;
 
@@ -36,6 +38,7 @@ pub enum CaCommand {
     Revoke(RevokeArguments),
     Show(ShowArguments),
     Members(MembersArguments),
+    Https(HttpsArguments),
 }
 
 /// Create an authority, with a new cluster id.
@@ -225,6 +228,7 @@ pub fn run(command: &CaCommand, options: &ConnectionOptions) -> Result<(), CaErr
         CaCommand::Revoke(arguments) => revoke::revoke(arguments, options),
         CaCommand::Show(arguments) => show_files(arguments, options.json),
         CaCommand::Members(arguments) => members(arguments),
+        CaCommand::Https(arguments) => Ok(https::run(arguments)?),
     }
 }
 

@@ -14,6 +14,7 @@
 
 pub(crate) mod check;
 pub(crate) mod file;
+mod https;
 mod invitation;
 mod issued;
 mod members;
@@ -40,6 +41,7 @@ use rcgen::{
 use time::OffsetDateTime;
 
 pub use check::cluster_of;
+pub use https::{HTTPS_AUTHORITY, create_https};
 pub use invitation::{Invitation, NODE_CONFIGURATION};
 pub use issued::{ISSUED, IssuedIds, note_issued, used_ids};
 pub use members::{MembersError, PreparedMembers, prepare_members};
@@ -121,6 +123,9 @@ pub enum AuthorityError {
     /// The name is not allowed for a client. Nothing was created.
     #[error("a client's name is 1 to 63 lower-case letters, digits and '-', not {0:?}")]
     Name(String),
+    /// The text cannot be the name of a server. Nothing was created.
+    #[error("{0:?} is neither a host name nor an IP address: write it without scheme and port")]
+    HostName(String),
     /// The role cannot be written into a certificate. Nothing was created.
     #[error("the role cannot be given: {0}")]
     Grant(String),
@@ -148,6 +153,7 @@ impl AuthorityError {
             | Self::Validity(_)
             | Self::NotIssued { .. }
             | Self::Name(_)
+            | Self::HostName(_)
             | Self::Grant(_)
             | Self::Serial(_) => true,
             Self::File { .. } | Self::Clock | Self::Making(_) => false,
