@@ -90,7 +90,11 @@ pub(crate) struct NodeHost {
 
 impl Host for NodeHost {
     fn health(&self) -> Health {
-        Health { stuck: self.health.stuck(), unready_reasons: self.health.unready_reasons() }
+        Health {
+            stuck: self.health.stuck(),
+            unready_reasons: self.health.unready_reasons(),
+            replica: self.health.replica(),
+        }
     }
 
     fn metrics_text(&self) -> String {

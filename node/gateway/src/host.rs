@@ -55,6 +55,8 @@ pub struct Health {
     pub stuck: Option<String>,
     /// The reasons why the node does not serve; empty while it serves.
     pub unready_reasons: Vec<String>,
+    /// The node's id, and the number of its virtual nodes that are being refilled; `None` until the node runs.
+    pub replica: Option<(quoit_ring::NodeId, u32)>,
 }
 
 /// An administrative action, or any action that a role did not allow.

@@ -28,6 +28,7 @@ pub struct Api {
     settings: ApiSettings,
     /// `None` on a node that does not serve the page.
     cluster: Option<ClusterDocument>,
+    readiness: health::Readiness,
 }
 
 /// What the API serves beside health and metrics.
@@ -107,7 +108,11 @@ impl Endpoint for Api {
 impl Api {
     /// The API of `node`, which the page names as the node that was asked.
     pub fn new(node: NodeId, settings: ApiSettings) -> Self {
-        Self { settings, cluster: settings.page.then(|| ClusterDocument::new(node)) }
+        Self {
+            settings,
+            cluster: settings.page.then(|| ClusterDocument::new(node)),
+            readiness: health::Readiness::default(),
+        }
     }
 
     async fn route(
@@ -125,7 +130,7 @@ impl Api {
         }
         match route {
             Route::Healthz => Ok(health::healthz(gateway.host().health())),
-            Route::Readyz => Ok(health::readyz(gateway.host().health())),
+            Route::Readyz => self.readiness.answer(request.uri().query(), gateway).await,
             Route::Metrics => Ok(metrics_text(gateway.host())),
             Route::OpenApi => Ok(openapi()),
             Route::Page(asset) => {

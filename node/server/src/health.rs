@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use quoit_ring::NodeId;
+
 /// Time without a heartbeat after which the event loop counts as stuck.
 pub const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(10);
 
@@ -15,6 +17,7 @@ pub struct NodeHealth {
     heartbeat: AtomicU64,
     /// The reasons why the node does not serve; empty while it serves.
     unready: Mutex<Vec<String>>,
+    replica: Mutex<Option<(NodeId, u32)>>,
 }
 
 impl NodeHealth {
@@ -24,6 +27,7 @@ impl NodeHealth {
             started: Instant::now(),
             heartbeat: AtomicU64::new(0),
             unready: Mutex::new(vec!["starting".to_owned()]),
+            replica: Mutex::new(None),
         })
     }
 
@@ -45,6 +49,17 @@ impl NodeHealth {
     pub fn set_unready(&self, reasons: Vec<String>) {
         assert!(!reasons.is_empty(), "a node that does not serve has a reason");
         self.replace(reasons);
+    }
+
+    /// Notes the node's id, and the number of its virtual nodes that are being refilled.
+    pub fn set_replica(&self, node: NodeId, refilling_vnodes: u32) {
+        *self.replica.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((node, refilling_vnodes));
+    }
+
+    /// The arguments of the last [`NodeHealth::set_replica`].
+    pub fn replica(&self) -> Option<(NodeId, u32)> {
+        *self.replica.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the event loop has last noted that the node serves.
@@ -87,6 +102,7 @@ mod tests {
             started: past,
             heartbeat: AtomicU64::new(0),
             unready: Mutex::new(Vec::new()),
+            replica: Mutex::new(None),
         };
         // No heartbeat yet: the node is starting.
         assert_eq!(health.stuck(), None);
