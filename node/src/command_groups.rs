@@ -6,7 +6,7 @@ use clap::{Command, Subcommand};
 
 /// The headings of `quoit help`, each with its commands. A test requires that each visible command is in one group.
 pub const GROUPS: [(&str, &[&str]); 8] = [
-    ("Run nodes", &["up", "serve", "reload"]),
+    ("Run nodes", &["up", "serve", "ready", "reload"]),
     ("Read and write", &["tables", "put", "get", "delete", "add", "edit", "scan", "keys"]),
     ("Copy and back up data", &["import", "export", "snapshot", "restore"]),
     ("Watch and measure", &["status", "top", "ring", "bench"]),

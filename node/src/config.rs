@@ -1,7 +1,7 @@
 //! The configuration of a node: a TOML file with few settings. Each setting has its unit in its name, a default where
 //! one is possible, and an override in the environment.
 //!
-//! `QUOIT_<SECTION>_<KEY>` overrides `[section] key`; only lists such as the members have no override. An unknown key
+//! `QUOIT_<SECTION>_<KEY>` overrides `[section] key`; only lists of entries, such as the members, have none. An unknown key
 //! or variable is an error, because a setting that is silently ignored is worse than a node that does not start. All
 //! mistakes are reported at once, each with its line.
 
@@ -14,6 +14,8 @@ mod logs;
 mod members;
 mod memory;
 mod render;
+mod resources;
+mod source;
 mod storage;
 mod telemetry;
 mod tls;
@@ -42,6 +44,8 @@ pub use http::HttpSettings;
 pub use limits::LimitSettings;
 pub use logs::{LogFormat, LogSettings};
 pub use memory::MemoryBounds;
+pub use resources::Resources;
+pub use source::Source;
 pub use storage::{RepairSettings, StorageSettings};
 
 use document::Document;
@@ -168,6 +172,15 @@ pub enum ConfigError {
         /// All mistakes, in the order of their lines.
         problems: Vec<Problem>,
     },
+    /// There is no file, and variables are wrong or missing. Correct those that are listed, or name a file.
+    #[error(
+        "without --config, variables must have all settings, and these are wrong:{}",
+        listed(problems)
+    )]
+    WrongVariables {
+        /// All mistakes.
+        problems: Vec<Problem>,
+    },
     /// The file is the same for all members, and no member has certificates on this host. Create the certificates, or
     /// copy them from the host on which they were created.
     #[error(
@@ -203,14 +216,7 @@ impl Config {
     /// # Errors
     /// See [`ConfigError`]; all mistakes are listed.
     pub fn load(path: &Path, environment: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
-        let text =
-            read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        // Make all paths absolute: the output of `--check` is then right wherever the file is put.
-        let whole = std::path::absolute(path)
-            .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        let directory = whole.parent().unwrap_or(Path::new("/"));
-        Self::parse(&text, directory, environment)
-            .map_err(|problems| ConfigError::Wrong { path: path.to_owned(), problems })
+        Source::file(path).load(environment)
     }
 
     /// As [`Config::load`], for a text. Relative paths in the text are relative to `directory`.
@@ -221,6 +227,15 @@ impl Config {
         text: &str,
         directory: &Path,
         environment: &BTreeMap<String, String>,
+    ) -> Result<Self, Vec<Problem>> {
+        Self::parse_within(text, directory, environment, Resources::default())
+    }
+
+    fn parse_within(
+        text: &str,
+        directory: &Path,
+        environment: &BTreeMap<String, String>,
+        resources: Resources,
     ) -> Result<Self, Vec<Problem>> {
         let mut document = Document::parse(text, environment).map_err(|problem| vec![problem])?;
         let mut node = document.section("node", |section| read_node(section, directory));
@@ -234,9 +249,10 @@ impl Config {
         let data = node.as_ref().map(|node| node.data_directory.as_path());
         let data = data.unwrap_or(Path::new(""));
         let audit = document.section("audit", |section| logs::read_audit(section, directory, data));
-        let limits = document.section("limits", limits::read);
-        let storage = document
-            .section("storage", |section| storage::read(section, directory, &limits.memory));
+        let limits = document.section("limits", |section| limits::read(section, resources));
+        let storage = document.section("storage", |section| {
+            storage::read(section, directory, &limits.memory, resources)
+        });
         let repair = document.section("repair", storage::read_repair);
         let clock = document.section("clock", |section| ClockSettings {
             offset_bound_ms: positive(section, "offset_bound_ms", 1..=86_400_000, 300_000),

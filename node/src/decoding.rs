@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::config::Config;
+use crate::config::{Config, Resources};
 
 /// A check of a decoder, for any input.
 pub type Target = fn(&[u8]);
@@ -46,9 +46,10 @@ pub fn run(name: &str, bytes: &[u8]) -> bool {
 }
 
 /// A configuration file is parsed, or refused with reasons. Writing a parsed configuration and parsing it again gives
-/// an equal one.
+/// an equal one. The files of a cgroup may hold any text too.
 pub fn configurations(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
+    Resources::of(text, |_| Some(text.to_owned()));
     let (directory, environment) = (Path::new("/nowhere"), BTreeMap::new());
     match Config::parse(text, directory, &environment) {
         Ok(config) => {

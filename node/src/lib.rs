@@ -1,5 +1,5 @@
 //! The program `quoit`: it reads the configuration, and puts a node together from its packages ([`serve`]). This package
-//! also has the commands that work on the files of nodes: `quoit up`, `ca`, `restore` and `reload`.
+//! also has the commands that work on the files of nodes: `quoit up`, `ca`, `restore`, `reload` and `ready`.
 //!
 //! `node/docs/design.md` shows the path of one write through the code, and `node/docs/performance.md` has
 //! measurements.
@@ -14,6 +14,7 @@ pub mod identity;
 pub mod log;
 pub mod manual;
 pub mod memory;
+pub mod ready;
 pub mod reload;
 mod relocation;
 pub mod restore;

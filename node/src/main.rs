@@ -26,8 +26,9 @@ use quoit_cli::{
 use quoit_client::{ClientBuilder, with_sources};
 use quoit_node::ca::{self, CaCommand, CaError};
 use quoit_node::command_groups;
-use quoit_node::config::{Config, HttpSettings, environment};
+use quoit_node::config::{Config, HttpSettings, Resources, Source, environment};
 use quoit_node::manual::Shell;
+use quoit_node::ready::NotReady;
 use quoit_node::reload::request::{self, RequestError};
 use quoit_node::restore::RestoreArguments;
 use quoit_node::serve::{ServeOptions, check_files};
@@ -62,6 +63,7 @@ struct Arguments {
 enum Command {
     Up(UpArguments),
     Serve(ServeArguments),
+    Ready(ReadyArguments),
     Reload(ReloadArguments),
     /// Create, renew, show and revoke the cluster's certificates.
     #[command(subcommand)]
@@ -123,9 +125,9 @@ struct UpArguments {
 /// certificates again.
 #[derive(Debug, Args)]
 struct ServeArguments {
-    /// The configuration file.
+    /// The configuration file. Without it, variables such as QUOIT_NODE_DATA_DIRECTORY must have all settings.
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    config: Option<PathBuf>,
     /// Only check the configuration and the certificates, and print all settings.
     #[arg(long)]
     check: bool,
@@ -139,6 +141,31 @@ struct ServeArguments {
     /// Stop when standard input is closed. `quoit up` uses this.
     #[arg(long)]
     stop_on_stdin_close: bool,
+}
+
+impl ServeArguments {
+    fn source(&self) -> Source {
+        // A node that stops with its parent shares the parent's cgroup, usually with other nodes.
+        let resources = match self.stop_on_stdin_close {
+            true => Resources::default(),
+            false => Resources::of_this_process(),
+        };
+        Source { file: self.config.clone(), resources }
+    }
+}
+
+/// Check whether the node on this host is ready.
+///
+/// The exit code is 0 if it is, and 3 if it is not. The command finds the node by its setting http.listen.
+#[derive(Debug, Args)]
+struct ReadyArguments {
+    /// The configuration file of the node. Without it, variables must have all settings, as for `quoit serve`.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Also require that the other members see the node, and that it is not being refilled. Only then may the next
+    /// node be stopped.
+    #[arg(long)]
+    full: bool,
 }
 
 /// Make running nodes on this host read their certificates and some settings again.
@@ -179,6 +206,7 @@ fn main() -> ExitCode {
         }
         Command::Up(options) => up(options),
         Command::Serve(options) => serve(&options),
+        Command::Ready(options) => ready(options, arguments.connection.json),
         Command::Reload(options) => reload(&options, arguments.connection.json),
         Command::Ca(command) => ca::run(&command, &arguments.connection).map_err(ca_failure),
         Command::Completions { shell } => {
@@ -209,6 +237,7 @@ fn set_modes_of_new_files(command: &Command) {
         Command::Completions { .. } | Command::Manual { .. } => return,
         Command::Up(_)
         | Command::Serve(_)
+        | Command::Ready(_)
         | Command::Reload(_)
         | Command::Data(_)
         | Command::Bench(_)
@@ -230,9 +259,28 @@ fn suggest_this_program(command: &Command) {
     command::suggest_program(&called);
 }
 
+fn ready(options: ReadyArguments, json: bool) -> Result<(), Failure> {
+    let source = Source { file: options.config, resources: Resources::default() };
+    let listen = source.load(&environment()).map_err(bad_input)?.http.listen;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(not_done)?;
+    let checked = runtime.block_on(quoit_node::ready::check(listen, options.full));
+    let reasons = match &checked {
+        Ok(()) => Vec::new(),
+        Err(NotReady::Reasons(reasons)) => reasons.clone(),
+        Err(error) => vec![with_sources(error)],
+    };
+    if json {
+        say(&json!({ "ready": checked.is_ok(), "reasons": reasons }).to_string());
+    } else if checked.is_ok() {
+        say("ready");
+    }
+    checked.map_err(not_done)
+}
+
 fn reload(options: &ReloadArguments, json: bool) -> Result<(), Failure> {
     for path in &options.config {
-        let config = load_checked(path)?;
+        let config = load_checked(&Source::file(path))?;
         let remark = request::reload(&config).map_err(|error| match error {
             RequestError::Unknown { .. } => Failure::Unknown(error.into()),
             error => not_done(error),
@@ -253,15 +301,16 @@ fn serve(options: &ServeArguments) -> Result<(), Failure> {
     if options.check {
         return check(options);
     }
-    let config = load_checked(&options.config)?;
+    let source = options.source();
+    let config = load_checked(&source)?;
     let log_level = quoit_node::log::start(&config.log).map_err(bad_input)?;
     // The program may begin anew here, and a pipe cannot be read a second time.
-    if options.config.is_file() {
+    if source.file.as_deref().is_none_or(Path::is_file) {
         quoit_node::memory::fit_allocator_to(config.limits.memory.limit);
     }
     // `quoit up` keeps this configuration in DIR/n1. The node's web page shows commands for DIR.
-    let config_path = std::path::absolute(&options.config).map_err(not_done)?;
-    if let Some(directory) = config_path.parent().and_then(Path::parent) {
+    let file = source.file.as_ref().map(std::path::absolute).transpose().map_err(not_done)?;
+    if let Some(directory) = file.as_deref().and_then(|file| file.parent()?.parent()) {
         advise_for(directory);
         let client = directory.join("client");
         if client.join("client.toml").exists() {
@@ -269,7 +318,7 @@ fn serve(options: &ServeArguments) -> Result<(), Failure> {
         }
     }
     let serve_options = ServeOptions {
-        config_path: options.config.clone(),
+        source,
         log_level: Some(log_level),
         stop_on_stdin_close: options.stop_on_stdin_close,
     };
@@ -281,10 +330,10 @@ fn serve(options: &ServeArguments) -> Result<(), Failure> {
 /// host.
 fn check(options: &ServeArguments) -> Result<(), Failure> {
     let environment = environment();
-    let instances = Config::load_instances(&options.config, &environment).map_err(bad_input)?;
-    let configs = match instances {
+    let instances = options.config.as_ref().map(|path| Config::load_instances(path, &environment));
+    let configs = match instances.transpose().map_err(bad_input)?.flatten() {
         Some(configs) => configs,
-        None => vec![Config::load(&options.config, &environment).map_err(bad_input)?],
+        None => vec![options.source().load(&environment).map_err(bad_input)?],
     };
     for config in &configs {
         check_node(config)?;
@@ -305,8 +354,8 @@ fn check(options: &ServeArguments) -> Result<(), Failure> {
 }
 
 /// Reads a configuration, and checks the files that it names.
-fn load_checked(path: &Path) -> Result<Config, Failure> {
-    let config = Config::load(path, &environment()).map_err(bad_input)?;
+fn load_checked(source: &Source) -> Result<Config, Failure> {
+    let config = source.load(&environment()).map_err(bad_input)?;
     check_node(&config)?;
     Ok(config)
 }

@@ -9,7 +9,6 @@
 pub mod request;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{SystemTime, SystemTimeError, UNIX_EPOCH};
 
@@ -25,7 +24,7 @@ use quoit_server::transport::Transport;
 use tokio::sync::watch;
 use toml::Table;
 
-use crate::config::{Config, ConfigError, environment};
+use crate::config::{Config, ConfigError, Source, environment};
 use crate::credentials::{CredentialFileError, expiry_times, read_credentials};
 use crate::log::LogLevel;
 
@@ -98,8 +97,8 @@ pub(crate) enum ReloadError {
 
 /// The parts of a running node that a reload changes.
 pub(crate) struct Reloader {
-    /// The configuration file.
-    pub(crate) path: PathBuf,
+    /// The origin of the settings.
+    pub(crate) source: Source,
     /// The settings with which the node runs.
     pub(crate) running: Config,
     /// Changes the log's level; `None` if the program has no log of its own.
@@ -151,7 +150,7 @@ impl Reloader {
     /// Checks all files, and then applies their settings. After the first change, nothing can refuse the files any
     /// more.
     fn apply_files(&mut self) -> Result<Vec<String>, ReloadError> {
-        let new = Config::load(&self.path, &environment())?;
+        let new = self.source.load(&environment())?;
         let waiting = needing_restart(&self.running, &new);
         // Check the certificates against the running node: its id and its cluster need a restart.
         let (cluster, node) = (self.running.cluster.id, self.running.node.id);

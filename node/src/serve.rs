@@ -8,7 +8,6 @@ mod join;
 mod parts;
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,7 +36,7 @@ pub use error::ServeError;
 pub use join::{JoinClusterError, WAITS_TO_JOIN};
 pub use quoit_server::file_rules::SecretError;
 
-use crate::config::Config;
+use crate::config::{Config, Source};
 use crate::credentials::{expiry_times, read_credentials};
 use crate::endpoints::{GatewayFollower, NodeHost, open_http};
 use crate::log::LogLevel;
@@ -57,8 +56,8 @@ const READER_COUNT: usize = 2;
 /// Options of `quoit serve` that are not in the configuration.
 #[derive(Debug, Clone)]
 pub struct ServeOptions {
-    /// The configuration file, which a reload reads again.
-    pub config_path: PathBuf,
+    /// The origin of the settings, which a reload reads again.
+    pub source: Source,
     /// The level of the program's log, which a reload can change.
     pub log_level: Option<LogLevel>,
     /// Stop when standard input ends. `quoit up` sets this for its nodes.
@@ -240,7 +239,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     });
     tracing::info!(node = %config.node.id, cluster = %config.cluster.id, address = %config.node.listen, "serving");
     let reloader = Reloader {
-        path: options.config_path,
+        source: options.source,
         running: config,
         log_level: options.log_level,
         transport,

@@ -171,8 +171,11 @@ impl Drop for Cluster {
 }
 
 fn serve(node: PreparedNode) -> Result<(), ServeError> {
-    let options =
-        ServeOptions { config_path: node.config_path, log_level: None, stop_on_stdin_close: false };
+    let options = ServeOptions {
+        source: quoit_node::config::Source::file(node.config_path),
+        log_level: None,
+        stop_on_stdin_close: false,
+    };
     serve::run(node.config, options)
 }
 

@@ -84,7 +84,7 @@ fn shared_by(
     let mut document = Document::parse(&text, environment)
         .map_err(|problem| ConfigError::Wrong { path: path.to_owned(), problems: vec![problem] })?;
     let cluster = document.section("cluster", |section| {
-        let contacts = section.file_has("contacts").then_some(Cluster::Existing);
+        let contacts = section.has("contacts").then_some(Cluster::Existing);
         if section.file_has("members") { Some(Cluster::New) } else { contacts }
     });
     let names_node = document.section("node", |section| section.has("id"));

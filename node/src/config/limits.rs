@@ -8,6 +8,7 @@ use quoit_storage::layout::KEY_BYTES_MAX;
 
 use super::document::Section;
 use super::memory::{self, MemoryBounds};
+use super::resources::Resources;
 use super::values::count;
 
 /// Upper limit of `value_bytes_max` and `set_bytes_max`: a frame of the protocol holds little more.
@@ -42,7 +43,7 @@ impl LimitSettings {
     }
 }
 
-pub(super) fn read(section: &mut Section<'_>) -> LimitSettings {
+pub(super) fn read(section: &mut Section<'_>, resources: Resources) -> LimitSettings {
     let default = Limits::default();
     let key = section.number("key_bytes_max", 16..=KEY_BYTES_LIMIT, default.key_bytes_max.into());
     let value =
@@ -52,7 +53,7 @@ pub(super) fn read(section: &mut Section<'_>) -> LimitSettings {
     if set < value {
         section.wrong("set_bytes_max", format!("{set} is less than value_bytes_max, {value}"));
     }
-    let memory = match section.number("memory_mib", 0..=1_048_576, 0) {
+    let memory = match section.number("memory_mib", 0..=memory::MIB_MAX, resources.memory_mib()) {
         0 => MemoryBounds::defaults(),
         mib => {
             if mib < memory::MIB_MIN {

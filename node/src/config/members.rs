@@ -74,7 +74,7 @@ pub(super) fn read_cluster(
         section.number("vnodes", 1..=VnodeCount::MAX.into(), VnodeCount::DEFAULT.get().into());
     let vnodes = u32::try_from(vnodes).map_or(Ok(VnodeCount::DEFAULT), VnodeCount::new);
     let vnodes = vnodes.map_err(|error| section.wrong("vnodes", error)).ok();
-    if section.file_has("contacts") {
+    if section.has("contacts") {
         let contacts = read_contacts(section);
         let own = own_member(section, node?)?;
         return Some(ClusterSettings {

@@ -6,6 +6,7 @@ use quoit_storage::store::Durability;
 
 use super::document::Section;
 use super::memory::MemoryBounds;
+use super::resources::Resources;
 use super::values::{non_empty, positive};
 
 /// `[storage]`
@@ -71,6 +72,7 @@ pub(super) fn read(
     section: &mut Section<'_>,
     directory: &Path,
     memory: &MemoryBounds,
+    resources: Resources,
 ) -> StorageSettings {
     let mib = |bytes: u64| i64::try_from(bytes >> 20).unwrap_or(i64::MAX);
     let block_cache_bytes =
@@ -102,7 +104,12 @@ pub(super) fn read(
     StorageSettings {
         durability: section.word("durability", &words, Durability::Group),
         periodic_interval_ms: positive(section, "periodic_interval_ms", 1..=60_000, 100),
-        poll_us: positive(section, "poll_us", 0..=10_000, 1_000),
+        poll_us: positive(
+            section,
+            "poll_us",
+            0..=10_000,
+            if resources.has_cpu_quota { 0 } else { 1_000 },
+        ),
         memtable_bytes,
         block_cache_bytes,
         row_cache_bytes,

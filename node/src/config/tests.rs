@@ -3,6 +3,7 @@ mod contacts;
 mod invitation;
 mod polling;
 mod reference;
+mod variables;
 
 use quoit_protocol::Limits;
 use quoit_protocol::rights::{Grant, Role};

@@ -59,7 +59,11 @@ impl<'a> Section<'a> {
         let noted = self.problems.len();
         let text = self.text(key);
         if text.is_none() && self.problems.len() == noted {
-            self.wrong(key, format!("is missing; write for example {key} = {example}"));
+            let example = match self.text.is_empty() {
+                true => format!("{}={}", variable(self.name, key), example.trim_matches('"')),
+                false => format!("{key} = {example}"),
+            };
+            self.wrong(key, format!("is missing; write for example {example}"));
         }
         text
     }
@@ -151,9 +155,23 @@ impl<'a> Section<'a> {
         default
     }
 
-    /// A list of texts; `None` if the setting is absent, or (after a report) not such a list.
+    /// A list of texts, which a variable separates by commas; `None` if the setting is absent, or (after a report) not
+    /// such a list.
     pub(crate) fn texts(&mut self, key: &'static str, example: &str) -> Option<Vec<String>> {
-        let value = self.found_in_file(key)?;
+        let value = match self.find(key)? {
+            Written::InFile(value) => value,
+            Written::InEnvironment(_, text) => {
+                let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+                if items.clone().any(|item| item.contains(['"', '\'', ' ', ';', '\n'])) {
+                    self.wrong(
+                        key,
+                        "separate the items by commas, without quotes or a bracket around the list",
+                    );
+                    return None;
+                }
+                return Some(items.map(str::to_owned).collect());
+            }
+        };
         let texts = value.get_ref().as_array().map(|items| {
             let text = |item: &Spanned<DeValue<'_>>| item.get_ref().as_str().map(str::to_owned);
             items.iter().map(text).collect::<Option<Vec<_>>>()
