@@ -1,12 +1,14 @@
-//! Requests of operators about the members of the cluster, and about its access rules.
+//! Requests of operators about the members of the cluster, its access rules and its backups.
 //!
 //! They are hidden from the documentation, because only the commands of the `quoit` program need them. Nothing is
 //! promised about them to other programs.
 
 use quoit_protocol::FailureCode;
 use quoit_protocol::access::{AccessAction, AccessAnswer, AskAccess};
+use quoit_protocol::backup::{AskBackups, BackupAnswer, BackupQuestion, ChangeBackups};
 use quoit_protocol::members::{AskMembers, ChangeMembers, Members, MembersChange};
 use quoit_ring::NodeId;
+use quoit_ring::backup::BackupChange;
 use quoit_session::{OperationError, Trail};
 
 use crate::Client;
@@ -74,6 +76,27 @@ impl Client {
         action: AccessAction,
     ) -> Result<AccessAnswer, MembersError> {
         let request = AskAccess { action, deadline_ms: 0 };
+        Ok(*self.ask(Some(node), request).await.ok_or(MembersError::Closed)??)
+    }
+
+    /// Asks a node about backups.
+    #[doc(hidden)]
+    pub async fn backups(
+        &self,
+        node: NodeId,
+        question: BackupQuestion,
+    ) -> Result<BackupAnswer, MembersError> {
+        Ok(*self.ask(Some(node), AskBackups { question }).await.ok_or(MembersError::Closed)??)
+    }
+
+    /// Changes the schedule of backups through this node. Returns once the change is decided.
+    #[doc(hidden)]
+    pub async fn change_backups(
+        &self,
+        node: NodeId,
+        change: BackupChange,
+    ) -> Result<BackupAnswer, MembersError> {
+        let request = ChangeBackups { change: Box::new(change), deadline_ms: 0 };
         Ok(*self.ask(Some(node), request).await.ok_or(MembersError::Closed)??)
     }
 }

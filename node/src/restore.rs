@@ -8,7 +8,6 @@ mod exact;
 mod expiry;
 mod folders;
 mod merge;
-mod replicas;
 mod report;
 mod search;
 mod tables;

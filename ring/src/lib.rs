@@ -4,7 +4,8 @@
 //! - [`Token`], [`VnodeIndex`]: the position of a partition key on the ring.
 //! - [`NodeId`], [`Member`], [`Zone`]: the nodes of a cluster, and their datacenters and racks.
 //! - [`ClusterRecord`]: one version of members, owners and tables. [`assignment`] computes owners, and [`layout`]
-//!   changes members. [`access`] has the roles, access tokens and revocations in the record.
+//!   changes members. [`access`] has the roles, access tokens and revocations in the record, and [`backup`] the
+//!   schedule of backups.
 //! - [`HybridTime`], [`HybridClock`]: the time that orders writes.
 //! - [`CorrectedClock`]: the wall time by which values expire.
 //! - [`Level`], [`TableOptions`]: consistency levels and the options of a table. [`Quorum`]: the answers that a level
@@ -12,6 +13,7 @@
 
 pub mod access;
 pub mod assignment;
+pub mod backup;
 mod corrected;
 mod error_text;
 mod hybrid;

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Access;
+use crate::backup::Schedule;
 use crate::layout::{Layout, moved_row};
 use crate::{
     ClusterId, ConfigurationNumber, Epoch, Member, NodeId, Placement, RingKey, Table, TableId,
@@ -80,6 +81,9 @@ pub struct ClusterRecord {
 pub struct Extension {
     /// Roles, access tokens and revocations.
     pub access: Access,
+    /// The schedule of backups to object storage.
+    #[serde(default)]
+    pub backups: Option<Schedule>,
 }
 
 /// One entry of a preference list.
@@ -180,6 +184,9 @@ impl ClusterRecord {
         }
         if self.access().check().is_err() {
             return wrong("its access rules have a wrong name or too many entries");
+        }
+        if self.backup_schedule().is_some_and(|schedule| schedule.policy.check().is_err()) {
+            return wrong("its interval of backups is out of range");
         }
         let Some(layout) = &self.layout else {
             let has_numbers = |table: &Table| !table.datacenters.is_empty();

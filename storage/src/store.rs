@@ -87,7 +87,7 @@ pub use collect::Collectible;
 pub use compare::{Range, Reconciliation, Root, RootsCompared, Row, Survey, Unknown};
 pub use distrust::{Distrust, PlacementSet};
 pub use flushed::FlushedError;
-pub use frozen::{Frozen, FrozenRow, Known, Stream};
+pub use frozen::{Frozen, FrozenRow, FrozenTrust, Known, Stream};
 pub use hints::{CountedHints, Hint, HintFigures, Hints};
 pub use loss::{is_held_by_others, vnodes_of};
 pub use maintainer::Maintainer;

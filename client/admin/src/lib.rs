@@ -7,6 +7,7 @@
 //! | type | contents |
 //! |---|---|
 //! | [`ClusterView`] | the status of each member, and each [`Problem`] with advice |
+//! | [`BackupState`] | the age of the newest complete backup, and whether backups are late |
 //! | [`ClusterOverview`] | rates, response times and hot keys of the whole cluster |
 //! | [`Load`] | sizes of the tables, and request rates by table and by part of the ring |
 //! | [`Proposal`] | a plan that was computed, and not started yet |
@@ -49,8 +50,8 @@ pub use schemas::{
     NewItemTable, keys_text, parse_key_attribute, schema_json, set_expiry_attribute, stored_name,
 };
 pub use shares::{Share, answered_share, replicas_of, share_json, shares};
-pub use shortage::{Shortage, shortages, shortages_among, tables_at_risk};
-pub use status::{ClusterView, STATUS_PATIENCE, tables_text};
+pub use shortage::{Shortage, shortages, shortages_of_parts, tables_at_risk};
+pub use status::{BackupState, ClusterView, STATUS_PATIENCE, tables_text};
 pub use text::{
     bytes_text, count_of, count_text, list_text, names_text, safe_json, safe_text, uptime_text,
 };

@@ -1,11 +1,15 @@
 //! Finds tables that may lack acknowledged writes when some nodes are missing, for example from a snapshot.
 
+mod parts;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::{
     ClusterRecord, ConflictPolicy, Level, NodeId, Placement, Quorum, Table, TableOptions,
     VnodeIndex,
 };
+
+pub use parts::shortages_of_parts;
 
 /// A table that may lack acknowledged writes, because too many of its replicas are missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +37,7 @@ pub fn shortages(
 
 /// The same as [`shortages`], if some nodes have become replicas only after the writes that matter. `was_replica` says
 /// which ones are not such nodes. The levels of the writes did not count the others.
-pub fn shortages_among(
+fn shortages_among(
     record: &ClusterRecord,
     was_replica: impl Fn(NodeId, VnodeIndex, Placement) -> bool,
     is_available: impl Fn(NodeId, VnodeIndex, Placement) -> bool,

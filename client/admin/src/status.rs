@@ -3,6 +3,7 @@
 //! If a member does not answer, the view says how the other members see it. That distinguishes a node that is down from
 //! a network failure that affects only this host.
 
+mod backups;
 mod cluster_view;
 mod datacenters;
 mod file_rules;
@@ -16,6 +17,7 @@ use quoit_protocol::status::NodeStatus;
 use quoit_ring::NodeId;
 use serde_json::{Value, json};
 
+pub use backups::BackupState;
 pub use cluster_view::{ClusterView, STATUS_PATIENCE};
 pub(crate) use placement::{rack_json, rack_text};
 pub use problems::tables_text;
@@ -66,6 +68,7 @@ impl ClusterView {
             "nodes": nodes.collect::<Vec<_>>(),
             "changes": self.changes_json(),
             "racks": self.racks_json(),
+            "backups": self.backups().as_ref().map(BackupState::json),
         })
     }
 }

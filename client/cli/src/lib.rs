@@ -57,8 +57,7 @@ use clap::Subcommand;
 
 // For commands in other packages.
 pub use quoit_admin::{
-    Shortage, advise_for, bytes_text, command, count_of, count_text, shortages, shortages_among,
-    uptime_text,
+    Shortage, advise_for, bytes_text, command, count_of, count_text, shortages, uptime_text,
 };
 
 pub use access::{AccessArguments, TokenArguments, change_access};

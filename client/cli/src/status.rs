@@ -95,6 +95,9 @@ fn render(view: &ClusterView) -> String {
     if let Some(explanation) = view.shared_datacenters() {
         text.push_str(&format!("{explanation}\n\n"));
     }
+    if let Some(backups) = view.backups() {
+        text.push_str(&format!("backups: {}\n\n", backups.text()));
+    }
     let changes = view.changes.render();
     if !changes.is_empty() {
         text.push_str(&changes);

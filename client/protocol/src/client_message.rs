@@ -4,6 +4,7 @@ use quoit_ring::NodeId;
 
 use crate::access::{AccessAnswer, AskAccess};
 use crate::activity::AskActivity;
+use crate::backup::{AskBackups, BackupAnswer, ChangeBackups};
 use crate::change::{AskTime, ChangeKey, Changed};
 use crate::edit::{EditKey, Edited};
 use crate::facts::{Blank, Describe, Facts, Part, Target, requests};
@@ -42,6 +43,8 @@ requests! {
         AskAccess(AskAccess) = 27,
         EditKey(Box<EditKey>) = 28,
         ScanDescending(ScanDescending) = 29,
+        ChangeBackups(ChangeBackups) = 35,
+        AskBackups(AskBackups) = 36,
     }
 }
 
@@ -77,6 +80,7 @@ crate::messages! {
         Origins(Origins) = 82,
         Access(Box<AccessAnswer>) = 83,
         Edited(Box<Edited>) = 84,
+        Backups(Box<BackupAnswer>) = 90,
     }
 }
 
@@ -89,6 +93,7 @@ impl ClientResponse {
             Self::Snapshots(snapshots) => Some(snapshots.node),
             Self::Members(members) => Some(members.node),
             Self::Access(answer) => Some(answer.node),
+            Self::Backups(answer) => Some(answer.node),
             Self::Got(_)
             | Self::Written(_)
             | Self::Page(_)

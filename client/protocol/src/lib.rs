@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod activity;
+pub mod backup;
 pub mod change;
 mod client_message;
 pub mod condition;

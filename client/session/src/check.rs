@@ -167,6 +167,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         | ClientResponse::Snapshots(_)
         | ClientResponse::Origins(_)
         | ClientResponse::Access(_)
+        | ClientResponse::Backups(_)
         | ClientResponse::Members(_) => HybridTime::ZERO,
     }
 }

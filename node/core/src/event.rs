@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quoit_protocol::access::FileQuestion;
+use quoit_protocol::backup::{BackupAnswer, BackupQuestion};
 use quoit_protocol::snapshot::SnapshotAction;
 use quoit_protocol::{ClientRequest, ClientResponse};
 use quoit_ring::NodeId;
@@ -131,6 +132,17 @@ pub enum Effect {
         request: u64,
         /// What the client asks for.
         question: FileQuestion,
+    },
+    /// Complete an answer about backups, and send it to the client.
+    Backups {
+        /// The client's connection.
+        connection: ConnectionId,
+        /// The client's request id.
+        request: u64,
+        /// What the client asks for.
+        question: BackupQuestion,
+        /// The part of the answer that the core knows.
+        answer: Box<BackupAnswer>,
     },
     /// Create, list or delete snapshots, and answer the client. Snapshots are files, which the core does not know.
     Snapshots {

@@ -3,10 +3,11 @@
 //! This file has the constructor and [`NodeCore::handle`]. The handlers are in files of their own, by the source of the
 //! event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data, `membership` those
 //! of changes of members, `configurations` what these mean for operations, `registers` the requests for `register`
-//! tables, `damage` the removal of damaged blocks, `access` the access rules in the record, and `queries` and `status`
-//! what the core tells about itself.
+//! tables, `damage` the removal of damaged blocks, `access` the access rules in the record, `backups` its schedule of backups,
+//! and `queries` and `status` what the core tells about itself.
 
 mod access;
+mod backups;
 mod clients;
 mod configurations;
 mod continuity;

@@ -166,6 +166,7 @@ impl Turn<'_> {
             | ClientResponse::Snapshots(_)
             | ClientResponse::Origins(_)
             | ClientResponse::Access(_)
+            | ClientResponse::Backups(_)
             | ClientResponse::Members(_)
             | ClientResponse::Traced(_) => {}
         }

@@ -5,6 +5,7 @@
 //! second are in `status`.
 
 mod apis;
+mod backups;
 mod certificates;
 mod datacenters;
 mod labels;
@@ -32,6 +33,7 @@ use quoit_ring::{ClusterRecord, NodeId};
 
 use crate::transport::TransportStats;
 use apis::ApiSeries;
+use backups::BackupSeries;
 use certificates::Certificates;
 use datacenters::DatacenterSeries;
 use recent::Recent;
@@ -98,6 +100,7 @@ pub struct Metrics {
     datacenters: DatacenterSeries,
     spans: Spans,
     apis: ApiSeries,
+    backups: BackupSeries,
     recent: Recent,
 }
 
@@ -160,6 +163,7 @@ impl Metrics {
             datacenters: DatacenterSeries::new(&mut registry),
             spans: Spans::new(&mut registry),
             apis: ApiSeries::new(&mut registry),
+            backups: BackupSeries::new(&mut registry),
             registry,
         };
         metrics.register_rest()
@@ -325,6 +329,7 @@ impl Metrics {
     /// Updates the metrics that show the status of the node.
     pub fn set_status(&self, status: &NodeStatus) {
         self.status.show(status);
+        self.backups.show(status);
         self.datacenters.show_counters(&status.counters);
     }
 

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use quoit_cli::{CommandError, Progress, Shortage, note, shortages_among};
+use quoit_admin::shortages_of_parts;
+use quoit_cli::{CommandError, Progress, Shortage, note};
 use quoit_client::{NodeId, with_sources};
 use quoit_ring::{ClusterRecord, HybridTime, WallTime};
 use quoit_storage_files::snapshot::{ManifestError, Snapshot};
 use quoit_storage_files::tables::TablesOptions;
 
 use super::merge::Source;
-use super::replicas::Replicas;
 use super::search;
 
 /// Size of the block caches of all folders together, in bytes.
@@ -154,15 +154,9 @@ impl Folders {
         allow_missing: bool,
     ) -> Result<(), CommandError> {
         let records = self.snapshots.iter().map(|(node, it)| (*node, &it.manifest.record));
-        let replicas = Replicas { latest: &self.record, records: records.collect() };
-        let is_there = |node, vnode, placement| {
-            let is_whole = |source: &Source| source.frozen.is_trusted(vnode, placement);
-            replicas.has((node, vnode, placement), |node| {
-                sources.iter().any(|source| source.node == node && is_whole(source))
-            })
-        };
-        let was_replica = |node, vnode, placement| !replicas.is_later((node, vnode, placement));
-        let short = shortages_among(&self.record, was_replica, is_there);
+        let short = shortages_of_parts(records.collect(), |node, vnode, placement| {
+            sources.iter().any(|it| it.node == node && it.frozen.is_trusted(vnode, placement))
+        });
         if short.is_empty() {
             return Ok(());
         }

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Access, AccessError, Grant, Hex, Role, TOKEN_ID_BYTES};
-use crate::{ClusterRecord, Epoch, Extension, WallTime};
+use crate::{ClusterRecord, Epoch, WallTime};
 
 /// How long a revocation outlives its certificate, in milliseconds. Each node judges a certificate by its own clock,
 /// which may be behind.
@@ -86,7 +86,7 @@ impl ClusterRecord {
     /// proves that the change holds.
     pub fn with_access(&self, change: &AccessChange, now: WallTime) -> Result<Self, AccessError> {
         let mut next = Self { epoch: Epoch(self.epoch.0 + 1), ..self.clone() };
-        let Extension { access } = &mut **next.extension.get_or_insert_default();
+        let access = &mut next.extension.get_or_insert_default().access;
         access.apply(change)?;
         let is_needed = |expires: WallTime| now.0 < expires.0.saturating_add(KEPT_AFTER_EXPIRY_MS);
         access.revoked.retain(|revocation| revocation.expires.is_none_or(is_needed));

@@ -65,6 +65,25 @@ impl FrozenRow {
     }
 }
 
+/// Which data of a frozen store its node trusted. Unlike [`Frozen`], this needs no tables.
+#[derive(Debug, Clone)]
+pub struct FrozenTrust(Vnodes);
+
+impl FrozenTrust {
+    /// Decodes the state that [`super::Maintainer::freeze`] has returned.
+    ///
+    /// # Errors
+    /// [`FlushedError`].
+    pub fn decode(flushed: &[u8]) -> Result<Self, FlushedError> {
+        Ok(Self(Flushed::decode(flushed)?.vnodes))
+    }
+
+    /// See [`Frozen::is_trusted`].
+    pub fn is_trusted(&self, vnode: VnodeIndex, placement: Placement) -> bool {
+        !self.0.is_distrusted(vnode, Some(placement))
+    }
+}
+
 /// A frozen store.
 #[derive(Clone)]
 pub struct Frozen {

@@ -117,6 +117,7 @@ impl ClusterView {
         problems.extend(of_nodes.map(|(trouble, nodes)| self.problem(&trouble, &nodes, newest)));
         problems.extend(self.waiting_moves());
         problems.extend(self.differing_rules());
+        problems.extend(self.backup_problems());
         problems.extend(self.stuck_hints());
         problems.extend(self.placement_problems());
         problems

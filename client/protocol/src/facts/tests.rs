@@ -1,10 +1,12 @@
 use std::collections::BTreeSet;
 
 use quoit_ring::access::AccessChange;
+use quoit_ring::backup::BackupChange;
 
 use super::*;
 use crate::access::{AccessAction, AskAccess};
 use crate::activity::AskActivity;
+use crate::backup::{AskBackups, BackupQuestion, ChangeBackups, Inspection};
 use crate::change::{AskTime, ChangeKey, KeyAction, KeyCondition};
 use crate::edit::{EditAction, EditKey, ItemEdit};
 use crate::members::{AskMembers, ChangeMembers, MembersChange};
@@ -93,6 +95,15 @@ fn all_requests_have_the_listed_facts() {
         (EditKey::new(TABLE, key(), edit, None).into(), "7 write InSequence unknown Delete -"),
         (AskTime {}.into(), "7 Connect Never - - -"),
         (AskOrigins {}.into(), "7 Observe Never - Status -"),
+        (
+            ChangeBackups { change: Box::new(BackupChange::Stop), deadline_ms: 0 }.into(),
+            "7 Operate Never unknown Status change_backups stop backups",
+        ),
+        (AskBackups { question: BackupQuestion::Progress }.into(), "7 Observe Never - Status -"),
+        (
+            AskBackups { question: BackupQuestion::Start(1, Inspection::Verify(None)) }.into(),
+            "7 Operate Never - Status verify_backups",
+        ),
         (access(AccessAction::Show).into(), "7 Operate Never - Status -"),
         (
             access(AccessAction::Change(Box::new(AccessChange::Forget(name())))).into(),

@@ -162,6 +162,8 @@ pub enum RecordEvent<O> {
     MembersChange(O, ChangeResult),
     /// A change of the access rules has ended: the client that waits for it, and the result.
     AccessChange(O, ChangeResult),
+    /// A change of the schedule of backups has ended.
+    BackupsChange(O, ChangeResult),
     /// The node has followed versions that are lost, and must distrust all its data before it follows the record of the
     /// recovered cluster. Answered by [`RecordConsensus::on_new_era_expected`].
     NewEra,

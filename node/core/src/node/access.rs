@@ -51,7 +51,19 @@ impl NodeCore {
             let origin = Origin::Client { connection, request };
             return turn!(self, now, effects).refuse(origin, failure);
         }
-        let deadline_ms = ask.deadline_ms.clamp(1, self.cluster.config.deadline_ms_max);
+        self.propose_for_operator(from, change, ask.deadline_ms, now, effects);
+    }
+
+    /// Proposes a change of the record's extension. The operator gets an answer within `deadline_ms`.
+    pub(super) fn propose_for_operator(
+        &mut self,
+        from: ClientRequestId,
+        change: OperatorChange,
+        deadline_ms: u32,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let deadline_ms = deadline_ms.clamp(1, self.cluster.config.deadline_ms_max);
         let deadline = now.instant.plus_ms(u64::from(deadline_ms));
         let mut events = Vec::new();
         let consensus = &mut self.cluster.consensus;

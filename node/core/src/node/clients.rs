@@ -101,6 +101,12 @@ impl NodeCore {
             ClientRequest::AskAccess(ask) => {
                 self.on_ask_access((connection, request), ask, now, effects)
             }
+            ClientRequest::AskBackups(ask) => {
+                self.on_ask_backups((connection, request), ask.question, effects);
+            }
+            ClientRequest::ChangeBackups(ask) => {
+                self.on_change_backups((connection, request), ask, now, effects);
+            }
             ClientRequest::Get(get) => self.on_get(origin, get, now, effects),
             ClientRequest::Write(write) => self.begin_write(origin, write, now, effects),
             ClientRequest::ChangeKey(change) => {

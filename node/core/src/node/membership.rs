@@ -178,6 +178,9 @@ impl NodeCore {
                 RecordEvent::AccessChange(from, result) => {
                     self.answer_change_access(*from, result, now, effects);
                 }
+                RecordEvent::BackupsChange(from, result) => {
+                    self.answer_change_backups(*from, result, now, effects);
+                }
                 RecordEvent::NewEra => self.begin_era_for_recovered(now, effects),
             }
         }

@@ -132,6 +132,7 @@ impl Counters {
             | ClientResponse::Snapshots(_)
             | ClientResponse::Origins(_)
             | ClientResponse::Access(_)
+            | ClientResponse::Backups(_)
             | ClientResponse::Members(_)
             | ClientResponse::Traced(_) => {}
         }

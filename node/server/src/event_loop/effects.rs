@@ -150,6 +150,9 @@ impl EventLoop {
                 let message = self.answer_from_files(question).unwrap_or_else(Into::into);
                 effects.push(Effect::ToClient { connection, request, message });
             }
+            Effect::Backups { connection, request, answer, .. } => {
+                effects.push(Effect::ToClient { connection, request, message: answer.into() });
+            }
             Effect::Snapshots { connection, request, action } => {
                 self.snapshots.ask(connection, request, action, self.core.record());
             }

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quoit_storage::store::{FlushedError, Frozen};
+use quoit_storage::store::{FlushedError, Frozen, FrozenTrust};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::manifest::checksum_text;
@@ -97,13 +97,26 @@ impl Snapshot {
         let folder = self.folder.clone();
         let tables = Tables::open_frozen(&folder, scratch, options)
             .map_err(|source| ReadError::Tables { folder, source })?;
+        self.with_flushed(|flushed| Frozen::open(Arc::new(tables), flushed))
+    }
+
+    /// Reads which of its data the node trusted.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub fn trust(&self) -> Result<FrozenTrust, ReadError> {
+        self.with_flushed(FrozenTrust::decode)
+    }
+
+    fn with_flushed<T>(
+        &self,
+        decode: impl FnOnce(&[u8]) -> Result<T, FlushedError>,
+    ) -> Result<T, ReadError> {
         let path = self.folder.join(FLUSHED_FILE);
-        let flushed = match std::fs::read(&path) {
-            Ok(flushed) => flushed,
-            Err(source) => return Err(ReadError::Io { path, source }),
-        };
-        Frozen::open(Arc::new(tables), &flushed)
-            .map_err(|source| ReadError::Flushed { path, source })
+        match std::fs::read(&path) {
+            Ok(flushed) => decode(&flushed).map_err(|source| ReadError::Flushed { path, source }),
+            Err(source) => Err(ReadError::Io { path, source }),
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! What has become of a change of the members or the access rules for which an operator waits.
+//! What has become of a change of the members, the access rules or the backups for which an operator waits.
 //!
 //! A record does not say from which change it was made, and the same change may be possible again: `Cancel` discards
 //! whatever is staged by then. So a change is made once the record in force is the one that was proposed for it. If
@@ -8,6 +8,7 @@
 use std::cmp::Ordering;
 
 use quoit_ring::access::{Access, AccessChange};
+use quoit_ring::backup::BackupChange;
 use quoit_ring::layout::{Change, Rejected, apply};
 use quoit_ring::{ClusterRecord, Epoch, WallTime};
 
@@ -46,6 +47,11 @@ enum Subject {
         /// The rules by which the operator was allowed to ask.
         judged_by: Box<Access>,
     },
+    Backups {
+        change: Box<BackupChange>,
+        /// The time of the request, as above.
+        now: WallTime,
+    },
 }
 
 impl OperatorChange {
@@ -58,11 +64,16 @@ impl OperatorChange {
         Self { subject: Subject::Access { change, now, judged_by }, proposed: None }
     }
 
+    pub(crate) fn of_backups(change: Box<BackupChange>, now: WallTime) -> Self {
+        Self { subject: Subject::Backups { change, now }, proposed: None }
+    }
+
     /// The report for the operator who waits.
     pub(super) fn end<O>(&self, origin: O, result: ChangeResult) -> RecordEvent<O> {
         match self.subject {
             Subject::Members(_) => RecordEvent::MembersChange(origin, result),
             Subject::Access { .. } => RecordEvent::AccessChange(origin, result),
+            Subject::Backups { .. } => RecordEvent::BackupsChange(origin, result),
         }
     }
 
@@ -91,7 +102,7 @@ impl OperatorChange {
                 matches!(apply(record, change), Err(Rejected::NothingToDo))
             }
             // The record may have been outdated before the request came: then equal rules prove nothing.
-            Subject::Access { .. } => false,
+            Subject::Access { .. } | Subject::Backups { .. } => false,
         }
     }
 
@@ -117,6 +128,9 @@ impl OperatorChange {
             }
             Subject::Access { change, now, .. } => record
                 .with_access(change, *now)
+                .map_err(|error| ChangeResult::Invalid(error.to_string())),
+            Subject::Backups { change, now } => record
+                .with_backups(change, *now)
                 .map_err(|error| ChangeResult::Invalid(error.to_string())),
         }
     }

@@ -1,32 +1,47 @@
 //! Which replicas are in the folders of a snapshot, if seats of virtual nodes moved while the folders were made.
 //!
 //! The latest record among the folders decides which replicas must be there. A folder may be older than the move that
-//! made its node an owner. Then the folder of the former owner stands for it: a former owner keeps its data for some
-//! minutes after the move.
+//! made its node an owner. Then the folder of the former owner stands for it: a former owner keeps its data for a
+//! while after the move. The parts of a backup in a bucket are such folders too.
 
 use std::collections::BTreeMap;
 
-use quoit_client::NodeId;
-use quoit_ring::{ClusterRecord, Placement, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
+
+use super::{Shortage, shortages_among};
 
 /// By how much the configuration number of a virtual node grows with one move: at its beginning and at its end.
 const CHANGES_PER_MOVE: u32 = 2;
 
+/// Returns the tables whose acknowledged writes the parts of a snapshot or a backup may lack.
+///
+/// `records` has the record that each node followed when it made its part. `is_trusted` says whether such a node trusted
+/// its data of a virtual node and a placement then.
+pub fn shortages_of_parts(
+    records: BTreeMap<NodeId, &ClusterRecord>,
+    is_trusted: impl Fn(NodeId, VnodeIndex, Placement) -> bool,
+) -> Vec<Shortage> {
+    let latest = records.values().copied().max_by_key(|record| record.epoch);
+    let replicas = Replicas { latest: latest.expect("there is at least one part"), records };
+    let is_there = |node, vnode, placement| {
+        replicas.has((node, vnode, placement), |node| is_trusted(node, vnode, placement))
+    };
+    let was_replica = |node, vnode, placement| !replicas.is_later((node, vnode, placement));
+    shortages_among(replicas.latest, was_replica, is_there)
+}
+
 /// The records in the folders.
-pub(super) struct Replicas<'a> {
+struct Replicas<'a> {
     /// The latest of them.
-    pub(super) latest: &'a ClusterRecord,
+    latest: &'a ClusterRecord,
     /// The record that each node followed when its folder was made.
-    pub(super) records: BTreeMap<NodeId, &'a ClusterRecord>,
+    records: BTreeMap<NodeId, &'a ClusterRecord>,
 }
 
 impl Replicas<'_> {
     /// Whether a member has got a new seat of its datacenter while the folders were made, and so was no replica when the
     /// snapshot was begun. It needs no folder: the other replicas have all writes from before.
-    pub(super) fn is_later(
-        &self,
-        (node, vnode, placement): (NodeId, VnodeIndex, Placement),
-    ) -> bool {
+    fn is_later(&self, (node, vnode, placement): (NodeId, VnodeIndex, Placement)) -> bool {
         let earliest = self.records.values().min_by_key(|record| record.epoch);
         let Some(earliest) = earliest.filter(|_| self.latest.is_separate()) else { return false };
         let own = self.latest.datacenter(node);
@@ -41,7 +56,7 @@ impl Replicas<'_> {
     /// Whether the folders have everything that a member had acknowledged when the snapshot was begun, in one virtual
     /// node and for tables with this N. `is_whole` says whether a node trusted its data there when its folder was made.
     /// Ask this only about members for which [`Replicas::is_later`] is false.
-    pub(super) fn has(
+    fn has(
         &self,
         (node, vnode, placement): (NodeId, VnodeIndex, Placement),
         is_whole: impl Fn(NodeId) -> bool,

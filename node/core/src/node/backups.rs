@@ -1,0 +1,67 @@
+//! Answers operators about the schedule of backups in the cluster record ([`quoit_ring::backup`]). The backups themselves
+//! are files and objects, which the core does not know.
+
+use quoit_protocol::backup::{BackupAnswer, BackupProgress, BackupQuestion, ChangeBackups};
+use quoit_ring::ClusterRecord;
+use quoit_ring::backup::BackupChange;
+
+use super::{NodeCore, turn};
+use crate::cluster::ClientRequestId;
+use crate::cluster::record::{ChangeResult, OperatorChange};
+use crate::coordinator::operation::Origin;
+use crate::event::{Effect, Effects};
+use crate::time::Now;
+
+impl NodeCore {
+    pub(super) fn on_ask_backups(
+        &self,
+        (connection, request): ClientRequestId,
+        question: BackupQuestion,
+        effects: &mut Effects,
+    ) {
+        let answer = self.backup_answer();
+        effects.push(Effect::Backups { connection, request, question, answer });
+    }
+
+    pub(super) fn on_change_backups(
+        &mut self,
+        from: ClientRequestId,
+        ask: ChangeBackups,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        if matches!(*ask.change, BackupChange::Schedule(_))
+            && let Some(failure) = self.extension_refusal("a schedule of backups", "schedule")
+        {
+            let (connection, request) = from;
+            let origin = Origin::Client { connection, request };
+            return turn!(self, now, effects).refuse(origin, failure);
+        }
+        let change = OperatorChange::of_backups(ask.change, self.corrected_wall(now));
+        self.propose_for_operator(from, change, ask.deadline_ms, now, effects);
+    }
+
+    pub(super) fn answer_change_backups(
+        &mut self,
+        (connection, request): ClientRequestId,
+        result: &ChangeResult,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let Some(failure) = result.operator_failure("quoit backup show") else {
+            let message = self.backup_answer().into();
+            return effects.push(Effect::ToClient { connection, request, message });
+        };
+        turn!(self, now, effects).refuse(Origin::Client { connection, request }, failure);
+    }
+
+    fn backup_answer(&self) -> Box<BackupAnswer> {
+        Box::new(BackupAnswer {
+            node: self.cluster.config.node,
+            epoch: self.epoch(),
+            schedule: self.record().and_then(ClusterRecord::backup_schedule).cloned(),
+            progress: BackupProgress::default(),
+            inspected: None,
+        })
+    }
+}
