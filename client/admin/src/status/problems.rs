@@ -23,6 +23,8 @@ const HINTS_STUCK_MS: u64 = 60_000;
 const VERSIONS_BEHIND_MAX: u64 = 5;
 /// Maximum number of table names in a message.
 const TABLES_LISTED_MAX: usize = 10;
+/// Maximum number of members that a message names as those which reach a node, or which do not.
+const OBSERVERS_LISTED_MAX: usize = 5;
 
 /// What is wrong with a node. Nodes with equal troubles share one [`Problem`].
 #[derive(PartialEq, Eq)]
@@ -220,15 +222,15 @@ impl ClusterView {
         let (what, remedy) = match (opinion.up.as_slice(), opinion.down.as_slice()) {
             ([], []) => (format!("{ids} {is} down or out of reach: {why}"), start),
             ([], down) => (
-                format!("{ids} {is} down: {why}, and {} cannot reach {it}", list_text(down)),
+                format!("{ids} {is} down: {why}, and {} cannot reach {it}", observers_text(down)),
                 start,
             ),
             (up, []) => {
-                let up = list_text(up);
+                let up = observers_text(up);
                 (format!("{ids} {does} not answer here ({why}), but {up} can reach {it}"), reach)
             }
             (up, down) => {
-                let (up, down) = (list_text(up), list_text(down));
+                let (up, down) = (observers_text(up), observers_text(down));
                 let what = format!(
                     "{ids} {does} not answer here ({why}); {up} can reach {it}, {down} cannot"
                 );
@@ -382,6 +384,14 @@ impl ClusterView {
             ))
         };
         targets.into_iter().map(problem).collect()
+    }
+}
+
+/// Names the members that agree about a silent node, or only counts them: a long list would hide the node itself.
+fn observers_text(observers: &[NodeId]) -> String {
+    match observers.len() {
+        ..=OBSERVERS_LISTED_MAX => list_text(observers),
+        count => format!("{count} other members"),
     }
 }
 

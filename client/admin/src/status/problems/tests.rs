@@ -187,3 +187,13 @@ fn a_problem_of_several_tables_is_shown_once() {
                  at their levels in 4 of 4 virtual nodes";
     assert!(problems[0].what.starts_with(first), "{problems:?}");
 }
+
+#[test]
+fn many_members_that_cannot_reach_a_node_are_counted_and_not_listed() {
+    let what = |observers: std::ops::RangeInclusive<u64>| {
+        let opinion = Opinion { up: Vec::new(), down: observers.map(NodeId).collect() };
+        crate::sample::view(Vec::new(), &[1]).no_answer(&[NodeId(1)], "silent", &opinion).what
+    };
+    assert_eq!(what(2..=6), "n1 is down: silent, and n2, n3, n4, n5 and n6 cannot reach it");
+    assert_eq!(what(2..=30), "n1 is down: silent, and 29 other members cannot reach it");
+}
