@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use quoit_client::Key;
+use quoit_client::{Key, TableSize};
 use quoit_ring::{Member, Table};
 use serde_json::{Map, Value, json};
 
@@ -57,6 +57,23 @@ pub fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
         Ok(text) => object.insert(name.to_owned(), text.into()),
         Err(_) => object.insert(format!("{name}_base64"), STANDARD.encode(bytes).into()),
     };
+}
+
+/// Returns the fields with which the JSON object of a table states its size.
+pub fn size_json(size: TableSize) -> Map<String, Value> {
+    let fields = [
+        ("live_keys_estimate", size.live_keys),
+        ("tombstones_estimate", size.tombstones),
+        ("bytes_estimate", size.bytes),
+    ];
+    fields.into_iter().map(|(name, figure)| (name.to_owned(), figure.into())).collect()
+}
+
+/// Adds the fields of [`size_json`] to the JSON object of a table.
+pub fn put_size(table: &mut Value, size: TableSize) {
+    for (name, figure) in size_json(size) {
+        table[name] = figure;
+    }
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ mod text;
 pub use advice::{advise_for, certificate_advice};
 pub use hints::{hint_json, hint_kind_text, hint_seconds_left};
 pub use item_edit::{WrittenAction, WrittenEdit};
-pub use json::{datacenters_json, holder_json, put_bytes};
+pub use json::{datacenters_json, holder_json, put_bytes, put_size, size_json};
 pub use key_change::{ChangeDone, KeyChange};
 pub use load::Load;
 pub use members::{
@@ -49,7 +49,7 @@ pub use problem::Problem;
 pub use schemas::{
     NewItemTable, keys_text, parse_key_attribute, schema_json, set_expiry_attribute, stored_name,
 };
-pub use shares::{Share, answered_share, replicas_of, share_json, shares};
+pub use shares::{Share, share_json, shares};
 pub use shortage::{Shortage, shortages, shortages_of_parts, tables_at_risk};
 pub use status::{BackupState, ClusterView, STATUS_PATIENCE, tables_text};
 pub use text::{

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use quoit_client::TableSizes;
 use quoit_protocol::status::{NodeStatus, RING_PARTS, ring_part_counter, table_counter};
 use quoit_ring::{ClusterRecord, NodeId, Table};
 use serde_json::{Value, json};
 
-use crate::{answered_share, replicas_of};
+use crate::put_size;
 
 /// Maximum number of tables that are shown, the largest first.
 const TABLES_SHOWN_MAX: usize = 100;
@@ -42,14 +43,11 @@ impl Load {
         answers: &BTreeMap<NodeId, NodeStatus>,
     ) -> (Value, Value) {
         let rates = self.rates(answers);
-        let share = answered_share(record, answers);
-        let mut tables: Vec<(u64, Value)> = record
-            .tables
-            .iter()
-            .map(|table| table_json(record, table, answers, share, &rates))
-            .collect();
-        tables.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-        let tables = tables.into_iter().take(TABLES_SHOWN_MAX).map(|(_, table)| table).collect();
+        let sizes = TableSizes::of(record, answers);
+        let mut tables: Vec<&Table> = record.tables.iter().collect();
+        tables.sort_by_key(|table| std::cmp::Reverse(sizes.get(table.id).map(|size| size.bytes)));
+        let shown = tables.into_iter().take(TABLES_SHOWN_MAX);
+        let tables = shown.map(|table| table_json(record, table, &sizes, &rates)).collect();
         let parts = (0..RING_PARTS).map(|part| rates.of(&ring_part_counter(part)));
         (tables, parts.collect())
     }
@@ -89,38 +87,22 @@ impl Rates {
     }
 }
 
-/// The estimated size of a table, and its row. `share` is the result of [`answered_share`].
-fn table_json(
-    record: &ClusterRecord,
-    table: &Table,
-    answers: &BTreeMap<NodeId, NodeStatus>,
-    share: f64,
-    rates: &Rates,
-) -> (u64, Value) {
-    let (mut keys, mut bytes) = (0_u64, 0_u64);
-    let held = answers.values().flat_map(|status| &status.tables);
-    for held in held.filter(|held| held.table == table.id) {
-        keys = keys.saturating_add(held.live_keys);
-        bytes = bytes.saturating_add(held.bytes);
-    }
-    // The sums count each key once for each of its replicas that answered. Divide by the number of those, and not by
-    // N: otherwise the table would seem to shrink when a node is down.
-    let replicas = replicas_of(record, table) * share;
-    let estimate =
-        |sum: u64| if replicas > 0.0 { (sum as f64 / replicas).round() as u64 } else { 0 };
+/// The row of a table. It has no size if none of the table's replicas has answered.
+fn table_json(record: &ClusterRecord, table: &Table, sizes: &TableSizes, rates: &Rates) -> Value {
     let mut shown = json!({
         "table": table.name,
         "n": table.replicas_max(),
         "policy": table.options.policy.to_string(),
-        "live_keys_estimate": estimate(keys),
-        "bytes_estimate": estimate(bytes),
         "reads_per_second": rates.of(&table_counter(table.id, false)),
         "writes_per_second": rates.of(&table_counter(table.id, true)),
     });
     if record.is_separate() {
         shown["replicas"] = table.replicas_text().into();
     }
-    (estimate(bytes), shown)
+    if let Some(size) = sizes.get(table.id) {
+        put_size(&mut shown, size);
+    }
+    shown
 }
 
 #[cfg(test)]
@@ -204,6 +186,42 @@ mod tests {
             assert_eq!(shown["bytes_estimate"], 3_000, "{up} nodes answer");
         }
         let (tables, _) = load.note(&record, &BTreeMap::new());
-        assert_eq!(tables[0]["live_keys_estimate"], 0);
+        assert_eq!(tables[0]["live_keys_estimate"], Value::Null);
+    }
+
+    #[test]
+    fn a_table_does_not_shrink_while_a_node_is_refilled() {
+        let keys = |answers: &BTreeMap<NodeId, NodeStatus>| {
+            TableSizes::of(&record(), answers).get(TableId(1)).map(|size| size.live_keys)
+        };
+        for (state, recovering_vnodes) in [("degraded", 64), ("starting", 0)] {
+            let (node, mut wiped) = status(3, 1_000, 0);
+            wiped.tables[0].live_keys = 6;
+            let wiped = (node, NodeStatus { state: state.into(), recovering_vnodes, ..wiped });
+            assert_eq!(keys(&[status(1, 1_000, 0), wiped.clone()].into()), Some(30), "{state}");
+            assert_eq!(keys(&[wiped].into()), Some(6), "no other replica answers");
+        }
+    }
+
+    #[test]
+    fn each_table_is_estimated_from_the_replicas_of_its_own_n() {
+        // n1 is the only replica of the second table, and one of three replicas of the first.
+        let mut record = record();
+        record.owners.iter_mut().for_each(|row| *row = vec![0, 1, 2]);
+        let alone = TableOptions { replication: 1, ..TableOptions::default() };
+        record.tables.push(Table::new(TableId(2), "alone", alone));
+        let (node, mut first) = status(1, 1_000, 0);
+        first.tables.push(TableStatus {
+            table: TableId(2),
+            live_keys: 7,
+            tombstones: 1,
+            bytes: 70,
+        });
+        let keys = |answer: (NodeId, NodeStatus)| {
+            let sizes = TableSizes::of(&record, &[answer].into());
+            [1, 2].map(|id| sizes.get(TableId(id)).map(|size| size.live_keys))
+        };
+        assert_eq!(keys((node, first)), [Some(30), Some(7)]);
+        assert_eq!(keys(status(2, 1_000, 0)), [Some(30), None]);
     }
 }

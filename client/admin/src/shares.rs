@@ -1,9 +1,6 @@
-//! The shares of the ring that members own, and the factors that turn their sizes into the size of a table.
+//! The shares of the ring that members own.
 
-use std::collections::BTreeMap;
-
-use quoit_protocol::status::NodeStatus;
-use quoit_ring::{ClusterRecord, Member, NodeId, Table};
+use quoit_ring::{ClusterRecord, Member, NodeId};
 use serde_json::{Value, json};
 
 /// A node's share of the ring.
@@ -53,26 +50,4 @@ pub fn share_json(member: &Member, share: &Share) -> Value {
         "vnodes_other": share.other,
         "share_percent": share.percent,
     })
-}
-
-/// Returns the share of all replicas whose nodes have answered, from 0 to 1.
-///
-/// The sum of a table's keys over these nodes, divided by this share and by N, is an estimate for the table. Without
-/// the share, a table would seem to shrink when a node is down.
-pub fn answered_share(record: &ClusterRecord, answers: &BTreeMap<NodeId, NodeStatus>) -> f64 {
-    let answered: Vec<bool> =
-        record.members.iter().map(|member| answers.contains_key(&member.id)).collect();
-    let owners = || record.owners.iter().flatten();
-    let there = owners().filter(|owner| answered[usize::from(**owner)]).count();
-    there as f64 / owners().count().max(1) as f64
-}
-
-/// Number of replicas of a table's keys, on average: virtual nodes differ while a datacenter is added or removed.
-pub fn replicas_of(record: &ClusterRecord, table: &Table) -> f64 {
-    if !record.is_separate() {
-        return f64::from(table.replicas_max().max(1));
-    }
-    let replicas = |vnode| record.replica_count(vnode, table.placement());
-    let sum: usize = record.vnodes.all().map(replicas).sum();
-    (sum as f64 / f64::from(record.vnodes.get())).max(1.0)
 }

@@ -6,10 +6,12 @@ mod schemas;
 
 use clap::{Args, Subcommand};
 use quoit_admin::{
-    ClusterView, answered_share, bytes_text, count_text, datacenters_json, list_text, replicas_of,
-    schema_json, stored_name,
+    ClusterView, bytes_text, count_text, datacenters_json, list_text, put_size, schema_json,
+    stored_name,
 };
-use quoit_client::{Client, DefaultTtl, Level, TableAlteration, TableError, TableOptions};
+use quoit_client::{
+    Client, DefaultTtl, Level, TableAlteration, TableError, TableOptions, TableSizes,
+};
 use quoit_ring::Table;
 use serde_json::{Value, json};
 
@@ -228,7 +230,7 @@ fn confirm_drop(name: &str) -> Result<(), CommandError> {
 }
 
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
-    let (view, _) = ClusterView::ask_reachable(client).await;
+    let (view, forbidden) = ClusterView::ask_reachable(client).await;
     if output.is_json() {
         return output.json(&list_json(&view));
     }
@@ -240,7 +242,10 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
         return Ok(());
     }
     output.text(&render(&view))?;
-    note(&footnote(&view));
+    note(&match forbidden {
+        Some(_) => "KEYS, TOMBSTONES and BYTES need a role for the whole cluster".to_owned(),
+        None => footnote(&view),
+    });
     Ok(())
 }
 
@@ -253,38 +258,15 @@ fn footnote(view: &ClusterView) -> String {
     text
 }
 
-/// Estimated content of a table.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Estimate {
-    live_keys: u64,
-    tombstones: u64,
-    bytes: u64,
-}
-
-/// Estimates the content of a table. `share` is the result of [`answered_share`].
-fn estimate(view: &ClusterView, table: &Table, share: f64) -> Estimate {
-    let mut sum = Estimate::default();
-    let held = view.answers.values().flat_map(|status| &status.tables);
-    for held in held.filter(|held| held.table == table.id) {
-        sum.live_keys = sum.live_keys.saturating_add(held.live_keys);
-        sum.tombstones = sum.tombstones.saturating_add(held.tombstones);
-        sum.bytes = sum.bytes.saturating_add(held.bytes);
-    }
-    let replicas = replicas_of(&view.record, table) * share;
-    let whole = |sum: u64| if replicas > 0.0 { (sum as f64 / replicas).round() as u64 } else { 0 };
-    Estimate {
-        live_keys: whole(sum.live_keys),
-        tombstones: whole(sum.tombstones),
-        bytes: whole(sum.bytes),
-    }
-}
-
 fn render(view: &ClusterView) -> String {
     let headings = ["TABLE", "N", "R", "W", "POLICY", "TTL", "KEYS", "TOMBSTONES", "BYTES"];
     let mut grid = Grid::new(&headings, &[1, 6, 7, 8]).expendable(&[7, 5, 4]);
-    let share = answered_share(&view.record, &view.answers);
+    let sizes = TableSizes::of(&view.record, &view.answers);
     for table in &view.record.tables {
-        let Estimate { live_keys, tombstones, bytes } = estimate(view, table, share);
+        let [live_keys, tombstones, bytes] = match sizes.get(table.id) {
+            Some(it) => [count_text(it.live_keys), count_text(it.tombstones), bytes_text(it.bytes)],
+            None => ["-"; 3].map(str::to_owned),
+        };
         grid.row([
             table.name.clone(),
             table.replicas_text(),
@@ -292,22 +274,19 @@ fn render(view: &ClusterView) -> String {
             table.options.write_level.to_string(),
             table.options.policy.to_string(),
             table.options.ttl_ms.map_or_else(|| "-".to_owned(), compact),
-            count_text(live_keys),
-            count_text(tombstones),
-            bytes_text(bytes),
+            live_keys,
+            tombstones,
+            bytes,
         ]);
     }
     grid.render() + &schemas::render(&view.record.tables)
 }
 
 fn list_json(view: &ClusterView) -> Value {
-    let share = answered_share(&view.record, &view.answers);
+    let sizes = TableSizes::of(&view.record, &view.answers);
     let tables = view.record.tables.iter().map(|table| {
-        let estimate = estimate(view, table, share);
         let mut object = table_json(table);
-        object["live_keys_estimate"] = estimate.live_keys.into();
-        object["tombstones_estimate"] = estimate.tombstones.into();
-        object["bytes_estimate"] = estimate.bytes.into();
+        put_size(&mut object, sizes.get(table.id).unwrap_or_default());
         object
     });
     json!({
@@ -374,9 +353,14 @@ mod tests {
         assert!(footnote(&view).ends_with("less exact because n2 did not answer"));
         let json = list_json(&view);
         assert_eq!(json["nodes_answered"], 2);
-        // The nodes that answer have 5 of the 8 replicas of virtual nodes.
-        assert_eq!(json["tables"][0]["live_keys_estimate"], 37_252);
+        assert_eq!(json["tables"][0]["live_keys_estimate"], 34_924);
         assert_eq!(json["tables"][1]["ttl_ms"], 5_400_000);
+    }
+
+    #[test]
+    fn a_table_whose_replicas_do_not_answer_is_not_shown_as_empty() {
+        let text = render(&view(&[]));
+        assert!(text.lines().skip(1).all(|row| row.ends_with(" -")), "{text}");
     }
 
     #[test]

@@ -8,6 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::cluster::ClusterClient;
+use crate::sizes::RecentSizes;
 use crate::{
     Authentication, BodyMemory, Caller, Host, HttpRequest, Refusal, Requester, TraceParent,
 };
@@ -20,6 +21,7 @@ pub struct Gateway {
     pub(crate) cluster: Arc<ClusterClient>,
     in_flight: Arc<Semaphore>,
     pub(crate) body_memory: BodyMemory,
+    pub(crate) sizes: Arc<RecentSizes>,
 }
 
 impl Gateway {
@@ -30,7 +32,8 @@ impl Gateway {
         in_flight_max: usize,
     ) -> Self {
         let (cluster, in_flight) = (Arc::new(cluster), Arc::new(Semaphore::new(in_flight_max)));
-        Self { host, authentication, cluster, in_flight, body_memory: BodyMemory::new() }
+        let (body_memory, sizes) = (BodyMemory::new(), Arc::default());
+        Self { host, authentication, cluster, in_flight, body_memory, sizes }
     }
 
     /// The node in which the gateway runs.

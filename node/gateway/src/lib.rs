@@ -30,6 +30,7 @@ mod server;
 mod settings;
 mod signed;
 mod signing_keys;
+mod sizes;
 mod target;
 mod tls;
 mod trace_parent;

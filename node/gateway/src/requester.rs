@@ -6,11 +6,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quoit_client::{Client, Profile, TraceId};
+use quoit_client::{Client, Profile, TableSize, TraceId};
 use quoit_protocol::rights::{Need, Rights};
 use tokio::time::Instant;
 
-use crate::{ActionOutcome, AuditedAction, BodyMemory, Gateway, Refusal, Target};
+use crate::{ActionOutcome, AuditedAction, BodyMemory, Gateway, Refusal, TableDefinition, Target};
 
 /// The authenticated client that has sent a request, with the rights that it had at that moment.
 #[derive(Debug)]
@@ -68,6 +68,20 @@ impl Requester {
     pub async fn client(&self, need: Need<'_>, deadline: Instant) -> Result<Client, Refusal> {
         self.check(need)?;
         self.gateway.cluster.client(deadline).await
+    }
+
+    /// The sizes of tables in the record of `client`, in the order of `tables`. They are at most two seconds old. A size is
+    /// `None` if this client may not read the table, or if none of the table's replicas has answered.
+    pub async fn table_sizes(
+        &self,
+        client: &Client,
+        tables: &[TableDefinition],
+    ) -> Vec<Option<TableSize>> {
+        let sizes = self.gateway.sizes.get(client).await;
+        let size = |table: &TableDefinition| {
+            sizes.get(table.id).filter(|_| self.has_right(Need::Read(&table.name)))
+        };
+        tables.iter().map(size).collect()
     }
 
     /// Refuses an action for which the client lacks the right, and notes the refusal in the audit log.

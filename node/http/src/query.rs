@@ -92,6 +92,15 @@ impl Query {
         }
     }
 
+    /// Whether tables are shown with their sizes (`size`).
+    pub(crate) fn wants_size(&self) -> Result<bool, Problem> {
+        match self.bytes("size").as_deref() {
+            None | Some(b"false") => Ok(false),
+            Some(b"true") => Ok(true),
+            Some(_) => Err(Problem::invalid("the parameter size must be true or false")),
+        }
+    }
+
     /// The time to live of the written value (`ttl`).
     pub(crate) fn ttl(&self) -> Result<Option<Duration>, Problem> {
         self.seconds("ttl", TTL_MAX)

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
-use quoit_admin::{NewItemTable, datacenters_json, schema_json, set_expiry_attribute, stored_name};
+use quoit_admin::{
+    NewItemTable, datacenters_json, schema_json, set_expiry_attribute, size_json, stored_name,
+};
 use quoit_client::{
-    ClusterRecord, ConflictPolicy, DefaultTtl, Level, TableAlteration, TableChangeError,
+    Client, ClusterRecord, ConflictPolicy, DefaultTtl, Level, TableAlteration, TableChangeError,
     TableOptions,
 };
 use quoit_gateway::{Need, Requester, TableDefinition};
@@ -84,6 +86,9 @@ struct TableJson<'a> {
     /// Absent unless the values are items with key attributes.
     #[serde(skip_serializing_if = "Option::is_none")]
     schema: Option<Json>,
+    /// Absent unless the request asks for it, and the client may read the table.
+    #[serde(flatten)]
+    size: Option<serde_json::Map<String, Json>>,
 }
 
 impl<'a> TableJson<'a> {
@@ -100,6 +105,7 @@ impl<'a> TableJson<'a> {
             sloppy,
             datacenters: datacenters_json(table),
             schema: schema_json(table),
+            size: None,
         }
     }
 }
@@ -109,10 +115,10 @@ pub(crate) async fn list(
     requester: &Requester,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    Query::parse(request.uri().query(), &[])?;
-    let record =
-        requester.client(Need::Connect, Instant::now() + TIMEOUT).await?.refresh_record().await?;
-    let tables: Vec<_> = record.tables.iter().map(TableJson::of).collect();
+    let with_size = Query::parse(request.uri().query(), &["size"])?.wants_size()?;
+    let client = requester.client(Need::Connect, Instant::now() + TIMEOUT).await?;
+    let record = client.refresh_record().await?;
+    let tables = shown(requester, &client, &record.tables, with_size).await;
     Ok(response::json(StatusCode::OK, &json!({ "tables": tables })))
 }
 
@@ -122,22 +128,39 @@ pub(crate) async fn serve(
     full_name: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    Query::parse(request.uri().query(), &[])?;
+    let is_change = matches!(*request.method(), Method::PUT | Method::PATCH);
+    let query = Query::parse(request.uri().query(), if is_change { &[] } else { &["size"] })?;
     let name = &stored_name(full_name);
     match *request.method() {
         Method::PUT => create(requester, full_name, request).await,
         Method::PATCH => alter(requester, name, request).await,
-        _ => {
-            // Another client may have altered the table since this node's client asked for the record.
-            requester
-                .client(Need::Read(name), Instant::now() + TIMEOUT)
-                .await?
-                .refresh_record()
-                .await?;
-            let target = requester.readable_table(name, TIMEOUT).await?;
-            Ok(response::json(StatusCode::OK, &TableJson::of(target.table.definition())))
+        _ => show(requester, name, query.wants_size()?).await,
+    }
+}
+
+async fn show(requester: &Requester, name: &str, with_size: bool) -> Result<Response, Problem> {
+    let client = requester.client(Need::Read(name), Instant::now() + TIMEOUT).await?;
+    // Another client may have altered the table since this node's client asked for the record.
+    client.refresh_record().await?;
+    let target = requester.readable_table(name, TIMEOUT).await?;
+    let table = std::slice::from_ref(target.table.definition());
+    Ok(response::json(StatusCode::OK, &shown(requester, &client, table, with_size).await[0]))
+}
+
+/// Tables as the answer to a `GET` has them.
+async fn shown<'a>(
+    requester: &Requester,
+    client: &Client,
+    tables: &'a [TableDefinition],
+    with_size: bool,
+) -> Vec<TableJson<'a>> {
+    let mut shown: Vec<_> = tables.iter().map(TableJson::of).collect();
+    if with_size {
+        for (table, size) in shown.iter_mut().zip(requester.table_sizes(client, tables).await) {
+            table.size = size.map(size_json);
         }
     }
+    shown
 }
 
 async fn create(

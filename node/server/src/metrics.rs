@@ -12,6 +12,7 @@ mod labels;
 mod recent;
 mod spans;
 mod status;
+mod tables;
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ use datacenters::DatacenterSeries;
 use recent::Recent;
 use spans::Spans;
 use status::{StatusSeries, gauge_value};
+use tables::TableSeries;
 
 pub(crate) use labels::Indexed;
 pub use labels::{Direction, Operation, Party, RequestOutcome, StoragePart};
@@ -97,6 +99,7 @@ pub struct Metrics {
     disk_free_bytes: Gauge,
     disk_size_bytes: Gauge,
     status: StatusSeries,
+    tables: TableSeries,
     datacenters: DatacenterSeries,
     spans: Spans,
     apis: ApiSeries,
@@ -160,6 +163,7 @@ impl Metrics {
             disk_size_bytes: Gauge::default(),
             recent: Recent::new(),
             status: StatusSeries::new(&mut registry),
+            tables: TableSeries::new(&mut registry),
             datacenters: DatacenterSeries::new(&mut registry),
             spans: Spans::new(&mut registry),
             apis: ApiSeries::new(&mut registry),
@@ -330,6 +334,7 @@ impl Metrics {
     pub fn set_status(&self, status: &NodeStatus) {
         self.status.show(status);
         self.backups.show(status);
+        self.tables.show(&status.tables);
         self.datacenters.show_counters(&status.counters);
     }
 

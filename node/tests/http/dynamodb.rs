@@ -8,6 +8,7 @@ mod items;
 mod native;
 mod pages;
 mod rights;
+mod sizes;
 mod tables;
 
 use std::cell::Cell;
@@ -47,6 +48,7 @@ async fn programs_use_tables_and_items_through_any_node() {
     calls::that_change_tables_succeed_once(&sdk).await;
     expiry::follows_the_setting_also_for_existing_items(&sdk).await;
     native::tables_are_served_too(&sdk).await;
+    sizes::are_the_same_in_all_apis(&sdk).await;
     bad_input::is_refused_and_changes_nothing(&sdk).await;
     bad_input::cannot_keep_a_node_busy(&sdk).await;
     // From the first token on, requests need one.

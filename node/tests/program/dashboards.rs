@@ -163,6 +163,18 @@ fn a_status_is_shown_in_base_units() {
 }
 
 #[test]
+fn the_series_of_a_table_disappear_with_its_data() {
+    let metrics = Metrics::new();
+    metrics.set_status(&status());
+    for line in ["quoit_table_bytes{table_id=\"1\"} 9", "quoit_table_live_keys{table_id=\"1\"} 5"] {
+        assert!(metrics.text().contains(line), "{line}\n{}", metrics.text());
+    }
+    let deleted = TableStatus { table: TableId(1), live_keys: 0, tombstones: 0, bytes: 0 };
+    metrics.set_status(&NodeStatus { tables: vec![deleted], ..status() });
+    assert!(!metrics.text().contains("table_id"), "{}", metrics.text());
+}
+
+#[test]
 fn hint_series_disappear_with_the_hints() {
     let metrics = Metrics::new();
     metrics.set_status(&status());
@@ -246,7 +258,7 @@ fn row_of(metric: &str) -> String {
         // Every histogram has this label for its buckets.
         "le" => None,
         // The values of these labels differ between clusters.
-        "commit" | "datacenter" | "member" | "peer" | "target" | "version" => {
+        "commit" | "datacenter" | "member" | "peer" | "table_id" | "target" | "version" => {
             Some(format!("`{label}`"))
         }
         "operation" if name.starts_with("quoit_api_") => {

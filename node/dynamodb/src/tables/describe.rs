@@ -4,7 +4,6 @@ use quoit_gateway::Need;
 use serde_json::json;
 
 use super::Catalog;
-use super::description::describe;
 use crate::context::Context;
 use crate::error::{Error, Kind};
 use crate::model::Constraint::{AtLeast, AtMost};
@@ -51,7 +50,7 @@ impl Operation for TableDescription {
     async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
         let catalog = Catalog::for_reading(context, &self.0).await?;
         let table = catalog.table(context, &self.0)?;
-        Ok(Reply::of(&json!({ "Table": describe(&table, &catalog.place(context)) })))
+        Ok(Reply::of(&json!({ "Table": catalog.describe_with_size(context, &table).await })))
     }
 }
 

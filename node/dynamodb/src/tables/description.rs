@@ -1,6 +1,8 @@
-//! AWS's `TableDescription` of a table. Quoit counts neither items nor bytes, so these figures are 0.
+//! AWS's `TableDescription` of a table.
 
-use quoit_client::{ClusterId, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
+use quoit_client::{
+    ClusterId, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema, TableSize,
+};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -22,8 +24,25 @@ impl Catalog {
     pub(super) fn place<'a>(&self, context: &'a Context<'_>) -> Place<'a> {
         Place { region: context.region(), cluster: self.record.cluster }
     }
+
+    /// The description of a table with its present size. The size is 0 if none of the table's replicas answers: programs
+    /// wait for a table by this description, so it must not fail for that.
+    pub(super) async fn describe_with_size(
+        &self,
+        context: &Context<'_>,
+        table: &StoredTable,
+    ) -> Value {
+        let definition = self.record.table_by_id(table.id).map(std::slice::from_ref);
+        let sizes = context.requester.table_sizes(&self.client, definition.unwrap_or_default());
+        let size: TableSize = sizes.await.pop().flatten().unwrap_or_default();
+        let mut description = describe(table, &self.place(context));
+        description["ItemCount"] = size.live_keys.into();
+        description["TableSizeBytes"] = size.bytes.into();
+        description
+    }
 }
 
+/// The description of a table without items.
 pub(super) fn describe(table: &StoredTable, place: &Place<'_>) -> Value {
     let StoredTable { schema, settings, .. } = table;
     let arn = arn(place.region, place.cluster, &schema.full_name);

@@ -8,7 +8,7 @@ use super::definitions::{
     AttributeDefinition, Attributes, Index, IndexDefinition, REQUIRED_INDEX_NAME,
     THROUGHPUT_ON_DEMAND, TableParameters, ThroughputParameters, Unsupported, check_indexes,
 };
-use super::description::{describe, key_attributes};
+use super::description::key_attributes;
 use super::settings::{IndexSettings, Throughput, Units};
 use super::{Catalog, StoredTable, audited};
 use crate::context::Context;
@@ -153,7 +153,8 @@ impl Operation for Alteration {
         let (mut catalog, now) = (Catalog::for_changing(context, &self.name).await?, context.now());
         let change = catalog.change(context, &self.name, |table| self.apply(table, now.0));
         let table = audited(context, &self.name, change).await?;
-        Ok(Reply::of(&json!({ "TableDescription": describe(&table, &catalog.place(context)) })))
+        let description = catalog.describe_with_size(context, &table).await;
+        Ok(Reply::of(&json!({ "TableDescription": description })))
     }
 }
 

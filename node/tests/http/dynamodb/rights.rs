@@ -30,6 +30,17 @@ pub(super) async fn are_those_of_the_token(anybody: &Sdk<'_>) {
     }
     assert_eq!(shop.get("orders", "forbidden").await, Value::Null);
 
+    // The client sees the size of its own table only. The web page shows all tables, so it is refused.
+    let bearer = format!("Bearer {}", shop.secret);
+    let get = async |path| shop.nodes.ask("GET", path, &[("authorization", &bearer)], b"").await;
+    let listed = get("/v1/tables?size=true").await.json();
+    let tables = listed["tables"].as_array().expect("a list");
+    let with_size = tables.iter().filter(|table| table.get("bytes_estimate").is_some());
+    assert_eq!(with_size.map(|table| &table["name"]).collect::<Vec<_>>(), ["orders"], "{listed}");
+    for path in ["/v1/tables/stock?size=true", "/ui/cluster.json"] {
+        assert_eq!(get(path).await.problem(), (403, "forbidden".into()), "{path}");
+    }
+
     let began = std::time::Instant::now();
     for (action, outcome) in
         [("CreateTable", "done"), ("BatchWriteItem", "forbidden"), ("DeleteTable", "forbidden")]

@@ -1,0 +1,146 @@
+//! The sizes of the tables, from the figures that each node keeps for its own replicas.
+//!
+//! A node's figures are exact: each write updates them, and the commit log has the change. The sum over the nodes counts a
+//! key once for each replica, so it is divided by the number of replicas that these nodes have, and not by N. Otherwise a
+//! table would seem to shrink while a node is down.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use quoit_ring::{ClusterRecord, NodeId, Placement, TableId};
+use tokio::time::{Instant, timeout_at};
+
+use crate::{Client, NodeStatus, StatusError};
+
+/// Upper limit of the time that a caller may allow. A greater one could overflow the deadline.
+const PATIENCE_MAX: Duration = Duration::from_secs(3_600);
+
+/// The size of a table. Each key counts once, however many replicas it has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TableSize {
+    /// Number of keys with a value. An expired value counts until it is garbage-collected.
+    pub live_keys: u64,
+    /// Number of deleted keys that are not garbage-collected yet.
+    pub tombstones: u64,
+    /// Size of the keys and values before compression, with 14 bytes for the position of each key.
+    pub bytes: u64,
+}
+
+/// The sizes of all tables at one moment: see [`Client::table_sizes`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TableSizes {
+    by_table: BTreeMap<TableId, TableSize>,
+}
+
+impl Client {
+    /// Asks all members for the sizes of the tables. Reads no data.
+    ///
+    /// The sizes are exact if all members answer, replicas are in sync, and no data moves. Otherwise they are estimates.
+    /// The function waits up to `patience` for a member, and not at all once the others report it as down.
+    ///
+    /// ```
+    /// # quoit_sandbox::with_client(async |client| {
+    /// use std::time::Duration;
+    /// use quoit_client::{Context, TableOptions};
+    ///
+    /// let options = TableOptions { replication: 1, ..TableOptions::default() };
+    /// let record = client.create_table("parcels", options).await?;
+    /// client.table("parcels").await?.put("one", "a book", &Context::none()).await?;
+    ///
+    /// let sizes = client.table_sizes(Duration::from_secs(30)).await?;
+    /// let parcels = record.table("parcels").expect("it was created");
+    /// assert_eq!(sizes.get(parcels.id).map(|size| size.live_keys), Some(1));
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// The client has no role for the whole cluster.
+    pub async fn table_sizes(&self, patience: Duration) -> Result<TableSizes, StatusError> {
+        let (record, deadline) = (self.record(), Instant::now() + patience.min(PATIENCE_MAX));
+        let mut missing: Vec<NodeId> = record.members.iter().map(|member| member.id).collect();
+        let ask = |&node| async move { (node, self.status(node).await) };
+        let mut asked: FuturesUnordered<_> = missing.iter().map(ask).collect();
+        let mut answers = BTreeMap::new();
+        while !missing.iter().all(|node| is_down(*node, &answers)) {
+            let Ok(Some((node, answer))) = timeout_at(deadline, asked.next()).await else { break };
+            missing.retain(|other| *other != node);
+            match answer {
+                Ok(status) => drop(answers.insert(node, status)),
+                Err(error @ StatusError::Forbidden { .. }) => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(TableSizes::of(&record, &answers))
+    }
+}
+
+/// Whether members have answered, and none of them reaches `node`.
+fn is_down(node: NodeId, answers: &BTreeMap<NodeId, NodeStatus>) -> bool {
+    let mut opinions = answers.values().flat_map(|status| &status.members);
+    !answers.is_empty() && !opinions.any(|member| member.node == node && member.up)
+}
+
+impl TableSizes {
+    /// Computes the sizes from the status of each member that has answered.
+    pub fn of(record: &ClusterRecord, answers: &BTreeMap<NodeId, NodeStatus>) -> Self {
+        let mut tables = BTreeMap::<Placement, Vec<TableId>>::new();
+        for table in &record.tables {
+            tables.entry(table.placement()).or_default().push(table.id);
+        }
+        let mut by_table = BTreeMap::new();
+        for (placement, tables) in tables {
+            let replicas = counted_replicas(record, placement, answers);
+            if replicas.is_empty() {
+                continue;
+            }
+            let mut sums: BTreeMap<TableId, [u128; 3]> =
+                tables.into_iter().map(|table| (table, [0; 3])).collect();
+            for held in replicas.keys().flat_map(|node| &answers[node].tables) {
+                if let Some([live_keys, tombstones, bytes]) = sums.get_mut(&held.table) {
+                    *live_keys += u128::from(held.live_keys);
+                    *tombstones += u128::from(held.tombstones);
+                    *bytes += u128::from(held.bytes);
+                }
+            }
+            let (counted, vnodes) = (replicas.values().sum::<u128>(), record.vnodes.get());
+            let once = |sum: u128| {
+                let rounded = (sum * u128::from(vnodes) + counted / 2) / counted;
+                u64::try_from(rounded).unwrap_or(u64::MAX)
+            };
+            by_table.extend(sums.into_iter().map(|(table, sums)| {
+                let [live_keys, tombstones, bytes] = sums.map(once);
+                (table, TableSize { live_keys, tombstones, bytes })
+            }));
+        }
+        Self { by_table }
+    }
+
+    /// Returns the size of a table; `None` if none of its replicas has answered, or if the table was created later.
+    pub fn get(&self, table: TableId) -> Option<TableSize> {
+        self.by_table.get(&table).copied()
+    }
+}
+
+/// The nodes whose figures count for a placement, each with its number of virtual nodes.
+///
+/// A node that has lost data would make the tables seem smaller, and a starting node may not know of its loss yet. Such
+/// nodes count only if no other replica has answered.
+fn counted_replicas(
+    record: &ClusterRecord,
+    placement: Placement,
+    answers: &BTreeMap<NodeId, NodeStatus>,
+) -> BTreeMap<NodeId, u128> {
+    let mut replicas = BTreeMap::new();
+    let primaries = record.vnodes.all().flat_map(|vnode| record.primaries(vnode, placement));
+    for node in primaries.filter(|node| answers.contains_key(node)) {
+        *replicas.entry(node).or_default() += 1;
+    }
+    let is_complete =
+        |node: &NodeId| answers[node].recovering_vnodes == 0 && answers[node].state != "starting";
+    if replicas.keys().any(is_complete) {
+        replicas.retain(|node, _| is_complete(node));
+    }
+    replicas
+}
