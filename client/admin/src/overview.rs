@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quoit_client::Client;
 use quoit_protocol::activity::{Activity, OperationActivity, ShownKey, SlowKey};
-use quoit_protocol::status::NodeStatus;
+use quoit_protocol::status::{DISK_SIZE_BYTES, NodeStatus};
 use quoit_ring::{ClusterRecord, NodeId};
 use serde_json::{Map, Value, json};
 
@@ -207,6 +207,7 @@ impl ClusterOverview {
             "data_bytes": table_sum(|table| table.bytes),
             "disk_bytes": status.map(|status| status.storage.disk_bytes),
             "disk_free_bytes": status.and_then(quoit_client::NodeStatus::disk_free_bytes),
+            "disk_size_bytes": status.and_then(|status| status.counter(DISK_SIZE_BYTES)),
             "memory_bytes": status.map(|status| status.storage.memory_bytes),
             "resident_bytes": measured.map(|measured| measured.resident_bytes),
             "clients": measured.map(|measured| measured.clients),
@@ -408,90 +409,4 @@ fn slow_keys(activities: &[(NodeId, Activity)]) -> Vec<SlowKeyRow> {
 }
 
 #[cfg(test)]
-mod tests {
-    use quoit_protocol::activity::{HotKey, LargeSet, Measured};
-    use quoit_ring::{TableId, VnodeIndex};
-
-    use super::*;
-    use crate::members::Changes;
-    use crate::sample;
-
-    fn key(name: &[u8]) -> ShownKey {
-        ShownKey::new(TableId(2), VnodeIndex(3), name, b"")
-    }
-
-    fn status(id: u64, per_second: u64, p99_us: u64, age_ms: u64) -> NodeStatus {
-        let operation = OperationActivity {
-            name: "get".into(),
-            per_second,
-            p99_us,
-            ..OperationActivity::default()
-        };
-        let hot =
-            |name: &[u8], per_second| HotKey { key: key(name), per_second, writes_permille: 500 };
-        let activity = Activity {
-            hot_keys: vec![hot(b"a", per_second), hot(b"\xff", 1)],
-            large_sets: vec![LargeSet { key: key(b"a"), siblings: id as u32, bytes: 9, age_ms }],
-            exchanges: Vec::new(),
-            slow_keys: vec![SlowKey {
-                key: key(b"a"),
-                is_write: true,
-                took_us: 10_000 * id,
-                age_ms,
-            }],
-            measured: Measured { operations: vec![operation], ..Measured::default() },
-        };
-        NodeStatus { activity: Some(Box::new(activity)), ..sample::status(id, &[]) }
-    }
-
-    fn overview() -> ClusterOverview {
-        let answers = [status(1, 100, 900, 5), status(2, 50, 2_000, 3)];
-        ClusterOverview::of(ClusterView {
-            record: sample::record().into(),
-            answers: answers.map(|status| (status.node, status)).into(),
-            silent: [(NodeId(3), "no answer".to_owned())].into(),
-            changes: Changes::default(),
-        })
-    }
-
-    #[test]
-    fn rates_are_added_and_times_are_the_slowest() {
-        let json = overview().json();
-        assert_eq!(json["operations"][0]["per_second"], 150);
-        assert_eq!(json["operations"][0]["p99_us"], 2_000);
-        assert_eq!(json["hot_keys"][0]["per_second"], 150);
-        assert_eq!(json["hot_keys"][0]["writes_per_second"], 75);
-        assert_eq!(json["hot_keys"][0]["nodes"], json!(["n1", "n2"]));
-        assert_eq!(json["hot_keys"][0]["table"], "carts");
-        assert_eq!(json["hot_keys"][1]["key_base64"], "/w==");
-        assert_eq!(json["nodes"][2]["state"], "no answer");
-        assert_eq!(json["nodes"][0]["vnodes_first"], 2);
-    }
-
-    #[test]
-    fn a_member_that_misses_one_overview_is_shown_as_before_unless_it_is_down() {
-        let earlier = [(NodeId(3), status(3, 7, 900, 5))].into();
-        let json = overview().with_earlier_answers(&earlier).json();
-        assert_eq!(
-            (&json["nodes"][2]["state"], &json["problems"]),
-            (&"serving".into(), &json!([]))
-        );
-        assert_eq!(json["operations"][0]["per_second"], 157);
-        let mut overview = overview();
-        for status in overview.view.answers.values_mut() {
-            status.members.iter_mut().for_each(|member| member.up = member.node != NodeId(3));
-        }
-        let json = overview.with_earlier_answers(&earlier).json();
-        assert_eq!(json["nodes"][2]["state"], "down");
-    }
-
-    #[test]
-    fn the_latest_report_of_a_sibling_set_counts() {
-        let json = overview().json();
-        assert_eq!(json["large_sets"].as_array().unwrap().len(), 1);
-        assert_eq!(json["large_sets"][0]["siblings"], 2);
-        // Slow requests for the same key are not combined.
-        assert_eq!(json["slow_keys"].as_array().unwrap().len(), 2);
-        assert_eq!(json["slow_keys"][0]["node"], "n2");
-    }
-}
+mod tests;

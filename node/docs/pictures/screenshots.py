@@ -106,9 +106,10 @@ def capture_cluster(quoit: str, port: int, seconds: int) -> None:
     chromium = shutil.which("chromium") or shutil.which("chromium-browser")
     if chromium is None:
         raise SystemExit("chromium is not on the PATH")
+    up = ["up", "--nodes=6", "--datacenters=2", f"--port={port}"]
     with (
         tempfile.TemporaryDirectory() as data,
-        running([quoit, "up", "--dir", data, "--nodes=5", f"--port={port}"]),
+        running([quoit, *up, "--dir", data]),
     ):
         client = [quoit, "--client", data]
         wait_for_cluster(client)

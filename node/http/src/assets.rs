@@ -19,56 +19,43 @@ const POLICY: HeaderValue = HeaderValue::from_static(
      trusted-types 'none'",
 );
 
+const MARKUP: &str = include_str!("page/page.html");
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+/// The files in `/ui`: name, content type and text.
+const FILES: [(&str, &str, &str); 11] = [
+    ("page.css", "text/css; charset=utf-8", include_str!("page/page.css")),
+    ("icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
+    ("page.js", SCRIPT, include_str!("page/page.js")),
+    ("chart.js", SCRIPT, include_str!("page/chart.js")),
+    ("details.js", SCRIPT, include_str!("page/details.js")),
+    ("figures.js", SCRIPT, include_str!("page/figures.js")),
+    ("lookup.js", SCRIPT, include_str!("page/lookup.js")),
+    ("nodes.js", SCRIPT, include_str!("page/nodes.js")),
+    ("plan.js", SCRIPT, include_str!("page/plan.js")),
+    ("ring.js", SCRIPT, include_str!("page/ring.js")),
+    ("words.js", SCRIPT, include_str!("page/words.js")),
+];
+
 /// A file of the web page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Asset {
     /// The markup.
     Page,
-    /// `page.css`
-    Style,
-    /// `page.js`: requests the state of the cluster and shows it.
-    Script,
-    /// `ring.js`: draws the ring.
-    Ring,
-    /// `chart.js`: draws the last ten minutes.
-    Chart,
-    /// `lookup.js`: finds the nodes that hold a key.
-    Lookup,
-    /// `plan.js`: shows which members join and leave.
-    Plan,
-    /// `words.js`: formats numbers and makes elements.
-    Words,
-    /// `icon.svg`
-    Icon,
+    /// The entry of [`FILES`] with this index.
+    File(usize),
 }
 
 impl Asset {
     /// The file with this name in `/ui`, if there is one.
     pub(crate) fn of(name: &str) -> Option<Self> {
-        match name {
-            "page.css" => Some(Self::Style),
-            "page.js" => Some(Self::Script),
-            "ring.js" => Some(Self::Ring),
-            "chart.js" => Some(Self::Chart),
-            "lookup.js" => Some(Self::Lookup),
-            "plan.js" => Some(Self::Plan),
-            "words.js" => Some(Self::Words),
-            "icon.svg" => Some(Self::Icon),
-            _ => None,
-        }
+        FILES.iter().position(|(known, ..)| *known == name).map(Self::File)
     }
 
     pub(crate) fn response(self) -> Response {
         let (content_type, text) = match self {
-            Self::Page => ("text/html; charset=utf-8", include_str!("page/page.html")),
-            Self::Style => ("text/css; charset=utf-8", include_str!("page/page.css")),
-            Self::Script => ("text/javascript; charset=utf-8", include_str!("page/page.js")),
-            Self::Ring => ("text/javascript; charset=utf-8", include_str!("page/ring.js")),
-            Self::Chart => ("text/javascript; charset=utf-8", include_str!("page/chart.js")),
-            Self::Lookup => ("text/javascript; charset=utf-8", include_str!("page/lookup.js")),
-            Self::Plan => ("text/javascript; charset=utf-8", include_str!("page/plan.js")),
-            Self::Words => ("text/javascript; charset=utf-8", include_str!("page/words.js")),
-            Self::Icon => ("image/svg+xml", include_str!("page/icon.svg")),
+            Self::Page => ("text/html; charset=utf-8", MARKUP),
+            Self::File(index) => (FILES[index].1, FILES[index].2),
         };
         let content_type = HeaderValue::from_static(content_type);
         // Another version of the program has other files: the browser must ask each time.
@@ -93,31 +80,17 @@ mod tests {
 
     #[test]
     fn the_page_uses_only_files_of_this_node_and_never_makes_markup() {
-        let page = include_str!("page/page.html");
         for name in ["page.css", "page.js", "icon.svg"] {
             assert!(
-                page.contains(&format!("\"ui/{name}\"")) && Asset::of(name).is_some(),
+                MARKUP.contains(&format!("\"ui/{name}\"")) && Asset::of(name).is_some(),
                 "{name}"
             );
         }
-        let script = include_str!("page/page.js");
-        for name in ["ring.js", "chart.js", "lookup.js", "plan.js", "words.js"] {
-            assert!(
-                script.contains(&format!("\"./{name}\"")) && Asset::of(name).is_some(),
-                "{name}"
-            );
-        }
-        let all = [
-            page,
-            script,
-            include_str!("page/ring.js"),
-            include_str!("page/chart.js"),
-            include_str!("page/lookup.js"),
-            include_str!("page/plan.js"),
-            include_str!("page/words.js"),
-            include_str!("page/page.css"),
-        ];
-        for text in all {
+        for text in FILES.map(|(.., text)| text).into_iter().chain([MARKUP]) {
+            for import in text.split(" from \"./").skip(1) {
+                let name = import.split('"').next().unwrap();
+                assert!(Asset::of(name).is_some(), "{name} is imported, but not served");
+            }
             let elsewhere = text.replace("http://www.w3.org/2000/svg", "");
             assert!(!elsewhere.contains("://"), "it fetches something");
             for markup in
@@ -130,9 +103,7 @@ mod tests {
 
     #[test]
     fn every_file_has_the_content_security_policy() {
-        let scripts =
-            [Asset::Script, Asset::Ring, Asset::Chart, Asset::Lookup, Asset::Plan, Asset::Words];
-        for asset in scripts.into_iter().chain([Asset::Page, Asset::Style, Asset::Icon]) {
+        for asset in (0..FILES.len()).map(Asset::File).chain([Asset::Page]) {
             let response = asset.response();
             let policy = response.headers()[CONTENT_SECURITY_POLICY].to_str().unwrap();
             assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"));

@@ -48,6 +48,9 @@ impl Browser {
             // The browser's sandbox does not work as root. The only page that is opened is our own.
             .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"])
             .args(["--no-first-run", "--remote-debugging-pipe", "--hide-scrollbars"])
+            // The browser must contact nothing but the page.
+            .args(["--disable-background-networking", "--disable-component-update"])
+            .args(["--disable-sync", "--disable-quic"])
             .arg(format!("--user-data-dir={}", profile.path().display()))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

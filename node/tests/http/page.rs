@@ -120,6 +120,13 @@ async fn a_browser_shows_the_ring_node_details_and_problems() {
     page.wait_for("document.querySelector('#verdict').textContent.endsWith('no problems')").await;
     assert_eq!(page.value("document.querySelector('#plan').hidden").await, true);
     page.wait_for("document.querySelector('#tables').textContent.includes('carts')").await;
+    // The key and its five siblings count once, although three nodes hold them.
+    let cells = "[...document.querySelectorAll('#tables td')].map((cell) => cell.textContent)";
+    let bytes = 14 + SCRIPT_KEY.len() + 5 * "value 0".len();
+    page.wait_for(&format!("{cells}.slice(0, 3).join() === 'carts,1,{bytes} B'")).await;
+    page.wait_for("document.querySelectorAll('.node .disk .meter').length === 3").await;
+    assert_eq!(texts(&mut page, ".datacenter h3, .rack h4").await, ["local", "r1", "r2", "r3"]);
+    assert_eq!(texts(&mut page, "#backup dd, #nodes-note").await, ["\u{2013}", "no schedule", ""]);
     for list in ["hot-keys", "large-sets"] {
         let key = format!("[...document.querySelectorAll('#{list} .key')]");
         page.wait_for(&format!("{key}.some((key) => key.textContent === {SCRIPT_KEY:?})")).await;
@@ -148,6 +155,11 @@ async fn a_browser_shows_the_ring_node_details_and_problems() {
     page.wait_for("document.querySelector('#details').hidden").await;
     assert_eq!(page.errors, [""; 0]);
 
+    shows_thirty_nodes(&mut page).await;
+    page.value("void (window.fetch = window.realFetch)").await;
+    page.wait_for("document.querySelectorAll('.node').length === 3").await;
+    page.wait_for("document.querySelector('#details').hidden").await;
+
     // The page must also report problems in a hidden tab.
     page.value(
         "Object.defineProperty(document, 'hidden', { get: () => true }); \
@@ -162,7 +174,7 @@ async fn a_browser_shows_the_ring_node_details_and_problems() {
         page.value("document.title").await.as_str().is_some_and(|title| title.ends_with(") Quoit"))
     );
     page.wait_for("document.querySelectorAll('#ring .band.short').length === 1").await;
-    page.wait_for("document.querySelector('#owners .away .chip.away') !== null").await;
+    page.wait_for("document.querySelector('#owners .away .dot.bad') !== null").await;
     let is_marked = "[...document.querySelectorAll('#history .event')] \
                      .some((event) => event.textContent === 'n3 down')";
     page.wait_for(is_marked).await;
@@ -172,6 +184,60 @@ async fn a_browser_shows_the_ring_node_details_and_problems() {
     page.wait_for(&format!("!window.isOld && {is_marked}")).await;
     assert_eq!(page.errors, [""; 0]);
     nodes.stop().await;
+}
+
+/// Checks the page with the cluster that `thirty.js` describes.
+async fn shows_thirty_nodes(page: &mut Browser) {
+    // The details stay open while the list is arranged anew.
+    page.click(".node[data-node=n2]").await;
+    page.value(include_str!("page/thirty.js")).await;
+    page.wait_for("document.querySelectorAll('.node').length === 30").await;
+    page.wait_for("document.querySelector('[data-node=n2] + #details:not([hidden])')").await;
+    assert_eq!(texts(page, ".datacenter h3").await, ["<b>east</b>", "constructor", "west"]);
+    let west = ".datacenter:last-child";
+    assert_eq!(texts(page, &format!("{west} h4")).await[1..], ["r2", "r10"]);
+    let in_r10 = texts(page, &format!("{west} .rack:last-child .name b")).await;
+    assert_eq!(in_r10, ["n1", "n4", "n7", "n10"]);
+    let totals = texts(page, &format!("{west} .totals > span")).await;
+    assert_eq!(totals[..2], ["1 of 10 nodes down", "900 requests/s"]);
+    assert_eq!(texts(page, ".node:has(.state.warn) b, .node.away b").await, ["n12", "n7"]);
+    assert_eq!(
+        texts(page, ".node:has(.disk.high) b, .node:has(.p99.high) b").await,
+        ["n12", "n13"]
+    );
+    assert_eq!(
+        texts(page, "[data-node=n12] .disk > span").await,
+        ["95\u{a0}%", "", "5.0 GiB free"]
+    );
+    assert_eq!(texts(page, "[data-node=n30] .disk > span").await, ["not reported"]);
+    let note = texts(page, "#nodes-note").await.concat();
+    assert!(note.contains("0.0.1 on n30") && note.contains("unknown for n30"), "{note}");
+    assert_eq!(
+        texts(page, "#backup.failed dd").await,
+        ["13\u{a0}h\u{a0}5\u{a0}min ago", "late; due every 6\u{a0}h"]
+    );
+    assert_eq!(texts(page, "#problems summary").await, ["3 more problems"]);
+    assert_eq!(texts(page, "main img, h3 b, h4 i").await, [""; 0]);
+    for width in [390, 940, 1200] {
+        page.resize(width, 900).await;
+        assert_eq!(page.value("document.documentElement.scrollWidth").await, width);
+        let overflows = "[...document.querySelectorAll('.node, .rack')] \
+                         .some((part) => part.scrollWidth > part.clientWidth)";
+        assert_eq!(page.value(overflows).await, false, "at {width} pixels");
+    }
+    // A problem leads to its node, also in a datacenter that was closed.
+    page.click(".datacenter:nth-child(2) h3").await;
+    page.wait_for("!document.querySelector('[data-node=n12]').closest('details').open").await;
+    page.click(".problem button").await;
+    page.wait_for("document.querySelector('[open] [data-node=n12] + #details:not([hidden])')")
+        .await;
+    save_screenshot(page.screenshot().await, "page-30-nodes.png");
+}
+
+/// The text of each element that a selector finds.
+async fn texts(page: &mut Browser, selector: &str) -> Vec<String> {
+    let all = format!("[...document.querySelectorAll({selector:?})].map((it) => it.textContent)");
+    serde_json::from_value(page.value(&all).await).expect("a list of texts")
 }
 
 /// Saves a screenshot in the target directory, for people who want to see it.

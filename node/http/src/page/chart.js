@@ -15,6 +15,8 @@ const failedMin = 5;
 const height = 236;
 // Distance in pixels below which events of the same kind share a name.
 const near = 14;
+// Maximum number of nodes that the name of an event lists.
+const namedMax = 4;
 const marks = { down: "bad", restarted: "warn", up: "good" };
 
 let last = null;
@@ -116,7 +118,7 @@ function drawEvents(width, x, events) {
   // The newest events get their names first. If there is no room for a name, it is still the tooltip of its line.
   const beginnings = Array(labels.rows).fill(Infinity);
   const texts = joined(events, x).reverse().flatMap(({ what, place, nodes }) => {
-    const words = `${nodes.join(", ")} ${what}`;
+    const words = `${nodes.length > namedMax ? `${nodes.length} nodes` : nodes.join(", ")} ${what}`;
     const length = 7.5 * words.length + 12;
     const from = Math.max(0, Math.min(place - 3, width - length));
     const row = beginnings.findIndex((beginning) => from + length < beginning);

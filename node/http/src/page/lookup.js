@@ -1,6 +1,6 @@
 // Looks up which nodes hold a key.
 
-import { chip, element, isDown } from "./words.js";
+import { dot, element, isDown } from "./words.js";
 
 const $ = (id) => document.getElementById(id);
 
@@ -53,7 +53,7 @@ export function showOwners(owners, nodes) {
   const replicas = owners.replicas.map(({ node: name }) => {
     const node = nodes.find((other) => other.node === name);
     const state = node?.state ?? "";
-    return element("li", node && !isDown(node) ? "" : "away", chip(name), element("b", "", name), " ", element("span", "quiet", state));
+    return element("li", node && !isDown(node) ? "" : "away", dot(name), element("b", "", name), " ", element("span", "quiet", state));
   });
   const place = element("p", "quiet", "Virtual node ", element("b", "", owners.vnode), ", token ", element("code", "", owners.token));
   $("owners").replaceChildren(element("ul", "replicas", ...replicas), place);

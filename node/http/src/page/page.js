@@ -1,10 +1,13 @@
 // Requests the state of the cluster from this node once a second, and shows it.
 
 import * as chart from "./chart.js";
+import * as details from "./details.js";
+import { showFigures, showProblems } from "./figures.js";
 import * as lookup from "./lookup.js";
+import * as nodes from "./nodes.js";
 import * as plan from "./plan.js";
 import * as ring from "./ring.js";
-import { age, bytes, chip, coloured, count, element, isDown, key, learn, nothing, percent, table, time, withCommands } from "./words.js";
+import { age, bytes, count, dot, element, grouped, key, learn, meter, sum, table, time } from "./words.js";
 
 // Times are in milliseconds.
 const refreshInterval = 1_000;
@@ -13,9 +16,8 @@ const refreshIntervalHidden = 5_000;
 const requestTimeout = 6_000;
 const $ = (id) => document.getElementById(id);
 
-const rows = new Map();
 let token = sessionStorage.getItem("quoit-token");
-let chosen = decodeURIComponent(location.hash.slice(1)) || null;
+let chosen = location.hash.slice(1) || null;
 let last = null;
 let lastAt = 0;
 let timer = null;
@@ -79,18 +81,18 @@ function askForToken(detail) {
 }
 
 function show(overview) {
-  learn(overview.nodes);
+  learn(overview);
   $("cluster").textContent = `cluster ${overview.cluster.slice(0, 8)}, record ${overview.epoch}`;
   $("asked").textContent = `Shown by ${overview.asked}, which asks all members of the cluster once a second.`;
   document.title = overview.problems.length ? `(${overview.problems.length}) Quoit` : "Quoit";
-  showProblems(overview.problems);
+  showProblems(overview, choose);
   plan.show(overview, lastAt);
   showFigures(overview);
   chart.draw($("history"), overview.history, lastAt);
-  showNodes(overview.nodes);
+  nodes.show(overview, chosen, (id) => choose(id === chosen ? null : id));
   ring.draw($("ring"), overview, chosen, found);
   $("ring-words").textContent = ring.words(chosen);
-  showDetails(overview);
+  details.show(overview.nodes.find((node) => node.node === chosen));
   showTables(overview);
   lookup.offer(overview.tables);
   lookup.showOwners(found, overview.nodes);
@@ -98,190 +100,13 @@ function show(overview) {
   showRepair(overview);
 }
 
-function showProblems(problems) {
-  const number = problems.length;
-  $("verdict").hidden = false;
-  $("verdict").classList.toggle("bad", number > 0);
-  $("verdict").textContent = number === 0 ? "\u2713 no problems" : `! ${count(number)} ${number === 1 ? "problem" : "problems"}`;
-  const shown = problems.map((problem) => {
-    const words = [element("p", "", ...withCommands(problem.what))];
-    if (problem.remedy) words.push(element("p", "", ...withCommands(problem.remedy)));
-    return element("div", "problem", ...words);
-  });
-  // Screen readers read every change of this element aloud: change it only if the problems have changed.
-  if (JSON.stringify(problems) !== $("problems").dataset.shown) {
-    $("problems").dataset.shown = JSON.stringify(problems);
-    $("problems").replaceChildren(...shown);
-  }
-}
-
-function showFigures(overview) {
-  const pair = (name, heading, figure, unit) => {
-    const value = element("dd", "", figure);
-    if (unit) value.append(" ", element("small", "", unit));
-    return element("div", name, element("dt", "", heading), value);
-  };
-  const kinds = overview.operations.filter((kind) => kind.name === "get" || kind.name === "put" || kind.per_second > 0);
-  const failed = overview.operations.reduce((sum, kind) => sum + kind.failed_per_second, 0);
-  const figures = kinds.map((kind) => {
-    const times = kind.p99_us ? `p50\u00a0${time(kind.p50_us)}, p99\u00a0${time(kind.p99_us)}` : "";
-    const made = pair("", `${kind.name}s per second`, count(kind.per_second));
-    made.append(element("small", "quiet", times || "\u00a0"));
-    return made;
-  });
-  const down = overview.nodes.filter(isDown).length;
-  const silent = overview.nodes.filter((node) => !node.up && !isDown(node)).length;
-  const nodes = pair(down ? "failed" : "", "nodes up", `${overview.nodes.length - down} of ${overview.nodes.length}`);
-  const held = `${bytes(sum(overview.nodes, "disk_bytes"))} on disk`;
-  nodes.append(element("small", "quiet", silent ? `${count(silent)} without an answer` : held));
-  const lost = pair(failed ? "failed" : "", "not done per second", count(failed));
-  lost.append(element("small", "quiet", `${count(sum(overview.nodes, "in_flight"))} in flight`));
-  $("figures").replaceChildren(nodes, lost, ...figures);
-}
-
-function sum(nodes, of) {
-  return nodes.reduce((all, node) => all + (node[of] ?? 0), 0);
-}
-
-function showNodes(nodes) {
-  const busiest = Math.max(1, ...nodes.map(rateOf));
-  for (const node of nodes) {
-    let row = rows.get(node.node);
-    if (row === undefined) {
-      row = makeRow(node.node);
-      rows.set(node.node, row);
-      $("nodes").append(row.item);
-    }
-    row.button.classList.toggle("away", isDown(node));
-    row.button.setAttribute("aria-expanded", chosen === node.node);
-    row.zone.textContent = `${node.datacenter}/${node.rack}`;
-    row.state.textContent = node.state;
-    row.state.className = `state ${node.state === "serving" ? "good" : isDown(node) ? "bad" : "warn"}`;
-    row.rate.replaceChildren(node.up ? count(rateOf(node)) : nothing, element("small", "", "requests/s"));
-    row.slow.replaceChildren(time(slowestOf(node)), element("small", "", "p99"));
-    row.disk.replaceChildren(bytes(node.disk_bytes), element("small", "", "on disk"));
-    row.share.replaceChildren(`${node.share_percent.toFixed(1)} %`, element("small", "", "of the ring"));
-    row.bar.style.width = `${(100 * rateOf(node)) / busiest}%`;
-  }
-  const here = new Set(nodes.map((node) => node.node));
-  for (const [name, row] of rows) {
-    if (!here.has(name)) {
-      row.item.remove();
-      rows.delete(name);
-    }
-  }
-}
-
-function makeRow(name) {
-  const [zone, state] = [element("span", "quiet"), element("span", "state")];
-  const [rate, share, bar] = [element("span", "figure rate"), element("span", "figure share"), element("i")];
-  const [slow, disk] = [element("span", "figure optional"), element("span", "figure optional")];
-  const label = element("span", "name", name, zone);
-  const button = element("button", "node", element("span", "dot"), label, state, rate, slow, disk, share, element("span", "bar", bar));
-  button.type = "button";
-  button.dataset.node = name;
-  button.setAttribute("aria-controls", "details");
-  button.addEventListener("click", () => choose(chosen === name ? null : name));
-  return { item: element("li", "", coloured(button, name)), button, zone, state, rate, slow, disk, share, bar };
-}
-
-function rateOf(node) {
-  return (node.operations ?? []).reduce((all, kind) => all + kind.per_second, 0);
-}
-
-// The greater p99 of gets and puts. Scans may be of any length, so their times say nothing about the node.
-function slowestOf(node) {
-  const kinds = (node.operations ?? []).filter((kind) => kind.name === "get" || kind.name === "put");
-  return Math.max(0, ...kinds.map((kind) => kind.p99_us));
-}
-
-function choose(name) {
+// Shows the details of a node, or of none with null.
+function choose(id) {
   const before = chosen;
-  chosen = name;
-  window.history.replaceState(null, "", name === null ? location.pathname : `#${encodeURIComponent(name)}`);
+  chosen = id;
+  window.history.replaceState(null, "", id === null ? location.pathname : `#${id}`);
   if (last !== null) show(last);
-  if (name !== null) $("details").scrollIntoView({ block: "nearest", behavior: "smooth" });
-  else if (before !== null) rows.get(before)?.button.focus({ preventScroll: true });
-}
-
-function showDetails(overview) {
-  const node = overview.nodes.find((node) => node.node === chosen);
-  $("details").hidden = node === undefined;
-  if (node === undefined) return;
-  const close = element("button", "close", "Close");
-  close.type = "button";
-  close.addEventListener("click", () => choose(null));
-  const keepsFocus = document.activeElement?.classList.contains("close");
-  const head = element("header", "", chip(node.node), element("h2", "", node.node), element("span", "quiet", node.silence ?? node.state), close);
-  const pairs = element("dl", "pairs");
-  for (const [name, value] of pairsOf(node)) pairs.append(element("div", "", element("dt", "", name), element("dd", "", value)));
-  const parts = [head, pairs];
-  if (node.operations) {
-    const tables = [operationsOf(node), peersOf(node)].map((made) => element("div", "scroll", made));
-    parts.push(element("div", "beside", ...tables));
-  }
-  $("details").replaceChildren(...parts);
-  if (keepsFocus) close.focus({ preventScroll: true });
-}
-
-function pairsOf(node) {
-  const owned = [
-    ["Address", node.address],
-    ["Zone", `${node.datacenter}/${node.rack}`],
-    ["First owner of", `${count(node.vnodes_first)} vnodes`],
-    ["Other owner of", `${count(node.vnodes_other)} vnodes`],
-  ];
-  if (!node.up) return owned;
-  const pairs = [
-    ...owned,
-    ["Up for", age(node.uptime_ms)],
-    ["Version", node.version],
-    ["Record", node.epoch],
-    ["Live keys", count(node.live_keys)],
-    ["Tombstones", count(node.tombstones)],
-    ["Keys and values", bytes(node.data_bytes)],
-    ["On disk", bytes(node.disk_bytes)],
-    ["Free on disk", node.disk_free_bytes === null ? nothing : bytes(node.disk_free_bytes)],
-    ["Not flushed yet", bytes(node.memory_bytes)],
-    ["Memory", node.resident_bytes ? bytes(node.resident_bytes) : nothing],
-    ["Clients", count(node.clients)],
-    ["In flight", count(node.in_flight)],
-    ["Queued to send", bytes(node.queued_bytes)],
-    ["Event loop busy", percent(node.busy_permille, 1_000)],
-    ["Log sync p50", time(node.sync_p50_us)],
-    ["Log sync p99", time(node.sync_p99_us)],
-    ["Scrub progress", percent(node.scrub_permille, 1_000)],
-  ];
-  if (node.recovering_vnodes) pairs.push(["Recovering", `${count(node.recovering_vnodes)} vnodes`]);
-  return pairs;
-}
-
-function operationsOf(node) {
-  return table(
-    [
-      ["Coordinates", "", (kind) => `${kind.name}s`],
-      ["Done/s", "number", (kind) => count(kind.per_second)],
-      ["Not done/s", "number optional", (kind) => count(kind.failed_per_second)],
-      ["p50", "number", (kind) => time(kind.p50_us)],
-      ["p99", "number", (kind) => time(kind.p99_us)],
-      ["Longest", "number optional", (kind) => time(kind.max_us)],
-    ],
-    node.operations,
-    "No measurements yet.",
-  );
-}
-
-function peersOf(node) {
-  const peers = Object.keys(node.clock_offsets_ms).filter((peer) => peer !== node.node);
-  return table(
-    [
-      ["Peer", "", (peer) => element("span", "", chip(peer), peer)],
-      ["Round trip", "number", (peer) => time(node.round_trips_us[peer])],
-      ["Clock offset", "number", (peer) => `${node.clock_offsets_ms[peer] > 0 ? "+" : ""}${node.clock_offsets_ms[peer]} ms`],
-    ],
-    peers,
-    "This node has no peers.",
-  );
+  nodes.reveal(id ?? before);
 }
 
 // Replaces the content of a box, unless it has the focus or is being clicked: the row under the pointer must not
@@ -293,15 +118,19 @@ function fill(box, made) {
 function showTables(overview) {
   const { tables, table_count: all } = overview;
   $("tables-heading").textContent = tables.length < all ? `Tables: the largest ${count(tables.length)} of ${count(all)}` : "Tables";
+  const largest = Math.max(1, ...tables.map((row) => row.bytes_estimate ?? 0));
+  const rate = (perSecond) => count(perSecond >= 10 ? Math.round(perSecond) : perSecond);
+  const name = (row) => Object.assign(element("span", "", row.table), { title: row.table });
   fill(
     "tables",
     table(
       [
-        ["Table", "wide-cell", (row) => row.table],
-        ["Keys", "number optional", (row) => count(row.live_keys_estimate)],
+        ["Table", "wide-cell", name],
+        ["Keys", "number", (row) => count(row.live_keys_estimate)],
         ["Size", "number", (row) => bytes(row.bytes_estimate)],
-        ["Reads/s", "number", (row) => count(row.reads_per_second)],
-        ["Writes/s", "number", (row) => count(row.writes_per_second)],
+        ["", "optional", (row) => meter((row.bytes_estimate ?? 0) / largest)],
+        ["Reads/s", "number optional", (row) => rate(row.reads_per_second)],
+        ["Writes/s", "number optional", (row) => rate(row.writes_per_second)],
         // The text names datacenters with other numbers. It is absent if datacenters count as one.
         ["Replicas", "number optional", (row) => row.replicas ?? row.n],
       ],
@@ -336,7 +165,7 @@ function showKeys(overview) {
     table(
       [
         ["Key", "wide-cell", name],
-        ["Table", "", (row) => row.table],
+        ["Table", "short-cell", (row) => row.table],
         ["At least/s", "number", (row) => count(row.per_second)],
         ["Writes/s", "number optional", (row) => count(row.writes_per_second)],
         ["By", "optional", (row) => shortList(row.nodes)],
@@ -350,7 +179,7 @@ function showKeys(overview) {
     table(
       [
         ["Key", "wide-cell", name],
-        ["Table", "", (row) => row.table],
+        ["Table", "short-cell", (row) => row.table],
         ["Values", "number", (row) => count(row.siblings)],
         ["Bytes", "number", (row) => bytes(row.bytes)],
         ["Seen", "number optional", (row) => `${age(row.age_ms)} ago`],
@@ -368,7 +197,7 @@ function showSlowKeys(overview, name) {
     table(
       [
         ["Key", "wide-cell", name],
-        ["Table", "", (row) => row.table],
+        ["Table", "short-cell", (row) => row.table],
         ["", "optional", (row) => row.operation],
         ["Took", "number", (row) => time(row.took_us)],
         ["Ended", "number optional", (row) => `${age(row.age_ms)} ago`],
@@ -381,18 +210,22 @@ function showSlowKeys(overview, name) {
 }
 
 function showRepair(overview) {
-  const named = (name) => element("span", "", chip(name), name);
-  const hints = overview.hints.map((row) => ({
-    what: row.as === "data" ? "writes kept as a fallback" : "hints",
-    by: row.kept_by,
-    with: row.for,
-    keys: row.keys,
-    bytes: row.bytes,
-    progress: row.keys_per_second ? `${count(row.keys_per_second)}/s` : `waiting for ${age(row.oldest_ms)}`,
-  }));
+  const named = (name) => element("span", "", dot(name), name);
+  // Nearly every member keeps hints for a node that is down, so one row adds them up.
+  const hints = grouped(overview.hints, (row) => `${row.for} ${row.as}`).map(([, rows]) => {
+    const rate = sum(rows, (row) => row.keys_per_second);
+    return {
+      what: rows[0].as === "data" ? "writes kept as a fallback" : "hints",
+      by: rows.map((row) => row.kept_by),
+      with: rows[0].for,
+      keys: sum(rows, (row) => row.keys),
+      bytes: sum(rows, (row) => row.bytes),
+      progress: rate ? `${count(rate)}/s` : `waiting for ${age(Math.max(...rows.map((row) => row.oldest_ms)))}`,
+    };
+  });
   const exchanges = overview.exchanges.map((row) => ({
     what: "comparison",
-    by: row.node,
+    by: [row.node],
     with: row.peer,
     keys: row.keys,
     bytes: row.bytes,
@@ -402,8 +235,8 @@ function showRepair(overview) {
     "repair",
     table(
       [
-        ["What", "", (row) => row.what],
-        ["By", "", (row) => named(row.by)],
+        ["What", "words", (row) => row.what],
+        ["By", "", (row) => shortList(row.by)],
         ["With", "", (row) => named(row.with)],
         ["Keys", "number", (row) => count(row.keys)],
         ["Bytes", "number optional", (row) => bytes(row.bytes)],
@@ -428,6 +261,7 @@ const lookUp = lookup.begin(ask, (owners) => {
 document.addEventListener("visibilitychange", () => {
   if (!document.hidden && timer !== null) turn();
 });
+$("close").addEventListener("click", () => choose(null));
 $("history").addEventListener("pointermove", (event) => {
   $("reading").textContent = chart.read($("history"), event.offsetX);
 });

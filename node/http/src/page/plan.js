@@ -1,6 +1,6 @@
 // Shows the changes of members: who joins and leaves, which virtual nodes still have to move, and for how long.
 
-import { bytes, coloured, count, element, isDown, names } from "./words.js";
+import { bytes, count, element, isDown, meter, names } from "./words.js";
 
 const $ = (id) => document.getElementById(id);
 // The time left is estimated from the progress during this time, in milliseconds.
@@ -47,10 +47,8 @@ function rowOf(learner, overview) {
   const sources = learner.from.length > sourcesMax ? `${learner.from.length} members` : names(learner.from);
   const isWaiting = node !== undefined && isDown(node);
   const copied = learner.bytes_per_second > 0 ? `${bytes(learner.bytes_per_second)}/s` : "";
-  const bar = element("i");
-  bar.style.width = `${isNew ? (100 * held) / all : 0}%`;
   const parts = [element("b", "", learner.node), element("span", "", `${done}, from ${sources}`), element("span", "quiet", isWaiting ? "down" : copied)];
-  return coloured(element("li", isWaiting ? "away" : "", ...parts, ...(isNew ? [element("span", "bar", bar)] : [])), learner.node);
+  return element("li", isWaiting ? "away" : "", ...parts, ...(isNew ? [meter(held / all)] : []));
 }
 
 // Shows the changes, or hides their section if there are none. `now` is the time of the node's answer.

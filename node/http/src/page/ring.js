@@ -1,7 +1,7 @@
 // Draws the ring: a band that shows missing replicas, bars outside that show the request rate of each part, and bars
 // inside that show how many replicas still have to move there.
 
-import { coloured, count, drawn, isDown, time } from "./words.js";
+import { count, drawn, isDown, time } from "./words.js";
 
 const centre = 220;
 const band = { radius: 150, width: 13 };
@@ -108,7 +108,7 @@ function drawShares(chosen) {
     const d = arc(part / known.parts, (part + 1) / known.parts, share.radius);
     const made = drawn("path", { class: "share", d, "stroke-width": share.width, "stroke-opacity": (owned / here.length).toFixed(2) });
     made.dataset.node = chosen;
-    return coloured(made, chosen);
+    return made;
   });
   known.shares.replaceChildren(...paths);
 }

@@ -2,6 +2,7 @@
 
 const plain = new Intl.NumberFormat("en");
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
+const natural = new Intl.Collator("en", { numeric: true });
 
 export const nothing = "\u2013";
 
@@ -10,15 +11,28 @@ export function count(number) {
   return number < 100_000 ? plain.format(number) : short.format(number);
 }
 
+// A number with its noun: "1 node", "2 nodes".
+export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+
+// Adds up a figure of rows. Rows that lack the figure count as 0.
+export const sum = (rows, figureOf) => rows.reduce((all, row) => all + (figureOf(row) ?? 0), 0);
+
+// Groups rows by a name. Returns pairs of a name and its rows, in which "r2" comes before "r10".
+export function grouped(rows, nameOf) {
+  const groups = new Map(rows.map((row) => [nameOf(row), []]));
+  for (const row of rows) groups.get(nameOf(row)).push(row);
+  return [...groups].sort(([one], [other]) => natural.compare(one, other));
+}
+
 export function bytes(number) {
   if (number === null || number === undefined) return nothing;
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
   let unit = 0;
-  while (number >= 1023.95 && unit < units.length - 1) {
+  while (number >= 1023.5 && unit < units.length - 1) {
     number /= 1024;
     unit += 1;
   }
-  return `${unit === 0 ? number : number.toFixed(1)} ${units[unit]}`;
+  return `${number.toFixed(unit === 0 || number >= 99.95 ? 0 : 1)} ${units[unit]}`;
 }
 
 // Formats a time in microseconds.
@@ -34,7 +48,8 @@ export function age(milliseconds) {
   if (milliseconds === null || milliseconds === undefined) return nothing;
   const seconds = Math.floor(milliseconds / 1_000);
   const [days, hours, minutes] = [Math.floor(seconds / 86_400), Math.floor(seconds / 3_600) % 24, Math.floor(seconds / 60) % 60];
-  const text = (...parts) => parts.join("\u00a0");
+  // The second unit is left out if its number is 0.
+  const text = (...parts) => parts.slice(0, parts[2] === 0 ? 2 : 4).join("\u00a0");
   if (days) return text(days, "d", hours, "h");
   if (hours) return text(hours, "h", minutes, "min");
   if (minutes) return text(minutes, "min", seconds % 60, "s");
@@ -75,32 +90,34 @@ export function drawn(tag, attributes, ...children) {
   return made;
 }
 
-// The colours of nodes: four hues that are easy to distinguish, then hues by the golden angle. None is green, yellow
-// or red, because those show states.
-const hues = [255, 330, 200, 290];
-const [hueMin, hueRange] = [185, 165];
-const hueOf = new Map();
-let away = new Set();
+// A bar that is filled to a share from 0 to 1.
+export function meter(share) {
+  const filled = element("i");
+  filled.style.width = `${(100 * share).toFixed(1)}%`;
+  return element("span", "meter", filled);
+}
+
+// The tone of each node, by its id.
+let tones = new Map();
 
 // Whether a node is down: neither this node nor another one reaches it. Without an answer here alone, it still serves
 // requests of others.
 export const isDown = (node) => node.state === "down";
 
-export function learn(nodes) {
-  nodes.forEach(({ node }, at) => hueOf.set(node, at < hues.length ? hues[at] : Math.round(hueMin + ((at * 137.508) % hueRange))));
-  away = new Set(nodes.filter(isDown).map(({ node }) => node));
+// Notes the state of each node, for `toneOf` and `dot`.
+export function learn({ nodes, problems }) {
+  const named = new Set(problems.flatMap((problem) => problem.nodes));
+  const tone = (node) => (isDown(node) ? "bad" : node.state !== "serving" || named.has(node.node) ? "warn" : "good");
+  tones = new Map(nodes.map((node) => [node.node, tone(node)]));
 }
 
-// Gives an element the colour of a node.
-export function coloured(made, node) {
-  made.classList.add("of-node");
-  made.style.setProperty("--hue", hueOf.get(node) ?? 0);
-  return made;
-}
+// "bad" for a node that is down, "warn" for a node with any other problem, otherwise "good".
+export const toneOf = (id) => tones.get(id) ?? "good";
 
-export function chip(node) {
-  const made = coloured(element("span", away.has(node) ? "chip away" : "chip"), node);
-  made.title = away.has(node) ? `${node} is down` : node;
+// A mark in the colour and form of a node's state.
+export function dot(id) {
+  const made = element("span", `dot ${toneOf(id)}`);
+  made.title = toneOf(id) === "bad" ? `${id} is down` : id;
   return made;
 }
 

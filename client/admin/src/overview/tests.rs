@@ -1,0 +1,78 @@
+//! Tests of the overview.
+
+use quoit_protocol::activity::{HotKey, LargeSet, Measured};
+use quoit_ring::{TableId, VnodeIndex};
+
+use super::*;
+use crate::members::Changes;
+use crate::sample;
+
+fn key(name: &[u8]) -> ShownKey {
+    ShownKey::new(TableId(2), VnodeIndex(3), name, b"")
+}
+
+fn status(id: u64, per_second: u64, p99_us: u64, age_ms: u64) -> NodeStatus {
+    let operation = OperationActivity {
+        name: "get".into(),
+        per_second,
+        p99_us,
+        ..OperationActivity::default()
+    };
+    let hot = |name: &[u8], per_second| HotKey { key: key(name), per_second, writes_permille: 500 };
+    let activity = Activity {
+        hot_keys: vec![hot(b"a", per_second), hot(b"\xff", 1)],
+        large_sets: vec![LargeSet { key: key(b"a"), siblings: id as u32, bytes: 9, age_ms }],
+        exchanges: Vec::new(),
+        slow_keys: vec![SlowKey { key: key(b"a"), is_write: true, took_us: 10_000 * id, age_ms }],
+        measured: Measured { operations: vec![operation], ..Measured::default() },
+    };
+    NodeStatus { activity: Some(Box::new(activity)), ..sample::status(id, &[]) }
+}
+
+fn overview() -> ClusterOverview {
+    let answers = [status(1, 100, 900, 5), status(2, 50, 2_000, 3)];
+    ClusterOverview::of(ClusterView {
+        record: sample::record().into(),
+        answers: answers.map(|status| (status.node, status)).into(),
+        silent: [(NodeId(3), "no answer".to_owned())].into(),
+        changes: Changes::default(),
+    })
+}
+
+#[test]
+fn rates_are_added_and_times_are_the_slowest() {
+    let json = overview().json();
+    assert_eq!(json["operations"][0]["per_second"], 150);
+    assert_eq!(json["operations"][0]["p99_us"], 2_000);
+    assert_eq!(json["hot_keys"][0]["per_second"], 150);
+    assert_eq!(json["hot_keys"][0]["writes_per_second"], 75);
+    assert_eq!(json["hot_keys"][0]["nodes"], json!(["n1", "n2"]));
+    assert_eq!(json["hot_keys"][0]["table"], "carts");
+    assert_eq!(json["hot_keys"][1]["key_base64"], "/w==");
+    assert_eq!(json["nodes"][2]["state"], "no answer");
+    assert_eq!(json["nodes"][0]["vnodes_first"], 2);
+}
+
+#[test]
+fn a_member_that_misses_one_overview_is_shown_as_before_unless_it_is_down() {
+    let earlier = [(NodeId(3), status(3, 7, 900, 5))].into();
+    let json = overview().with_earlier_answers(&earlier).json();
+    assert_eq!((&json["nodes"][2]["state"], &json["problems"]), (&"serving".into(), &json!([])));
+    assert_eq!(json["operations"][0]["per_second"], 157);
+    let mut overview = overview();
+    for status in overview.view.answers.values_mut() {
+        status.members.iter_mut().for_each(|member| member.up = member.node != NodeId(3));
+    }
+    let json = overview.with_earlier_answers(&earlier).json();
+    assert_eq!(json["nodes"][2]["state"], "down");
+}
+
+#[test]
+fn the_latest_report_of_a_sibling_set_counts() {
+    let json = overview().json();
+    assert_eq!(json["large_sets"].as_array().unwrap().len(), 1);
+    assert_eq!(json["large_sets"][0]["siblings"], 2);
+    // Slow requests for the same key are not combined.
+    assert_eq!(json["slow_keys"].as_array().unwrap().len(), 2);
+    assert_eq!(json["slow_keys"][0]["node"], "n2");
+}
