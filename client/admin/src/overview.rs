@@ -18,7 +18,7 @@ use crate::json::put_bytes;
 use crate::members::KnownChanges;
 use crate::notation::Notation;
 use crate::shares::{Share, share_json, shares};
-use crate::status::ClusterView;
+use crate::status::{BackupState, ClusterView};
 
 /// Maximum number of hot keys, of large sibling sets and of slow keys that are shown for the whole cluster.
 const KEYS_MAX: usize = 20;
@@ -179,6 +179,7 @@ impl ClusterOverview {
             "hints": self.hints_json(),
             "exchanges": self.exchanges_json(),
             "changes": self.view.changes_json(),
+            "backups": self.view.backups().as_ref().map(BackupState::json),
         })
     }
 

@@ -1,6 +1,7 @@
 //! Tests of the overview.
 
 use quoit_protocol::activity::{HotKey, LargeSet, Measured};
+use quoit_protocol::backup::{BACKUP_AGE_SECONDS, BACKUP_INTERVAL_SECONDS, BACKUP_NEWEST};
 use quoit_ring::{TableId, VnodeIndex};
 
 use super::*;
@@ -75,4 +76,24 @@ fn the_latest_report_of_a_sibling_set_counts() {
     // Slow requests for the same key are not combined.
     assert_eq!(json["slow_keys"].as_array().unwrap().len(), 2);
     assert_eq!(json["slow_keys"][0]["node"], "n2");
+}
+
+#[test]
+fn the_last_backup_and_the_size_of_a_disk_are_null_unless_a_node_reports_them() {
+    let mut overview = overview();
+    assert_eq!(overview.json()["backups"], Value::Null);
+    let reported = [
+        (BACKUP_INTERVAL_SECONDS, 60),
+        (BACKUP_NEWEST, 1_000),
+        (BACKUP_AGE_SECONDS, 121),
+        (DISK_SIZE_BYTES, 500),
+    ];
+    let second = overview.view.answers.get_mut(&NodeId(2)).unwrap();
+    second.counters = reported.map(|(name, figure)| (name.to_owned(), figure)).to_vec();
+    let json = overview.json();
+    // The page reads these fields.
+    let backups =
+        ["age_seconds", "interval_seconds", "late", "uploading"].map(|it| &json["backups"][it]);
+    assert_eq!(json!(backups), json!([121, 60, true, []]));
+    assert_eq!(json!([0, 1].map(|at| &json["nodes"][at]["disk_size_bytes"])), json!([null, 500]));
 }
