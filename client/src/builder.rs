@@ -4,24 +4,30 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quoit_protocol::{AskRecord, FailureCode};
+use quoit_quic::{NameResolver, ResolveError};
 use quoit_revocation::RevokedSerials;
-use quoit_ring::{ClusterId, ParseClusterIdError, Zone, canonical, odd_character_hint};
+use quoit_ring::{Address, ClusterId, ParseClusterIdError, Zone, odd_character_hint};
 use quoit_session::{Configuration, OperationError, Request, Seed};
 use serde::Deserialize;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 use crate::client::{Client, Clock, DriverHandle, Known, trail_of};
+use crate::contacts::Contacts;
 use crate::credentials::{CredentialFiles, Credentials, IdentityFiles, read};
 use crate::driver::Driver;
-use crate::{Profile, Trail, tls};
+use crate::{FoundingClient, Profile, Trail, TrailEntry, tls};
 
 /// Default for the maximum number of requests in flight.
 const IN_FLIGHT_MAX: usize = 4_096;
 /// Default timeout for connecting to the cluster.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of names without an address that an error shows.
+const UNRESOLVED_SHOWN_MAX: usize = 3;
 /// Name of the configuration file in a client's directory.
 const CONFIGURATION_FILE: &str = "client.toml";
 
@@ -76,7 +82,7 @@ impl fmt::Debug for Identity {
 #[derive(Debug, Clone)]
 pub struct ClientBuilder {
     cluster: Option<ClusterId>,
-    contact_points: Vec<SocketAddr>,
+    contacts: Contacts,
     identity: Option<Identity>,
     revoked_pem: Vec<u8>,
     revoked_serials: RevokedSerials,
@@ -144,6 +150,15 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
+    /// Adds the contact points that have no address to the reasons.
+    fn with_unresolved(mut self, errors: &[ResolveError]) -> Self {
+        if let Self::Unreachable(trail) = &mut self {
+            let entry = |error: &ResolveError| TrailEntry { node: None, what: error.to_string() };
+            trail.entries.extend(errors.iter().take(UNRESOLVED_SHOWN_MAX).map(entry));
+        }
+        self
+    }
+
     fn from_session(error: OperationError) -> Self {
         match error {
             OperationError::Refused { failure, .. } if failure.code == FailureCode::Forbidden => {
@@ -183,13 +198,9 @@ impl ConfigurationFile {
         }
     }
 
-    fn addresses(&self) -> Result<Vec<SocketAddr>, String> {
-        let address = |text: &String| {
-            text.parse().map_err(|_| {
-                let hint = odd_character_hint(text, 0).map_or_else(String::new, |it| format!("; {it}"));
-                format!("contact_points: {text:?} is no IP address with a port, such as \"192.0.2.1:7101\"{hint}")
-            })
-        };
+    fn addresses(&self) -> Result<Vec<Address>, String> {
+        let address =
+            |text: &String| text.parse().map_err(|error| format!("contact_points: {error}"));
         self.contact_points.iter().map(address).collect()
     }
 }
@@ -205,7 +216,7 @@ impl ClientBuilder {
     pub fn new() -> Self {
         Self {
             cluster: None,
-            contact_points: Vec::new(),
+            contacts: Contacts::default(),
             identity: None,
             revoked_pem: Vec::new(),
             revoked_serials: RevokedSerials::default(),
@@ -224,7 +235,7 @@ impl ClientBuilder {
     ///
     /// ```toml
     /// cluster = "00112233445566778899aabbccddeeff"
-    /// contact_points = ["127.0.0.1:7101"]
+    /// contact_points = ["127.0.0.1:7101", "db2.example.com:7101"]
     /// authority = "authority.pem"
     /// certificate = "client.pem"
     /// key = "client.key"
@@ -278,7 +289,7 @@ impl ClientBuilder {
         };
         let revoked = file.revoked.map(|path| directory.join(path));
         let revoked_pem = revoked.as_deref().map(read).transpose()?.unwrap_or_default();
-        let builder = Self::new().cluster(cluster).contact_points(contact_points);
+        let builder = Self::new().cluster(cluster).contacts(contact_points);
         let builder = builder.identity(identity.read()?).revoked(revoked_pem);
         let builder = match (file.datacenter, file.rack) {
             (Some(datacenter), Some(rack)) => builder.zone(datacenter, rack),
@@ -297,9 +308,47 @@ impl ClientBuilder {
 
     /// Addresses of some nodes, from which the client learns the others. If all are IPv4 addresses, the client uses
     /// IPv4 only.
-    pub fn contact_points(mut self, addresses: impl IntoIterator<Item = SocketAddr>) -> Self {
-        self.contact_points = addresses.into_iter().map(canonical).collect();
+    pub fn contact_points(self, addresses: impl IntoIterator<Item = SocketAddr>) -> Self {
+        self.contacts(addresses.into_iter().map(Address::from))
+    }
+
+    /// Like [`ClientBuilder::contact_points`], but the addresses may have host names. One name may stand for several
+    /// nodes. Whenever no member answers, the client resolves the names again. So it finds a cluster whose addresses have
+    /// all changed.
+    ///
+    /// ```
+    /// let builder = quoit_client::ClientBuilder::new().contacts(["quoit.example.com:7101".parse()?]);
+    /// # Ok::<(), quoit_client::ParseAddressError>(())
+    /// ```
+    pub fn contacts(mut self, addresses: impl IntoIterator<Item = Address>) -> Self {
+        self.contacts.addresses = addresses.into_iter().collect();
         self
+    }
+
+    /// The source of addresses for host names, in place of the system's resolver.
+    #[doc(hidden)]
+    pub fn resolver(mut self, resolver: NameResolver) -> Self {
+        self.contacts.resolver = resolver;
+        self
+    }
+
+    /// A client for `quoit init`, and the contact points that it is to ask.
+    #[doc(hidden)]
+    pub fn for_founding(&self) -> Result<(FoundingClient, Vec<Address>), ConnectError> {
+        let (cluster, credentials) = self.check()?;
+        let client = FoundingClient { cluster, name: self.name.clone(), credentials };
+        Ok((client, self.contacts.addresses.clone()))
+    }
+
+    /// Checks that no setting is missing, and that the credentials can be used.
+    fn check(&self) -> Result<(ClusterId, Arc<Credentials>), ConnectError> {
+        let Self { cluster, identity, revoked_pem, revoked_serials, files, .. } = self.clone();
+        let cluster = cluster.ok_or(ConnectError::Missing("the id of the cluster"))?;
+        let identity = identity.ok_or(ConnectError::Missing("its certificate and key"))?;
+        if self.contacts.addresses.is_empty() {
+            return Err(ConnectError::Missing("the address of a node"));
+        }
+        Ok((cluster, Credentials::new(identity, revoked_pem, revoked_serials, files)?))
     }
 
     /// Credentials of the client.
@@ -396,17 +445,16 @@ impl ClientBuilder {
     /// # Panics
     /// If it is called outside a tokio runtime with I/O and time enabled.
     pub async fn connect(self) -> Result<Client, ConnectError> {
-        let cluster = self.cluster.ok_or(ConnectError::Missing("the id of the cluster"))?;
-        let identity = self.identity.ok_or(ConnectError::Missing("its certificate and key"))?;
-        if self.contact_points.is_empty() {
-            return Err(ConnectError::Missing("the address of a node"));
+        let (cluster, credentials) = self.check()?;
+        let began = Instant::now();
+        let (contact_points, unresolved) = self.contacts.resolve_within(self.connect_timeout).await;
+        if contact_points.is_empty() {
+            return Err(ConnectError::Unreachable(Trail::default()).with_unresolved(&unresolved));
         }
-        let credentials =
-            Credentials::new(identity, self.revoked_pem, self.revoked_serials, self.files)?;
-        let endpoint = tls::endpoint(&self.contact_points).map_err(ConnectError::Socket)?;
+        let endpoint = tls::endpoint(&contact_points).map_err(ConnectError::Socket)?;
         let configuration = Configuration {
             cluster,
-            contact_points: self.contact_points,
+            contact_points,
             client: self.name,
             in_flight_max: self.in_flight_max,
             zone: self.zone,
@@ -425,7 +473,7 @@ impl ClientBuilder {
             known,
         );
         let dropped_count = driver.dropped_count();
-        tokio::spawn(driver.run());
+        tokio::spawn(driver.run(self.contacts));
         let handle = DriverHandle::new(
             commands,
             known_seen,
@@ -434,12 +482,15 @@ impl ClientBuilder {
             self.profile,
             dropped_count,
         );
+        // A slow resolver must not use up the time for an attempt to connect.
+        let timeout =
+            self.connect_timeout.saturating_sub(began.elapsed()).max(self.connect_timeout / 2);
         let submission = handle
-            .submit(Request::new(AskRecord {}), None, &Profile::new().timeout(self.connect_timeout))
+            .submit(Request::new(AskRecord {}), None, &Profile::new().timeout(timeout))
             .map_err(ConnectError::from_session)?;
         match submission.outcome().await {
             Some(Ok(_)) => Ok(Client::new(handle)),
-            Some(Err(error)) => Err(ConnectError::from_session(error)),
+            Some(Err(error)) => Err(ConnectError::from_session(error).with_unresolved(&unresolved)),
             None => Err(ConnectError::Unreachable(Trail::default())),
         }
     }

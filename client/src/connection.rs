@@ -42,9 +42,21 @@ const QUEUE_BYTES_START: usize = 16 << 10;
 /// An event of a connection, for the driver.
 #[derive(Debug)]
 pub(crate) enum LinkEvent {
-    Opened { link: LinkId },
-    Received { link: LinkId, responses: Vec<(u64, ClientResponse)> },
-    Lost { link: LinkId, failure: LinkFailure },
+    Opened {
+        link: LinkId,
+    },
+    Received {
+        link: LinkId,
+        responses: Vec<(u64, ClientResponse)>,
+    },
+    Lost {
+        link: LinkId,
+        failure: LinkFailure,
+    },
+    /// The contact points have these addresses now.
+    Resolved {
+        addresses: Vec<SocketAddr>,
+    },
 }
 
 /// What is needed to open a connection.
@@ -209,7 +221,7 @@ async fn converse(
     ended
 }
 
-async fn open(
+pub(crate) async fn open(
     target: &Target,
     endpoint: &Endpoint,
 ) -> Result<(Connection, SendStream, RecvStream), LinkFailure> {
@@ -223,7 +235,7 @@ async fn open(
 }
 
 /// Closes a connection, and returns once the packet that informs the node was sent.
-async fn close(connection: &Connection, reason: &str) {
+pub(crate) async fn close(connection: &Connection, reason: &str) {
     if connection.close_reason().is_some() {
         return;
     }
@@ -244,11 +256,11 @@ async fn close(connection: &Connection, reason: &str) {
 }
 
 /// Whether trying again may help after a connection has ended with this error.
-fn lost(target: &Target, error: &ConnectionError) -> LinkFailure {
+pub(crate) fn lost(target: &Target, error: &ConnectionError) -> LinkFailure {
     match error {
         ConnectionError::TransportError(error) if is_crypto(error.code) => {
             let advice = match OTHER_ISSUER.iter().any(|text| error.reason.contains(text)) {
-                true => ": correct the address if it belongs to another cluster",
+                true => ": correct the address or the secret if it belongs to another cluster",
                 false => "",
             };
             LinkFailure::Refused(format!(

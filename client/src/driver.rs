@@ -19,6 +19,7 @@ use tokio::time::Sleep;
 use crate::client::{Answered, Clock, Command, DroppedCount, Ended, Known};
 use crate::coalescing::{Coalescing, may_wait};
 use crate::connection::{self, CLOSE_TIMEOUT, LinkEvent, Outgoing, Target};
+use crate::contacts::Contacts;
 use crate::credentials::Credentials;
 use crate::metrics::{Kind, Metrics};
 use crate::tls;
@@ -41,6 +42,8 @@ pub(crate) struct Driver {
     link_event_sender: mpsc::Sender<LinkEvent>,
     link_events: mpsc::Receiver<LinkEvent>,
     links: BTreeMap<LinkId, Arc<Outgoing>>,
+    /// Whether the names of the contact points must be resolved again.
+    is_cut_off: watch::Sender<bool>,
     coalescing: Coalescing,
     replies: HashMap<OperationId, PendingReply>,
     dropped_count: DroppedCount,
@@ -89,6 +92,7 @@ impl Driver {
             link_event_sender,
             link_events,
             links: BTreeMap::new(),
+            is_cut_off: watch::Sender::new(true),
             coalescing: Coalescing::default(),
             replies: HashMap::new(),
             dropped_count: DroppedCount::default(),
@@ -105,7 +109,10 @@ impl Driver {
     }
 
     /// Runs until the client is closed or its last handle is gone.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(mut self, contacts: Contacts) {
+        tokio::spawn(
+            contacts.follow(self.is_cut_off.subscribe(), self.link_event_sender.downgrade()),
+        );
         let mut commands = Vec::with_capacity(BATCH_MAX);
         let mut link_events = Vec::with_capacity(BATCH_MAX);
         let done = loop {
@@ -171,6 +178,7 @@ impl Driver {
                     self.links.remove(&link);
                     self.handle(Event::Lost { link, failure });
                 }
+                LinkEvent::Resolved { addresses } => self.handle(Event::Resolved { addresses }),
                 LinkEvent::Received { link, responses } => {
                     for (request, response) in responses {
                         self.handle(Event::Received { link, request, response });
@@ -200,6 +208,10 @@ impl Driver {
                 }
                 Command::Close { done } => close = Some(done),
             }
+        }
+        let is_cut_off = self.session.is_cut_off();
+        if is_cut_off != *self.is_cut_off.borrow() {
+            self.is_cut_off.send_replace(is_cut_off);
         }
         let flush = |link| self.links.get(&link).into_iter().for_each(|outgoing| outgoing.flush());
         self.coalescing.release(self.clock.now(), |link| self.session.in_flight_on(link), flush);
@@ -234,13 +246,13 @@ impl Driver {
     /// Executes an effect. Returns an event if the effect could not be executed.
     fn execute(&mut self, now: Instant, effect: Effect) -> Option<Event> {
         match effect {
-            Effect::Connect { link, address, node } => {
+            Effect::Connect { link, address, node: _ } => {
                 let outgoing = Arc::new(Outgoing::default());
                 self.links.insert(link, Arc::clone(&outgoing));
                 let target = Target {
                     link,
                     address,
-                    server_name: tls::server_name(self.cluster, node),
+                    server_name: tls::server_name(self.cluster),
                     credentials: Arc::clone(&self.credentials),
                 };
                 let link_events = self.link_event_sender.clone();

@@ -76,12 +76,14 @@ mod client;
 mod coalescing;
 mod conditional;
 mod connection;
+mod contacts;
 mod context;
 mod credentials;
 mod driver;
 mod edit;
 mod error;
 mod expiry_pass;
+mod founding;
 mod key;
 pub mod large;
 #[cfg(test)]
@@ -116,6 +118,8 @@ pub use context::{Context, ParseContextError};
 pub use edit::{Edit, EditError, Edited};
 pub use error::{ReadError, StatusError, TableChangeError, TableError, WriteError, with_sources};
 pub use expiry_pass::SettleExpiryError;
+#[doc(hidden)]
+pub use founding::FoundingClient;
 pub use key::{IntoKey, KeyPart};
 #[doc(hidden)]
 pub use members::MembersError;
@@ -125,6 +129,9 @@ pub use partition::DeletePartitionError;
 pub use profile::{Profile, RetryPolicy};
 #[doc(inline)]
 pub use quoit_items as items;
+#[doc(hidden)]
+pub use quoit_quic::{NameResolver, ResolveError};
+pub use quoit_ring::{Address, ParseAddressError};
 pub use resolve::{LastWriter, Max, Resolver, Union};
 pub use service::{Service, new_trace_id};
 pub use session::Session;

@@ -9,7 +9,7 @@ use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Endpoint, EndpointConfig, TransportConfig};
 use quoit_quic::RECEIVED_PACKET_BYTES_MAX;
 use quoit_revocation::{RevokedSerials, newest_lists};
-use quoit_ring::{ClusterId, NodeId};
+use quoit_ring::ClusterId;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::PrivateKeyDer;
@@ -61,27 +61,23 @@ fn is_loopback(address: &SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
 }
 
-/// The name that a node's certificate must contain: that of the node, or that of any node of the cluster.
-pub(crate) fn server_name(cluster: ClusterId, node: Option<NodeId>) -> String {
-    match node {
-        Some(node) => format!("{node}.{cluster}.quoit"),
-        None => format!("node.{cluster}.quoit"),
-    }
+/// The name in the certificates of all nodes. Those of an outside issuer have no id, so the welcome says which node has
+/// answered. Nodes are trusted with that, as they are with the cluster record.
+pub(crate) fn server_name(cluster: ClusterId) -> String {
+    format!("node.{cluster}.quoit")
 }
 
 /// Opens the UDP socket for all connections.
 pub(crate) fn endpoint(contact_points: &[SocketAddr]) -> io::Result<Endpoint> {
-    let any: SocketAddr = if contact_points.iter().all(SocketAddr::is_ipv4) {
-        (Ipv4Addr::UNSPECIFIED, 0).into()
-    } else {
-        (Ipv6Addr::UNSPECIFIED, 0).into()
+    let for_ipv4 = || socket((Ipv4Addr::UNSPECIFIED, 0).into());
+    let socket = match contact_points.iter().all(SocketAddr::is_ipv4) {
+        true => for_ipv4()?,
+        false => match socket((Ipv6Addr::UNSPECIFIED, 0).into()) {
+            // A name may have addresses of both kinds on a host without IPv6.
+            Err(_) if contact_points.iter().any(SocketAddr::is_ipv4) => for_ipv4()?,
+            socket => socket?,
+        },
     };
-    let socket = Socket::new(Domain::for_address(any), Type::DGRAM, Some(Protocol::UDP))?;
-    if any.is_ipv6() {
-        // If the system refuses this, only IPv6 addresses can be reached.
-        let _ = socket.set_only_v6(false);
-    }
-    socket.bind(&any.into())?;
     let mut config = EndpointConfig::default();
     // Nodes elsewhere send no large packets, and the endpoint allocates room for thousands of packets of this size.
     if contact_points.iter().any(is_loopback) {
@@ -90,6 +86,16 @@ pub(crate) fn endpoint(contact_points: &[SocketAddr]) -> io::Result<Endpoint> {
             .expect("QUIC allows packets of that size");
     }
     quoit_quic::endpoint(config, None, socket.into())
+}
+
+fn socket(any: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(any), Type::DGRAM, Some(Protocol::UDP))?;
+    if any.is_ipv6() {
+        // If the system refuses this, only IPv6 addresses can be reached.
+        let _ = socket.set_only_v6(false);
+    }
+    socket.bind(&any.into())?;
+    Ok(socket)
 }
 
 fn transport(remote: IpAddr) -> TransportConfig {

@@ -2,7 +2,8 @@
 //! random numbers.
 //!
 //! - [`Token`], [`VnodeIndex`]: the position of a partition key on the ring.
-//! - [`NodeId`], [`Member`], [`Zone`]: the nodes of a cluster, and their datacenters and racks.
+//! - [`NodeId`], [`Member`], [`Zone`]: the nodes of a cluster, and their datacenters and racks. [`Address`] and
+//!   [`Names`]: their host names and names.
 //! - [`ClusterRecord`]: one version of members, owners and tables. [`assignment`] computes owners, and [`layout`]
 //!   changes members. [`access`] has the roles, access tokens and revocations in the record, and [`backup`] the
 //!   schedule of backups.
@@ -12,6 +13,7 @@
 //!   needs. [`TableSchema`]: the key attributes of a table of items.
 
 pub mod access;
+mod address;
 pub mod assignment;
 pub mod backup;
 mod corrected;
@@ -19,6 +21,7 @@ mod error_text;
 mod hybrid;
 pub mod layout;
 mod level;
+mod names;
 mod node;
 mod odd_characters;
 mod placement;
@@ -35,10 +38,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use address::{Address, ParseAddressError};
 pub use corrected::CorrectedClock;
 pub use error_text::with_sources;
 pub use hybrid::{HybridClock, HybridTime, LeaseExhausted, WallTime};
 pub use level::{Level, LevelError, ParseLevelError};
+pub use names::{Applicant, Names, Naming, NodeName, ParseNodeNameError, Standing};
 pub use node::{
     ClusterId, Member, NodeId, ParseClusterIdError, ParseNodeIdError, ParseZoneError, Zone,
     canonical, source_of,

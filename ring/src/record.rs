@@ -84,6 +84,9 @@ pub struct Extension {
     /// The schedule of backups to object storage.
     #[serde(default)]
     pub backups: Option<Schedule>,
+    /// The names of nodes and of their hosts.
+    #[serde(default)]
+    pub names: crate::Names,
 }
 
 /// One entry of a preference list.

@@ -5,6 +5,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use crate::founding::FoundingMessage;
 use crate::frame::{BODY_BYTES_MAX, Frame, FrameError, HEADER_BYTES, put_frame, take_frame};
 use crate::{ClientRequest, ClientResponse, Seen};
 
@@ -55,6 +56,10 @@ pub fn client_messages(bytes: &[u8]) {
     if let Ok(message) = ClientResponse::read(&frame) {
         let put = put_with(|buffer| message.put(frame.request, buffer));
         assert_eq!(ClientResponse::read(&put).as_ref(), Ok(&message), "what is put reads back");
+    }
+    if let Ok(message) = FoundingMessage::read(&frame) {
+        let put = put_with(|buffer| message.put(frame.request, buffer));
+        assert_eq!(FoundingMessage::read(&put).as_ref(), Ok(&message), "what is put reads back");
     }
 }
 

@@ -11,6 +11,7 @@ pub mod edit;
 mod exchange;
 pub mod expiry;
 pub mod facts;
+pub mod founding;
 pub mod frame;
 mod get;
 mod hello;

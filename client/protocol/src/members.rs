@@ -2,7 +2,7 @@
 //! sends it to a node.
 
 use quoit_ring::layout::{Plan, Staged, planned_owners};
-use quoit_ring::{ClusterRecord, NodeId};
+use quoit_ring::{Applicant, ClusterRecord, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
@@ -10,6 +10,8 @@ use crate::rights::Need;
 
 /// The oldest client protocol with these requests.
 pub const MEMBERS_SINCE: u16 = 6;
+/// The oldest client protocol with [`MembersChange::Claim`] and [`MembersChange::ApplyInstead`].
+pub const NAMES_SINCE: u16 = 7;
 /// The request number of a [`RecordAnswer`](crate::RecordAnswer) that a node sends without a request. When members have
 /// joined or left, each node sends the record to all its clients in this way. Otherwise, after enough changes, an idle
 /// client might know no member any more. Older clients ignore such an answer.
@@ -49,7 +51,10 @@ impl Describe for ChangeMembers {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: MEMBERS_SINCE,
+            version_min: match self.change {
+                MembersChange::Claim(_) | MembersChange::ApplyInstead(_) => NAMES_SINCE,
+                _ => MEMBERS_SINCE,
+            },
             target: Target::Node,
             needs: Needs::Other(Need::Operate),
             // A repetition could undo what another operator has done meanwhile.
@@ -59,7 +64,8 @@ impl Describe for ChangeMembers {
             audit: Some(match self.change {
                 MembersChange::Stage(_) => "stage_members",
                 MembersChange::Cancel => "cancel_plan",
-                MembersChange::Apply(_) => "apply_plan",
+                MembersChange::Apply(_) | MembersChange::ApplyInstead(_) => "apply_plan",
+                MembersChange::Claim(_) => "claim_name",
                 MembersChange::Recover(_) => "recover_cluster",
             }),
         }
@@ -79,7 +85,10 @@ impl Describe for ChangeMembers {
                 Some(staged.iter().map(|it| it.node().to_string()).collect::<Vec<_>>().join(" "))
             }
             MembersChange::Cancel => None,
-            MembersChange::Apply(plan) => Some(format!("{} moves", plan.moves.len())),
+            MembersChange::Apply(plan) | MembersChange::ApplyInstead(plan) => {
+                Some(format!("{} moves", plan.moves.len()))
+            }
+            MembersChange::Claim(applicant) => Some(applicant.name.to_string()),
             MembersChange::Recover(record) => Some(format!("version {}", record.epoch)),
         }
     }
@@ -97,6 +106,11 @@ pub enum MembersChange {
     /// Follow this record, although no majority of the voters has decided it: they are lost. The node that is asked
     /// follows it at once, so it must be sent to every member that is left (`quoit recover`).
     Recover(Box<ClusterRecord>),
+    /// Give an id to this empty node ([`ClusterRecord::with_claim`]). The record of the answer has the id.
+    Claim(Box<Applicant>),
+    /// Like `Apply`, but the changes of this plan take the place of all staged ones. Its joins must be staged. Nodes that
+    /// wait stage their joins again and again, so separate steps could be overtaken for ever.
+    ApplyInstead(Plan),
 }
 
 impl MembersChange {

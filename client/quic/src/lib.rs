@@ -2,6 +2,7 @@
 
 mod dates;
 mod distance;
+mod resolver;
 #[cfg(unix)]
 mod socket;
 
@@ -20,6 +21,7 @@ use quinn::{
 
 pub use dates::with_dates;
 pub use distance::Distance;
+pub use resolver::{NameResolver, ResolveError};
 
 use distance::DistantSocket;
 

@@ -1,12 +1,14 @@
 //! The life of a connection: open, greet, use, lose, open again.
 
+use std::net::SocketAddr;
+
 use quoit_protocol::{
     AskRecord, ClientRequest, ClientResponse, FailureCode, Hello, PROTOCOL_VERSION,
     PROTOCOL_VERSION_MIN, Welcome,
 };
 use quoit_ring::NodeId;
 
-use crate::peer::{CONNECT_TIMEOUT_US, LinkState, PeerId};
+use crate::peer::{CONNECT_TIMEOUT_US, LinkState, Peer, PeerId};
 use crate::{Effect, Instant, LinkFailure, LinkId, Session};
 
 impl Session {
@@ -75,15 +77,17 @@ impl Session {
         self.check_record(&record).map_err(LinkFailure::Refused)?;
         let id = self.peers.of_link(link).expect("a greeted link is known");
         let node = welcome.node;
+        self.adopt(now, record.into_record(), effects);
+        // The node's record may be newer, and have the expected node elsewhere or not at all. Then the connection was
+        // just closed.
+        if self.peers.of_link(link).is_none() {
+            return Ok(());
+        }
         if let PeerId::Node(expected) = id
             && expected != node
         {
-            return Err(LinkFailure::Refused(format!("{node} answered instead of {expected}")));
-        }
-        self.adopt(now, record.into_record(), effects);
-        // The node's record may be newer, and not include the node itself. Then its connection was just closed.
-        if self.peers.of_link(link).is_none() {
-            return Ok(());
+            // Addresses are used again. The expected node announces its new one when it has started.
+            return Err(LinkFailure::Unreachable(format!("{node} answered instead of {expected}")));
         }
         let Some(peer) = self.peers.nodes.get(&node) else {
             return Err(LinkFailure::Unreachable(format!("{node} is no member of the cluster")));
@@ -105,6 +109,34 @@ impl Session {
         self.arm_peers();
         self.dispatch_waiting(now, effects);
         Ok(())
+    }
+
+    /// Replaces the contact points. Those that stay keep their attempts and their pauses.
+    pub(crate) fn on_resolved(
+        &mut self,
+        now: Instant,
+        addresses: &[SocketAddr],
+        effects: &mut Vec<Effect>,
+    ) {
+        // Timers and links refer to contact points by their indexes, which are about to change.
+        (0..self.peers.contacts.len())
+            .for_each(|at| self.set_peer_timer(PeerId::Contact(at), None));
+        let mut former = std::mem::take(&mut self.peers.contacts);
+        for (at, &address) in addresses.iter().enumerate() {
+            let staying = former.iter().position(|contact| contact.address == address);
+            let contact =
+                staying.map_or_else(|| Peer::new(address, now), |it| former.swap_remove(it));
+            if let Some(link) = contact.link() {
+                self.peers.rebind(link, PeerId::Contact(at));
+            }
+            self.peers.contacts.push(contact);
+        }
+        self.peers.contacts.iter_mut().for_each(|contact| contact.is_resolved = true);
+        for link in former.iter().filter_map(Peer::link) {
+            self.peers.unbind(link);
+            effects.push(Effect::Close { link, reason: "the name has other addresses".into() });
+        }
+        self.arm_peers();
     }
 
     /// Closes a contact point's connection, because its node is connected already.

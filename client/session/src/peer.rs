@@ -14,6 +14,8 @@ pub(crate) const CONNECT_TIMEOUT_US: u64 = 3_000_000;
 /// First and longest pause between attempts to connect. The pause doubles with each failure.
 pub(crate) const RECONNECT_US_MIN: u64 = 100_000;
 const RECONNECT_US_MAX: u64 = 10_000_000;
+/// Longest pause for a contact point that a name has resolved to. The name says that a node is about to start there.
+const RESOLVED_RECONNECT_US_MAX: u64 = 1_000_000;
 /// First and longest time for which a node is put last after a timeout. The time doubles with each further timeout.
 const AVOID_US_MIN: u64 = 1_000_000;
 const AVOID_US_MAX: u64 = 30_000_000;
@@ -51,6 +53,8 @@ pub(crate) struct Peer {
     pub(crate) state: LinkState,
     /// Client protocol version that was agreed on the last connection.
     pub(crate) version: u16,
+    /// Whether a name has resolved to the address since the session began.
+    pub(crate) is_resolved: bool,
     /// When opening the connection times out; or, if it is idle, when it is opened again.
     pub(crate) act_at: Instant,
     /// Number of failures to connect since the last success.
@@ -78,6 +82,7 @@ impl Peer {
             address,
             state: LinkState::Idle,
             version: PROTOCOL_VERSION_MIN,
+            is_resolved: false,
             act_at,
             failures: 0,
             problem: None,
@@ -120,7 +125,8 @@ impl Peer {
 
     /// Pause before the next attempt to connect, before jitter.
     pub(crate) fn reconnect_us(&self) -> u64 {
-        (RECONNECT_US_MIN << self.failures.saturating_sub(1).min(16)).min(RECONNECT_US_MAX)
+        let most = if self.is_resolved { RESOLVED_RECONNECT_US_MAX } else { RECONNECT_US_MAX };
+        (RECONNECT_US_MIN << self.failures.saturating_sub(1).min(16)).min(most)
     }
 
     /// Puts the node last for a while, because a request was not answered in time.

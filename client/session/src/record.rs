@@ -46,7 +46,7 @@ impl Session {
         self.record = Some(Arc::clone(&record));
         effects.push(Effect::RecordChanged(Arc::clone(&record)));
         self.remove_former_members(now, &record, effects);
-        self.add_members(now, &record);
+        self.add_members(now, &record, effects);
         self.arm_peers();
         // These were refused because the record was outdated. They need not wait for the end of their pause.
         let lacked: Vec<OperationId> = self
@@ -92,7 +92,7 @@ impl Session {
     /// Adds the new members. A cluster with more than [`CONNECTIONS_MAX`] is read from a random member on, so that
     /// its clients spread over all members. If a contact point with the member's address is being connected, the
     /// member waits: the connection probably becomes its own.
-    fn add_members(&mut self, now: Instant, record: &ClusterRecord) {
+    fn add_members(&mut self, now: Instant, record: &ClusterRecord, effects: &mut Vec<Effect>) {
         let count = record.members.len();
         let start = if count > CONNECTIONS_MAX {
             usize::try_from(self.random.below(count as u64)).expect("the number is below a usize")
@@ -109,13 +109,29 @@ impl Session {
         }
         for member in members {
             let contacting = self.peers.is_contacting(member.address);
-            if let Some(peer) = self.peers.node_mut(member.id) {
-                peer.address = member.address;
+            if self.peers.nodes.contains_key(&member.id) {
+                self.follow_address(now, member, effects);
             } else if self.peers.nodes.len() < CONNECTIONS_MAX {
                 let pause_us = if contacting { CONNECT_TIMEOUT_US } else { 0 };
                 let peer = Peer::new(member.address, now.plus_us(pause_us));
                 self.peers.nodes.insert(member.id, peer);
             }
+        }
+    }
+
+    /// Tries the new address of a member that has moved at once. Failures at the former one say nothing about it.
+    fn follow_address(&mut self, now: Instant, member: &Member, effects: &mut Vec<Effect>) {
+        let peer = self.peers.node_mut(member.id).expect("the caller looked it up");
+        let has_moved = std::mem::replace(&mut peer.address, member.address) != member.address;
+        if !has_moved || peer.up().is_some() {
+            return;
+        }
+        let opening = peer.link();
+        peer.failures = 0;
+        peer.go_idle(now, None);
+        if let Some(link) = opening {
+            self.peers.unbind(link);
+            effects.push(Effect::Close { link, reason: format!("{} has moved", member.id) });
         }
     }
 }

@@ -89,6 +89,12 @@ pub enum Event {
         /// The message.
         response: ClientResponse,
     },
+    /// The names of the contact points stand for these addresses now. The driver resolves the names again and again while
+    /// [`Session::is_cut_off`].
+    Resolved {
+        /// The addresses of all contact points.
+        addresses: Vec<SocketAddr>,
+    },
     /// The driver did not send a request, for example because the connection's queue is full.
     NotSent {
         /// The connection.
@@ -107,7 +113,7 @@ pub enum Effect {
         link: LinkId,
         /// Address of the node.
         address: SocketAddr,
-        /// The node whose certificate is expected; `None` accepts any node of the cluster.
+        /// The node that is expected there; `None` for a contact point. The session checks which node answers.
         node: Option<NodeId>,
     },
     /// Close a connection, or stop opening it. The driver reports nothing more about it.
@@ -205,6 +211,7 @@ impl Session {
             Event::Received { link, request, response } => {
                 self.on_received(now, link, request, response, effects);
             }
+            Event::Resolved { addresses } => self.on_resolved(now, &addresses, effects),
             Event::NotSent { link, request } => self.on_not_sent(now, link, request, effects),
         }
         self.fire_timers(now, effects);
@@ -220,6 +227,11 @@ impl Session {
     /// The newest cluster record that the session knows.
     pub fn record(&self) -> Option<&Arc<ClusterRecord>> {
         self.record.as_ref()
+    }
+
+    /// Whether no member is connected. Then the session tries its contact points.
+    pub fn is_cut_off(&self) -> bool {
+        !self.peers.any_node_is_up()
     }
 
     /// Limits on keys and values, as reported by the node that was connected last.

@@ -9,7 +9,9 @@
 //! A cluster has several authorities while one replaces another. Their common names contain a hash of their keys, so
 //! that their lists of revoked certificates can be told apart.
 //!
-//! Keys are P-256, in files that only their owner may read. Only two kinds of files are ever overwritten: renewed
+//! An authority may also be derived from a secret ([`SharedSecret`]).
+//!
+//! Other keys are P-256, in files that only their owner may read. Only two kinds of files are ever overwritten: renewed
 //! certificates, and lists of revoked certificates.
 
 pub(crate) mod check;
@@ -21,14 +23,15 @@ mod members;
 mod parsed;
 mod renewal;
 mod secret;
+mod shared;
 mod shown;
 mod subject;
 
 #[cfg(test)]
 mod tests;
 
+use std::fmt::Display;
 use std::io;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -36,7 +39,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use quoit_ring::ClusterId;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, GeneralSubtree, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, NameConstraints, PublicKeyData, SanType,
+    KeyUsagePurpose, NameConstraints, PublicKeyData, SanType, SerialNumber,
 };
 use time::OffsetDateTime;
 
@@ -48,6 +51,7 @@ pub use members::{MembersError, PreparedMembers, prepare_members};
 pub use parsed::{Parsed, ParsedList, date};
 pub use renewal::{REVOKED, Renewed, parse_serial, put_renewed};
 pub use secret::{CLUSTER_SECRET, ClusterSecret, hand_out_secret, token_hash};
+pub use shared::SharedSecret;
 pub use shown::{Description, show};
 pub use subject::Subject;
 
@@ -220,8 +224,7 @@ impl Authority {
         now: SystemTime,
     ) -> Result<Self, AuthorityError> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-        let print = digest(&SHA256, &key.subject_public_key_info());
-        let common_name = format!("quoit authority {cluster} {}", hex(&print.as_ref()[..4]));
+        let common_name = common_name(cluster, &key);
         let mut params = authority_params(cluster, &common_name)?;
         (params.not_before, params.not_after) = validity(days, now)?;
         let certificate_pem = params.self_signed(&key)?.pem();
@@ -294,7 +297,7 @@ impl Authority {
     pub fn write_client_configuration(
         &self,
         directory: &Path,
-        contact_points: &[SocketAddr],
+        contact_points: &[impl Display],
     ) -> Result<(), AuthorityError> {
         let text = client_configuration(self.cluster, contact_points);
         write_new(&directory.join(CLIENT_CONFIGURATION), &text, 0o644)
@@ -328,17 +331,28 @@ impl Authority {
         now: SystemTime,
         key: &impl PublicKeyData,
     ) -> Result<(String, String), AuthorityError> {
-        let mut params = CertificateParams::default();
-        (params.not_before, params.not_after) = validity(days, now)?;
         let (number, serial) = renewal::draw_serial()?;
-        params.serial_number = Some(number);
+        Ok((self.sign_as(subject, validity(days, now)?, number, key)?, serial))
+    }
+
+    /// As [`Authority::sign`], with the first and last moment of the validity, and with the serial number.
+    fn sign_as(
+        &self,
+        subject: &Subject,
+        valid: (OffsetDateTime, OffsetDateTime),
+        serial: SerialNumber,
+        key: &impl PublicKeyData,
+    ) -> Result<String, AuthorityError> {
+        let mut params = CertificateParams::default();
+        (params.not_before, params.not_after) = valid;
+        params.serial_number = Some(serial);
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, subject.common_name(self.cluster));
         params.subject_alt_names = subject.alternative_names(self.cluster)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = subject.usages();
         params.use_authority_key_identifier_extension = true;
-        Ok((params.signed_by(key, &self.issuer()?)?.pem(), serial))
+        Ok(params.signed_by(key, &self.issuer()?)?.pem())
     }
 
     fn issuer(&self) -> Result<Issuer<'_, &KeyPair>, AuthorityError> {
@@ -347,12 +361,17 @@ impl Authority {
 }
 
 /// The text of `client.toml`.
-pub fn client_configuration(cluster: ClusterId, contact_points: &[SocketAddr]) -> String {
+pub fn client_configuration(cluster: ClusterId, contact_points: &[impl Display]) -> String {
     format!(
         "cluster = \"{cluster}\"\ncontact_points = {}\nauthority = \"{AUTHORITY_CERTIFICATE}\"\n\
          certificate = \"client.pem\"\nkey = \"client.key\"\n",
         address_list(contact_points)
     )
+}
+
+fn common_name(cluster: ClusterId, key: &KeyPair) -> String {
+    let print = digest(&SHA256, &key.subject_public_key_info());
+    format!("quoit authority {cluster} {}", hex(&print.as_ref()[..4]))
 }
 
 /// The parameters of the authority's certificate, except its validity. They follow from the cluster's id and the

@@ -4,12 +4,15 @@
 //! `client.<cluster>.quoit` or `<name>.client.<cluster>.quoit`. If it contains roles, it has a URI for each, such as
 //! `quoit://<cluster>/client/<name>?role=read-only&table=carts`. A role without tables is valid in all tables.
 //!
+//! A node with `[node] name` has `<name>.host.<cluster>.quoit`. It lacks the name with the id before it knows that, and
+//! always if an outside issuer has made its certificate.
+//!
 //! The authority's signature must have been checked before.
 
 use std::any::Any;
 
 use quoit_protocol::rights::{Grant, Role};
-use quoit_ring::{ClusterId, NodeId};
+use quoit_ring::{ClusterId, NodeId, NodeName};
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
 
@@ -29,6 +32,8 @@ pub const NAME_LENGTH_MAX: usize = 63;
 pub enum Bearer {
     /// A node, which may do everything.
     Node(NodeId),
+    /// A node whose certificate has a name and no id. It may do everything too. The cluster record has its id.
+    Named(NodeName),
     /// A client.
     Client(NamedClient),
 }
@@ -83,6 +88,11 @@ pub fn bearer(certificate: &CertificateDer<'_>, cluster: ClusterId) -> Result<Be
             ))),
             None => Ok(Bearer::Node(node)),
         };
+    }
+    let host = format!(".host.{cluster}.quoit");
+    if let Some(name) = parsed.valid_dns_names().find_map(|it| it.strip_suffix(&host)?.parse().ok())
+    {
+        return Ok(Bearer::Named(name));
     }
     let client_name = |name: &str| match name.strip_suffix(&client)? {
         "" => Some(UNNAMED.to_owned()),
@@ -139,6 +149,11 @@ pub fn is_client_name(name: &str) -> bool {
         && name.chars().all(good)
         && !name.starts_with('-')
         && !name.ends_with('-')
+}
+
+/// The DNS name of a node with a name.
+pub fn host_name(name: &NodeName, cluster: ClusterId) -> String {
+    format!("{name}.host.{cluster}.quoit")
 }
 
 /// The DNS name of one node.

@@ -3,12 +3,42 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quoit_ring::{ClusterId, NodeId};
+use quoit_ring::{ClusterId, NodeId, NodeName};
 
 use crate::authority::file::read;
 use crate::authority::{AuthorityError, Subject, check, date};
 
-/// `[tls]`: paths of PEM files.
+/// `[tls]`: where the node's credentials come from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CredentialSource {
+    /// Files of `quoit ca`, or of an outside issuer.
+    Files(TlsSettings),
+    /// The node issues its certificate itself.
+    Secret {
+        /// `secret_file`: the secret that all nodes share.
+        secret_file: PathBuf,
+        /// `revoked`: the lists of revoked certificates. `None` if no certificate is revoked.
+        revoked: Option<PathBuf>,
+    },
+}
+
+impl CredentialSource {
+    /// The PEM files; `None` for a secret.
+    pub fn files(&self) -> Option<&TlsSettings> {
+        match self {
+            Self::Files(files) => Some(files),
+            Self::Secret { .. } => None,
+        }
+    }
+
+    /// The file with the lists of revoked certificates.
+    pub fn revoked(&self) -> Option<&Path> {
+        let (Self::Files(TlsSettings { revoked, .. }) | Self::Secret { revoked, .. }) = self;
+        revoked.as_deref()
+    }
+}
+
+/// Paths of a node's PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsSettings {
     /// `authority`: the certificate of the cluster's authority. While one authority replaces another, the file
@@ -54,6 +84,18 @@ pub enum CheckError {
         not_before: SystemTime,
         /// This host's time.
         now: SystemTime,
+    },
+    /// The certificate of an outside issuer lacks a name, is not signed by the authority, or has expired.
+    #[error("{} does not prove that this is the node {name}: {message}; have it issued for {names}, with the usages server auth and client auth", path.display())]
+    NameNotProven {
+        /// The certificate's file.
+        path: PathBuf,
+        /// The configured name.
+        name: NodeName,
+        /// The DNS names that the certificate needs.
+        names: String,
+        /// Why the certificate is refused.
+        message: String,
     },
     /// The certificate belongs to another node or cluster, is not signed by the authority, or has expired. Issue a
     /// new one.
@@ -104,17 +146,56 @@ pub fn check_credentials(
         let message = format!("it is the authority of cluster {found}, not of {cluster}");
         return Err(unusable(&tls.authority, message));
     }
-    check::keys_match(&certificate_pem, &key_pem).map_err(|message| unusable(&tls.key, message))?;
-    let names = Subject::Node(node).names(cluster);
-    let prove = |at| check::prove(&authority_pem, &certificate_pem, &names, at);
-    let Err(message) = prove(now) else { return Ok(()) };
-    let path = tls.certificate.clone();
+    let Err(message) = prove(
+        tls,
+        [&authority_pem, &certificate_pem, &key_pem],
+        &Subject::Node(node).names(cluster),
+        now,
+    )?
+    else {
+        return Ok(());
+    };
+    Err(CheckError::NotProven { path: tls.certificate.clone(), node, cluster, message })
+}
+
+/// Checks that the files of an outside issuer prove that a node is called `name`. Its authority need not name the cluster.
+///
+/// # Errors
+/// See [`CheckError`], which names the file.
+pub fn check_named_credentials(
+    tls: &TlsSettings,
+    cluster: ClusterId,
+    name: &NodeName,
+    now: Duration,
+) -> Result<(), CheckError> {
+    let (authority_pem, certificate_pem) = (read(&tls.authority)?, read(&tls.certificate)?);
+    let names = Subject::Named(name.clone(), None).names(cluster);
+    let proof = prove(tls, [&authority_pem, &certificate_pem, &read(&tls.key)?], &names, now)?;
+    proof.map_err(|message| CheckError::NameNotProven {
+        path: tls.certificate.clone(),
+        name: name.clone(),
+        names: names.join(" and "),
+        message,
+    })
+}
+
+/// Checks that a certificate has all `names`. The inner error says why the certificate proves nothing.
+fn prove(
+    tls: &TlsSettings,
+    [authority_pem, certificate_pem, key_pem]: [&str; 3],
+    names: &[String],
+    now: Duration,
+) -> Result<Result<(), String>, CheckError> {
+    check::keys_match(certificate_pem, key_pem)
+        .map_err(|message| CheckError::Unusable { path: tls.key.clone(), message })?;
+    let prove = |at| check::prove(authority_pem, certificate_pem, names, at);
+    let Err(message) = prove(now) else { return Ok(Ok(())) };
     // "Not yet valid" is reported only if nothing else is wrong with the certificate: systemd then tries again.
-    if let Some(not_before) = check::valid_from(&certificate_pem).filter(|start| *start > now)
+    if let Some(not_before) = check::valid_from(certificate_pem).filter(|start| *start > now)
         && prove(not_before).is_ok()
     {
         let (not_before, now) = (UNIX_EPOCH + not_before, UNIX_EPOCH + now);
-        return Err(CheckError::NotYetValid { path, not_before, now });
+        return Err(CheckError::NotYetValid { path: tls.certificate.clone(), not_before, now });
     }
-    Err(CheckError::NotProven { path, node, cluster, message })
+    Ok(Err(message))
 }

@@ -47,6 +47,7 @@ impl AccessRules {
     pub fn rights_of(&self, recorded: &Access, bearer: &Bearer) -> Rights {
         match bearer {
             Bearer::Node(node) => Rights::all(format!("node {node}")),
+            Bearer::Named(name) => Rights::all(format!("node {name}")),
             Bearer::Client(client) => {
                 self.rights_by_name(recorded, &client.name, client.grants.as_deref())
             }

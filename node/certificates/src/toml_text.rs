@@ -1,9 +1,9 @@
 //! Values in TOML, for the configurations that are written together with certificates.
 
-use std::net::SocketAddr;
+use std::fmt::Display;
 
 /// Addresses as a TOML list.
-pub fn address_list(addresses: &[SocketAddr]) -> String {
+pub fn address_list(addresses: &[impl Display]) -> String {
     let quoted: Vec<_> = addresses.iter().map(|address| format!("\"{address}\"")).collect();
     format!("[{}]", quoted.join(", "))
 }

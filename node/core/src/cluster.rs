@@ -5,6 +5,7 @@
 
 pub mod continuity;
 pub(crate) mod datacenters;
+pub mod enrolment;
 pub mod liveness;
 pub mod record;
 pub(crate) mod wall_clocks;

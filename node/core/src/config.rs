@@ -2,7 +2,7 @@
 
 use quoit_protocol::Limits;
 use quoit_protocol::condition::{TRACE_MS_BITS, TRACE_MS_MIN};
-use quoit_ring::NodeId;
+use quoit_ring::{Names, NodeId};
 use quoit_storage::version::BUCKET_MS_BITS;
 
 use crate::messages::handshake::Genesis;
@@ -20,6 +20,8 @@ pub struct CoreConfig {
     pub node: NodeId,
     /// The settings from which the first cluster record is made.
     pub genesis: Genesis,
+    /// The names and host names that the configuration has for the members of `genesis`.
+    pub names: Names,
     /// Number of starts of this node, this one included. The driver must have saved it before it creates the core.
     pub boot_count: u64,
     /// The incarnation that the node takes if it was never confirmed: the one of its data directory (see
@@ -101,6 +103,7 @@ impl CoreConfig {
         Self {
             node,
             genesis,
+            names: Names::default(),
             boot_count: 1,
             incarnation: 1,
             version: env!("CARGO_PKG_VERSION").to_owned(),

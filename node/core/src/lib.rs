@@ -81,6 +81,7 @@
 //! The state has three owners, and only the handlers in `node` see all of it:
 //! - `cluster` has what the node knows. [`record`] keeps the cluster record and decides its next version with Paxos,
 //!   [`continuity`] finds out at the start whether the disk has lost anything, and [`liveness`] rates the peers.
+//!   [`enrolment`] decides how a node with a name gets its id, before the core starts.
 //! - `observer` has what operators see: counters, conspicuous keys, traces. No decision reads these.
 //! - `shard` has the work on keys, in small types that are lent only to the functions that need them.
 //!
@@ -111,7 +112,7 @@ mod storage;
 pub mod time;
 mod turn;
 
-pub use cluster::{continuity, liveness, record};
+pub use cluster::{continuity, enrolment, liveness, record};
 pub use config::CoreConfig;
 pub use coordinator::{operation, quorum};
 pub use event::{

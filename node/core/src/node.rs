@@ -3,8 +3,8 @@
 //! This file has the constructor and [`NodeCore::handle`]. The handlers are in files of their own, by the source of the
 //! event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data, `membership` those
 //! of changes of members, `configurations` what these mean for operations, `registers` the requests for `register`
-//! tables, `damage` the removal of damaged blocks, `access` the access rules in the record, `backups` its schedule of backups,
-//! and `queries` and `status` what the core tells about itself.
+//! tables, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
+//! and `status` what the core tells about itself.
 
 mod access;
 mod backups;
@@ -14,6 +14,7 @@ mod continuity;
 mod damage;
 mod deadlines;
 mod membership;
+mod names;
 mod peers;
 mod queries;
 mod registers;
@@ -154,7 +155,8 @@ impl NodeCore {
             std::mem::take(&mut recovered.record),
             Random::new(random.draw()),
             now.instant,
-        );
+        )
+        .with_names(config.names.clone());
         let mut continuity = Continuity::new(
             config.node,
             config.incarnation,
@@ -214,7 +216,10 @@ impl NodeCore {
             }
             Event::SeemsDead { node } => self.cluster.liveness.on_belief(node, false),
             Event::Storage { tag, answer } => self.on_storage(tag, answer, now, effects),
-            Event::Tick => self.on_deadline(now, effects),
+            Event::Tick => {
+                self.offer_names(now, effects);
+                self.on_deadline(now, effects);
+            }
         }
         // Each step uses the results of those before: a finished merge may complete a refill, and any step may leave
         // messages to this node itself, which `finish_event` delivers.

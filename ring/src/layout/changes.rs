@@ -392,6 +392,9 @@ impl Draft {
         let stays = |member: &&Member| member.id != node;
         self.set_members(self.record.members.iter().filter(stays).cloned().collect());
         self.record.incarnations.retain(|(other, _)| *other != node);
+        if let Some(extension) = &mut self.record.extension {
+            extension.names.on_departure(node, self.layout.is_dead(node));
+        }
         self.layout.staged.retain(|change| change.node() != node);
         for nodes in [&mut self.layout.joining, &mut self.layout.leaving, &mut self.layout.dead] {
             nodes.retain(|other| *other != node);

@@ -302,6 +302,11 @@ impl SimulatedCluster {
         let (theirs, own) = (hello(to)?, hello(from)?);
         handshake::judge(&theirs, &own, node_id(from)).ok()?;
         handshake::judge(&own, &theirs, node_id(to)).ok()?;
+        for (judge, judged) in [(from, &theirs), (to, &own)] {
+            let record = self.machines[judge].running().core.record();
+            let named = record.and_then(|record| handshake::NamedMember::of(record, judged.node));
+            named.map_or(Ok(()), |named| named.judge(judged)).ok()?;
+        }
         let limit = |at: usize| self.machines[at].layout.peer_version;
         Some(own.common_version(&theirs).min(limit(from)).min(limit(to)))
     }

@@ -15,14 +15,21 @@ const DIRECTORY_MODE: u32 = 0o755;
 const PEM_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) fn read(path: &Path) -> Result<String, AuthorityError> {
+    String::from_utf8(read_bytes(path)?).map_err(|error| {
+        let source = io::Error::new(io::ErrorKind::InvalidData, error.utf8_error());
+        AuthorityError::File { action: "read", path: path.to_owned(), source }
+    })
+}
+
+pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, AuthorityError> {
     let failed = |source: io::Error| match source.kind() {
         io::ErrorKind::NotFound => AuthorityError::NoFile(path.to_owned()),
         _ => AuthorityError::File { action: "read", path: path.to_owned(), source },
     };
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(failed)?;
-    file.take(PEM_BYTES_MAX).read_to_string(&mut text).map_err(failed)?;
-    Ok(text)
+    file.take(PEM_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
+    Ok(bytes)
 }
 
 /// Writes a file that must not exist yet, and creates missing directories. The name appears only when the content is

@@ -1,10 +1,9 @@
 //! The directory of a node that is to join an existing cluster: its certificate, its key, and a configuration.
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::SystemTime;
 
-use quoit_ring::{ClusterId, Member};
+use quoit_ring::{Address, ClusterId, NodeId, Zone};
 
 use super::file::write_new;
 use super::members::GROUP_READS;
@@ -17,10 +16,16 @@ pub const NODE_CONFIGURATION: &str = "quoit.toml";
 /// A node that is to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invitation {
-    /// The node's id, address, zone and capacity.
-    pub member: Member,
+    /// The node's id.
+    pub node: NodeId,
+    /// The address at which others reach the node.
+    pub address: Address,
+    /// The node's location.
+    pub zone: Zone,
+    /// The node's share of the ring.
+    pub capacity: u32,
     /// Addresses of some members.
-    pub contacts: Vec<SocketAddr>,
+    pub contacts: Vec<Address>,
     /// The validity of the certificate, in days.
     pub days: u32,
 }
@@ -49,7 +54,7 @@ impl Authority {
         invitation: &Invitation,
         now: SystemTime,
     ) -> Result<(), AuthorityError> {
-        let issued = self.issue(&Subject::Node(invitation.member.id), invitation.days, now)?;
+        let issued = self.issue(&Subject::Node(invitation.node), invitation.days, now)?;
         issued.write_for(directory, "node", GROUP_READS)?;
         self.write_certificate(directory)?;
         let text = configuration(self.cluster(), invitation);
@@ -58,7 +63,7 @@ impl Authority {
 }
 
 fn configuration(cluster: ClusterId, invitation: &Invitation) -> String {
-    let Member { id, address, zone, capacity } = &invitation.member;
+    let Invitation { node: id, address, zone, capacity, .. } = invitation;
     format!(
         r#"# Made by `quoit ca invite`. `quoit serve --config FILE --check` shows all settings.
 

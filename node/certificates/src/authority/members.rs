@@ -16,7 +16,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use quoit_ring::{ClusterId, Member};
+use quoit_ring::{Address, ClusterId, NodeId};
 
 use super::file::{read, write_new};
 use super::{
@@ -78,27 +78,27 @@ pub enum MembersError {
 /// See [`MembersError`].
 pub fn prepare_members(
     directory: &Path,
-    members: &[Member],
+    members: &[(NodeId, Address)],
     one_host: bool,
     now: SystemTime,
 ) -> Result<PreparedMembers, MembersError> {
     let authority = open_authority(directory, members, one_host, now)?;
     let mut made = Vec::new();
-    for member in members {
-        let place = directory.join(member.id.to_string());
+    for &(node, _) in members {
+        let place = directory.join(node.to_string());
         // The setgid bit is inherited from the directory above.
         make_directory(&place, 0o750)?;
-        if issue(&authority, &Subject::Node(member.id), &place, "node", GROUP_READS, now)? {
+        if issue(&authority, &Subject::Node(node), &place, "node", GROUP_READS, now)? {
             made.push(place.clone());
         }
         hand_out_secret(&directory.join(AUTHORITY_DIRECTORY), &place)?;
     }
     // The authority may be on a medium that cannot be written. `quoit ca invite` then relies on the cluster's answer.
-    let _ = note_issued(&directory.join(AUTHORITY_DIRECTORY), members.iter().map(|it| it.id));
+    let _ = note_issued(&directory.join(AUTHORITY_DIRECTORY), members.iter().map(|it| it.0));
     let place = directory.join(CLIENT_DIRECTORY);
     make_directory(&place, 0o700)?;
     if issue(&authority, &Subject::admin(), &place, "client", OWNER_ONLY, now)? {
-        let addresses: Vec<_> = members.iter().map(|member| member.address).collect();
+        let addresses: Vec<_> = members.iter().map(|(_, address)| address).collect();
         let text = client_configuration(authority.cluster(), &addresses);
         let path = place.join(CLIENT_CONFIGURATION);
         if !path.exists() {
@@ -111,7 +111,7 @@ pub fn prepare_members(
 
 fn open_authority(
     directory: &Path,
-    members: &[Member],
+    members: &[(NodeId, Address)],
     one_host: bool,
     now: SystemTime,
 ) -> Result<Authority, MembersError> {
@@ -120,7 +120,7 @@ fn open_authority(
     if there(AUTHORITY_CERTIFICATE) || there(AUTHORITY_KEY) {
         return Ok(Authority::open(&place)?);
     }
-    if one_host && !members.iter().all(|member| member.address.ip().is_loopback()) {
+    if one_host && !members.iter().all(|(_, address)| address.is_loopback()) {
         let directory = directory.to_owned();
         return Err(MembersError::SeveralHosts { authority: place, directory });
     }

@@ -27,7 +27,7 @@ const SECRETS_MAX: usize = 2;
 
 /// The lines of the file with the cluster secret, without white space around them. New tokens are derived from the first.
 #[derive(Clone)]
-pub struct ClusterSecret(Vec<String>);
+pub struct ClusterSecret(pub(super) Vec<String>);
 
 impl fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

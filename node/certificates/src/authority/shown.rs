@@ -52,6 +52,7 @@ fn certificate(parsed: &Parsed, trusted: Option<&str>, now: SystemTime) -> Descr
     let found = cluster.map(|cluster| bearer(&parsed.der, cluster));
     match found {
         _ if parsed.is_authority => lines.push(("authority", json!(parsed.subject))),
+        Some(Ok(Bearer::Named(name))) => lines.push(("node", json!(name.to_string()))),
         Some(Ok(Bearer::Node(node))) => lines.push(("node", json!(node.to_string()))),
         Some(Ok(Bearer::Client(client))) => {
             lines.push(("client", json!(client.name)));

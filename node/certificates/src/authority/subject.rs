@@ -1,17 +1,21 @@
 //! The subject of a certificate: a node or a client, with its names and rights.
 
 use quoit_protocol::rights::{Grant, Role};
-use quoit_ring::{ClusterId, NodeId};
+use quoit_ring::{ClusterId, NodeId, NodeName};
 use rcgen::{ExtendedKeyUsagePurpose, SanType};
 
 use super::{AuthorityError, any_node_name};
-use crate::bearer::{Bearer, NAME_LENGTH_MAX, NamedClient, UNNAMED, grant_uri, is_client_name};
+use crate::bearer::{
+    Bearer, NAME_LENGTH_MAX, NamedClient, UNNAMED, grant_uri, host_name, is_client_name,
+};
 
 /// The node or client to which a certificate belongs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
     /// A node of the cluster.
     Node(NodeId),
+    /// A node that has a name, and perhaps knows its id.
+    Named(NodeName, Option<NodeId>),
     /// A client of the cluster.
     Client(NamedClient),
 }
@@ -20,6 +24,7 @@ impl From<Bearer> for Subject {
     fn from(bearer: Bearer) -> Self {
         match bearer {
             Bearer::Node(node) => Self::Node(node),
+            Bearer::Named(name) => Self::Named(name, None),
             Bearer::Client(client) => Self::Client(client),
         }
     }
@@ -55,6 +60,10 @@ impl Subject {
     pub fn names(&self, cluster: ClusterId) -> Vec<String> {
         match self {
             Self::Node(node) => vec![format!("{node}.{cluster}.quoit"), any_node_name(cluster)],
+            Self::Named(name, None) => vec![host_name(name, cluster), any_node_name(cluster)],
+            Self::Named(name, Some(node)) => {
+                [vec![host_name(name, cluster)], Self::Node(*node).names(cluster)].concat()
+            }
             Self::Client(client) if client.name == UNNAMED => {
                 vec![format!("client.{cluster}.quoit")]
             }
@@ -81,6 +90,7 @@ impl Subject {
     pub(super) fn common_name(&self, cluster: ClusterId) -> String {
         match self {
             Self::Node(node) => format!("{node} {cluster}"),
+            Self::Named(name, _) => name.to_string(),
             Self::Client(client) if client.name == UNNAMED => format!("client {cluster}"),
             Self::Client(client) => client.name.clone(),
         }
@@ -89,7 +99,7 @@ impl Subject {
     /// The extended key usages. A client's certificate cannot be used by a server, so no client can pose as a node.
     pub(super) fn usages(&self) -> Vec<ExtendedKeyUsagePurpose> {
         match self {
-            Self::Node(_) => {
+            Self::Node(_) | Self::Named(..) => {
                 vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
             }
             Self::Client(_) => vec![ExtendedKeyUsagePurpose::ClientAuth],
@@ -101,6 +111,7 @@ impl std::fmt::Display for Subject {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Node(node) => write!(f, "node {node}"),
+            Self::Named(name, _) => write!(f, "node {name}"),
             Self::Client(client) => write!(f, "client {}", client.name),
         }
     }

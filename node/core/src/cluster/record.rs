@@ -12,7 +12,7 @@
 //! it, the node votes again.
 //!
 //! **A member that has a new address.** If a node's configuration and the record have different addresses for it, the
-//! node proposes a record with the address of the configuration.
+//! node proposes a record with the address of the configuration. The same holds for its name and its host name.
 //!
 //! **A proposer that is gone.** Its record may be decided without any other node knowing: a member that leaves the
 //! cluster, for example, stops as soon as it follows the record without it. So from the first change of members on, a voter that
@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quoit_protocol::SharedRecord;
 use quoit_ring::layout::Change;
-use quoit_ring::{ClusterRecord, Epoch, NodeId, voter_count};
+use quoit_ring::{ClusterRecord, Epoch, Names, NodeId, voter_count};
 use quoit_storage::store::{BootId, CommitError, Writer};
 
 pub use acceptor::Vote;
@@ -66,6 +66,10 @@ const ASK_AGAIN_MS: u64 = 20;
 pub struct RecordConsensus<O> {
     node: NodeId,
     genesis: Genesis,
+    /// The names and host names in the configuration.
+    names: Names,
+    /// Whether all members can read a record with an extension.
+    may_extend: bool,
     /// [`Genesis::hash`], which each attempt to connect to a peer needs.
     genesis_hash: u64,
     current: Option<SharedRecord>,
@@ -189,7 +193,9 @@ impl<O: Clone> RecordConsensus<O> {
             propose_at: state.record.is_none().then_some(first_try),
             finish_at: None,
             failed_tries: 0,
-            genesis_hash: genesis.hash(),
+            names: Names::default(),
+            may_extend: false,
+            genesis_hash: genesis.hash(Names::NONE),
             genesis,
             current: state.record.map(SharedRecord::from),
             current_hash,
@@ -211,6 +217,23 @@ impl<O: Clone> RecordConsensus<O> {
             vote_unsaved: false,
             votes_as: None,
         }
+    }
+
+    /// Sets the names and host names that the configuration has for the initial members, or for this node.
+    pub fn with_names(self, names: Names) -> Self {
+        Self { genesis_hash: self.genesis.hash(&names), names, ..self }
+    }
+
+    /// Sets whether all members can read a record with an extension. If so, this node may propose one with its names.
+    pub fn set_may_extend(
+        &mut self,
+        may_extend: bool,
+        now: Instant,
+        effects: &mut Effects,
+        events: &mut Vec<RecordEvent<O>>,
+    ) {
+        self.may_extend = may_extend;
+        self.work_on_changes(now, effects, events);
     }
 
     /// The record in force.
@@ -420,6 +443,12 @@ impl<O: Clone> RecordConsensus<O> {
                 )));
             }
             return;
+        }
+        // Clusters that were created with one secret have the same id.
+        if self.newest().is_some_and(|newest| newest.ring_key != record.ring_key) {
+            let text =
+                "a peer has sent the record of another cluster with the same id, which was ignored";
+            return effects.push(Effect::Note(text.to_owned()));
         }
         if let Err(error) = record.check() {
             effects.push(Effect::Note(error.to_string()));

@@ -5,11 +5,14 @@
 //! - the id of the cluster;
 //! - the list of initial members, because nodes with different lists would propose different first records (not needed
 //!   once members have changed);
-//! - the hash of the cluster record, because one version must have one content on all nodes.
+//! - the hash of the cluster record, because one version must have one content on all nodes;
+//! - the ring key, because clusters that were created with one secret have the same id.
 
 use std::net::SocketAddr;
 
-use quoit_ring::{ClusterId, ClusterRecord, Epoch, Member, NodeId, VnodeCount};
+use quoit_ring::{
+    ClusterId, ClusterRecord, Epoch, Member, Names, NodeId, NodeName, RingKey, VnodeCount,
+};
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
@@ -47,9 +50,15 @@ pub struct Genesis {
 }
 
 impl Genesis {
-    /// A 64-bit hash of all these settings.
-    pub fn hash(&self) -> u64 {
-        hash_of(self)
+    /// A 64-bit hash of all these settings. Host names count as they are written, because they may resolve to other
+    /// addresses at each node.
+    pub fn hash(&self, names: &Names) -> u64 {
+        if names.is_empty() {
+            return hash_of(self);
+        }
+        let mut written = self.clone();
+        written.members.iter_mut().for_each(|it| it.address = names.address_of(it).unresolved());
+        hash_of(&(written, names))
     }
 }
 
@@ -93,9 +102,59 @@ pub struct PeerHello {
     pub epoch: Epoch,
     /// [`record_hash`] of this record; 0 without a record.
     pub record_hash: u64,
+    /// `None` without a record. Since peer protocol 7: see [`PeerHello::for_version`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
+}
+
+/// Tells apart clusters that have the same id, and processes that have the same node id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    /// The ring key of the sender's record.
+    pub ring_key: RingKey,
+    /// The sender's incarnation; `None` until the sender has checked whether it has lost data.
+    pub incarnation: Option<u64>,
+}
+
+/// What a cluster record says about a member with a name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamedMember {
+    /// The member's name.
+    pub name: NodeName,
+    /// [`ClusterRecord::incarnation`] of the member.
+    pub incarnation: u64,
+}
+
+impl NamedMember {
+    /// `None` if the node has no name.
+    pub fn of(record: &ClusterRecord, node: NodeId) -> Option<Self> {
+        let name = record.names().name_of(node)?.clone();
+        Some(Self { name, incarnation: record.incarnation(node) })
+    }
+
+    /// Decides whether a process may act as this member. An empty node may have taken the member's id while the earlier
+    /// process was only cut off. That process still takes its data for complete.
+    ///
+    /// # Errors
+    /// The reason for a refusal, as text for the operators of both nodes.
+    pub fn judge(&self, theirs: &PeerHello) -> Result<(), String> {
+        match theirs.lineage.and_then(|lineage| lineage.incarnation) {
+            Some(incarnation) if incarnation < self.incarnation => Err(format!(
+                "another process has taken the place of {} ({}) since the one at {} was started: stop that one",
+                self.name, theirs.node, theirs.address
+            )),
+            _ => Ok(()),
+        }
+    }
 }
 
 impl PeerHello {
+    /// This hello as a peer can read it that speaks `version` at least. A node that dials knows only that the peer must
+    /// speak its own oldest version. The answer is complete if both speak version 7, so the dialling node can always judge.
+    pub fn for_version(self, version: u16) -> Self {
+        Self { lineage: self.lineage.filter(|_| version >= EXTENSION_SINCE), ..self }
+    }
+
     /// The peer protocol that the two nodes use: the newest one that both speak.
     pub fn common_version(&self, theirs: &Self) -> u16 {
         self.version_max.min(theirs.version_max)
@@ -165,6 +224,15 @@ pub fn judge(own: &PeerHello, theirs: &PeerHello, certified: NodeId) -> Result<(
             own.version_max
         ));
     }
+    if let (Some(ours), Some(other)) = (own.lineage, theirs.lineage)
+        && ours.ring_key != other.ring_key
+    {
+        return Err(format!(
+            "{} at {} belongs to another cluster than {} at {}, although both clusters have the id {}: give each cluster \
+             its own secret or authority, and its own contacts",
+            theirs.node, theirs.address, own.node, own.address, own.cluster
+        ));
+    }
     // Once both nodes follow a record, the record defines the members, and the configured lists may differ. If members
     // have changed, this holds even while one node has no record: members that joined later have no such list. Otherwise
     // an initial member that has lost its disk could not come back to them. The hello of a node with a `register` table
@@ -207,6 +275,7 @@ mod tests {
             genesis_hash: 5,
             epoch: Epoch(0),
             record_hash: 0,
+            lineage: None,
         }
     }
 
@@ -245,6 +314,34 @@ mod tests {
         refused(|theirs| theirs.node = NodeId(3), "certificate of n2");
         refused(|theirs| theirs.version_min = 2, "peer protocol");
         refused(|theirs| theirs.genesis_hash = 6, "initial members");
+    }
+
+    #[test]
+    fn nodes_with_different_ring_keys_refuse_each_other_whatever_their_epochs() {
+        let of = |node, epoch, key| PeerHello {
+            epoch: Epoch(epoch),
+            lineage: Some(Lineage { ring_key: RingKey(key, 0), incarnation: None }),
+            ..hello(node)
+        };
+        assert_eq!(judge(&of(1, 3, 7), &of(2, 9, 7), NodeId(2)), Ok(()));
+        let error = judge(&of(1, 3, 7), &of(2, 9, 8), NodeId(2)).expect_err("another cluster");
+        assert!(error.contains("its own secret"), "{error}");
+        assert_eq!(of(2, 9, 8).for_version(6).lineage, None, "older nodes refuse further fields");
+    }
+
+    #[test]
+    fn the_hash_of_a_genesis_has_host_names_and_not_their_addresses() {
+        let hash = |host: &str, ip: u8| {
+            let (id, address) = (NodeId(1), SocketAddr::from(([10, 0, 0, ip], 1)));
+            let members = vec![Member { id, address, zone: "d/r".parse().unwrap(), capacity: 1 }];
+            let mut names = Names::default();
+            names.set(id, quoit_ring::Naming { name: None, host: host.parse().ok() });
+            let vnodes = VnodeCount::DEFAULT;
+            Genesis { cluster: ClusterId(7), vnodes, replication: 1, members }.hash(&names)
+        };
+        assert_eq!(hash("a:1", 1), hash("a:1", 2));
+        assert_ne!(hash("a:1", 1), hash("b:1", 1));
+        assert_ne!(hash("", 1), hash("", 2));
     }
 
     #[test]

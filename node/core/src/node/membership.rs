@@ -11,7 +11,7 @@ use quoit_ring::{ConfigurationNumber, NodeId, VnodeIndex};
 
 use super::{NodeCore, turn};
 use crate::cluster::ClientRequestId;
-use crate::cluster::record::{ChangeResult, RecordEvent};
+use crate::cluster::record::{ChangeResult, OperatorChange, RecordEvent};
 use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Effect, Effects};
 use crate::membership::Membership;
@@ -102,9 +102,10 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        if let Some(reason) = self.members_refusal(&message.change) {
+        let refusal = self.members_refusal(&message.change);
+        let refusal = refusal.map(|reason| not_done(FailureCode::Invalid, reason));
+        if let Some(failure) = refusal.or_else(|| self.claim_refusal(&message.change)) {
             let (connection, request) = from;
-            let failure = not_done(FailureCode::Invalid, reason);
             let origin = Origin::Client { connection, request };
             return turn!(self, now, effects).refuse(origin, failure);
         }
@@ -113,16 +114,18 @@ impl NodeCore {
         let mut events = Vec::new();
         let consensus = &mut self.cluster.consensus;
         let change = match message.change {
-            MembersChange::Stage(staged) => Some(Change::Stage(staged)),
-            MembersChange::Cancel => Some(Change::Cancel),
-            MembersChange::Apply(plan) => Some(Change::Apply(plan)),
+            MembersChange::Stage(staged) => Some(OperatorChange::of_members(Change::Stage(staged))),
+            MembersChange::Cancel => Some(OperatorChange::of_members(Change::Cancel)),
+            MembersChange::Apply(plan) => Some(OperatorChange::of_members(Change::Apply(plan))),
+            MembersChange::ApplyInstead(plan) => Some(OperatorChange::of_other_plan(plan)),
+            MembersChange::Claim(applicant) => Some(OperatorChange::of_claim(applicant)),
             MembersChange::Recover(record) => {
                 consensus.on_recover(from, *record, deadline, now.instant, effects, &mut events);
                 None
             }
         };
         if let Some(change) = change {
-            consensus.on_change_members(from, change, deadline, now.instant, effects, &mut events);
+            consensus.on_operator_change(from, change, deadline, now.instant, effects, &mut events);
         }
         self.on_record_events(events, now, effects);
     }
@@ -145,8 +148,10 @@ impl NodeCore {
         // A member may have come back since its removal was staged.
         let staged = match change {
             MembersChange::Stage(staged) => staged,
-            MembersChange::Apply(plan) => &plan.staged,
-            MembersChange::Cancel | MembersChange::Recover(_) => return None,
+            MembersChange::Apply(plan) | MembersChange::ApplyInstead(plan) => &plan.staged,
+            MembersChange::Cancel | MembersChange::Recover(_) | MembersChange::Claim(_) => {
+                return None;
+            }
         };
         let mut removed = staged.iter().filter_map(|change| match change {
             Staged::Remove(node) => Some(*node),

@@ -5,7 +5,7 @@ use quoit_ring::{ClusterRecord, Epoch, NodeId, WallTime};
 use super::NodeCore;
 use crate::event::ConnectionId;
 use crate::messages::handshake::{
-    EXTENSION_SINCE, LAYOUT_SINCE, PEER_VERSION, PEER_VERSION_MIN, PeerHello,
+    EXTENSION_SINCE, LAYOUT_SINCE, Lineage, PEER_VERSION, PEER_VERSION_MIN, PeerHello,
 };
 use crate::observer::counters::Counters;
 use crate::repair::settle::owners;
@@ -63,6 +63,10 @@ impl NodeCore {
             genesis_hash: consensus.genesis_hash(),
             epoch: consensus.epoch(),
             record_hash: consensus.hash(),
+            lineage: consensus.current().map(|record| Lineage {
+                ring_key: record.ring_key,
+                incarnation: self.incarnation(),
+            }),
         }
     }
 

@@ -9,8 +9,8 @@ use std::cmp::Ordering;
 
 use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::backup::BackupChange;
-use quoit_ring::layout::{Change, Rejected, apply};
-use quoit_ring::{ClusterRecord, Epoch, WallTime};
+use quoit_ring::layout::{Change, Plan, Rejected, Staged, apply};
+use quoit_ring::{Applicant, ClusterRecord, Epoch, WallTime};
 
 use super::RecordEvent;
 use super::change_result::ChangeResult;
@@ -40,6 +40,9 @@ pub(crate) struct OperatorChange {
 #[derive(Debug)]
 enum Subject {
     Members(Change),
+    /// A plan whose changes take the place of the staged ones.
+    OtherPlan(Plan),
+    Claim(Box<Applicant>),
     Access {
         change: Box<AccessChange>,
         /// The time of the request, so that all proposals for one version have the same content.
@@ -55,7 +58,15 @@ enum Subject {
 }
 
 impl OperatorChange {
-    pub(super) fn of_members(change: Change) -> Self {
+    pub(crate) fn of_other_plan(plan: Plan) -> Self {
+        Self { subject: Subject::OtherPlan(plan), proposed: None }
+    }
+
+    pub(crate) fn of_claim(applicant: Box<Applicant>) -> Self {
+        Self { subject: Subject::Claim(applicant), proposed: None }
+    }
+
+    pub(crate) fn of_members(change: Change) -> Self {
         Self { subject: Subject::Members(change), proposed: None }
     }
 
@@ -71,7 +82,9 @@ impl OperatorChange {
     /// The report for the operator who waits.
     pub(super) fn end<O>(&self, origin: O, result: ChangeResult) -> RecordEvent<O> {
         match self.subject {
-            Subject::Members(_) => RecordEvent::MembersChange(origin, result),
+            Subject::Members(_) | Subject::OtherPlan(_) | Subject::Claim(_) => {
+                RecordEvent::MembersChange(origin, result)
+            }
             Subject::Access { .. } => RecordEvent::AccessChange(origin, result),
             Subject::Backups { .. } => RecordEvent::BackupsChange(origin, result),
         }
@@ -101,8 +114,11 @@ impl OperatorChange {
             Subject::Members(change) => {
                 matches!(apply(record, change), Err(Rejected::NothingToDo))
             }
-            // The record may have been outdated before the request came: then equal rules prove nothing.
-            Subject::Access { .. } | Subject::Backups { .. } => false,
+            // The record may have been outdated before the request came: then equal contents prove nothing.
+            Subject::Access { .. }
+            | Subject::Backups { .. }
+            | Subject::OtherPlan(_)
+            | Subject::Claim(_) => false,
         }
     }
 
@@ -121,6 +137,11 @@ impl OperatorChange {
                     rejected => ChangeResult::Invalid(rejected.to_string()),
                 })
             }
+            Subject::OtherPlan(plan) => apply_instead(record, plan)
+                .map_err(|rejected| ChangeResult::Invalid(rejected.to_string())),
+            Subject::Claim(applicant) => record
+                .with_claim(applicant)
+                .map_err(|rejected| ChangeResult::Invalid(rejected.to_string())),
             // A node that was behind may have accepted the request of an operator who was locked out meanwhile. The
             // operator must ask again: otherwise the change could undo that for good.
             Subject::Access { judged_by, .. } if **judged_by != *record.access() => {
@@ -134,4 +155,24 @@ impl OperatorChange {
                 .map_err(|error| ChangeResult::Invalid(error.to_string())),
         }
     }
+}
+
+/// The next version, in which a plan has started, and all other staged changes are discarded.
+fn apply_instead(record: &ClusterRecord, plan: &Plan) -> Result<ClusterRecord, Rejected> {
+    let is_outdated = |change: &Staged| match change {
+        Staged::Join(member) => record.staged_join(member.id) != Some(member),
+        Staged::Leave(_) | Staged::Remove(_) | Staged::Set { .. } => false,
+    };
+    if plan.staged.iter().any(is_outdated) {
+        return Err(Rejected::OutdatedPlan("one of its joins is not staged any more"));
+    }
+    let mut restaged = record.clone();
+    restaged.layout.iter_mut().for_each(|layout| layout.staged.clear());
+    if !plan.staged.is_empty() {
+        restaged = apply(&restaged, &Change::Stage(plan.staged.clone()))?;
+    }
+    // Both steps are one version.
+    restaged.epoch = record.epoch;
+    restaged.layout.iter_mut().for_each(|layout| layout.roster = layout.roster.min(record.epoch));
+    apply(&restaged, &Change::Apply(plan.clone()))
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::{apply_valid, separated};
-use quoit_ring::{ClusterRecord, Epoch, NodeId, RingKey, assignment};
+use quoit_ring::{ClusterRecord, Epoch, Naming, NodeId, RingKey, assignment};
 
 use super::RecordConsensus;
 use crate::event::{Effect, Effects};
@@ -61,7 +61,13 @@ impl<O: Clone> RecordConsensus<O> {
             genesis.members.clone(),
         );
         match record.and_then(|record| separated(record, genesis.replication)) {
-            Ok(record) => self.propose(record, None, now, effects),
+            Ok(mut record) => {
+                // The handshake has shown that the other members have the same names, so they can read them.
+                if !self.names.is_empty() {
+                    record.names_mut().clone_from(&self.names);
+                }
+                self.propose(record, None, now, effects);
+            }
             Err(error) => effects.push(Effect::Note(format!(
                 "no first record can be made from the initial members: {error}"
             ))),
@@ -251,11 +257,15 @@ impl<O> RecordConsensus<O> {
         let configured = self.genesis.members.iter().find(|member| member.id == self.node);
         let address = configured.map_or(record.members[at].address, |member| member.address);
         let is_renewed = incarnation > record.incarnation(self.node);
-        if !is_renewed && address == record.members[at].address {
+        let naming = self.own_naming(record);
+        if !is_renewed && address == record.members[at].address && naming.is_none() {
             return apply_valid(record, &self.own_changes);
         }
         let mut next = record.clone();
         next.members[at].address = address;
+        if let Some(naming) = naming {
+            next.names_mut().set(self.node, naming);
+        }
         if is_renewed {
             next.set_incarnation(self.node, incarnation);
         }
@@ -263,5 +273,16 @@ impl<O> RecordConsensus<O> {
             next.epoch = Epoch(record.epoch.0 + 1);
             Some(next)
         })
+    }
+
+    /// The name and the host name of the configuration, if the record has others and may get these.
+    fn own_naming(&self, record: &ClusterRecord) -> Option<Naming> {
+        let recorded = record.names();
+        let (name, host) = (recorded.name_of(self.node), recorded.host_of(self.node));
+        // A member keeps its name for good, and never takes that of another node.
+        let new_name = self.names.name_of(self.node).filter(|it| recorded.id_of(it).is_none());
+        let own = (name.or(new_name), self.names.host_of(self.node));
+        let is_due = own != (name, host) && (self.may_extend || record.extension.is_some());
+        is_due.then(|| Naming { name: own.0.cloned(), host: own.1.cloned() })
     }
 }

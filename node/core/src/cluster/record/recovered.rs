@@ -100,6 +100,12 @@ impl<O: Clone> RecordConsensus<O> {
                 record.cluster, self.genesis.cluster
             ));
         }
+        if self.newest().is_some_and(|newest| newest.ring_key != record.ring_key) {
+            return Err(
+                "the record is of another cluster with the same id: ask a node of that cluster"
+                    .to_owned(),
+            );
+        }
         if record.member(self.node).is_none() {
             return Err(format!(
                 "{} is no member in the record: recover the cluster with a record of its members",

@@ -1,0 +1,88 @@
+//! The contact points of a client, as they were written, and the IP addresses that they stand for at the moment.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use quoit_quic::{NameResolver, ResolveError};
+use quoit_ring::{Address, canonical};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::connection::LinkEvent;
+
+/// Pause between two lookups of the contact points, while no node is connected.
+const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The contact points, and the resolver for their names.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Contacts {
+    pub(crate) addresses: Vec<Address>,
+    pub(crate) resolver: NameResolver,
+}
+
+impl Contacts {
+    /// The IP addresses of all contact points, each once, and the errors of the names that have none.
+    async fn resolve(&self) -> (Vec<SocketAddr>, Vec<ResolveError>) {
+        let mut lookups = JoinSet::new();
+        for (at, address) in self.addresses.iter().cloned().enumerate() {
+            let resolver = self.resolver.clone();
+            lookups.spawn(async move { (at, resolver.resolve(&address).await) });
+        }
+        let mut results = lookups.join_all().await;
+        results.sort_by_key(|(at, _)| *at);
+        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        for (_, result) in results {
+            match result {
+                Ok(addresses) => {
+                    let addresses = addresses.into_iter().map(canonical);
+                    let new: Vec<_> = addresses.filter(|it| !found.contains(it)).collect();
+                    found.extend(new);
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        (found, errors)
+    }
+
+    /// Like [`Contacts::resolve`], but tries until there is an address, or `timeout` has passed.
+    pub(crate) async fn resolve_within(
+        &self,
+        timeout: Duration,
+    ) -> (Vec<SocketAddr>, Vec<ResolveError>) {
+        let began = Instant::now();
+        loop {
+            let (found, errors) = self.resolve().await;
+            if !found.is_empty() || began.elapsed() + RESOLVE_INTERVAL >= timeout {
+                return (found, errors);
+            }
+            sleep(RESOLVE_INTERVAL).await;
+        }
+    }
+
+    /// Resolves the names again and again while no node is connected, and reports the results. Ends with the sender of
+    /// `is_cut_off`.
+    pub(crate) async fn follow(
+        self,
+        mut is_cut_off: watch::Receiver<bool>,
+        events: mpsc::WeakSender<LinkEvent>,
+    ) {
+        if self.addresses.iter().all(|address| address.as_ip().is_some()) {
+            return;
+        }
+        loop {
+            sleep(RESOLVE_INTERVAL).await;
+            if is_cut_off.wait_for(|is_cut_off| *is_cut_off).await.is_err() {
+                return;
+            }
+            let (addresses, _) = self.resolve().await;
+            // Without any result, the resolver may be down while the nodes are still at their addresses.
+            let Some(events) = events.upgrade() else { return };
+            if !addresses.is_empty()
+                && events.send(LinkEvent::Resolved { addresses }).await.is_err()
+            {
+                return;
+            }
+        }
+    }
+}

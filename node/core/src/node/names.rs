@@ -1,0 +1,39 @@
+//! The names of nodes in the cluster record: when this node writes its own, and when an empty node may claim one.
+
+use quoit_protocol::members::MembersChange;
+use quoit_protocol::{Failure, FailureCode};
+
+use super::NodeCore;
+use crate::coordinator::operation::not_done;
+use crate::event::Effects;
+use crate::time::Now;
+
+impl NodeCore {
+    /// Lets this node write its name or host name into a record without an extension, once all members can read one.
+    /// Until then, they find this node by its IP address and by their contacts.
+    pub(super) fn offer_names(&mut self, now: Now, effects: &mut Effects) {
+        if self.cluster.config.names.is_empty() || self.has_extension() {
+            return;
+        }
+        let may_extend = self.extension_refusal("names", "name").is_none();
+        let mut events = Vec::new();
+        self.cluster.consensus.set_may_extend(may_extend, now.instant, effects, &mut events);
+        self.on_record_events(events, now, effects);
+    }
+
+    /// Why the claim of a name must not be proposed now. `None` for other changes.
+    pub(super) fn claim_refusal(&self, change: &MembersChange) -> Option<Failure> {
+        let MembersChange::Claim(applicant) = change else { return None };
+        let is_running =
+            |node: &_| *node == self.cluster.config.node || self.cluster.liveness.is_up(*node);
+        let Some(node) = self.record()?.living_member(&applicant.name).filter(is_running) else {
+            return self.extension_refusal("names of nodes", "name of a node");
+        };
+        let reason = format!(
+            "the member {} ({node}) is running: stop it if this node is to take its place, or give this node another \
+             [node] name",
+            applicant.name
+        );
+        Some(not_done(FailureCode::Invalid, reason))
+    }
+}
