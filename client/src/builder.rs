@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::client::{Client, Clock, DriverHandle, Known, trail_of};
+use crate::connection::{CERTIFICATE_REFUSED, NODE_REFUSED};
 use crate::contacts::Contacts;
 use crate::credentials::{CredentialFiles, Credentials, IdentityFiles, read};
 use crate::driver::Driver;
@@ -150,6 +151,15 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
+    /// Whether all nodes that were tried have answered, and a certificate was refused each time.
+    #[doc(hidden)]
+    pub fn is_refusal(&self) -> bool {
+        let is_refusal = |entry: &TrailEntry| {
+            [CERTIFICATE_REFUSED, NODE_REFUSED].iter().any(|text| entry.what.contains(text))
+        };
+        matches!(self, Self::Unreachable(Trail { entries, .. }) if !entries.is_empty() && entries.iter().all(is_refusal))
+    }
+
     /// Adds the contact points that have no address to the reasons.
     fn with_unresolved(mut self, errors: &[ResolveError]) -> Self {
         if let Self::Unreachable(trail) = &mut self {

@@ -25,6 +25,9 @@ use crate::credentials::Credentials;
 /// Beginning of the reason why a node cannot be reached, if the node refuses the certificate of this client.
 pub const CERTIFICATE_REFUSED: &str = "the node does not accept this client: ";
 
+/// Beginning of the reason why a node cannot be reached, if this client refuses the node's certificate.
+pub(crate) const NODE_REFUSED: &str = "the node's certificate is not accepted: ";
+
 /// Maximum number of bytes that wait to be written to a connection.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of bytes per read from a stream.
@@ -264,7 +267,7 @@ pub(crate) fn lost(target: &Target, error: &ConnectionError) -> LinkFailure {
                 false => "",
             };
             LinkFailure::Refused(format!(
-                "the node's certificate is not accepted: {}; it was checked with {}{advice}",
+                "{NODE_REFUSED}{}; it was checked with {}{advice}",
                 with_dates(&error.to_string()),
                 target.credentials.trusted()
             ))

@@ -106,6 +106,7 @@ impl FoundingClient {
         let request = FoundingMessage::Found(request);
         match FoundingMessage::read(&stream.ask(|buffer| request.put(2, buffer)).await?) {
             Ok(FoundingMessage::Vacancy(vacancy)) => Ok(Finding::Empty(vacancy)),
+            Ok(FoundingMessage::Forbidden(reason)) => Err(LinkFailure::Forbidden(reason)),
             Ok(FoundingMessage::Found(_)) | Err(_) => silent("the answer is not understood"),
         }
     }

@@ -4,9 +4,9 @@ mod asking;
 mod https;
 mod invite;
 mod revoke;
+mod secret;
 
 use std::error::Error;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -19,11 +19,12 @@ use quoit_certificates::bearer::UNNAMED;
 use quoit_cli::{CommandError, ConnectionOptions, note, say, write_out};
 use quoit_client::with_sources;
 use quoit_protocol::rights::{Grant, ParseRoleError, Role};
-use quoit_ring::{ClusterId, NodeId};
+use quoit_ring::{Address, ClusterId, NodeId, NodeName, ParseClusterIdError};
 
 pub use https::HttpsArguments;
 pub use invite::InviteArguments;
 pub use revoke::RevokeArguments;
+pub use secret::{SecretArguments, identify};
 
 use crate::config::{Config, ConfigError};
 
@@ -32,6 +33,7 @@ use crate::config::{Config, ConfigError};
 #[expect(missing_docs, reason = "each variant is documented by its arguments")]
 pub enum CaCommand {
     Init(InitArguments),
+    Secret(SecretArguments),
     Issue(IssueArguments),
     Invite(InviteArguments),
     Renew(RenewArguments),
@@ -60,12 +62,15 @@ pub struct InitArguments {
 /// Writes authority.pem, and node.pem, node.key and cluster.secret or client.pem and client.key.
 #[derive(Debug, Args)]
 pub struct IssueArguments {
-    /// The authority's directory.
+    /// The authority's directory. Without it, --secret-file is the authority.
     #[arg(long, value_name = "DIR")]
-    dir: PathBuf,
+    dir: Option<PathBuf>,
     /// The node's id, such as n1.
-    #[arg(long, value_name = "ID", required_unless_present = "for_client")]
+    #[arg(long, value_name = "ID", required_unless_present_any = ["for_client", "node_name"])]
     node: Option<NodeId>,
+    /// The node's name, for a node with `[node] name`.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["node", "for_client", "role", "contact_point"])]
+    node_name: Option<NodeName>,
     /// Create the certificate of a client with this name. `quoit access grant` can give the name a role.
     #[arg(
         long,
@@ -81,9 +86,9 @@ pub struct IssueArguments {
     /// Limit the role to this table (may be repeated).
     #[arg(long, value_name = "NAME", requires = "role", value_parser = parse_table)]
     table: Vec<String>,
-    /// The address of a node, for client.toml (may be repeated).
-    #[arg(long, value_name = "ADDRESS", conflicts_with = "node")]
-    contact_point: Vec<SocketAddr>,
+    /// The address of a node, for client.toml (may be repeated) [default: those of --contact].
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "node")]
+    contact_point: Vec<Address>,
     /// The directory for the files.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
@@ -152,6 +157,14 @@ pub enum CaError {
     /// The configuration that lists the members cannot be used.
     #[error(transparent)]
     Config(#[from] ConfigError),
+    /// Neither a directory nor a secret is named.
+    #[error(
+        "name the authority: its directory with --dir, or the cluster's secret with --secret-file"
+    )]
+    NoAuthority,
+    /// `--cluster-id` is wrong.
+    #[error("--cluster-id (or QUOIT_CLUSTER_ID) is wrong")]
+    ClusterId(#[from] ParseClusterIdError),
     /// The id belongs to another node, or did. No file was written.
     #[error(
         "{0} was used before, and ids are never used again: choose another one, or leave it out. For a new certificate \
@@ -189,6 +202,8 @@ impl CaError {
             }
             Self::Members(MembersError::SeveralHosts { .. })
             | Self::Config(_)
+            | Self::NoAuthority
+            | Self::ClusterId(_)
             | Self::UsedId(_)
             | Self::Client(CommandError::BadInput(_))
             | Self::OtherCluster => true,
@@ -222,7 +237,8 @@ fn parse_role(text: &str) -> Result<Role, Box<dyn Error + Send + Sync>> {
 pub fn run(command: &CaCommand, options: &ConnectionOptions) -> Result<(), CaError> {
     match command {
         CaCommand::Init(arguments) => Ok(init(arguments)?),
-        CaCommand::Issue(arguments) => Ok(issue(arguments)?),
+        CaCommand::Secret(arguments) => secret::create(arguments, options.json),
+        CaCommand::Issue(arguments) => issue(arguments, options),
         CaCommand::Invite(arguments) => invite::invite(arguments, options),
         CaCommand::Renew(arguments) => Ok(renew(arguments)?),
         CaCommand::Revoke(arguments) => revoke::revoke(arguments, options),
@@ -244,11 +260,13 @@ fn init(arguments: &InitArguments) -> Result<(), AuthorityError> {
     Ok(())
 }
 
-fn issue(arguments: &IssueArguments) -> Result<(), AuthorityError> {
-    let authority = Authority::open(&arguments.dir)?;
-    let (subject, stem) = match (arguments.node, &arguments.for_client) {
+fn issue(arguments: &IssueArguments, options: &ConnectionOptions) -> Result<(), CaError> {
+    let authority = secret::authority(arguments.dir.as_deref(), options)?;
+    let (subject, stem) = match (arguments.node, &arguments.node_name) {
         (Some(node), _) => (Subject::Node(node), "node"),
-        (None, name) => {
+        (None, Some(name)) => (Subject::Named(name.clone(), None), "node"),
+        (None, None) => {
+            let name = &arguments.for_client;
             let tables = arguments.table.clone();
             let grant = arguments.role.map(|role| Grant { role, tables });
             (Subject::client(name.as_deref().unwrap_or(UNNAMED), grant)?, "client")
@@ -257,17 +275,20 @@ fn issue(arguments: &IssueArguments) -> Result<(), AuthorityError> {
     let issued = authority.issue(&subject, arguments.days, SystemTime::now())?;
     issued.write(&arguments.out, stem)?;
     authority.write_certificate(&arguments.out)?;
-    if arguments.node.is_some() {
-        hand_out_secret(&arguments.dir, &arguments.out)?;
+    let is_client = matches!(subject, Subject::Client(_));
+    if let (Some(directory), false) = (&arguments.dir, is_client) {
+        hand_out_secret(directory, &arguments.out)?;
     }
-    if let Some(node) = arguments.node
-        && let Err(error) = note_issued(&arguments.dir, [node])
+    if let (Some(directory), Some(node)) = (&arguments.dir, arguments.node)
+        && let Err(error) = note_issued(directory, [node])
     {
         let reason = with_sources(&error);
         note(&format!("never use the id {node} for another node; it could not be noted: {reason}"));
     }
-    if !arguments.contact_point.is_empty() {
-        authority.write_client_configuration(&arguments.out, &arguments.contact_point)?;
+    let contacts =
+        [&arguments.contact_point, &options.contact].into_iter().find(|it| !it.is_empty());
+    if let (Some(contacts), true) = (contacts, is_client) {
+        authority.write_client_configuration(&arguments.out, contacts)?;
     }
     note(&format!("{stem}.pem, {stem}.key and authority.pem are in {}", arguments.out.display()));
     if matches!(&subject, Subject::Client(client) if client.grants.is_none()) {

@@ -6,11 +6,14 @@ use clap::{Command, Subcommand};
 
 /// The headings of `quoit help`, each with its commands. A test requires that each visible command is in one group.
 pub const GROUPS: [(&str, &[&str]); 8] = [
-    ("Run nodes", &["up", "serve", "ready", "reload"]),
+    ("Run nodes", &["up", "serve", "init", "ready", "reload"]),
     ("Read and write", &["tables", "put", "get", "delete", "add", "edit", "scan", "keys"]),
     ("Copy and back up data", &["import", "export", "snapshot", "restore"]),
     ("Watch and measure", &["status", "top", "ring", "bench"]),
-    ("Change members", &["join", "leave", "replace", "remove", "alter", "plan", "apply", "cancel"]),
+    (
+        "Change members",
+        &["join", "leave", "replace", "remove", "alter", "plan", "apply", "cancel", "resize"],
+    ),
     ("Repair and recover", &["hints", "scrub", "repair", "recover"]),
     ("Control access", &["ca", "access", "token"]),
     ("Set up the shell", &["completions"]),

@@ -30,11 +30,11 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use quoit_certificates::credentials::TlsSettings;
+use quoit_certificates::credentials::CredentialSource;
 use quoit_certificates::roles::AccessSettings;
 use quoit_cli::command;
 use quoit_core::handshake::Genesis;
-use quoit_ring::{ClusterId, Member, NodeId, VnodeCount};
+use quoit_ring::{Address, ClusterId, Member, Names, Naming, NodeId, NodeName, VnodeCount};
 use quoit_server::audit::AuditSettings;
 use quoit_server::clock::OFFSET_MS_LIMIT;
 use quoit_server::telemetry::TelemetrySettings;
@@ -62,6 +62,9 @@ pub const DISTANCE_MS_MAX: u32 = 2_000;
 /// The default N of a cluster with at least as many members.
 pub const REPLICATION: u8 = 3;
 
+/// Stands for the id of a node with a name, until the node has found it.
+pub const NO_ID: NodeId = NodeId(0);
+
 /// The default name of the audit log, in the data directory.
 pub const AUDIT_FILE: &str = "audit.jsonl";
 /// Maximum length of a configuration file, in bytes.
@@ -76,8 +79,8 @@ pub struct Config {
     pub http: HttpSettings,
     /// `[cluster]`: the cluster's id and its initial members.
     pub cluster: ClusterSettings,
-    /// `[tls]`: the files of the node's credentials.
-    pub tls: TlsSettings,
+    /// `[tls]`: the source of the node's credentials.
+    pub tls: CredentialSource,
     /// `[access]`: the roles of clients.
     pub access: AccessSettings,
     /// `[audit]`: the audit log.
@@ -110,24 +113,43 @@ pub fn environment() -> BTreeMap<String, String> {
 /// `[node]`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeSettings {
-    /// `id`: the node's id, which never changes.
+    /// `id`: the node's id, which never changes. A node with a name has [`NO_ID`] until [`Config::with_id`].
     pub id: NodeId,
+    /// `name`: takes the place of `id`. The cluster then gives the node its id.
+    pub name: Option<NodeName>,
     /// `data_directory`: the directory of the node's data.
     pub data_directory: PathBuf,
     /// `listen`: the UDP address for peers and clients (QUIC). Default: the node's address in the list of members.
-    pub listen: SocketAddr,
+    pub listen: Address,
     /// `advertise`: the address at which others reach the node. Default: `listen`.
-    pub advertise: SocketAddr,
+    pub advertise: Address,
     /// `distance_ms`: added to the round trip between this node and those in other datacenters, for tests. All nodes
     /// need the same value, because each one delays only the packets that it sends.
     pub distance_ms: u64,
+}
+
+impl NodeSettings {
+    /// The node's id; `None` while a node with a name has not found it.
+    pub fn known_id(&self) -> Option<NodeId> {
+        (self.name.is_none() || self.id != NO_ID).then_some(self.id)
+    }
+
+    /// The node's name, or else its id.
+    pub fn label(&self) -> String {
+        self.name.as_ref().map_or_else(|| self.id.to_string(), NodeName::to_string)
+    }
+
+    /// What the cluster record is to call this node.
+    fn naming(&self) -> Naming {
+        Naming { name: self.name.clone(), host: self.advertise.if_named() }
+    }
 }
 
 /// `[cluster]`. All initial members have the same settings here. A node that joins later has `contacts` instead of
 /// `vnodes`, `replication` and `members`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSettings {
-    /// `id`: the cluster's id. Default: the id in the certificate of the cluster's authority.
+    /// `id`: the cluster's id. Default: the id in the certificate of the cluster's authority, or that of the secret.
     pub id: ClusterId,
     /// `vnodes`: Q, the number of virtual nodes.
     pub vnodes: VnodeCount,
@@ -136,9 +158,12 @@ pub struct ClusterSettings {
     /// `[[cluster.members]]`: the initial members, ascending by id. With `contacts`: only this node, with its zone and
     /// capacity from `[node]`.
     pub members: Vec<Member>,
-    /// `contacts`: addresses of some members of a cluster that exists already. A node with this setting never creates
-    /// a cluster. Empty if the file lists the initial members instead.
-    pub contacts: Vec<SocketAddr>,
+    /// The names and host names of `members`. Until the node has resolved a host name, the member has the address that says
+    /// "any".
+    pub names: Names,
+    /// `contacts`: addresses of some members. A node with this setting never creates a cluster by
+    /// itself. Empty if the file lists the initial members instead.
+    pub contacts: Vec<Address>,
 }
 
 /// `[clock]`
@@ -295,11 +320,20 @@ impl Config {
         configured.map_or_else(own, |directory| directory.join(self.node.id.to_string()))
     }
 
-    /// Reads only the initial members from a file, ascending by id. The other sections may be incomplete.
+    /// The configuration of a node with a name that has found its id.
+    pub fn with_id(mut self, id: NodeId) -> Self {
+        self.cluster.names.set(self.node.id, Naming::default());
+        self.cluster.names.set(id, self.node.naming());
+        self.cluster.members.iter_mut().for_each(|own| own.id = id);
+        self.node.id = id;
+        self
+    }
+
+    /// Reads only the ids and addresses of the initial members from a file, ascending by id. The other sections may be incomplete.
     ///
     /// # Errors
     /// See [`ConfigError`].
-    pub fn load_members(path: &Path) -> Result<Vec<Member>, ConfigError> {
+    pub fn load_members(path: &Path) -> Result<Vec<(NodeId, Address)>, ConfigError> {
         let text =
             read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         let wrong = |problems| ConfigError::Wrong { path: path.to_owned(), problems };
@@ -322,15 +356,16 @@ impl Config {
 
     /// Whether the cluster is only for trying: all its addresses are on loopback, so only this host reaches it.
     pub fn is_local(&self) -> bool {
-        let http = self.http.data.then_some(self.http.listen);
-        let own = [self.node.listen, self.node.advertise].into_iter().chain(http);
-        self.known_addresses().chain(own).all(|at| at.ip().is_loopback())
+        let http = self.http.data.then(|| self.http.written_listen());
+        let own = [self.node.listen.clone(), self.node.advertise.clone()].into_iter().chain(http);
+        self.known_addresses().chain(own).all(|at| at.is_loopback())
     }
 
     /// The addresses of members that the configuration names.
-    pub fn known_addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        let members = self.cluster.members.iter().map(|member| member.address);
-        members.chain(self.cluster.contacts.iter().copied())
+    pub fn known_addresses(&self) -> impl Iterator<Item = Address> {
+        let members =
+            self.cluster.members.iter().map(|member| self.cluster.names.address_of(member));
+        members.chain(self.cluster.contacts.iter().cloned())
     }
 
     /// The configuration as a TOML file that contains every default. Parsing this file gives an equal configuration.

@@ -1,5 +1,6 @@
 //! Connects the gateway and its endpoints to the server. These packages do not know each other.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quoit_certificates::authority::ClusterSecret;
@@ -7,8 +8,8 @@ use quoit_certificates::material::TlsMaterial;
 use quoit_dynamodb::DynamoDb;
 use quoit_gateway::{
     ActionOutcome, AuditedAction, Caller, ClusterSettings, Endpoint, FinishedOperation,
-    FinishedRequest, Gateway, GatewayIdentity, Health, Host, HttpError, HttpRequest, HttpResponse,
-    HttpServer, Refusal, TracedCall,
+    FinishedRequest, Gateway, GatewayIdentity, GatewaySettings, Health, Host, HttpError,
+    HttpRequest, HttpResponse, HttpServer, HttpThread, Refusal, TracedCall,
 };
 use quoit_http::{Api, ApiSettings};
 use quoit_revocation::RevokedSerials;
@@ -23,26 +24,71 @@ use quoit_server::recorded_rules::{RULES_UNKNOWN, RecordedRules};
 use quoit_server::telemetry::{self, Served, ServedCall, Telemetry};
 
 use crate::config::Config;
+use crate::credentials::read_credentials;
+use crate::serve::ServeError;
 
 /// Opens the server that `[http]` describes, and makes its endpoints. `own` has the node's certificates.
 pub(crate) fn open_http(
     config: &Config,
+    advertise: SocketAddr,
     own: &TlsMaterial,
     secret: Option<ClusterSecret>,
     host: NodeHost,
 ) -> Result<(HttpServer, Endpoints), HttpError> {
-    let cluster = ClusterSettings {
-        id: config.cluster.id,
-        node: config.node.id,
-        advertise: config.node.advertise,
-        members: config.cluster.members.clone(),
-        contacts: config.cluster.contacts.clone(),
-    };
+    let cluster = cluster_settings(config, advertise);
     let rules = config.access.rules(config.is_local());
     let server =
         HttpServer::open(config.http.gateway(), cluster, own, &rules, secret, Arc::new(host))?;
     let settings = ApiSettings { data: config.http.data, page: config.http.page };
     Ok((server, Endpoints::new(config.node.id, settings)))
+}
+
+/// Starts the server of a process that runs no node. It knows no access rules, so it serves only health and metrics.
+pub(crate) fn start_idle_http(
+    config: &Config,
+    clock: &Clock,
+    health: &Arc<NodeHealth>,
+) -> Result<HttpThread, ServeError> {
+    let host = Arc::new(NodeHost {
+        clock: clock.clone(),
+        health: Arc::clone(health),
+        metrics: Metrics::new(),
+        rules: RecordedRules::default(),
+        audit: AuditLog::default(),
+        telemetry: Telemetry::default(),
+    });
+    let gateway = GatewaySettings { connects_at_once: false, ..config.http.gateway() };
+    let cluster = cluster_settings(config, config.node.advertise.unresolved());
+    let (own, rules) = (read_credentials(config)?, config.access.rules(config.is_local()));
+    let server = HttpServer::open(gateway, cluster, &own, &rules, None, host)?;
+    let settings = ApiSettings { data: config.http.data, page: config.http.page };
+    Ok(server.start(Idle(Endpoints::new(config.node.id, settings)))?)
+}
+
+fn cluster_settings(config: &Config, advertise: SocketAddr) -> ClusterSettings {
+    ClusterSettings {
+        id: config.cluster.id,
+        node: config.node.id,
+        advertise,
+        members: config.cluster.members.clone(),
+        contacts: config.known_addresses().collect(),
+    }
+}
+
+/// The APIs without their work in the background.
+struct Idle(Endpoints);
+
+impl Endpoint for Idle {
+    async fn serve(
+        &self,
+        caller: &Caller,
+        request: HttpRequest,
+        gateway: &Gateway,
+    ) -> HttpResponse {
+        self.0.serve(caller, request, gateway).await
+    }
+
+    async fn run_in_background(&self, _: &Gateway) {}
 }
 
 /// The APIs on the node's HTTP port.
@@ -174,10 +220,8 @@ impl RecordFollower for GatewayFollower {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::net::SocketAddr;
     use std::time::Duration;
 
-    use quoit_gateway::GatewaySettings;
     use quoit_ring::ClusterId;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;

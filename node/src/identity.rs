@@ -19,10 +19,11 @@ pub const IDENTITY_FILE: &str = "identity";
 const FORMAT: u16 = 1;
 /// Number of bits of a start's time in [`Identity::generation`].
 const START_BITS: u32 = 20;
-/// Files that may be in a new directory: the lock, and an interrupted save of the identity.
-const NEW_FILES: [&str; 2] = ["LOCK", "identity.new"];
+/// Files that may be in a new directory: the lock, an interrupted save of the identity, and the genesis of
+/// `quoit init`.
+const NEW_FILES: [&str; 5] = ["LOCK", "identity.new", "genesis.a", "genesis.b", "genesis.new"];
 /// The directories with a node's data.
-const DATA_DIRECTORIES: [&str; 2] = ["log", "tables"];
+pub(crate) const DATA_DIRECTORIES: [&str; 2] = ["log", "tables"];
 /// What an operator can do about a directory without a usable identity.
 const LOST_REMEDY: &str = "restore one of the two files from a backup, or move the directory away: the node then starts \
                            empty, and the other replicas refill it";
@@ -80,7 +81,8 @@ pub enum IdentityError {
     /// The directory belongs to another cluster.
     #[error(
         "the data directory belongs to cluster {found}, and this node is configured for cluster \
-         {expected}: correct node.data_directory or cluster.id"
+         {expected}: correct node.data_directory, cluster.id or tls.secret_file (after a secret was replaced, \
+         cluster.id must keep the id)"
     )]
     OtherCluster {
         /// The configured cluster.
@@ -190,6 +192,15 @@ impl Identity {
         identity.boot_count += 1;
         identity.started = now;
         Ok(identity)
+    }
+
+    /// The node to which a data directory belongs; `None` for a new directory.
+    ///
+    /// # Errors
+    /// See [`IdentityError`].
+    pub fn stored_node(disk: Arc<dyn Disk>) -> Result<Option<NodeId>, IdentityError> {
+        let loaded = SmallFile::new(disk, IDENTITY_FILE).load()?;
+        loaded.map(|loaded| Ok(decode(&loaded.bytes)?.node)).transpose()
     }
 
     /// Writes this identity to the directory, and thereby counts the start. It is durable when this returns.

@@ -14,16 +14,15 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use quoit_bench::BenchArguments;
-use quoit_certificates::credentials::check_credentials;
 use quoit_cli::{
     ClusterCommand, CommandError, ConnectionOptions, DataCommand, advise_for, command, count_of,
     node_rows, note, render_nodes_table, say, say_words, write_out,
 };
-use quoit_client::{ClientBuilder, with_sources};
+use quoit_client::{ClientBuilder, NameResolver, with_sources};
 use quoit_node::ca::{self, CaCommand, CaError};
 use quoit_node::command_groups;
 use quoit_node::config::{Config, HttpSettings, Resources, Source, environment};
@@ -86,6 +85,22 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },
+}
+
+impl Command {
+    /// Whether the command connects to a cluster with the credentials of a client.
+    fn is_client(&self) -> bool {
+        !matches!(
+            self,
+            Self::Up(_)
+                | Self::Serve(_)
+                | Self::Ready(_)
+                | Self::Reload(_)
+                | Self::Ca(_)
+                | Self::Completions { .. }
+                | Self::Manual { .. }
+        )
+    }
 }
 
 /// Start a cluster on this machine, until Ctrl-C.
@@ -194,9 +209,14 @@ enum Failure {
 }
 
 fn main() -> ExitCode {
-    let arguments: Arguments = quoit_cli::parse_command_line();
+    let mut arguments: Arguments = quoit_cli::parse_command_line();
     set_modes_of_new_files(&arguments.command);
     suggest_this_program(&arguments.command);
+    if arguments.command.is_client()
+        && let Err(error) = ca::identify(&mut arguments.connection)
+    {
+        return exit_code(Err(ca_failure(error)));
+    }
     let result = match arguments.command {
         Command::Data(command) => return quoit_cli::run(command.execute(&arguments.connection)),
         Command::Bench(options) => return quoit_bench::run(&options, &arguments.connection),
@@ -217,6 +237,11 @@ fn main() -> ExitCode {
             quoit_node::manual::write(Arguments::command(), &out).map_err(not_done)
         }
     };
+    exit_code(result)
+}
+
+/// Prints the error of a command.
+fn exit_code(result: Result<(), Failure>) -> ExitCode {
     let (error, code) = match result {
         Ok(()) => return ExitCode::SUCCESS,
         Err(Failure::BadInput(error)) => (error, 2),
@@ -261,9 +286,10 @@ fn suggest_this_program(command: &Command) {
 
 fn ready(options: ReadyArguments, json: bool) -> Result<(), Failure> {
     let source = Source { file: options.config, resources: Resources::default() };
-    let listen = source.load(&environment()).map_err(bad_input)?.http.listen;
+    let listen = source.load(&environment()).map_err(bad_input)?.http.written_listen();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(not_done)?;
+    let listen = runtime.block_on(NameResolver::default().resolve(&listen)).map_err(not_done)?[0];
     let checked = runtime.block_on(quoit_node::ready::check(listen, options.full));
     let reasons = match &checked {
         Ok(()) => Vec::new(),
@@ -285,7 +311,7 @@ fn reload(options: &ReloadArguments, json: bool) -> Result<(), Failure> {
             RequestError::Unknown { .. } => Failure::Unknown(error.into()),
             error => not_done(error),
         })?;
-        let node = config.node.id.to_string();
+        let node = config.node.label();
         say(&match (json, remark) {
             (true, remark) => {
                 json!({ "node": node, "reloaded": true, "remark": remark }).to_string()
@@ -362,8 +388,7 @@ fn load_checked(source: &Source) -> Result<Config, Failure> {
 
 /// Checks the certificates and other files of a node, as a start would.
 fn check_node(config: &Config) -> Result<(), Failure> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_err(not_done)?;
-    let checked = check_credentials(&config.tls, config.cluster.id, config.node.id, now);
+    let checked = quoit_node::credentials::check(config, SystemTime::now());
     // systemd starts the node again after exit code 3, but not after 2.
     checked
         .map_err(|error| if error.is_temporary() { not_done(error) } else { bad_input(error) })?;

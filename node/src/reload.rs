@@ -4,28 +4,33 @@
 //! used for new connections. Open connections stay, unless the other side's certificate would now be refused. Roles
 //! and tokens apply from the next request. Settings that need a restart are named in the log, again at each reload.
 //!
+//! The node also reloads its credentials by itself when they have changed, because nothing sends SIGHUP to a container. It
+//! does not read the configuration then: somebody may be editing the file.
+//!
 //! The outcome is also written to the audit log, where `quoit reload` ([`request`]) reads it.
 
 pub mod request;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{SystemTime, SystemTimeError, UNIX_EPOCH};
+use std::time::SystemTime;
 
-use quoit_certificates::credentials::{CheckError, check_credentials};
+use quoit_certificates::credentials::CheckError;
 use quoit_certificates::material::TlsError;
 use quoit_client::with_sources;
 use quoit_gateway::{Authentication, AuthenticationError, GatewayIdentity};
 use quoit_server::audit::{AuditLog, AuditOutcome, Entry, Via};
 use quoit_server::event_loop::RequestLimits;
-use quoit_server::file_rules::{FileRules, SecretError, read_secret};
+use quoit_server::file_rules::{FileRules, SecretError};
 use quoit_server::metrics::Metrics;
 use quoit_server::transport::Transport;
 use tokio::sync::watch;
 use toml::Table;
 
 use crate::config::{Config, ConfigError, Source, environment};
-use crate::credentials::{CredentialFileError, expiry_times, read_credentials};
+use crate::credentials::{
+    self, CredentialFileError, expiry_times, fingerprint, read_credentials, token_secret,
+};
 use crate::log::LogLevel;
 
 /// Maximum length of a refusal's reason in the node's status, in characters. The log has the whole reason.
@@ -33,11 +38,12 @@ const REASON_CHARACTERS_MAX: usize = 500;
 
 /// The settings that a reload applies. `value_bytes_max` is applied only up to the `set_bytes_max` of the last start,
 /// because the store keeps that limit.
-pub(crate) const RELOADED: [&str; 22] = [
+pub(crate) const RELOADED: [&str; 23] = [
     "tls.authority",
     "tls.certificate",
     "tls.key",
     "tls.revoked",
+    "tls.secret_file",
     "access.default_role",
     "access.clients",
     "access.secret_file",
@@ -90,9 +96,22 @@ pub(crate) enum ReloadError {
          http.certificate and http.key, and http.require_token, http.token_file or http.client_authority"
     )]
     Unguarded(SocketAddr),
-    /// The host's clock is before 1970.
-    #[error("the system's clock is set to an impossible time")]
-    Clock(#[from] SystemTimeError),
+}
+
+/// What a node has seen of its credentials, as their [`fingerprint`]s.
+pub(crate) struct CredentialWatch {
+    /// The credentials in use.
+    loaded: u64,
+    /// The credentials at the last look. Several files are not replaced at the same moment, so a refusal is reported only
+    /// if the next look finds the same files.
+    seen: u64,
+}
+
+impl CredentialWatch {
+    pub(crate) fn new(config: &Config) -> Self {
+        let present = fingerprint(config);
+        Self { loaded: present, seen: present }
+    }
 }
 
 /// The parts of a running node that a reload changes.
@@ -101,6 +120,7 @@ pub(crate) struct Reloader {
     pub(crate) source: Source,
     /// The settings with which the node runs.
     pub(crate) running: Config,
+    pub(crate) watch: CredentialWatch,
     /// Changes the log's level; `None` if the program has no log of its own.
     pub(crate) log_level: Option<LogLevel>,
     pub(crate) transport: Transport,
@@ -139,6 +159,39 @@ impl Reloader {
         }
     }
 
+    /// Reloads the credentials if they have changed.
+    pub(crate) async fn follow_credentials(&mut self) {
+        let config = self.running.clone();
+        // Another thread, because a file may be on a disk that hangs.
+        let Ok(present) = tokio::task::spawn_blocking(move || fingerprint(&config)).await else {
+            return;
+        };
+        let was_seen = std::mem::replace(&mut self.watch.seen, present) == present;
+        if present == self.watch.loaded {
+            return;
+        }
+        let (outcome, reason) = match self.apply(self.running.clone()) {
+            Ok(()) => {
+                tracing::info!("reloaded the credentials, which have changed");
+                (AuditOutcome::Done, None)
+            }
+            Err(_) if !was_seen => return,
+            Err(error) => {
+                let reason = with_sources(&error);
+                tracing::error!(reason, "the changed credentials are not used");
+                (AuditOutcome::NotDone, Some(reason))
+            }
+        };
+        // Certificates that are not valid yet become so without a change of their files.
+        if outcome == AuditOutcome::Done {
+            self.watch.loaded = present;
+        }
+        let refusal = reason.as_deref().map(one_line);
+        if self.refusal.send_replace(refusal.clone()) != refusal || refusal.is_none() {
+            note(&self.audit, "reload_credentials", outcome, reason);
+        }
+    }
+
     /// Reloads, and puts a refusal into the node's status. Returns the changed settings that need a restart.
     fn try_reload(&mut self) -> Result<Vec<String>, ReloadError> {
         let reloaded = self.apply_files();
@@ -147,15 +200,26 @@ impl Reloader {
         reloaded
     }
 
-    /// Checks all files, and then applies their settings. After the first change, nothing can refuse the files any
-    /// more.
     fn apply_files(&mut self) -> Result<Vec<String>, ReloadError> {
         let new = self.source.load(&environment())?;
         let waiting = needing_restart(&self.running, &new);
-        // Check the certificates against the running node: its id and its cluster need a restart.
-        let (cluster, node) = (self.running.cluster.id, self.running.node.id);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
-        check_credentials(&new.tls, cluster, node, now)?;
+        // The credentials are for the running node: its id, its name and its cluster need a restart.
+        let new = Config {
+            node: self.running.node.clone(),
+            cluster: self.running.cluster.clone(),
+            ..new
+        };
+        let watch = CredentialWatch::new(&new);
+        self.apply(new)?;
+        self.watch = watch;
+        Ok(waiting)
+    }
+
+    /// Checks all files, and then applies their settings. After the first change, nothing can refuse the files any
+    /// more.
+    fn apply(&mut self, new: Config) -> Result<(), ReloadError> {
+        let cluster = new.cluster.id;
+        credentials::check(&new, SystemTime::now())?;
         let material = read_credentials(&new)?;
         // The node still listens on the addresses of the last start. They decide whether other hosts reach it.
         let rules = new.access.rules(self.running.is_local());
@@ -163,7 +227,7 @@ impl Reloader {
         if self.running.http.data && !listen.ip().is_loopback() && !new.http.is_guarded() {
             return Err(ReloadError::Unguarded(listen));
         }
-        let secret = read_secret(&new.access, &new.tls.key)?;
+        let secret = token_secret(&new)?;
         let authentication =
             Authentication::open(&new.http.gateway(), &rules, cluster, &material, secret.clone())?;
         let file_rules = FileRules::new(
@@ -200,7 +264,7 @@ impl Reloader {
         limits.accept = new.limits.accept;
         self.transport.set_accept_limits(limits.accept);
         self.limits.send_replace(limits.of_requests());
-        Ok(waiting)
+        Ok(())
     }
 }
 
@@ -215,11 +279,15 @@ pub(crate) fn refuse_while_starting(audit: &AuditLog) {
 
 /// Writes the outcome of a reload to the audit log. `reason` is why it was refused, or what is left to do.
 fn note_outcome(audit: &AuditLog, outcome: AuditOutcome, reason: Option<String>) {
+    note(audit, "reload", outcome, reason);
+}
+
+fn note(audit: &AuditLog, action: &'static str, outcome: AuditOutcome, reason: Option<String>) {
     audit.note(&Entry {
         who: "the operator of this host".to_owned(),
         address: None,
         via: Via::Signal,
-        action: "reload",
+        action,
         target: None,
         outcome,
         reason,
@@ -323,8 +391,9 @@ mod tests {
             ("QUOIT_HTTP_CLIENT_AUTHORITY", "a"),
             ("QUOIT_HTTP_TOKEN_FILE", "t"),
         ]);
-        // Environment variables cannot set lists.
-        for name in RELOADED.into_iter().filter(|name| *name != "access.clients") {
+        // Environment variables cannot set lists of entries, and a secret takes the place of the files.
+        let is_set = |name: &&str| !["access.clients", "tls.secret_file"].contains(name);
+        for name in RELOADED.into_iter().filter(is_set) {
             let (section, key) = name.split_once('.').unwrap();
             assert!(settings(&all)[section].get(key).is_some(), "{name} is no setting");
         }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoit_client::ClientBuilder;
-use quoit_ring::{Member, NodeId, canonical};
+use quoit_ring::{ClusterRecord, Names, NodeId, canonical};
 use quoit_server::relocation::Relocation;
 use quoit_storage::disk::Disk;
 use quoit_storage::small_file::{SmallFile, SmallFileError};
@@ -23,6 +23,8 @@ use crate::config::Config;
 const FORMER_FILE: &str = "former-addresses";
 /// How long a node waits for an answer from a former address.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for a node with a name, which has another address at nearly every start.
+const NAMED_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a node at a new address does not start.
 #[derive(Debug, thiserror::Error)]
@@ -50,10 +52,10 @@ pub enum RelocationError {
     File(#[from] SmallFileError),
 }
 
-/// Checks the configuration against the members of the stored record, which are none for a new node.
+/// Checks the configuration against the stored record, which a new node lacks.
 pub(crate) async fn check(
     config: &Config,
-    recorded: &[Member],
+    record: Option<&ClusterRecord>,
     client: ClientBuilder,
     disk: Arc<dyn Disk>,
 ) -> Result<Relocation, RelocationError> {
@@ -61,9 +63,16 @@ pub(crate) async fn check(
     let stored = file.load()?.and_then(|loaded| rmp_serde::from_slice(&loaded.bytes).ok());
     let mut former: Vec<(NodeId, SocketAddr)> = stored.unwrap_or_default();
     let is_listed = config.cluster.contacts.is_empty();
-    let present: Vec<_> = recorded.iter().map(|it| (it.id, canonical(it.address))).collect();
+    let recorded = record.iter().flat_map(|record| &record.members);
+    let present: Vec<_> = recorded.map(|it| (it.id, canonical(it.address))).collect();
+    // A member with the same host name has not moved, whatever the name resolves to now.
+    let keeps_host = |id: NodeId| {
+        let host = record.map_or(Names::NONE, ClusterRecord::names).host_of(id);
+        host.is_some() && host == config.cluster.names.host_of(id)
+    };
     let is_named = |(id, address): &(NodeId, SocketAddr)| {
-        config.cluster.contacts.contains(address)
+        keeps_host(*id)
+            || config.cluster.contacts.contains(&(*address).into())
             || config.cluster.members.iter().any(|it| (it.id, it.address) == (*id, *address))
     };
     // After the first start, the original may run again: this node stays apart from it.
@@ -73,7 +82,10 @@ pub(crate) async fn check(
         let asked = present
             .iter()
             .filter(|(id, _)| config.cluster.members.iter().any(|member| member.id == *id));
-        let answers = join_all(asked.map(|place| answers_at(client.clone(), *place))).await;
+        let timeout =
+            if config.node.name.is_some() { NAMED_ANSWER_TIMEOUT } else { ANSWER_TIMEOUT };
+        let answers =
+            join_all(asked.map(|place| answers_at(client.clone(), *place, timeout))).await;
         if let Some((node, address)) = answers.into_iter().flatten().next() {
             return Err(RelocationError::Copy { node, address });
         }
@@ -90,7 +102,7 @@ pub(crate) async fn check(
     }
     let moved = former.into_iter().filter_map(|(id, former)| {
         let configured = config.cluster.members.iter().find(|member| member.id == id)?.address;
-        (configured != former).then_some((id, former, configured))
+        (configured != former && !keeps_host(id)).then_some((id, former, configured))
     });
     Ok(Relocation(moved.collect()))
 }
@@ -99,6 +111,7 @@ pub(crate) async fn check(
 async fn answers_at(
     client: ClientBuilder,
     place: (NodeId, SocketAddr),
+    timeout: Duration,
 ) -> Option<(NodeId, SocketAddr)> {
     let (node, address) = place;
     let asked = async {
@@ -109,5 +122,5 @@ async fn answers_at(
         client.close().await;
         answers.then_some(place)
     };
-    tokio::time::timeout(ANSWER_TIMEOUT, asked).await.ok().flatten()
+    tokio::time::timeout(timeout, asked).await.ok().flatten()
 }

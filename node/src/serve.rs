@@ -1,11 +1,15 @@
-//! `quoit serve`: lets a new node join its cluster (module `join`), opens the data directory (module `data`), starts
+//! `quoit serve`: waits for the node's addresses and id if it has names (modules `lobby`, `place` and `enrol`), lets a new
+//! node join its cluster (module `join`), opens the data directory (module `data`), starts
 //! all parts of a node (module `parts`), and runs the event loop until the node is told to stop.
 
 mod data;
 mod directory;
+mod enrol;
 mod error;
 mod join;
+mod lobby;
 mod parts;
+mod place;
 
 use std::io;
 use std::sync::Arc;
@@ -13,11 +17,11 @@ use std::time::Duration;
 
 use quoit_core::NodeCore;
 use quoit_gateway::{Authentication, HttpError};
-use quoit_ring::ClusterRecord;
+use quoit_ring::{ClusterRecord, Standing};
 use quoit_server::audit::AuditLog;
 use quoit_server::clock::Clock;
 use quoit_server::event_loop::{self, EventLoop};
-use quoit_server::file_rules::{FileRules, read_secret};
+use quoit_server::file_rules::FileRules;
 use quoit_server::health::NodeHealth;
 use quoit_server::metrics::Metrics;
 use quoit_server::recorded_rules::RecordedRules;
@@ -37,15 +41,16 @@ pub use join::{JoinClusterError, WAITS_TO_JOIN};
 pub use quoit_server::file_rules::SecretError;
 
 use crate::config::{Config, Source};
-use crate::credentials::{expiry_times, read_credentials};
+use crate::credentials::{CHECK_INTERVAL, expiry_times, read_credentials, token_secret};
 use crate::endpoints::{GatewayFollower, NodeHost, open_http};
 use crate::log::LogLevel;
-use crate::reload::{self, Reloader};
+use crate::reload::{self, CredentialWatch, Reloader};
 use crate::relocation;
 use crate::stop::{StopReason, StopSignals};
 use data::{Data, has_record, open_data, open_disk, stored_record};
 use directory::{Presence, check_rights};
 use join::Candidate;
+use lobby::{Notices, Prepared};
 use parts::{bind_transport, core_config, distance, start_gossip};
 
 /// The status of a node until its data directory is open.
@@ -92,7 +97,7 @@ pub fn check_files(config: &Config) -> Result<(), ServeError> {
     let rules = config.access.rules(config.is_local());
     Authentication::open(&config.http.gateway(), &rules, config.cluster.id, &tls, None)
         .map_err(HttpError::Authentication)?;
-    read_secret(&config.access, &config.tls.key)?;
+    token_secret(config)?;
     Ok(())
 }
 
@@ -108,8 +113,36 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         followed.map_err(|source| ServeError::ClockFile { path: path.clone(), source })?;
         tracing::warn!(path = %path.display(), "this node uses a test clock: a file sets its offset");
     }
+    let preparing = lobby::prepare(config, &clock, &service);
+    let Some(prepared) =
+        until_stopped(preparing, &service, &mut signals, &AuditLog::default()).await
+    else {
+        return Ok(());
+    };
+    let prepared = prepared?;
+    let config = prepared.config.clone();
+    let standing = run_node(prepared, options, clock.clone(), &service, &mut signals).await?;
+    if standing != Standing::Member && config.node.name.is_some() {
+        let _http = lobby::idle(&config, standing, &clock, &service)?;
+        until_stopped(std::future::pending::<()>(), &service, &mut signals, &AuditLog::default())
+            .await;
+    }
+    Ok(())
+}
+
+/// Runs the node until it is told to stop, or is no member any more. It counts as a member if it was told to stop.
+async fn run_node(
+    prepared: Prepared,
+    options: ServeOptions,
+    clock: Clock,
+    service: &Arc<ServiceManager>,
+    signals: &mut StopSignals,
+) -> Result<Standing, ServeError> {
+    let Prepared { config, place, mut joined } = prepared;
     let health = NodeHealth::new();
     let metrics = Metrics::new();
+    // Before the files are read, so that no change is missed.
+    let watch = CredentialWatch::new(&config);
     let tls = read_credentials(&config)?;
     check_rights(&config.node.data_directory)?;
     let audit = AuditLog::open(&config.audit)?;
@@ -118,7 +151,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     let (telemetry, _export) = Telemetry::start(&config.telemetry, config.node.id, &metrics)
         .map_err(ServeError::System)?;
     let recorded_rules = RecordedRules::default();
-    let secret = read_secret(&config.access, &config.tls.key)?;
+    let secret = token_secret(&config)?;
     let host = NodeHost {
         clock: clock.clone(),
         health: health.clone(),
@@ -128,7 +161,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         telemetry: telemetry.clone(),
     };
     // Start HTTP before the recovery, which may take long: health checks get answers meanwhile.
-    let (http, endpoints) = open_http(&config, &tls, secret.clone(), host)?;
+    let (http, endpoints) = open_http(&config, place.advertise, &tls, secret.clone(), host)?;
     let (gateway, authentication) = (http.identity(), http.authentication());
     metrics.set_certificates(expiry_times(&config, &tls));
     let http = http.start(endpoints)?;
@@ -144,10 +177,12 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         authentication.borrow().tokens(),
     ));
     let (file_rules_changed, file_rules) = watch::channel(Arc::clone(&files));
-    let candidate = Candidate::new(&config, &tls, files, &clock, &health, &service);
+    let notices = Notices::new(&health, service);
+    let may_join = !config.cluster.contacts.is_empty() && joined.is_none();
+    let candidate = may_join.then(|| Candidate::new(&config, &tls, files, &clock, &notices));
     let client = quoit_gateway::client_builder(config.cluster.id, &tls);
     let distance = distance(&config);
-    let (transport, inbound) = bind_transport(&config, tls, distance.clone())?;
+    let (transport, inbound) = bind_transport(&config, place, tls, distance.clone())?;
     let disk = open_disk(&config)?;
     // Until this node serves, HTTP reaches the cluster through the other members.
     let follow_rules = |record: &ClusterRecord| {
@@ -155,12 +190,11 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
             gateway.reconnect();
         }
     };
-    let mut joined = None;
     if let Some(candidate) = candidate
         && !has_record(&config, &clock, &disk)?
     {
-        let joining = until_stopped(candidate.join(follow_rules), &service, &mut signals, &audit);
-        let Some(record) = joining.await else { return Ok(()) };
+        let joining = until_stopped(candidate.join(follow_rules), service, signals, &audit);
+        let Some(record) = joining.await else { return Ok(Standing::Member) };
         joined = Some(record?);
     }
     service.status(RECOVERING);
@@ -169,18 +203,18 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     if let Some(record) = stored.as_ref().or(joined.as_ref()) {
         follow_rules(record);
     }
+    let relocation = relocation::check(&config, stored.as_ref(), client, disk.clone()).await?;
     let recorded = stored.map_or_else(Vec::new, |record| record.members);
-    let relocation = relocation::check(&config, &recorded, client, disk.clone()).await?;
     gateway.set_members(&relocation.members(&recorded));
     let opening = recover(&config, clock.clone(), disk, joined);
-    let Some(data) = until_stopped(opening, &service, &mut signals, &audit).await else {
-        return Ok(());
+    let Some(data) = until_stopped(opening, service, signals, &audit).await else {
+        return Ok(Standing::Member);
     };
     let data = data?;
     let presence = Presence::of(&config.node.data_directory);
     let core = NodeCore::new(core_config(&config, &data), data.recovered, clock.now());
     let (gossip, gossip_events, to_gossip) =
-        start_gossip(&config, &transport, data.identity.generation()).await?;
+        start_gossip(&config, place, &transport, data.identity.generation()).await?;
     let gossip_end = gossip.stopped();
     let (storage, answers) = StorageWorker::start(storage_worker::Parts {
         writer: data.opened.writer,
@@ -230,16 +264,19 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
         file_rules,
         recorded_rules,
         node: config.node.id,
-        advertise: config.node.advertise,
+        advertise: place.advertise,
         distance,
         initial_members: config.cluster.members.clone(),
+        initial_names: config.cluster.names.clone(),
+        contacts: config.cluster.contacts.clone(),
         relocation,
         data_directory: config.node.data_directory.clone(),
         audit: audit.clone(),
     });
-    tracing::info!(node = %config.node.id, cluster = %config.cluster.id, address = %config.node.listen, "serving");
+    tracing::info!(node = %config.node.id, cluster = %config.cluster.id, address = %place.listen, "serving");
     let reloader = Reloader {
         source: options.source,
+        watch,
         running: config,
         log_level: options.log_level,
         transport,
@@ -254,41 +291,57 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     // Spawn the event loop. To wake the main future of a runtime costs a system call; to wake a task does not.
     let mut running = tokio::spawn(event_loop.run());
     tokio::select! {
-        ended = &mut running => return or_resume_panic(ended),
-        () = wait_for_stop(&mut signals, reloader, &service) => {}
+        ended = &mut running => {
+            // The port is needed again if the process stays.
+            http.stop().await;
+            return Ok(or_resume_panic(ended));
+        }
+        () = wait_for_stop(signals, reloader, service) => {}
         // Stop at once: an orderly stop would go on acknowledging writes.
         lost = presence.lost() => return Err(lost.into()),
         // Without gossip, the node would not notice which peers are alive. Stop with an error, after which systemd
         // starts the node again.
         end = gossip_end => {
-            drop(http);
+            http.stop().await;
             stopper.send_replace(true);
-            or_resume_panic(running.await)?;
-            return end.map_err(ServeError::Gossip);
+            let standing = or_resume_panic(running.await);
+            return end.map(|()| standing).map_err(ServeError::Gossip);
         }
     }
     // Finish the requests by HTTP first. They are carried out through the cluster, perhaps by this very node.
     tokio::select! {
         () = http.stop() => {}
-        ended = &mut running => return or_resume_panic(ended),
+        ended = &mut running => {
+            or_resume_panic(ended);
+            return Ok(Standing::Member);
+        }
     }
     stopper.send_replace(true);
-    or_resume_panic(running.await)
+    or_resume_panic(running.await);
+    Ok(Standing::Member)
 }
 
 /// The result of the event loop. A panic of the event loop continues in this thread, so that the process ends.
-fn or_resume_panic(ended: Result<(), JoinError>) -> Result<(), ServeError> {
-    ended.or_else(|error| std::panic::resume_unwind(error.into_panic()))
+fn or_resume_panic(ended: Result<Standing, JoinError>) -> Standing {
+    ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
-/// Returns when the node is to stop. Until then, reloads the files at each SIGHUP.
+/// Returns when the node is to stop. Until then, reloads the files at each SIGHUP, and the credentials when they
+/// have changed.
 async fn wait_for_stop(
     signals: &mut StopSignals,
     mut reloader: Reloader,
     service: &ServiceManager,
 ) {
+    let mut checks = tokio::time::interval(CHECK_INTERVAL);
     loop {
-        let reason = signals.next().await;
+        let reason = tokio::select! {
+            reason = signals.next() => reason,
+            _ = checks.tick() => {
+                reloader.follow_credentials().await;
+                continue;
+            }
+        };
         if reason != StopReason::Hangup || signals.has_lost_terminal() {
             tracing::info!(%reason, "stopping");
             return;

@@ -470,5 +470,7 @@ fn describe(status: &io::Result<ExitStatus>) -> String {
 fn check_ports(node: &PreparedNode) -> Result<(), UpError> {
     let config = &node.config;
     let otherwise = "make another cluster with --dir and --base-port";
-    ports::check(config.node.id, config.node.listen, config.http.listen, otherwise)
+    // A node with host names reports the problems of its addresses itself.
+    let Some(listen) = config.node.listen.as_ip() else { return Ok(()) };
+    ports::check(config.node.id, listen, config.http.listen, otherwise)
 }

@@ -31,6 +31,8 @@ impl ClusterView {
             let status = self.answers.get(&member.id);
             json!({
                 "node": member.id.to_string(),
+                "name": self.changes.names.name_of(member.id),
+                "host": self.changes.names.host_of(member.id),
                 "address": member.address.to_string(),
                 "datacenter": member.zone.datacenter,
                 "rack": member.zone.rack,

@@ -147,7 +147,7 @@ impl Worker {
         };
         let program = std::env::current_exe().map_err(|error| failed("has no program", error))?;
         let mut command = Command::new(program);
-        command.arg("--client").arg(&options.client_directory);
+        command.arg("--client").arg(&options.client_directory).args(options.contact_arguments());
         if let Some(timeout_ms) = options.timeout_ms {
             command.args(["--timeout-ms", &timeout_ms.to_string()]);
         }

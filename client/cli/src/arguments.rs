@@ -7,10 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use quoit_admin::{Notation, advise_for};
-use quoit_client::{Client, ClientBuilder, Key, Level, Table};
+use quoit_client::{
+    Address, Client, ClientBuilder, ClusterId, ConnectError, Identity, Key, Level, Table,
+};
 
 use crate::command;
-use crate::failure::CommandError;
+use crate::failure::{CommandError, one_line};
 
 /// Default directory with `client.toml`.
 const CLIENT_DIRECTORY: &str = "quoit-data/client";
@@ -31,6 +33,31 @@ pub struct ConnectionOptions {
         global = true
     )]
     pub client_directory: PathBuf,
+    /// The secret of the cluster's nodes, in place of --client. The command then acts as an administrator.
+    #[arg(long, value_name = "FILE", env = "QUOIT_SECRET_FILE", global = true)]
+    pub secret_file: Option<PathBuf>,
+    /// The address of a node, or a name for several (may be repeated) [default: the contact points of client.toml].
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        env = "QUOIT_CONTACT",
+        value_delimiter = ',',
+        value_parser = parse_address,
+        global = true
+    )]
+    pub contact: Vec<Address>,
+    /// With --secret-file: the id of a cluster whose first secret was replaced.
+    #[arg(
+        long,
+        value_name = "ID",
+        env = "QUOIT_CLUSTER_ID",
+        global = true,
+        hide_short_help = true
+    )]
+    pub cluster_id: Option<String>,
+    /// The cluster and the credentials that follow from `secret_file`. The program fills them in.
+    #[arg(skip)]
+    pub issued: Option<(ClusterId, Identity)>,
     /// Print results as JSON.
     #[arg(long, global = true)]
     pub json: bool,
@@ -54,21 +81,14 @@ impl ConnectionOptions {
     /// # Errors
     /// [`CommandError`], if the cluster cannot be reached or refuses this client.
     pub async fn connect(&self) -> Result<Client, CommandError> {
-        let directory = self.directory();
-        if let Some(made_by_up) = directory.parent() {
-            advise_for(made_by_up);
-        }
-        let mut builder = ClientBuilder::from_directory(directory)?
-            .name(format!("quoit {}", env!("CARGO_PKG_VERSION")));
-        if let Some(timeout) = self.timeout() {
-            builder = builder.request_timeout(timeout).connect_timeout(timeout);
-        }
+        let client = self.builder()?.connect().await.map_err(|error| match error {
+            // The usual advice is about `quoit up` and client.toml.
+            ConnectError::Unreachable(_) if self.uses_secret() => {
+                CommandError::NotDone(one_line(&error))
+            }
+            error => error.into(),
+        })?;
         let datacenter = self.datacenter.as_deref().filter(|name| !name.is_empty());
-        if let Some(datacenter) = datacenter {
-            builder = builder.datacenter(datacenter);
-        }
-        let client = builder.connect().await?;
-        command::suggest_client(self.program());
         let record = client.record();
         let present = record.datacenters();
         if let Some(unknown) = datacenter.filter(|name| !present.contains(name)) {
@@ -77,6 +97,50 @@ impl ConnectionOptions {
             ));
         }
         Ok(client)
+    }
+
+    /// The settings of a client by these options.
+    pub(crate) fn builder(&self) -> Result<ClientBuilder, CommandError> {
+        let mut builder = match self.issued.clone() {
+            Some(_) if self.contact.is_empty() => {
+                let text = "--secret-file needs the address of a node: add --contact HOST:PORT, or set QUOIT_CONTACT";
+                return Err(CommandError::BadInput(text.to_owned()));
+            }
+            Some((cluster, identity)) => ClientBuilder::new().cluster(cluster).identity(identity),
+            None => {
+                let directory = self.directory();
+                directory.parent().into_iter().for_each(advise_for);
+                ClientBuilder::from_directory(directory)?
+            }
+        };
+        if !self.contact.is_empty() {
+            builder = builder.contacts(self.contact.iter().cloned());
+        }
+        if let Some(timeout) = self.timeout() {
+            builder = builder.request_timeout(timeout).connect_timeout(timeout);
+        }
+        if let Some(datacenter) = self.datacenter.as_deref().filter(|name| !name.is_empty()) {
+            builder = builder.datacenter(datacenter);
+        }
+        command::suggest_client(self.program());
+        Ok(builder.name(format!("quoit {}", env!("CARGO_PKG_VERSION"))))
+    }
+
+    /// Whether the credentials follow from the secret. A client's directory comes first if one is named: the secret may
+    /// be in the environment for other commands.
+    pub fn uses_secret(&self) -> bool {
+        self.secret_file.is_some() && self.client_directory == Path::new(CLIENT_DIRECTORY)
+    }
+
+    /// The options by which another process reaches the same cluster, beside `--client`.
+    pub fn contact_arguments(&self) -> Vec<OsString> {
+        let secret_file = self.secret_file.iter().filter(|_| self.uses_secret());
+        let cluster_id = self.cluster_id.iter().filter(|_| self.uses_secret());
+        let options = secret_file
+            .map(|file| ("--secret-file", file.into()))
+            .chain(cluster_id.map(|id| ("--cluster-id", id.into())))
+            .chain(self.contact.iter().map(|address| ("--contact", address.to_string().into())));
+        options.flat_map(|(name, value): (&str, OsString)| [name.into(), value]).collect()
     }
 
     /// Returns the directory that holds client.toml. If a user names the directory of `quoit up`, this is its
@@ -96,12 +160,28 @@ impl ConnectionOptions {
     /// otherwise reach another cluster.
     pub(crate) fn program(&self) -> String {
         let implied = std::env::var_os(CLIENT_VARIABLE).unwrap_or_else(|| CLIENT_DIRECTORY.into());
-        program_for(&self.client_directory, Path::new(&implied))
+        let program = program_for(&self.client_directory, Path::new(&implied));
+        let arguments = self.contact_arguments();
+        let words = arguments.iter().map(|it| command::word(&it.to_string_lossy()).into_owned());
+        std::iter::once(program).chain(words).collect::<Vec<_>>().join(" ")
     }
 
     /// Returns the timeout that `--timeout-ms` sets, if any.
     pub fn timeout(&self) -> Option<Duration> {
         self.timeout_ms.map(Duration::from_millis)
+    }
+}
+
+/// Parses the address of a node.
+///
+/// # Errors
+/// The text is no address that others can reach.
+pub fn parse_address(text: &str) -> Result<Address, String> {
+    match text.trim().parse::<Address>() {
+        Ok(address) if address.is_unspecified() => {
+            Err("nobody can reach the address that says \"any\"".to_owned())
+        }
+        parsed => parsed.map_err(|error| error.to_string()),
     }
 }
 
@@ -244,6 +324,10 @@ mod tests {
         for named in [made_by_up.path(), &client, &file] {
             let options = ConnectionOptions {
                 client_directory: named.to_owned(),
+                secret_file: None,
+                contact: Vec::new(),
+                cluster_id: None,
+                issued: None,
                 json: false,
                 timeout_ms: None,
                 datacenter: None,

@@ -61,7 +61,9 @@ pub use quoit_admin::{
 };
 
 pub use access::{AccessArguments, TokenArguments, change_access};
-pub use arguments::{ConnectionOptions, KeyArguments, LevelArguments, ReadLevelArguments};
+pub use arguments::{
+    ConnectionOptions, KeyArguments, LevelArguments, ReadLevelArguments, parse_address,
+};
 pub use change::AddArguments;
 pub use duration::{ParseTimeToLiveError, TimeToLive};
 pub use edit::EditArguments;
@@ -76,8 +78,8 @@ pub use interrupt::{is_signal_ignored, remove_when_interrupted};
 pub use items::{DeleteArguments, GetArguments, PutArguments, ScanArguments};
 pub use keys::KeysArguments;
 pub use members::{
-    AlterArguments, ApplyArguments, CancelArguments, JoinArguments, LeaveArguments, PlanArguments,
-    RecoverArguments, RemoveArguments, ReplaceArguments,
+    AlterArguments, ApplyArguments, CancelArguments, InitArguments, JoinArguments, LeaveArguments,
+    PlanArguments, RecoverArguments, RemoveArguments, ReplaceArguments, ResizeArguments,
 };
 pub use order::Order;
 pub use output::{Output, note, say, say_words, write_out};
@@ -163,6 +165,8 @@ pub enum ClusterCommand {
     Scrub(ScrubArguments),
     Repair(RepairArguments),
     Snapshot(SnapshotArguments),
+    Init(InitArguments),
+    Resize(ResizeArguments),
     Join(JoinArguments),
     #[command(alias = "decommission")]
     Leave(LeaveArguments),
@@ -189,8 +193,14 @@ impl ClusterCommand {
     pub async fn execute(&self, options: &ConnectionOptions) -> Result<(), CommandError> {
         let output = Output::new(options.json);
         let of_change = output.of_change();
-        let client = options.connect().await?;
+        let client = match self {
+            // These wait for nodes that do not answer yet.
+            Self::Init(arguments) => return members::init(arguments, options, of_change).await,
+            Self::Resize(arguments) => return members::resize(arguments, options, of_change).await,
+            _ => options.connect().await?,
+        };
         let result = match self {
+            Self::Init(_) | Self::Resize(_) => unreachable!("they have connected by themselves"),
             Self::Status(arguments) => status::show(&client, arguments, output).await,
             Self::Top(arguments) => top::run(&client, arguments, output).await,
             Self::Ring(arguments) => ring::show(&client, arguments, output).await,

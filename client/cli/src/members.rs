@@ -4,19 +4,26 @@
 //! shows what they lead to. It computes this from the cluster record, and `apply` does so again: it starts nothing that
 //! differs from what was shown. `cancel` discards staged changes and ends a plan. `recover` is for a cluster that has
 //! lost a majority of its voters. [`quoit_ring::layout`] explains moves and their terms.
+//!
+//! `init` and `resize` are for nodes with names. They need no operator, and wait for the nodes.
 
 mod addresses;
 mod answers;
 mod apply;
+mod init;
+mod patience;
 mod plan;
 mod recover;
+mod resize;
 mod stage;
 
 use quoit_client::MembersError;
 
 pub use self::apply::{ApplyArguments, start_plan};
+pub use self::init::InitArguments;
 pub use self::plan::PlanArguments;
 pub use self::recover::RecoverArguments;
+pub use self::resize::ResizeArguments;
 pub use self::stage::{
     AlterArguments, CancelArguments, JoinArguments, LeaveArguments, RemoveArguments,
     ReplaceArguments, stage_missing,
@@ -24,8 +31,10 @@ pub use self::stage::{
 
 pub(crate) use self::answers::is_for_another;
 pub(crate) use self::apply::apply;
+pub(crate) use self::init::init;
 pub(crate) use self::plan::show as plan;
 pub(crate) use self::recover::recover;
+pub(crate) use self::resize::resize;
 pub(crate) use self::stage::{alter, cancel, join, leave, remove, replace};
 
 use crate::command;

@@ -113,7 +113,10 @@ fn render(view: &ClusterView) -> String {
         let figure =
             |figure: fn(&NodeStatus) -> String| status.map_or_else(|| "-".to_owned(), figure);
         grid.row([
-            member.id.to_string(),
+            match view.changes.names.name_of(member.id) {
+                Some(name) => format!("{} {name}", member.id),
+                None => member.id.to_string(),
+            },
             member.address.to_string(),
             member.zone.to_string(),
             view.record.owned_vnodes(member.id).to_string(),

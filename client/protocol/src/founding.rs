@@ -28,10 +28,12 @@ crate::messages! {
     FoundingMessage {
         Found(Found) = 30,
         Vacancy(Box<Vacancy>) = 85,
+        Forbidden(String) = 86,
     }
 }
 
-/// A request to an empty node. Answered by [`Vacancy`].
+/// A request to an empty node. Answered by [`Vacancy`], or by [`FoundingMessage::Forbidden`] with the reason if the client
+/// is no administrator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Found {
     /// Changes nothing.

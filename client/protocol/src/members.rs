@@ -129,7 +129,8 @@ pub struct Members {
     /// whether it has. Only `quoit recover` needs it.
     pub votes_as: Option<u64>,
     /// The whole cluster record; `None` while the node has none. Clients of data get the record without `layout`. Only
-    /// administrators and nodes get its `extension`: they continue the record in a recovery or a join.
+    /// administrators and nodes get its `extension`: they continue the record in a recovery or a join. Others get only
+    /// its names.
     pub record: Option<ClusterRecord>,
     /// The later version that the node has accepted as a voter, if any. It may have been decided. Only `quoit recover`
     /// needs it.

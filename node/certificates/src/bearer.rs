@@ -38,6 +38,16 @@ pub enum Bearer {
     Client(NamedClient),
 }
 
+impl std::fmt::Display for Bearer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Node(node) => write!(f, "node {node}"),
+            Self::Named(name) => write!(f, "node {name}"),
+            Self::Client(client) => write!(f, "client {}", client.name),
+        }
+    }
+}
+
 /// A client, as its certificate describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedClient {
@@ -154,11 +164,6 @@ pub fn is_client_name(name: &str) -> bool {
 /// The DNS name of a node with a name.
 pub fn host_name(name: &NodeName, cluster: ClusterId) -> String {
     format!("{name}.host.{cluster}.quoit")
-}
-
-/// The DNS name of one node.
-pub fn node_name(node: NodeId, cluster: ClusterId) -> String {
-    format!("{node}.{cluster}.quoit")
 }
 
 #[cfg(test)]

@@ -8,14 +8,13 @@
 //! The gateway connects with the node's certificate, because nodes accept clients with the certificate of a node too.
 //! It tries all members that the node knows, so HTTP works before the node itself serves.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quoit_certificates::material::TlsMaterial;
 use quoit_client::{Client, ClientBuilder, Identity};
 use quoit_revocation::RevokedSerials;
-use quoit_ring::{ClusterId, Epoch, Member, NodeId};
+use quoit_ring::{Address, ClusterId, Epoch, Member, NodeId};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -208,13 +207,14 @@ impl ClusterAccess {
 
     /// The addresses that are tried, this node's first. For a member that is in the configuration too, the address in
     /// the record does not count: a copy of a cluster must not connect to the original nodes.
-    fn contact_points(&self) -> Vec<SocketAddr> {
+    fn contact_points(&self) -> Vec<Address> {
         let is_configured = |id: NodeId| self.settings.members.iter().any(|member| member.id == id);
         let recorded = self.recorded.iter().filter(|member| !is_configured(member.id));
-        let members = self.settings.members.iter().chain(recorded).map(|member| member.address);
-        let mut contact_points = vec![self.settings.advertise];
-        for address in members.chain(self.settings.contacts.iter().copied()) {
-            if !contact_points.contains(&address) {
+        let members =
+            self.settings.members.iter().chain(recorded).map(|member| member.address.into());
+        let mut contact_points = vec![Address::from(self.settings.advertise)];
+        for address in members.chain(self.settings.contacts.iter().cloned()) {
+            if !contact_points.contains(&address) && !address.is_unspecified() {
                 contact_points.push(address);
             }
         }
@@ -241,7 +241,7 @@ async fn connect(access: watch::Receiver<ClusterAccess>) -> Connected {
                 .builder
                 .clone()
                 .name(format!("http of {}", access.settings.node))
-                .contact_points(access.contact_points())
+                .contacts(access.contact_points())
                 .revoked_serials(access.revoked.clone());
             let builder = match access.datacenter() {
                 Some(datacenter) => builder.datacenter(datacenter),
@@ -262,6 +262,8 @@ async fn connect(access: watch::Receiver<ClusterAccess>) -> Connected {
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use quoit_ring::Zone;
 
     use super::*;
@@ -282,7 +284,7 @@ mod tests {
             node: NodeId(4),
             advertise: member(4).address,
             members: vec![member(4)],
-            contacts: vec![member(1).address, member(2).address],
+            contacts: vec![member(1).address.into(), member(2).address.into()],
         };
         ClusterAccess::new(settings, &TlsMaterial::default(), RevokedSerials::default())
     }
@@ -305,7 +307,7 @@ mod tests {
     fn the_gateway_tries_contacts_and_all_members_of_the_record() {
         let mut access = joined();
         let ports = |access: &ClusterAccess| -> Vec<u16> {
-            access.contact_points().iter().map(SocketAddr::port).collect()
+            access.contact_points().iter().map(Address::port).collect()
         };
         assert_eq!(ports(&access), [7104, 7101, 7102]);
         // n1 has left, and n3 and n5 are members that the configuration does not name.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use quoit_ring::{ClusterId, Member, NodeId};
+use quoit_ring::{Address, ClusterId, Member, NodeId};
 
 /// Where a gateway listens, which credentials it accepts, and its limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +48,6 @@ pub struct ClusterSettings {
     pub advertise: SocketAddr,
     /// The configured members, of which some may have moved or left since.
     pub members: Vec<Member>,
-    /// The addresses through which the node has joined, if it is no founder.
-    pub contacts: Vec<SocketAddr>,
+    /// Further addresses at which members may answer: the node's contacts, and the host names of the configured members.
+    pub contacts: Vec<Address>,
 }

@@ -101,6 +101,7 @@ fn node(node: NodeId, tls: TlsMaterial) -> (Transport, InboundQueue) {
         genesis_hash: 0,
         epoch: Epoch(0),
         record_hash: 0,
+        lineage: None,
     });
     (transport, queue)
 }

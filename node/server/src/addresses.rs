@@ -5,9 +5,11 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use quoit_ring::{Member, NodeId, canonical};
+use quoit_core::handshake::NamedMember;
+use quoit_ring::{ClusterRecord, Member, Names, NodeId, canonical};
 
 use crate::log_target;
+use crate::transport::Directory;
 
 /// All known addresses of the members in the record.
 pub(crate) fn places(recorded: &[Member], configured: &[Member]) -> Vec<(NodeId, SocketAddr)> {
@@ -15,6 +17,25 @@ pub(crate) fn places(recorded: &[Member], configured: &[Member]) -> Vec<(NodeId,
     // addresses are in the copied record.
     let moved = moved(recorded, configured).map(|(member, address)| (member.id, address));
     moved.chain(recorded.iter().map(|member| (member.id, member.address))).collect()
+}
+
+/// The names of the members, by the record and by the `configured` members with their `names`.
+pub(crate) fn directory(
+    record: Option<&ClusterRecord>,
+    configured: &[Member],
+    names: &Names,
+) -> Directory {
+    let mut directory = Directory::default();
+    for node in record.map_or(configured, |record| &record.members).iter().map(|member| member.id) {
+        // The configuration comes first, as for addresses: the record of a copy has the host names of the original.
+        let is_listed = configured.iter().any(|member| member.id == node);
+        let names = record.filter(|_| !is_listed).map_or(names, ClusterRecord::names);
+        directory.hosts.extend(names.host_of(node).map(|host| (node, host.clone())));
+        directory
+            .named
+            .extend(record.and_then(|it| NamedMember::of(it, node)).map(|it| (node, it)));
+    }
+    directory
 }
 
 /// All known addresses of the members that are in other datacenters than `node`. None if `node` is not a member.
@@ -49,7 +70,8 @@ fn moved<'a>(
 ) -> impl Iterator<Item = (&'a Member, SocketAddr)> {
     recorded.iter().filter_map(|member| {
         let there = configured.iter().find(|other| other.id == member.id)?.address;
-        (there != canonical(member.address)).then_some((member, there))
+        (there != canonical(member.address) && !there.ip().is_unspecified())
+            .then_some((member, there))
     })
 }
 

@@ -131,6 +131,7 @@ impl Callers {
         let caller = self.connected.get(&connection);
         let is_older_node =
             |it: &Caller| it.version < ACCESS_SINCE && matches!(*it.bearer, Bearer::Node(_));
+        let knows_extension = caller.is_some_and(|it| it.version >= ACCESS_SINCE);
         let may_see =
             |it: &Caller| it.version >= ACCESS_SINCE && it.rights.refuse(Need::Operate).is_none();
         if self.recorded.is_some() && caller.is_some_and(is_older_node) {
@@ -141,7 +142,13 @@ impl Callers {
             && !caller.is_some_and(may_see)
         {
             let accepted = members.accepted.iter_mut().map(|accepted| &mut accepted.record);
-            members.record.iter_mut().chain(accepted).for_each(|record| record.extension = None);
+            for record in members.record.iter_mut().chain(accepted) {
+                // `quoit status` shows the names to everybody who may see the nodes.
+                let names = record.extension.take().map(|extension| extension.names);
+                if let Some(names) = names.filter(|names| knows_extension && !names.is_empty()) {
+                    *record.names_mut() = names;
+                }
+            }
         }
     }
 

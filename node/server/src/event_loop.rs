@@ -25,7 +25,7 @@ use quoit_core::event::{Effect, Effects, Event};
 use quoit_core::{NodeCore, Now};
 use quoit_gossip::{Gossip, GossipEvent};
 use quoit_quic::Distance;
-use quoit_ring::{Member, NodeId};
+use quoit_ring::{Address, Member, Names, NodeId, Standing};
 use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -46,7 +46,7 @@ use crate::service_manager::ServiceManager;
 use crate::snapshots::{SnapshotAnswer, SnapshotService};
 use crate::storage_worker::{Answered, Answers, StorageWorker};
 use crate::telemetry::Telemetry;
-use crate::transport::{Arrived, Inbound, InboundQueue, Transport};
+use crate::transport::{Arrived, Directory, Inbound, InboundQueue, Transport};
 use inline_reads::InlineReads;
 
 /// Maximum number of events in one batch. It bounds how long the next event has to wait.
@@ -91,6 +91,10 @@ pub struct EventLoop {
     advertise: SocketAddr,
     distance: Option<Arc<Distance>>,
     initial_members: Vec<Member>,
+    initial_names: Names,
+    contacts: Vec<Address>,
+    /// The incarnation in the transport's hello.
+    announced_incarnation: Option<u64>,
     /// The members of the record in force; empty before the first record.
     members: Vec<Member>,
     relocation: Relocation,
@@ -135,8 +139,9 @@ enum Shutdown {
 }
 
 impl EventLoop {
-    /// Runs until the node has to stop, and ends the storage threads and the transport.
-    pub async fn run(mut self) {
+    /// Runs until the node has to stop, and ends the storage threads and the transport. Returns whether the node is
+    /// still a member.
+    pub async fn run(mut self) -> Standing {
         let mut batch = EventBatch::default();
         let mut effects = Effects::new();
         let mut shutdown = Shutdown::NotStarted;
@@ -164,7 +169,9 @@ impl EventLoop {
                 other => self.advance_shutdown(other),
             };
         }
+        let standing = self.core.record().map_or(Standing::Member, |it| it.standing(self.node));
         self.shut_down().await;
+        standing
     }
 
     /// Moves on to the next step of stopping, if the present one is complete. The loop goes on handling
@@ -305,6 +312,12 @@ impl EventLoop {
                 }
                 Inbound::PeerConnected { node, version } => {
                     tracing::info!(target: log_target::EVENT_LOOP, %node, version, "connected");
+                    // Gossip may know the peer only by an address that it has had before.
+                    if let (Some(gossip), Some(address)) =
+                        (&self.gossip, self.transport.address_of(node))
+                    {
+                        gossip.contact(address);
+                    }
                     Event::PeerConnected { node, version }
                 }
                 Inbound::PeerDisconnected { node } => {
@@ -361,12 +374,19 @@ impl EventLoop {
         self.enforce_record();
         self.follower.set_epoch(self.core.epoch());
         self.transport.set_hello(self.core.hello(self.advertise));
+        let directory =
+            addresses::directory(self.core.record(), &self.initial_members, &self.initial_names);
+        self.transport.set_directory(Directory { contacts: self.contacts.clone(), ..directory });
         self.storage.reader().set_coordinators_max(self.core.coordinators_max());
     }
 
     /// Updates the health check, the metrics and the service manager.
     fn report(&mut self, now: Now, events: usize, began: std::time::Instant) {
         self.clock.set_corrected(now.instant, self.core.corrected_wall(now));
+        if self.announced_incarnation != self.core.incarnation() {
+            self.announced_incarnation = self.core.incarnation();
+            self.transport.set_hello(self.core.hello(self.advertise));
+        }
         self.health.heartbeat();
         self.service.alive();
         self.metrics.event_loop_round(events, began.elapsed());
@@ -392,6 +412,7 @@ impl EventLoop {
             self.health.set_ready();
             self.service.ready();
         } else if !reasons.is_empty() {
+            reasons.extend(self.transport.unresolved());
             self.service.status(&format!("joining: {}", reasons.join("; ")));
             self.health.set_unready(reasons);
         }

@@ -34,6 +34,8 @@
 //! | `inbox` | received messages that wait for the event loop |
 //! | `outbox` | messages that wait to be sent |
 //! | `members`, `shared` | which addresses are dialled; the state that all tasks share |
+//! | `finding` | the addresses of members that cannot be reached, by host names and contacts |
+//! | `waiting_room` | the endpoint of a node that has no id yet |
 //! | `closing` | why connections end |
 //! | `limits`, `stats` | constants and settings; counters |
 //!
@@ -46,6 +48,7 @@ mod allowance;
 mod closing;
 mod connection;
 mod dialling;
+mod finding;
 mod inbox;
 mod limits;
 mod link;
@@ -60,6 +63,7 @@ mod stats;
 pub mod tls;
 mod token_bucket;
 mod twins;
+mod waiting_room;
 
 #[cfg(test)]
 mod tests;
@@ -85,14 +89,17 @@ use quoit_ring::{ClusterId, NodeId};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::time::timeout;
 
+pub use finding::Directory;
 pub use inbox::{Arrived, Inbound, InboundQueue};
 pub use limits::{AcceptLimits, Limits};
 pub use stats::{RefusedConnection, TransportStats};
 pub use tls::check_material;
+pub use waiting_room::{Question, WaitingRoom};
 
 use crate::log_target;
 use closing::{Close, NOT_READING};
 use dialling::Dialler;
+use finding::Finder;
 use inbox::Inbox;
 use outbox::PutResult;
 use shared::Shared;
@@ -175,11 +182,7 @@ impl Transport {
         let TransportConfig { listen, node, cluster, tls, limits, distance } = config;
         let limits = limits.raised_to_minimum();
         let tls = TlsConfigs::new(&tls, node, cluster, &limits, RevokedSerials::default())?;
-        let failed = |source: io::Error| match source.kind() {
-            io::ErrorKind::AddrInUse => TransportError::AddressInUse { address: listen },
-            io::ErrorKind::AddrNotAvailable => TransportError::AddressNotHere { address: listen },
-            _ => TransportError::Listen { address: listen, source },
-        };
+        let failed = |source| listen_error(listen, source);
         let socket = socket(listen).map_err(failed)?;
         let server = Some((*tls.accept(listen)).clone());
         let config = endpoint_config(&tls.secret);
@@ -191,6 +194,7 @@ impl Transport {
         let (inbox, queue) = Inbox::new(limits.inbound_bytes_max);
         let shared = Arc::new(Shared::new(endpoint, (node, cluster), tls, limits, inbox));
         tokio::spawn(accepting::accept(Arc::clone(&shared)));
+        tokio::spawn(Finder::run(Arc::clone(&shared)));
         Ok((Self { owner: Arc::new(Owner { shared }) }, queue))
     }
 
@@ -208,6 +212,21 @@ impl Transport {
             let dialler = Dialler::new(Arc::clone(self.shared()), node, addresses, reachable);
             tokio::spawn(dialler.run(removed));
         }
+    }
+
+    /// Sets the names by which members are found and recognised.
+    pub fn set_directory(&self, directory: Directory) {
+        self.shared().directory.send_replace(directory);
+    }
+
+    /// Why names do not resolve that may lead to members without a connection, as texts for operators.
+    pub fn unresolved(&self) -> Vec<String> {
+        self.shared().unresolved.borrow().clone()
+    }
+
+    /// The address at which a connected member listens, as it says itself.
+    pub fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
+        self.shared().dialled(node).map(|link| link.address)
     }
 
     /// Sets what this node says in its next handshakes. Existing connections are not affected.
@@ -422,6 +441,14 @@ fn endpoint_config(secret: &[u8; 32]) -> EndpointConfig {
         .max_udp_payload_size(RECEIVED_PACKET_BYTES_MAX)
         .expect("QUIC allows packets of that size");
     config
+}
+
+fn listen_error(address: SocketAddr, source: io::Error) -> TransportError {
+    match source.kind() {
+        io::ErrorKind::AddrInUse => TransportError::AddressInUse { address },
+        io::ErrorKind::AddrNotAvailable => TransportError::AddressNotHere { address },
+        _ => TransportError::Listen { address, source },
+    }
 }
 
 fn socket(listen: SocketAddr) -> io::Result<std::net::UdpSocket> {

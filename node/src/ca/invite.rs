@@ -1,6 +1,5 @@
 //! `quoit ca invite`: creates the directory of a node that is to join an existing cluster.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -8,14 +7,14 @@ use clap::Args;
 use quoit_certificates::authority::{
     Authority, Invitation, IssuedIds, LEAF_DAYS, NODE_CONFIGURATION, hand_out_secret, used_ids,
 };
-use quoit_cli::{CommandError, ConnectionOptions, command, note, say};
+use quoit_cli::{CommandError, ConnectionOptions, command, note, parse_address, say};
 use quoit_client::with_sources;
 use quoit_protocol::rights::Role;
-use quoit_ring::{ClusterRecord, Member, NodeId, Zone};
+use quoit_ring::{Address, ClusterRecord, NodeId, Zone};
 use serde_json::json;
 
 use super::CaError;
-use super::asking::{connect, parse_address};
+use super::asking::connect;
 
 /// Maximum number of contacts that are written by default.
 const CONTACTS: usize = 3;
@@ -23,15 +22,16 @@ const CONTACTS: usize = 3;
 /// Create the directory of a new node: its certificate, its key and a configuration.
 ///
 /// Copy the directory to the node's host, and start the node there. It then waits until `quoit apply` has started the
-/// plan that `quoit plan` shows. Ids are never used again.
+/// plan that `quoit plan` shows. Ids are never used again. The node's contacts are those of --contact, or else three members
+/// of the cluster of --client.
 #[derive(Debug, Args)]
 pub struct InviteArguments {
     /// The node's id, such as n4 [default: the next one].
     #[arg(value_name = "ID")]
     node: Option<NodeId>,
     /// The address at which members and clients reach the node (UDP).
-    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
-    address: SocketAddr,
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
+    address: Address,
     /// The node's place. Replicas of a key are in different racks wherever possible.
     #[arg(long, value_name = "DATACENTER/RACK")]
     zone: Zone,
@@ -44,9 +44,6 @@ pub struct InviteArguments {
     /// The directory for the files.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// The address of a member (may be repeated) [default: three members of the cluster of --client].
-    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
-    contact: Vec<SocketAddr>,
     /// How long the certificate is valid, in days.
     #[arg(long, default_value_t = LEAF_DAYS)]
     days: u32,
@@ -60,11 +57,11 @@ pub(super) fn invite(
     let authority = Authority::open(dir)?;
     Invitation::check_place(out)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let record = runtime.map_err(CaError::Runtime)?.block_on(ask(arguments, &authority, options));
+    let record = runtime.map_err(CaError::Runtime)?.block_on(ask(&authority, options));
     let record = match record {
         Ok(record) => Some(record),
         // The authority's list still prevents that an id is used twice.
-        Err(error) if arguments.node.is_some() && !arguments.contact.is_empty() => {
+        Err(error) if arguments.node.is_some() && !options.contact.is_empty() => {
             let reason = with_sources(&error);
             note(&format!("not checked whether the cluster has had a node with this id: {reason}"));
             None
@@ -80,11 +77,17 @@ pub(super) fn invite(
     // Add the id before the certificate is created: an interruption then wastes an id, but no id is used twice.
     issued.add(node)?;
     let contacts = match &record {
-        Some(record) if arguments.contact.is_empty() => contacts(record),
-        _ => arguments.contact.clone(),
+        Some(record) if options.contact.is_empty() => contacts(record),
+        _ => options.contact.clone(),
     };
-    let member = Member { id: node, address: *address, zone: zone.clone(), capacity: *capacity };
-    let invitation = Invitation { member, contacts, days: *days };
+    let invitation = Invitation {
+        node,
+        address: address.clone(),
+        zone: zone.clone(),
+        capacity: *capacity,
+        contacts,
+        days: *days,
+    };
     authority.invite(out, &invitation, SystemTime::now())?;
     hand_out_secret(dir, out)?;
     if options.json {
@@ -93,13 +96,13 @@ pub(super) fn invite(
         return Ok(());
     }
     say(&format!("invited {node}"));
-    note(&next_steps(node, *address, out));
+    note(&next_steps(node, address, out));
     Ok(())
 }
 
 /// Says how the invited node joins.
-fn next_steps(node: NodeId, address: SocketAddr, out: &Path) -> String {
-    let start = if address.ip().is_loopback() {
+fn next_steps(node: NodeId, address: &Address, out: &Path) -> String {
+    let start = if address.is_loopback() {
         format!("start {node} with `{}`", command::serve(&out.join(NODE_CONFIGURATION)))
     } else {
         format!(
@@ -112,21 +115,17 @@ fn next_steps(node: NodeId, address: SocketAddr, out: &Path) -> String {
 }
 
 /// Addresses of members that stay.
-fn contacts(record: &ClusterRecord) -> Vec<SocketAddr> {
+fn contacts(record: &ClusterRecord) -> Vec<Address> {
     let leaves = |node| record.layout.as_ref().is_some_and(|layout| layout.is_leaving(node));
     let staying = record.members.iter().filter(|member| !leaves(member.id));
-    staying.map(|member| member.address).take(CONTACTS).collect()
+    staying.map(|member| record.names().address_of(member)).take(CONTACTS).collect()
 }
 
 /// Asks a member for the cluster record.
-async fn ask(
-    arguments: &InviteArguments,
-    authority: &Authority,
-    options: &ConnectionOptions,
-) -> Result<ClusterRecord, CaError> {
-    let client = match arguments.contact.as_slice() {
+async fn ask(authority: &Authority, options: &ConnectionOptions) -> Result<ClusterRecord, CaError> {
+    let client = match options.contact.as_slice() {
         [] => options.connect().await,
-        contacts => connect(contacts, authority, ("invite", Role::ReadOnly), options).await,
+        _ => connect(authority, ("invite", Role::ReadOnly), options).await,
     };
     let client = client.map_err(CaError::Client)?;
     let members = client.members(None).await;
@@ -141,8 +140,10 @@ async fn ask(
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use quoit_ring::layout::Layout;
-    use quoit_ring::{ClusterId, RingKey, VnodeCount, assignment};
+    use quoit_ring::{ClusterId, Member, RingKey, VnodeCount, assignment};
 
     use super::*;
 
@@ -160,7 +161,7 @@ mod tests {
         let mut record = record.unwrap();
         let (former, leaving) = (vec![NodeId(9)], vec![NodeId(2)]);
         record.layout = Some(Layout { former, leaving, ..Layout::default() });
-        assert_eq!(contacts(&record), [1, 3, 4].map(|id| member(id).address));
+        assert_eq!(contacts(&record), [1, 3, 4].map(|id| member(id).address.into()));
         assert_eq!(used_ids(&record).max(), Some(NodeId(9)));
         assert_eq!(used_ids(&record).count(), 6);
     }
@@ -168,7 +169,7 @@ mod tests {
     #[test]
     fn a_node_on_this_host_is_started_where_its_files_are() {
         let steps =
-            |address: &str| next_steps(NodeId(4), address.parse().unwrap(), Path::new("my n4"));
+            |address: &str| next_steps(NodeId(4), &address.parse().unwrap(), Path::new("my n4"));
         let here = steps("127.0.0.1:7104");
         assert!(
             here.starts_with("start n4 with `quoit serve --config 'my n4/quoit.toml'`\n"),
@@ -183,7 +184,7 @@ mod tests {
 
     #[test]
     fn addresses_that_cannot_work_are_refused() {
-        for wrong in ["10.0.0.4", "10.0.0.4:0", "0.0.0.0:7101", "[::]:7101", "host:7101"] {
+        for wrong in ["10.0.0.4", "10.0.0.4:0", "0.0.0.0:7101", "[::]:7101", "host"] {
             assert!(parse_address(wrong).is_err(), "{wrong}");
         }
     }

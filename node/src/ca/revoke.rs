@@ -1,6 +1,5 @@
 //! `quoit ca revoke`: adds certificates to the authority's list, and to the cluster record.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -11,7 +10,8 @@ use quoit_ring::NodeId;
 use quoit_ring::access::{Access, AccessChange, Revocation, Role};
 
 use super::CaError;
-use super::asking::{connect, parse_address};
+use super::asking::connect;
+use super::secret;
 
 /// Revoke certificates.
 ///
@@ -19,24 +19,21 @@ use super::asking::{connect, parse_address};
 /// to the list DIR/revoked.pem, for clients, and for nodes while the cluster cannot change its record.
 #[derive(Debug, Args)]
 pub struct RevokeArguments {
-    /// The authority's directory.
+    /// The authority's directory. Without it, --secret-file is the authority, and no list is written.
     #[arg(long, value_name = "DIR")]
-    dir: PathBuf,
+    dir: Option<PathBuf>,
     /// The certificates.
     #[arg(value_name = "FILE", required_unless_present = "serial")]
     certificates: Vec<PathBuf>,
     /// The serial number of a certificate that is lost (may be repeated).
     #[arg(long, value_name = "HEX")]
     serial: Vec<String>,
-    /// The address of a member (may be repeated) [default: the contact points of --client].
-    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
-    contact: Vec<SocketAddr>,
     /// Fail unless all members refuse the certificates. Otherwise the command only warns, and only writes the list
     /// if a file is the certificate of a node.
     #[arg(long)]
     strict: bool,
     /// Only write the list, and leave the cluster alone.
-    #[arg(long, conflicts_with_all = ["contact", "strict"])]
+    #[arg(long, conflicts_with = "strict", requires = "dir")]
     file_only: bool,
 }
 
@@ -44,7 +41,7 @@ pub(super) fn revoke(
     arguments: &RevokeArguments,
     options: &ConnectionOptions,
 ) -> Result<(), CaError> {
-    let authority = Authority::open(&arguments.dir)?;
+    let authority = secret::authority(arguments.dir.as_deref(), options)?;
     let (mut revoked, mut nodes, mut told) = (Vec::new(), Vec::new(), Vec::new());
     for path in &arguments.certificates {
         let (subject, revocation) = authority.revocation_of(path)?;
@@ -58,12 +55,20 @@ pub(super) fn revoke(
         revoked.push(authority.revocation(parse_serial(text)?));
         told.push(format!("revoked {text}"));
     }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(CaError::Runtime)?;
+    let Some(directory) = &arguments.dir else {
+        runtime
+            .block_on(record(revoked, &nodes, &authority, options))
+            .map_err(CaError::NotInForce)?;
+        told.iter().for_each(|line| say(line));
+        return Ok(());
+    };
     // The list comes first: it is the remedy if the cluster cannot be changed.
     let serials: Vec<_> = revoked.iter().map(|revocation| revocation.serial.clone()).collect();
-    let count = authority.revoke(&arguments.dir, &serials, SystemTime::now())?;
+    let count = authority.revoke(directory, &serials, SystemTime::now())?;
     told.iter().for_each(|line| say(line));
-    let list =
-        format!("revoked certificates in {}: {count}", arguments.dir.join(REVOKED).display());
+    let list = format!("revoked certificates in {}: {count}", directory.join(REVOKED).display());
     let by_hand =
         "copy this file to every node, name it there in [tls] revoked, and reload the nodes";
     if arguments.file_only {
@@ -77,9 +82,7 @@ pub(super) fn revoke(
         ));
         return Ok(());
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let recording = record(revoked, &nodes, &arguments.contact, &authority, options);
-    let Err(error) = runtime.map_err(CaError::Runtime)?.block_on(recording) else {
+    let Err(error) = runtime.block_on(record(revoked, &nodes, &authority, options)) else {
         note(&list);
         return Ok(());
     };
@@ -96,13 +99,12 @@ pub(super) fn revoke(
 async fn record(
     revoked: Vec<Revocation>,
     nodes: &[NodeId],
-    contacts: &[SocketAddr],
     authority: &Authority,
     options: &ConnectionOptions,
 ) -> Result<(), CommandError> {
     // The certificate of --client may be the one that is revoked. A fixed name could have a lesser role in the record.
     let name = format!("revoke-{}", std::process::id());
-    let client = connect(contacts, authority, (&name, Role::Admin), options).await?;
+    let client = connect(authority, (&name, Role::Admin), options).await?;
     let result =
         change_access(&client, AccessChange::Add(Access { revoked, ..Access::default() }), nodes)
             .await;

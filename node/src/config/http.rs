@@ -1,9 +1,10 @@
 //! `[http]`: what the HTTP server offers, its certificates, tokens and limits.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use quoit_gateway::{GatewaySettings, HttpTlsSettings};
+use quoit_ring::Address;
 
 use super::document::Section;
 use super::values::{address, count, non_empty};
@@ -19,6 +20,9 @@ pub struct HttpSettings {
     /// `listen`: the TCP address of `/healthz`, `/readyz`, `/metrics` and `/v1`. Default: on loopback,
     /// [`HTTP_PORT_OFFSET`](super::HTTP_PORT_OFFSET) above the node's UDP port.
     pub listen: SocketAddr,
+    /// `listen`, if it has another host name than `localhost`. Until the node has resolved the name, the field `listen` has
+    /// the address that says "any".
+    pub host: Option<Address>,
     /// `data`: whether `/v1` serves the cluster's data.
     pub data: bool,
     /// `page`: whether the web page about the cluster is served.
@@ -43,7 +47,12 @@ impl HttpSettings {
     /// The URL of data or of the page on this node, which are served by HTTPS only if it is configured.
     pub fn url(&self, path: &str) -> String {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
-        format!("{scheme}://{}{path}", self.listen)
+        format!("{scheme}://{}{path}", self.written_listen())
+    }
+
+    /// `listen` as the configuration has it.
+    pub fn written_listen(&self) -> Address {
+        self.host.clone().unwrap_or_else(|| self.listen.into())
     }
 
     /// The settings of the gateway behind the API.
@@ -74,7 +83,11 @@ pub(super) fn read(
     directory: &Path,
     default: SocketAddr,
 ) -> HttpSettings {
-    let listen = address(section, "listen").unwrap_or(default);
+    let written = address(section, "listen").unwrap_or_else(|| default.into());
+    let (listen, host) = match written.if_named() {
+        Some(host) if host.is_loopback() => ((Ipv4Addr::LOCALHOST, host.port()).into(), None),
+        host => (written.unresolved(), host),
+    };
     let data = section.switch("data", false);
     // The page shows keys. If other hosts can reach it, it must be switched on explicitly.
     let page = section.switch("page", data || listen.ip().is_loopback());
@@ -107,6 +120,7 @@ pub(super) fn read(
     let default = i64::try_from(HTTP_CONNECTIONS_MAX).unwrap_or(i64::MAX);
     let settings = HttpSettings {
         listen,
+        host,
         data,
         page,
         tls,
@@ -129,7 +143,7 @@ pub(super) fn read(
         section.wrong(
             "listen",
             format!(
-                "{listen} is reached from other hosts, and with {served} = true whoever reaches it \
+                "{written} is reached from other hosts, and with {served} = true whoever reaches it \
                  {what}: set http.certificate and http.key, and http.require_token, \
                  http.client_authority or http.token_file, or listen on 127.0.0.1"
             ),

@@ -32,7 +32,7 @@ impl Config {
             _ => Path::new("."),
         };
         let nodes: Vec<NodeId> = match cluster {
-            Cluster::New => Self::load_members(path)?.iter().map(|member| member.id).collect(),
+            Cluster::New => Self::load_members(path)?.iter().map(|(node, _)| *node).collect(),
             Cluster::Existing => nodes_in(directory),
         };
         let has_certificate =
@@ -87,9 +87,9 @@ fn shared_by(
         let contacts = section.has("contacts").then_some(Cluster::Existing);
         if section.file_has("members") { Some(Cluster::New) } else { contacts }
     });
-    let names_node = document.section("node", |section| section.has("id"));
+    let names_node = document.section("node", |section| section.has("id") || section.has("name"));
     let names_files = document.section("tls", |section| {
-        section.has("authority") || section.has("certificate") || section.has("key")
+        ["authority", "certificate", "key", "secret_file"].iter().any(|key| section.has(key))
     });
     Ok(cluster.filter(|_| !names_node && !names_files))
 }

@@ -5,14 +5,17 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use quoit_certificates::authority::cluster_of;
-use quoit_ring::{ClusterId, Member, VnodeCount, Zone, check_spelling};
+use quoit_certificates::authority::{SharedSecret, cluster_of};
+use quoit_certificates::credentials::CredentialSource;
+use quoit_ring::{
+    Address, ClusterId, Member, Names, Naming, NodeId, NodeName, VnodeCount, Zone, check_spelling,
+    with_sources,
+};
 
 use super::document::Section;
 use super::values::{address, address_or, non_empty, parse_address, positive};
 use super::{
-    ClusterSettings, DISTANCE_MS_MAX, HTTP_PORT_OFFSET, LISTEN, NodeSettings, REPLICATION,
-    TlsSettings,
+    ClusterSettings, DISTANCE_MS_MAX, HTTP_PORT_OFFSET, LISTEN, NO_ID, NodeSettings, REPLICATION,
 };
 
 /// Maximum number of initial members, and of contacts.
@@ -23,6 +26,8 @@ pub(super) struct NodeDraft {
     pub(super) settings: NodeSettings,
     /// Whether `listen` and `advertise` are both missing, so that the node's address in the list of members counts.
     listens_as_member: bool,
+    /// Whether `advertise` is written.
+    has_advertise: bool,
     /// The node's zone and capacity, which only a configuration with `contacts` has here; `None` after a report.
     place: Option<(Zone, u32)>,
     /// Whether `zone`, `datacenter`, `rack` or `capacity` is written.
@@ -30,13 +35,15 @@ pub(super) struct NodeDraft {
 }
 
 pub(super) fn read_node(section: &mut Section<'_>, directory: &Path) -> Option<NodeDraft> {
-    let id = section.required("id", "\"n1\"");
-    let id = section.parse("id", id);
+    let identity = read_id_or_name(section);
     let data_directory = section.required("data_directory", "\"data\"");
     let data_directory = non_empty(section, "data_directory", data_directory);
-    let listen = address_or(section, "listen", LISTEN);
-    let advertise = address_or(section, "advertise", listen.unwrap_or(LISTEN));
-    if advertise.is_some_and(|address| address.ip().is_unspecified()) {
+    let listen = address_or(section, "listen", LISTEN.into());
+    let advertise = address_or(section, "advertise", listen.clone().unwrap_or(LISTEN.into()));
+    // No host name leads to the default, which is on loopback.
+    let host = advertise.as_ref().and_then(Address::if_named).filter(|_| !section.has("listen"));
+    let listen = host.or(listen);
+    if advertise.as_ref().is_some_and(Address::is_unspecified) {
         section.wrong(
             "advertise",
             "others cannot reach the address that says \"any\"; write this host's own",
@@ -47,14 +54,31 @@ pub(super) fn read_node(section: &mut Section<'_>, directory: &Path) -> Option<N
     let place = read_place(section);
     let place_keys = ["zone", "datacenter", "rack", "capacity"];
     let has_place = place_keys.into_iter().any(|key| section.has(key));
+    let (id, name) = identity?;
     let settings = NodeSettings {
-        id: id?,
+        id,
+        name,
         data_directory: directory.join(data_directory?),
         listen: listen?,
         advertise: advertise?,
         distance_ms,
     };
-    Some(NodeDraft { settings, listens_as_member, place, has_place })
+    let has_advertise = section.has("advertise");
+    Some(NodeDraft { settings, listens_as_member, has_advertise, place, has_place })
+}
+
+/// `id`, or else `name`; `None` after a report.
+fn read_id_or_name(section: &mut Section<'_>) -> Option<(NodeId, Option<NodeName>)> {
+    let has_name = section.has("name");
+    let id = if has_name { section.text("id") } else { section.required("id", "\"n1\"") };
+    let name = section.text("name");
+    if !has_name {
+        return Some((section.parse("id", id)?, None));
+    }
+    if section.has("id") {
+        section.wrong("name", "takes the place of id: remove one of the two");
+    }
+    Some((NO_ID, Some(section.parse("name", name)?)))
 }
 
 /// The default address of HTTP: on loopback, with a port that depends on the node's own, so that several nodes can
@@ -67,7 +91,7 @@ pub(super) fn http_listen(node: Option<&NodeSettings>) -> SocketAddr {
 pub(super) fn read_cluster(
     section: &mut Section<'_>,
     node: Option<&mut NodeDraft>,
-    tls: Option<&TlsSettings>,
+    tls: Option<&CredentialSource>,
 ) -> Option<ClusterSettings> {
     let id = read_cluster_id(section, tls);
     let vnodes =
@@ -76,18 +100,31 @@ pub(super) fn read_cluster(
     let vnodes = vnodes.map_err(|error| section.wrong("vnodes", error)).ok();
     if section.has("contacts") {
         let contacts = read_contacts(section);
-        let own = own_member(section, node?)?;
+        let node = node?;
+        let own = own_member(section, node)?;
+        let mut names = Names::default();
+        names.set(own.id, node.settings.naming());
         return Some(ClusterSettings {
             id: id?,
             vnodes: vnodes?,
             replication: 1,
             members: vec![own],
+            names,
             contacts,
         });
     }
     section.mark_known("contacts");
+    if node.as_ref().is_some_and(|draft| draft.settings.name.is_some()) {
+        section.mark_known("members");
+        section.number("replication", 1..=255, 1);
+        section.wrong(
+            "contacts",
+            "is missing, and a node with a name has it in place of members: write for example contacts = [\"quoit:7101\"]",
+        );
+        return None;
+    }
     // A member with a mistake is reported already. It must not be reported as missing too.
-    let (members, listed) = read_listed_members(section);
+    let (members, names, listed) = read_listed_members(section);
     if let Some(draft) = node {
         if draft.has_place && section.file_has("members") {
             section.wrong(
@@ -96,12 +133,18 @@ pub(super) fn read_cluster(
             );
         }
         let own = members.iter().find(|member| member.id == draft.settings.id);
-        if let (Some(own), true) = (own, draft.listens_as_member) {
-            draft.settings.listen = own.address;
-            draft.settings.advertise = own.address;
+        match own.map(|own| names.address_of(own)) {
+            Some(own) if draft.listens_as_member => {
+                (draft.settings.listen, draft.settings.advertise) = (own.clone(), own);
+            }
+            // `listen` is taken for the address to which the host name leads.
+            Some(own) if !draft.has_advertise && own.as_ip().is_none() => {
+                draft.settings.advertise = own
+            }
+            _ => {}
         }
         if own.is_some() || members.len() == listed {
-            check_own(section, &members, &draft.settings);
+            check_own(section, &members, &names, &draft.settings);
         }
         // A cluster that was founded with two spellings has both datacenters, and its nodes must still start.
         if !has_data(&draft.settings.data_directory) {
@@ -117,11 +160,18 @@ pub(super) fn read_cluster(
             format!("{replication} replicas need as many members, and the list has {count}"),
         );
     }
-    Some(ClusterSettings { id: id?, vnodes: vnodes?, replication, members, contacts: Vec::new() })
+    Some(ClusterSettings {
+        id: id?,
+        vnodes: vnodes?,
+        replication,
+        members,
+        names,
+        contacts: Vec::new(),
+    })
 }
 
 /// `contacts`, which takes the place of all settings of a new cluster. Wrong addresses are left out after a report.
-fn read_contacts(section: &mut Section<'_>) -> Vec<SocketAddr> {
+fn read_contacts(section: &mut Section<'_>) -> Vec<Address> {
     // The result is not used: the call makes the setting known, and reports a value of the wrong type.
     section.number("replication", 1..=255, 1);
     section.mark_known("members");
@@ -143,7 +193,7 @@ fn read_contacts(section: &mut Section<'_>) -> Vec<SocketAddr> {
     let mut contacts = Vec::new();
     for text in &texts {
         match parse_address(section, "contacts", text) {
-            Some(address) if address.ip().is_unspecified() => {
+            Some(address) if address.is_unspecified() => {
                 section.wrong("contacts", format!("{text:?} is no address of a member"));
             }
             Some(address) => contacts.push(address),
@@ -164,52 +214,70 @@ fn own_member(section: &mut Section<'_>, node: &NodeDraft) -> Option<Member> {
         return None;
     }
     let (zone, capacity) = node.place.clone()?;
-    Some(Member { id: node.settings.id, address: node.settings.advertise, zone, capacity })
+    Some(Member {
+        id: node.settings.id,
+        address: node.settings.advertise.unresolved(),
+        zone,
+        capacity,
+    })
 }
 
-/// The cluster's id from the file, or else from the authority's certificate.
-fn read_cluster_id(section: &mut Section<'_>, tls: Option<&TlsSettings>) -> Option<ClusterId> {
+/// The cluster's id from the file, or else from the authority's certificate or the secret.
+fn read_cluster_id(section: &mut Section<'_>, tls: Option<&CredentialSource>) -> Option<ClusterId> {
     if section.has("id") {
         let id = section.text("id");
         return section.parse("id", id);
     }
-    let found = cluster_of(&tls?.authority).map_err(|error| {
-        section.wrong(
-            "id",
-            format!("is not written, and the authority's certificate does not say it: {error}"),
-        );
+    let (source, found) = match tls? {
+        CredentialSource::Files(files) => {
+            ("the authority's certificate", cluster_of(&files.authority))
+        }
+        CredentialSource::Secret { secret_file, .. } => {
+            ("tls.secret_file", SharedSecret::read(secret_file).map(|secret| secret.cluster()))
+        }
+    };
+    let found = found.map_err(|error| {
+        let error = with_sources(&error);
+        section.wrong("id", format!("is not written, and {source} does not say it: {error}"));
     });
     section.mark_known("id");
     found.ok()
 }
 
 /// The initial members, ascending by id. Members with mistakes are left out after a report.
-pub(super) fn read_members(section: &mut Section<'_>) -> Vec<Member> {
-    read_listed_members(section).0
+pub(super) fn read_members(section: &mut Section<'_>) -> Vec<(NodeId, Address)> {
+    let (members, names, _) = read_listed_members(section);
+    members.iter().map(|member| (member.id, names.address_of(member))).collect()
 }
 
 /// As [`read_members`]. Also returns the length of the list, with the members that are left out.
-fn read_listed_members(section: &mut Section<'_>) -> (Vec<Member>, usize) {
+fn read_listed_members(section: &mut Section<'_>) -> (Vec<Member>, Names, usize) {
     let listed = section.list("members", "cluster.members", read_member);
     let count = listed.len();
-    let mut members: Vec<Member> = listed.into_iter().flatten().collect();
+    let (mut members, mut names) = (Vec::new(), Names::default());
+    for (member, host) in listed.into_iter().flatten() {
+        names.set(member.id, Naming { name: None, host });
+        members.push(member);
+    }
     members.sort_by_key(|member| member.id);
-    check_members(section, &members);
-    (members, count)
+    check_members(section, &members, &names);
+    (members, names, count)
 }
 
-fn read_member(section: &mut Section<'_>) -> Option<Member> {
+/// A member, and its address if that has a host name.
+fn read_member(section: &mut Section<'_>) -> Option<(Member, Option<Address>)> {
     let id = section.required("id", "\"n1\"");
     let id = section.parse("id", id);
     section.required("address", "\"192.0.2.1:7101\"");
     let address = address(section, "address");
-    if address.is_some_and(|address| address.ip().is_unspecified()) {
+    if address.as_ref().is_some_and(Address::is_unspecified) {
         section.wrong("address", "is no address that others can reach");
     }
     // A member whose zone is wrong still counts in the checks of the whole list, which would report it again.
     let unknown = || (Zone { datacenter: String::new(), rack: String::new() }, 1);
     let (zone, capacity) = read_place(section).unwrap_or_else(unknown);
-    Some(Member { id: id?, address: address?, zone, capacity })
+    let address = address?;
+    Some((Member { id: id?, address: address.unresolved(), zone, capacity }, address.if_named()))
 }
 
 /// The zone and the capacity of a member; `None` after a report.
@@ -237,7 +305,7 @@ fn read_zone(section: &mut Section<'_>) -> Option<Zone> {
 }
 
 /// Reports mistakes that concern several members, such as duplicate ids.
-fn check_members(section: &mut Section<'_>, members: &[Member]) {
+fn check_members(section: &mut Section<'_>, members: &[Member], names: &Names) {
     if !section.file_has("members") {
         section
             .wrong("members", "is missing: write [[cluster.members]] once for each initial member");
@@ -251,9 +319,9 @@ fn check_members(section: &mut Section<'_>, members: &[Member]) {
         section.wrong("members", format!("{} is listed twice", pair[0].id));
     }
     let mut addresses = BTreeSet::new();
-    for member in members {
-        if !addresses.insert(member.address) {
-            section.wrong("members", format!("two members have the address {}", member.address));
+    for address in members.iter().map(|member| names.address_of(member)) {
+        if let Some(address) = addresses.replace(address) {
+            section.wrong("members", format!("two members have the address {address}"));
         }
     }
 }
@@ -278,20 +346,20 @@ fn check_datacenters(section: &mut Section<'_>, members: &[Member]) {
 }
 
 /// Reports if this node is not among the members, or has another address there.
-fn check_own(section: &mut Section<'_>, members: &[Member], node: &NodeSettings) {
+fn check_own(section: &mut Section<'_>, members: &[Member], names: &Names, node: &NodeSettings) {
     if !section.file_has("members") {
         return;
     }
-    match members.iter().find(|member| member.id == node.id) {
+    match members.iter().find(|member| member.id == node.id).map(|it| names.address_of(it)) {
         None => section.wrong(
             "members",
             format!("this node, {}, is not among them: add it, on all members alike", node.id),
         ),
-        Some(member) if member.address != node.advertise => section.wrong(
+        Some(address) if address != node.advertise => section.wrong(
             "members",
             format!(
                 "{} has the address {} there, but node.advertise (or node.listen) says {}",
-                node.id, member.address, node.advertise
+                node.id, address, node.advertise
             ),
         ),
         Some(_) => {}

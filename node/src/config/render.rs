@@ -3,6 +3,7 @@
 use std::fmt::{self, Write};
 use std::path::Path;
 
+use quoit_certificates::credentials::CredentialSource;
 use quoit_certificates::toml_text::{address_list, quoted};
 use quoit_ring::Member;
 use quoit_storage::store::Durability;
@@ -23,7 +24,10 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     }
     let Config { node, http, tls, storage, repair, limits, clock, log, telemetry, .. } = config;
     writeln!(text, "[node]")?;
-    writeln!(text, "id = {}", quoted(&node.id.to_string()))?;
+    match &node.name {
+        Some(name) => writeln!(text, "name = \"{name}\"")?,
+        None => writeln!(text, "id = \"{}\"", node.id)?,
+    }
     writeln!(text, "data_directory = {}", path(&node.data_directory))?;
     writeln!(text, "listen = \"{}\"", node.listen)?;
     writeln!(text, "advertise = \"{}\"", node.advertise)?;
@@ -35,7 +39,7 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
         write_place(own, text)?;
     }
     writeln!(text, "\n[http]")?;
-    writeln!(text, "listen = \"{}\"", http.listen)?;
+    writeln!(text, "listen = \"{}\"", http.written_listen())?;
     writeln!(text, "data = {}", http.data)?;
     writeln!(text, "page = {}", http.page)?;
     let certificates = http.tls.as_ref();
@@ -55,10 +59,17 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "connections_per_source_max = {}", http.connections_per_source_max)?;
     writeln!(text, "in_flight_max = {}", http.in_flight_max)?;
     writeln!(text, "\n[tls]")?;
-    writeln!(text, "authority = {}", path(&tls.authority))?;
-    writeln!(text, "certificate = {}", path(&tls.certificate))?;
-    writeln!(text, "key = {}", path(&tls.key))?;
-    if let Some(revoked) = &tls.revoked {
+    match tls {
+        CredentialSource::Files(files) => {
+            writeln!(text, "authority = {}", path(&files.authority))?;
+            writeln!(text, "certificate = {}", path(&files.certificate))?;
+            writeln!(text, "key = {}", path(&files.key))?;
+        }
+        CredentialSource::Secret { secret_file, .. } => {
+            writeln!(text, "secret_file = {}", path(secret_file))?
+        }
+    }
+    if let Some(revoked) = tls.revoked() {
         writeln!(text, "revoked = {}", path(revoked))?;
     }
     write_access(config, text)?;
@@ -166,7 +177,7 @@ fn write_cluster(config: &Config, text: &mut String) -> fmt::Result {
     for member in &cluster.members {
         writeln!(text, "\n[[cluster.members]]")?;
         writeln!(text, "id = \"{}\"", member.id)?;
-        writeln!(text, "address = \"{}\"", member.address)?;
+        writeln!(text, "address = \"{}\"", cluster.names.address_of(member))?;
         write_place(member, text)?;
     }
     Ok(())

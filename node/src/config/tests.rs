@@ -75,7 +75,7 @@ fn missing_settings_have_their_defaults() {
     assert_eq!(config.node.id, NodeId(2));
     assert_eq!(config.node.advertise, config.node.listen);
     assert_eq!(config.node.data_directory, Path::new("/srv/n2/data"));
-    assert_eq!(config.tls.certificate, Path::new("/etc/quoit/node.pem"));
+    assert_eq!(config.tls.files().unwrap().certificate, Path::new("/etc/quoit/node.pem"));
     assert_eq!(config.http.listen, "127.0.0.1:7202".parse().unwrap());
     assert!(!config.http.data && config.http.tls.is_none());
     assert_eq!(config.cluster.vnodes, VnodeCount::DEFAULT);
@@ -314,7 +314,7 @@ fn members_can_be_read_from_a_file_without_other_sections() {
     let path = directory.path().join("quoit.toml");
     std::fs::write(&path, "[[cluster.members]]\nid = \"n1\"\naddress = \"127.0.0.1:1\"").unwrap();
     let members = Config::load_members(&path).unwrap();
-    assert_eq!(members.iter().map(|member| member.id).collect::<Vec<_>>(), [NodeId(1)]);
+    assert_eq!(members.iter().map(|member| member.0).collect::<Vec<_>>(), [NodeId(1)]);
     std::fs::write(&path, "[[cluster.members]]\nid = \"n1\"\nadress = \"127.0.0.1:1\"").unwrap();
     let error = Config::load_members(&path).unwrap_err().to_string();
     assert!(error.contains("did you mean address?"), "{error}");

@@ -1,21 +1,33 @@
-//! `[tls]`: the files of the node's credentials.
+//! `[tls]`: the files of the node's credentials, or the secret from which the node derives them.
 
 use std::path::Path;
 
-use quoit_certificates::credentials::TlsSettings;
+use quoit_certificates::credentials::{CredentialSource, TlsSettings};
 
 use super::document::Section;
 use super::values::non_empty;
 
-pub(super) fn read(section: &mut Section<'_>, directory: &Path) -> Option<TlsSettings> {
-    let mut path = |key, example| {
-        let text = section.required(key, example);
+/// The settings that `secret_file` replaces, each with an example.
+const FILES: [(&str, &str); 3] =
+    [("authority", "\"authority.pem\""), ("certificate", "\"node.pem\""), ("key", "\"node.key\"")];
+
+pub(super) fn read(section: &mut Section<'_>, directory: &Path) -> Option<CredentialSource> {
+    let has_secret = section.has("secret_file");
+    let [authority, certificate, key] = FILES.map(|(key, example)| {
+        let text = if has_secret { section.text(key) } else { section.required(key, example) };
+        if has_secret && section.has(key) {
+            section.wrong(key, "is not used beside secret_file: remove one of the two");
+        }
         non_empty(section, key, text).map(|text| directory.join(text))
-    };
-    let authority = path("authority", "\"authority.pem\"");
-    let certificate = path("certificate", "\"node.pem\"");
-    let key = path("key", "\"node.key\"");
-    let text = section.text("revoked");
-    let revoked = non_empty(section, "revoked", text).map(|text| directory.join(text));
-    Some(TlsSettings { authority: authority?, certificate: certificate?, key: key?, revoked })
+    });
+    let [revoked, secret_file] = ["revoked", "secret_file"].map(|key| {
+        let text = section.text(key);
+        non_empty(section, key, text).map(|text| directory.join(text))
+    });
+    if has_secret {
+        return Some(CredentialSource::Secret { secret_file: secret_file?, revoked });
+    }
+    let files =
+        TlsSettings { authority: authority?, certificate: certificate?, key: key?, revoked };
+    Some(CredentialSource::Files(files))
 }

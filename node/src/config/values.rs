@@ -1,9 +1,8 @@
 //! Reads values that occur in several sections: addresses, paths, and numbers that are not negative.
 
-use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
-use quoit_ring::canonical;
+use quoit_ring::{Address, ParseAddressError};
 
 use super::document::Section;
 
@@ -11,37 +10,25 @@ use super::document::Section;
 pub(super) fn address_or(
     section: &mut Section<'_>,
     key: &'static str,
-    default: SocketAddr,
-) -> Option<SocketAddr> {
+    default: Address,
+) -> Option<Address> {
     let address = address(section, key);
     if section.has(key) { address } else { Some(default) }
 }
 
-/// An IP address with a port; `None` if the setting is absent, or (after a report) wrong.
-pub(super) fn address(section: &mut Section<'_>, key: &'static str) -> Option<SocketAddr> {
+/// An IP address or a host name, with a port; `None` if the setting is absent, or (after a report) wrong.
+pub(super) fn address(section: &mut Section<'_>, key: &'static str) -> Option<Address> {
     let text = section.text(key)?;
     parse_address(section, key, &text)
 }
 
-/// Parses an IP address with a port, which may be part of a longer setting; `None` after a report.
+/// Parses an address, which may be part of a longer setting; `None` after a report.
 pub(super) fn parse_address(
     section: &mut Section<'_>,
     key: &'static str,
     text: &str,
-) -> Option<SocketAddr> {
-    match text.parse::<SocketAddr>() {
-        Ok(address) if address.port() == 0 => {
-            section.wrong(key, format!("{text:?} has port 0, which others cannot know"));
-            None
-        }
-        Ok(address) => Some(canonical(address)),
-        Err(_) => {
-            let message =
-                format!("{text:?} is not an IP address and a port, such as \"127.0.0.1:7101\"");
-            section.wrong(key, message);
-            None
-        }
-    }
+) -> Option<Address> {
+    text.parse().map_err(|error: ParseAddressError| section.wrong(key, error)).ok()
 }
 
 /// Refuses an empty path.

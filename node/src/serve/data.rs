@@ -21,7 +21,7 @@ use quoit_storage_files::tables::{OpenReport, Tables, TablesOptions, remove_left
 use super::ServeError;
 use super::parts::random;
 use crate::config::Config;
-use crate::identity::Identity;
+use crate::identity::{DATA_DIRECTORIES, IDENTITY_FILE, Identity, is_own_file};
 
 /// Bits of a file mode for the group and for everybody else.
 const OTHERS_MODE: u32 = 0o077;
@@ -64,6 +64,48 @@ pub(super) fn has_record(
         tracing::warn!("{repaired}");
     }
     Ok(read_small(disk, RECORD_FILE)?.is_some())
+}
+
+/// Deletes the store and the documents of a node that has left the cluster. Snapshots and the audit log stay.
+///
+/// The record and the identity go last. After an interruption, the next start therefore knows that the rest is not needed.
+pub(super) fn empty_directory(config: &Config) -> Result<(), ServeError> {
+    let top = &config.node.data_directory;
+    let is_copy_of =
+        |name: &str, document| name.rsplit_once('.').is_some_and(|it| it.0 == document);
+    let empty = || -> io::Result<()> {
+        let mut names = Vec::new();
+        for entry in fs::read_dir(top)? {
+            names.extend(entry?.file_name().into_string());
+        }
+        names.retain(|name| is_own_file(name) || DATA_DIRECTORIES.contains(&name.as_str()));
+        names.sort_by_key(|name| (is_copy_of(name, IDENTITY_FILE), is_copy_of(name, RECORD_FILE)));
+        for path in names.iter().map(|name| top.join(name)) {
+            match path.is_dir() {
+                // The folder itself may be a mount point or a link to another disk.
+                true => remove_contents(&path)?,
+                false => fs::remove_file(&path)?,
+            }
+            fs::File::open(top)?.sync_all()?;
+        }
+        Ok(())
+    };
+    empty().map_err(|source| ServeError::DataDirectory { path: top.clone(), source })
+}
+
+/// Deletes everything in a folder, and then the folder itself if that is possible.
+fn remove_contents(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        match entry.file_type()?.is_dir() {
+            _ if entry.file_name() == "lost+found" => {}
+            true => fs::remove_dir_all(entry.path())?,
+            false => fs::remove_file(entry.path())?,
+        }
+    }
+    fs::File::open(folder)?.sync_all()?;
+    let _ = fs::remove_dir(folder);
+    Ok(())
 }
 
 /// The stored cluster record. `None` without a readable record: [`open_data`] reports what is wrong.

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use quoit_core::enrolment::ResumeError;
 use quoit_core::record::StateError;
 use quoit_gateway::HttpError;
 use quoit_gossip::GossipError;
@@ -43,6 +44,9 @@ pub enum ServeError {
     /// The node cannot join the cluster with its present configuration.
     #[error(transparent)]
     Join(#[from] JoinClusterError),
+    /// The data directory of a node with a name belongs to another name, or to a member that was removed.
+    #[error(transparent)]
+    Resume(#[from] ResumeError),
     /// A small file is intact, but its content is not understood.
     #[error(transparent)]
     State(#[from] StateError),
@@ -89,6 +93,7 @@ impl ServeError {
         matches!(
             self,
             Self::Join(_)
+                | Self::Resume(_)
                 | Self::Relocation(RelocationError::Copy { .. } | RelocationError::Unlisted(_))
         )
     }

@@ -5,31 +5,35 @@
 //! own join, and an operator applies the plan (`quoit plan`, `quoit apply`). A member that has lost its disk asks too,
 //! but starts at once, because the record still has it as a member.
 //!
+//! A node with a name has no id to stage its join with. The module `claim` has its steps.
+//!
 //! Invariant: a node with `contacts` never runs a core without a cluster record, so it never proposes a first one.
 
-use std::net::SocketAddr;
+mod claim;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoit_certificates::material::TlsMaterial;
-use quoit_client::{Client, ClientBuilder, with_sources};
+use quoit_client::{Client, ClientBuilder, MembersError, with_sources};
 use quoit_gateway::client_builder;
-use quoit_protocol::members::MembersChange;
+use quoit_protocol::members::{Members, MembersChange};
 use quoit_ring::layout::{Change, Rejected, Staged, apply};
-use quoit_ring::{ClusterId, ClusterRecord, HybridTime, Member, NodeId, WallTime};
+use quoit_ring::{Address, ClusterId, ClusterRecord, HybridTime, Member, NodeId, WallTime};
 use quoit_server::clock::Clock;
 use quoit_server::file_rules::{FileRules, Fingerprints};
-use quoit_server::health::NodeHealth;
-use quoit_server::service_manager::ServiceManager;
 use tokio::time::{sleep, timeout};
 
+use super::lobby::Notices;
 use crate::config::Config;
 
 /// Time between two questions to the cluster.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a member may take to report its roles and revocations.
 const RULES_PATIENCE: Duration = Duration::from_secs(2);
+/// The beginning of the status of a node that has a problem with its join.
+const CANNOT_JOIN: &str = "cannot join yet";
 /// The status of a node whose join is staged.
 pub const WAITS_TO_JOIN: &str = "waits to join: run quoit plan, then quoit apply";
 
@@ -60,20 +64,17 @@ pub enum JoinClusterError {
 }
 
 /// A node that has no cluster record yet.
-pub(super) struct Candidate {
+pub(super) struct Candidate<'a> {
     own: Member,
     cluster: ClusterId,
     /// The addresses of others.
-    contacts: Vec<SocketAddr>,
+    contacts: Vec<Address>,
     builder: ClientBuilder,
     rules: Arc<FileRules>,
     clock: Clock,
     /// How far the node's clock may be ahead of the members' clocks.
     clock_offset_ms_max: u64,
-    health: Arc<NodeHealth>,
-    service: Arc<ServiceManager>,
-    /// The status that was reported last.
-    status: String,
+    notices: &'a Notices,
 }
 
 /// What a candidate does about a record.
@@ -87,51 +88,44 @@ enum Step {
     Wait,
 }
 
-impl Candidate {
-    /// `None` for a node whose configuration lists the initial members.
+impl<'a> Candidate<'a> {
+    /// `config` must have `contacts`.
     pub(super) fn new(
         config: &Config,
         tls: &TlsMaterial,
         rules: Arc<FileRules>,
         clock: &Clock,
-        health: &Arc<NodeHealth>,
-        service: &Arc<ServiceManager>,
-    ) -> Option<Self> {
-        if config.cluster.contacts.is_empty() {
-            return None;
-        }
-        let own = config.cluster.members.first()?.clone();
+        notices: &'a Notices,
+    ) -> Self {
+        let node = &config.node;
         // The list of contacts may be the same on all hosts. This node does not answer yet.
-        let is_other = |at: &SocketAddr| *at != config.node.advertise && *at != config.node.listen;
-        let contacts: Vec<_> = config.cluster.contacts.iter().copied().filter(is_other).collect();
+        let is_other = |at: &&Address| **at != node.advertise && **at != node.listen;
+        let contacts: Vec<_> = config.cluster.contacts.iter().filter(is_other).cloned().collect();
         let builder = client_builder(config.cluster.id, tls)
-            .contact_points(contacts.iter().copied())
-            .name(format!("{} before it joins", own.id));
-        Some(Self {
-            own,
+            .name(format!("{} before it joins", node.label()));
+        Self {
+            own: config.cluster.members[0].clone(),
             cluster: config.cluster.id,
+            builder: builder.contacts(contacts.clone()),
             contacts,
-            builder,
             rules,
             clock: clock.clone(),
             clock_offset_ms_max: config.clock.offset_bound_ms,
-            health: Arc::clone(health),
-            service: Arc::clone(service),
-            status: String::new(),
-        })
+            notices,
+        }
     }
 
     /// Waits until the node is a member, and returns the cluster record. It may be dropped at any time.
     ///
     /// Calls `on_record` with each record that the node sees while it waits.
     pub(super) async fn join(
-        mut self,
+        self,
         on_record: impl Fn(&ClusterRecord),
     ) -> Result<ClusterRecord, JoinClusterError> {
         if self.contacts.is_empty() {
             return Err(JoinClusterError::NoContact(self.own.id));
         }
-        let client = self.connect().await;
+        let client = self.connect(CANNOT_JOIN).await;
         let mut is_first = true;
         loop {
             match self.ask(&client, is_first).await {
@@ -142,7 +136,7 @@ impl Candidate {
                 Ok((Step::Stage | Step::Wait, record)) => {
                     on_record(&record);
                     is_first = false;
-                    self.report(WAITS_TO_JOIN.to_owned());
+                    self.notices.report(WAITS_TO_JOIN.to_owned());
                 }
                 Err(Problem::Rejected(rejected @ Rejected::FormerMember(_))) => {
                     return Err(JoinClusterError::FormerMember(rejected));
@@ -157,8 +151,8 @@ impl Candidate {
     }
 
     /// Connects to a member. Until the clock of a new node is right, connects again and again, to compare it with the
-    /// present time of the members.
-    async fn connect(&mut self) -> Client {
+    /// present time of the members. `waiting` begins the status while no member answers.
+    async fn connect(&self, waiting: &str) -> Client {
         loop {
             match self.builder.clone().connect().await {
                 Ok(client) => {
@@ -172,7 +166,9 @@ impl Candidate {
                         _ => return client,
                     }
                 }
-                Err(error) => self.report_problem(&with_sources(&error)),
+                // A single node with a name is its own contact.
+                Err(_) if self.contacts.is_empty() => self.notices.report(waiting.to_owned()),
+                Err(error) => self.notices.report(format!("{waiting}: {}", with_sources(&error))),
             }
             sleep(ASK_INTERVAL).await;
         }
@@ -180,14 +176,7 @@ impl Candidate {
 
     /// Asks a member for the record, and stages the join if necessary.
     async fn ask(&self, client: &Client, is_first: bool) -> Result<(Step, ClusterRecord), Problem> {
-        let no_answer = |reason: &str| Problem::NoAnswer(reason.to_owned());
-        let members = client.members(None).await;
-        let members = members.map_err(|error| Problem::NoAnswer(with_sources(&error)))?;
-        let record = members.record.ok_or_else(|| no_answer("the cluster has no record yet"))?;
-        record.check().map_err(|error| Problem::NoAnswer(error.to_string()))?;
-        if record.cluster != self.cluster {
-            return Err(no_answer("a contact belongs to another cluster"));
-        }
+        let record = self.checked(client.members(None).await)?;
         let step = next_step(&record, &self.own, is_first).map_err(Problem::Rejected)?;
         // The files of the members may change between the staging and the plan. A member that has lost its disk is not
         // held up, because its replicas are needed. Without tables, a plan gives a new member its vnodes at once.
@@ -202,6 +191,18 @@ impl Candidate {
             staged.map_err(|error| Problem::NoAnswer(with_sources(&error)))?;
         }
         Ok((step, record))
+    }
+
+    /// The record in a member's answer, if it can be used.
+    fn checked(&self, answer: Result<Members, MembersError>) -> Result<ClusterRecord, Problem> {
+        let no_answer = |reason: &str| Problem::NoAnswer(reason.to_owned());
+        let members = answer.map_err(|error| Problem::NoAnswer(with_sources(&error)))?;
+        let record = members.record.ok_or_else(|| no_answer("the cluster has no record yet"))?;
+        record.check().map_err(|error| Problem::NoAnswer(error.to_string()))?;
+        match record.cluster == self.cluster {
+            true => Ok(record),
+            false => Err(no_answer("a contact belongs to another cluster")),
+        }
     }
 
     /// Checks that the owners have the roles and revocations of this node. Then the node serves no client that the cluster
@@ -232,18 +233,8 @@ impl Candidate {
         }
     }
 
-    fn report_problem(&mut self, reason: &str) {
-        self.report(format!("cannot join yet: {reason}"));
-    }
-
-    /// Shows why the node does not serve yet.
-    fn report(&mut self, status: String) {
-        if self.status != status {
-            tracing::info!(status, "not a member yet");
-            self.service.status(&status);
-            self.health.set_unready(vec![status.clone()]);
-            self.status = status;
-        }
+    fn report_problem(&self, reason: &str) {
+        self.notices.report(format!("{CANNOT_JOIN}: {reason}"));
     }
 }
 
@@ -292,6 +283,8 @@ fn next_step(record: &ClusterRecord, own: &Member, is_first: bool) -> Result<Ste
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use quoit_ring::layout::{Layout, plan};
     use quoit_ring::{RingKey, VnodeCount, Zone, assignment};
 

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 
 use super::ServeError;
 use super::data::Data;
+use super::place::Place;
 use crate::config::Config;
 
 /// Maximum number of gossip messages that wait in either direction. Further ones are dropped, because gossip repeats
@@ -39,12 +40,13 @@ pub(super) fn distance(config: &Config) -> Option<Arc<Distance>> {
 
 pub(super) fn bind_transport(
     config: &Config,
+    place: Place,
     tls: TlsMaterial,
     distance: Option<Arc<Distance>>,
 ) -> Result<(Transport, InboundQueue), ServeError> {
     let memory = config.limits.memory;
     Ok(Transport::bind(TransportConfig {
-        listen: config.node.listen,
+        listen: place.listen,
         node: config.node.id,
         cluster: config.cluster.id,
         tls,
@@ -63,6 +65,7 @@ pub(super) fn bind_transport(
 pub(super) fn core_config(config: &Config, data: &Data) -> CoreConfig {
     let defaults = CoreConfig::new(config.node.id, genesis(config, data), random());
     CoreConfig {
+        names: config.cluster.names.clone(),
         boot_count: data.identity.boot_count,
         incarnation: data.identity.incarnation,
         limits: config.limits.data,
@@ -111,14 +114,15 @@ type GossipInlet = mpsc::Sender<(SocketAddr, Bytes)>;
 /// Starts gossip, which sends its messages through the connections between nodes.
 pub(super) async fn start_gossip(
     config: &Config,
+    place: Place,
     transport: &Transport,
     generation: u64,
 ) -> Result<(Gossip, mpsc::Receiver<quoit_gossip::GossipEvent>, GossipInlet), ServeError> {
     let (outgoing, mut sent) = mpsc::channel::<(SocketAddr, Bytes)>(GOSSIP_QUEUE);
     let (to_gossip, incoming) = mpsc::channel(GOSSIP_QUEUE);
     let mut gossip_config =
-        GossipConfig::new(config.cluster.id, config.node.id, generation, config.node.advertise);
-    gossip_config.seeds = config.known_addresses().collect();
+        GossipConfig::new(config.cluster.id, config.node.id, generation, place.advertise);
+    gossip_config.seeds = config.known_addresses().filter_map(|address| address.as_ip()).collect();
     let (gossip, events) = Gossip::start(gossip_config, Link { outgoing, incoming }).await?;
     let transport = transport.clone();
     tokio::spawn(async move {

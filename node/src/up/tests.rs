@@ -88,7 +88,7 @@ fn the_directory_is_created_once_and_then_reused() {
         assert_eq!(config.node.id, NodeId(index as u64 + 1));
         assert_eq!(config.cluster.id, first.cluster);
         assert_eq!(config.genesis(), first.nodes[0].config.genesis());
-        check_credentials(&config.tls, first.cluster, config.node.id, now).unwrap();
+        check_credentials(config.tls.files().unwrap(), first.cluster, config.node.id, now).unwrap();
     }
     let genesis = first.nodes[0].config.genesis();
     let racks: Vec<_> = genesis.members.iter().map(|member| member.zone.to_string()).collect();
@@ -120,7 +120,7 @@ fn an_interrupted_preparation_is_continued() {
     assert_eq!(again.cluster, cluster);
     let now = std::time::SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let config = &again.nodes[1].config;
-    check_credentials(&config.tls, cluster, config.node.id, now).unwrap();
+    check_credentials(config.tls.files().unwrap(), cluster, config.node.id, now).unwrap();
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn more_nodes_get_directories_with_which_they_join() {
     assert!(!grown.is_new && grown.leaving.is_empty());
     let ids: Vec<_> = grown.nodes.iter().map(|node| node.config.node.id.0).collect();
     assert_eq!(ids, [1, 2, 3]);
-    let address = |index: usize| grown.nodes[index].config.node.listen;
+    let address = |index: usize| grown.nodes[index].config.node.listen.clone();
     assert_eq!(grown.nodes[2].config.cluster.contacts, [address(0), address(1)]);
     assert_eq!(grown.nodes[2].config.cluster.members[0].zone.rack, "r3");
     drop(grown);

@@ -141,7 +141,7 @@ async fn a_browser_shows_the_ring_node_details_and_problems() {
     save_screenshot(page.screenshot().await, "page-1280.png");
 
     page.click(".node[data-node=n2]").await;
-    let address = nodes.cluster.nodes()[1].config.node.advertise;
+    let address = nodes.cluster.nodes()[1].config.node.advertise.to_string();
     page.wait_for(&format!("document.querySelector('#details').innerText.includes('{address}')"))
         .await;
     // The node has replicas of all virtual nodes.

@@ -8,7 +8,7 @@ use quoit_client::Client;
 use quoit_protocol::members::CopyingStatus;
 use quoit_protocol::status::RING_PARTS;
 use quoit_ring::layout::{RunningMove, Staged};
-use quoit_ring::{ClusterRecord, Epoch, NodeId, VnodeCount};
+use quoit_ring::{ClusterRecord, Epoch, Names, NodeId, VnodeCount};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
@@ -32,6 +32,8 @@ const SOURCES_LISTED_MAX: usize = 3;
 pub struct Changes {
     /// Version of the cluster record that has these changes.
     pub epoch: Epoch,
+    /// The names of the nodes in this record.
+    pub names: Names,
     staged: Vec<Staged>,
     /// Members that have joined with the running plan.
     joining: Vec<NodeId>,
@@ -64,10 +66,11 @@ impl Changes {
     /// Returns the changes in a record that has its layout. Clients of data get the record without it.
     pub fn of(record: &ClusterRecord) -> Self {
         let Some(layout) = &record.layout else {
-            return Self { epoch: record.epoch, ..Self::default() };
+            return Self { epoch: record.epoch, names: record.names().clone(), ..Self::default() };
         };
         Self {
             epoch: record.epoch,
+            names: record.names().clone(),
             staged: layout.staged.clone(),
             joining: layout.joining.clone(),
             leaving: layout.leaving.clone(),

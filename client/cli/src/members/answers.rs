@@ -114,6 +114,17 @@ impl Present {
         Answers::ask_until(client, Answers::have_newest).await.into_present()
     }
 
+    /// Like [`Present::ask`], but fails unless a majority of the voters shows that no later record is in force.
+    pub(super) async fn ask_majority(client: &Client) -> Result<Self, CommandError> {
+        let answers = Answers::ask_until(client, Answers::have_newest).await;
+        if answers.newest().is_some() && !answers.have_newest() {
+            return Err(CommandError::NotDone(
+                "no majority of the voters has confirmed the members".to_owned(),
+            ));
+        }
+        answers.into_present()
+    }
+
     /// Changes the members through one that follows this record. Others may be some versions behind, and would refuse a
     /// change that does not fit their version.
     pub(super) async fn change(

@@ -131,15 +131,18 @@ pub async fn start_plan(
     wanted: Option<&str>,
     wait: bool,
 ) -> Result<(), CommandError> {
-    let approve = |proposal: &Proposal| match (proposal.force_text(), proposal.new_loss_text()) {
+    let approve =
+        |proposal: &Proposal| approve_unattended(proposal).inspect(|()| note(&proposal.title()));
+    start(client, wanted, wait, approve).await.map(drop)
+}
+
+/// Refuses a plan that an operator would have to confirm.
+pub(super) fn approve_unattended(proposal: &Proposal) -> Result<(), CommandError> {
+    match (proposal.force_text(), proposal.new_loss_text()) {
         (Some(risk), _) => Err(force_refused(&risk)),
         (None, Some(loss)) => Err(loss_refused(&loss)),
-        (None, None) => {
-            note(&proposal.title());
-            Ok(())
-        }
-    };
-    start(client, wanted, wait, approve).await.map(drop)
+        (None, None) => Ok(()),
+    }
 }
 
 /// Returns the plan that was started; `None` if there is nothing to do. `approve` is called before the start, and may

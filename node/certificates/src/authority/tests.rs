@@ -256,13 +256,8 @@ fn the_error_for_a_damaged_authority_names_the_file() {
     assert!(matches!(days, Err(AuthorityError::Validity(0))));
 }
 
-fn member(number: u64, address: &str) -> quoit_ring::Member {
-    quoit_ring::Member {
-        id: NodeId(number),
-        address: address.parse().unwrap(),
-        zone: quoit_ring::Zone { datacenter: "local".into(), rack: "r1".into() },
-        capacity: 1,
-    }
+fn member(number: u64, address: &str) -> (NodeId, quoit_ring::Address) {
+    (NodeId(number), address.parse().unwrap())
 }
 
 #[test]

@@ -58,6 +58,7 @@ fn samples() -> Vec<PeerMessage> {
         genesis_hash: 5,
         epoch: Epoch(1),
         record_hash: 6,
+        lineage: None,
     };
     let failure = Failure {
         code: FailureCode::Unavailable,

@@ -44,7 +44,7 @@ impl EventLoop {
         self.transport.flush();
     }
 
-    /// Connects to the members of a new record. If they have changed, also sends the record to all clients: an idle
+    /// Connects to the members of a new record. If they or their addresses have changed, also sends the record to all clients: an idle
     /// client might know no living member in the end.
     fn follow_record(&mut self, record: ClusterRecord) {
         let (epoch, tables) = (record.epoch, record.tables.len());
@@ -52,8 +52,9 @@ impl EventLoop {
         self.connect_members(&record.members);
         self.share_record();
         if self.members != record.members {
+            let is_first = self.members.is_empty();
             self.members.clone_from(&record.members);
-            if record.layout.is_some() {
+            if record.layout.is_some() || !is_first {
                 self.announce(record);
             }
         }
@@ -61,7 +62,8 @@ impl EventLoop {
 
     fn announce(&self, record: ClusterRecord) {
         let answer = RecordAnswer { record: Some(record.into()), time: HybridTime::ZERO };
-        let message = ClientResponse::from(Box::new(answer));
+        let mut message = ClientResponse::from(Box::new(answer));
+        self.relocation.adapt(&mut message);
         self.transport.announce(self.callers.informed(), ANNOUNCED_RECORD, &message);
     }
 

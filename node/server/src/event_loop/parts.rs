@@ -8,7 +8,7 @@ use quoit_core::NodeCore;
 use quoit_gossip::{Gossip, GossipEvent};
 use quoit_protocol::Limits;
 use quoit_quic::Distance;
-use quoit_ring::{Epoch, Member, NodeId};
+use quoit_ring::{Address, Epoch, Member, Names, NodeId};
 use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver};
 use tokio::sync::watch;
 
@@ -81,6 +81,10 @@ pub struct Parts {
     /// The members according to the configuration. They are used until there is a cluster record, and later
     /// as further addresses of members that may have moved.
     pub initial_members: Vec<Member>,
+    /// The host names of these members.
+    pub initial_names: Names,
+    /// Addresses at which members are looked for that cannot be reached.
+    pub contacts: Vec<Address>,
     /// The addresses in the record that belong to the place from which the cluster has moved.
     pub relocation: Relocation,
     /// The directory whose file system is watched for free space.
@@ -146,6 +150,9 @@ impl EventLoop {
             advertise: parts.advertise,
             distance: parts.distance,
             initial_members: parts.initial_members,
+            initial_names: parts.initial_names,
+            contacts: parts.contacts,
+            announced_incarnation: None,
             members: Vec::new(),
             relocation: parts.relocation,
             data_directory: parts.data_directory,

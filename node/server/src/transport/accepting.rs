@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quinn::crypto::rustls::HandshakeData;
-use quinn::{Connection, ConnectionError, Incoming};
+use quinn::{Connection, ConnectionError, Incoming, TransportErrorCode};
 use quoit_certificates::bearer::{Bearer, bearer_of_connection};
 use quoit_core::handshake::judge;
 use quoit_core::peer::{ALPN_PEER, PeerHello, PeerMessage, PeerWelcome};
@@ -126,6 +126,8 @@ async fn serve(shared: Arc<Shared>, incoming: Incoming, slot: HandshakeSlot) {
     let address = incoming.remote_address();
     let connection = match run_step(&slot, handshake(&shared, incoming)).await {
         Ok(Ok(connection)) => connection,
+        // A node that only looks at the certificate may close the connection before its handshake has ended here.
+        Ok(Err(error)) if is_given_up(&error) => return,
         Ok(Err(error)) => return log_refusal(&shared, address, &explain(&error)),
         Err(StepError::Shed) => return,
         Err(StepError::TooSlow) => {
@@ -134,7 +136,9 @@ async fn serve(shared: Arc<Shared>, incoming: Incoming, slot: HandshakeSlot) {
     };
     let bearer = bearer_of_connection(connection.peer_identity(), shared.cluster);
     match (bearer, is_peer(&connection)) {
-        (Ok(Bearer::Node(node)), true) => serve_peer(&shared, connection, node, slot).await,
+        (Ok(bearer @ (Bearer::Node(_) | Bearer::Named(_))), true) => {
+            serve_peer(&shared, connection, &bearer, slot).await;
+        }
         (Ok(bearer), false) => serve_client(&shared, connection, bearer, slot).await,
         (Ok(Bearer::Client(_)), true) => {
             let reason = "a client's certificate does not make a node: use the node's own";
@@ -146,6 +150,12 @@ async fn serve(shared: Arc<Shared>, incoming: Incoming, slot: HandshakeSlot) {
             log_refusal(&shared, address, &error.to_string());
         }
     }
+}
+
+/// Whether the other side has closed a connection on purpose during its handshake. QUIC does not send the code then.
+fn is_given_up(error: &ConnectionError) -> bool {
+    Close::Probed.is(error)
+        || matches!(error, ConnectionError::ConnectionClosed(close) if close.error_code == TransportErrorCode::APPLICATION_ERROR)
 }
 
 async fn handshake(shared: &Shared, incoming: Incoming) -> Result<Connection, ConnectionError> {
@@ -162,7 +172,7 @@ async fn run_step<T>(slot: &HandshakeSlot, step: impl Future<Output = T>) -> Res
     }
 }
 
-fn is_peer(connection: &Connection) -> bool {
+pub(super) fn is_peer(connection: &Connection) -> bool {
     connection
         .handshake_data()
         .and_then(|data| data.downcast::<HandshakeData>().ok())
@@ -182,17 +192,17 @@ fn log_refusal(shared: &Shared, address: SocketAddr, reason: &str) {
 async fn serve_peer(
     shared: &Arc<Shared>,
     connection: Connection,
-    node: NodeId,
+    bearer: &Bearer,
     slot: HandshakeSlot,
 ) {
     connection.set_receive_window(PEER_RECEIVE_WINDOW_BYTES.into());
     connection.set_max_concurrent_uni_streams(PEER_LARGE_STREAMS_MAX.into());
     let address = connection.remote_address();
-    let welcoming = welcome_peer(shared, &connection, node);
+    let welcoming = welcome_peer(shared, &connection, bearer);
     let welcomed = run_step(&slot, welcoming).await;
     drop(slot);
     match welcomed {
-        Ok(Ok((tasks, link))) => {
+        Ok(Ok((node, tasks, link))) => {
             tracing::info!(
                 target: log_target::TRANSPORT_ACCEPTING,
                 %node, %address, "accepted a peer's connection"
@@ -216,7 +226,12 @@ async fn serve_peer(
             close.close(&connection, &reason);
             log_refusal(shared, address, &reason);
         }
-        Ok(Err(Fault::Lost)) => log_refusal(shared, address, &explain(&connection.closed().await)),
+        Ok(Err(Fault::Lost)) => {
+            let ending = connection.closed().await;
+            if !Close::Probed.is(&ending) {
+                log_refusal(shared, address, &explain(&ending));
+            }
+        }
         Err(StepError::Shed) => Close::Idle.close(&connection, SHED_REASON),
         Err(StepError::TooSlow) => {
             Close::TooSlow.close(&connection, "the first frames did not come");
@@ -230,18 +245,23 @@ async fn serve_peer(
 async fn welcome_peer(
     shared: &Arc<Shared>,
     connection: &Connection,
-    node: NodeId,
-) -> Result<(Tasks, Arc<Link>), Fault> {
+    bearer: &Bearer,
+) -> Result<(NodeId, Tasks, Arc<Link>), Fault> {
     let streams = connection.accept_bi().await.map_err(|_| Fault::Lost)?;
     let (mut send, mut frames) = framed(shared, streams, BACKGROUND_PRIORITY)?;
     let theirs = read_hello(&frames.first().await?)?;
     let own = own_hello(shared).await;
-    let verdict = judge(&own, &theirs, node).and_then(|()| shared.check_member(&own, &theirs));
+    let node = theirs.node;
+    let verdict = shared
+        .certified_id(bearer, node)
+        .and_then(|certified| judge(&own, &theirs, certified))
+        .and_then(|()| shared.check_member(&own, &theirs));
     let verdict = match verdict {
         Ok(()) => twins::check(shared, connection, &theirs).await,
         refused => refused,
     };
-    let welcome = PeerWelcome { hello: own, refused: verdict.clone().err() };
+    let welcome =
+        PeerWelcome { hello: own.for_version(theirs.version_max), refused: verdict.clone().err() };
     send_now(&mut send, &PeerMessage::Welcome(welcome)).await?;
     if let Err(reason) = verdict {
         // Dropping the stream would discard a welcome that has not been sent yet.
@@ -256,7 +276,7 @@ async fn welcome_peer(
     let mut tasks = Tasks::new(Arc::clone(shared), Arc::clone(&link), from);
     tasks.background(send, frames);
     tasks.foreground(answers, requests);
-    Ok((tasks, link))
+    Ok((node, tasks, link))
 }
 
 fn read_hello(frame: &Frame) -> Result<PeerHello, Fault> {

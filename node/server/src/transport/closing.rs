@@ -27,6 +27,8 @@ pub(super) enum Close {
     TooSlow = 7,
     /// The client was idle, and this node needs the place for another client.
     Idle = 8,
+    /// This node has only looked at the certificate, to see which member is at this address.
+    Probed = 9,
 }
 
 impl Close {

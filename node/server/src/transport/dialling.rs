@@ -13,7 +13,8 @@ use bytes::BytesMut;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quinn::{Connection, ConnectionError, SendStream};
-use quoit_certificates::bearer::node_name;
+use quoit_certificates::authority::any_node_name;
+use quoit_certificates::bearer::{Bearer, bearer_of_connection};
 use quoit_core::handshake::judge;
 use quoit_core::peer::{PeerHello, PeerMessage};
 use quoit_protocol::frame::put_frame;
@@ -39,7 +40,7 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 const THEIR_REASON_LENGTH_MAX: usize = 500;
 
 /// Why dialling a peer failed.
-enum DialError {
+pub(super) enum DialError {
     /// The peer did not answer. It may be starting, so it is dialled again soon.
     Unreachable(String),
     /// One of the two nodes refused the other. Somebody has to correct the cause first, so dialling again
@@ -101,29 +102,30 @@ impl Dialler {
             };
             tokio::select! {
                 _ = &mut removed => return,
-                () = self.pause(refused) => {}
+                () = self.pause(refused, &candidates) => {}
             }
         }
     }
 
-    /// The addresses to try. If the member has connected to this node, the address that it named comes first.
+    /// The addresses to try. Those that the member has named or at which it was found come first, because they are newer.
     fn candidates(&mut self) -> Vec<SocketAddr> {
-        let mut candidates = self.addresses.borrow_and_update().clone();
-        if let Some(link) = self.shared.accepted(self.node)
-            && !candidates.contains(&link.address)
-        {
-            candidates.insert(0, link.address);
+        let set = self.addresses.borrow_and_update().clone();
+        let mut candidates = Vec::new();
+        for address in self.shared.other_addresses(self.node) {
+            if !set.contains(&address) && !candidates.contains(&address) {
+                candidates.push(address);
+            }
         }
+        candidates.extend(set);
         candidates
     }
 
-    /// Returns when the member connects to this node and names an address that is not being dialled.
+    /// Returns when the member has an address that is not among the candidates.
     async fn found_at_new_address(&self, candidates: &[SocketAddr]) {
         loop {
-            // Register before looking, so that no connection is missed in between.
+            // Register before looking, so that no address is missed in between.
             let notified = self.reachable.notified();
-            let link = self.shared.accepted(self.node);
-            if link.is_some_and(|link| !candidates.contains(&link.address)) {
+            if self.shared.other_addresses(self.node).iter().any(|it| !candidates.contains(it)) {
                 return;
             }
             notified.await;
@@ -132,6 +134,10 @@ impl Dialler {
 
     /// Logs why the member could not be dialled. Returns whether somebody has to correct the cause first.
     fn log_failures(&mut self, failures: &[(SocketAddr, DialError)]) -> bool {
+        if failures.is_empty() {
+            self.log_once("its address is not known yet".to_owned());
+            return false;
+        }
         let mut reasons = Vec::new();
         for (address, failure) in failures {
             let (DialError::Unreachable(reason) | DialError::Refused(reason)) = failure;
@@ -242,17 +248,18 @@ impl Dialler {
 
     /// Waits before the next attempt, twice as long each time. The wait ends early if the member may have
     /// become reachable.
-    async fn pause(&mut self, refused: bool) {
+    async fn pause(&mut self, refused: bool, tried: &[SocketAddr]) {
         let limits = &self.shared.limits;
         let doubled = limits.redial_ms_min.saturating_mul(1 << self.failures.min(16));
         let most =
             if refused { limits.redial_refused_ms } else { doubled.min(limits.redial_ms_max) };
         self.failures = self.failures.saturating_add(1);
         let wait = Duration::from_millis(jittered(most));
-        let mut hello = self.shared.hello.subscribe();
+        let (mut hello, mut addresses) = (self.shared.hello.subscribe(), self.addresses.clone());
         tokio::select! {
             () = sleep(wait) => {}
-            Ok(()) = self.addresses.changed() => {}
+            Ok(()) = addresses.changed() => {}
+            () = self.found_at_new_address(tried) => {}
             // If a node has refused the other, a connection in the opposite direction does not change the
             // cause.
             () = self.reachable.notified(), if !refused => {}
@@ -279,7 +286,7 @@ fn jittered(most: u64) -> u64 {
 
 /// Dials the addresses of a member, each one [`NEXT_ADDRESS_AFTER`] later than the one before, and returns
 /// the first connection that is welcomed. No other node can pretend to be the member, because the certificate
-/// must contain the member's id.
+/// must contain the member's id or name.
 async fn dial_one_of(
     shared: &Arc<Shared>,
     node: NodeId,
@@ -309,16 +316,12 @@ async fn dial(
     address: SocketAddr,
 ) -> Result<Welcomed, DialError> {
     let own = own_hello(shared).await;
-    let name = node_name(node, shared.cluster);
-    let connecting = shared
-        .endpoint
-        .connect_with(shared.tls().dial(address), address, &name)
-        .map_err(|error| DialError::Unreachable(format!("cannot dial: {error}")))?;
-    let slow = |_| DialError::Unreachable("no answer".into());
-    let connection = timeout(HANDSHAKE_TIMEOUT, connecting)
-        .await
-        .map_err(slow)?
-        .map_err(|error| dial_error(&error))?;
+    let (connection, bearer) = connect(shared, address).await?;
+    if !shared.directory.borrow().certifies(&bearer, node) {
+        // Addresses are used again, so this is no mistake that somebody must correct.
+        Close::Probed.close(&connection, "another member was expected at this address");
+        return Err(DialError::Unreachable(format!("{bearer} answers there")));
+    }
     let exchange = exchange_hellos(shared, &connection, own, node);
     match timeout(HANDSHAKE_TIMEOUT, exchange).await {
         Err(_) => {
@@ -332,6 +335,24 @@ async fn dial(
         Ok(Err(Fault::Lost)) => Err(dial_error(&connection.closed().await)),
         Ok(Ok(welcomed)) => Ok(welcomed),
     }
+}
+
+/// Connects to whichever node of the cluster is at an address. Returns the connection, and the bearer of its certificate.
+pub(super) async fn connect(
+    shared: &Shared,
+    address: SocketAddr,
+) -> Result<(Connection, Bearer), DialError> {
+    let connecting = shared
+        .endpoint
+        .connect_with(shared.tls().dial(address), address, &any_node_name(shared.cluster))
+        .map_err(|error| DialError::Unreachable(format!("cannot dial: {error}")))?;
+    let slow = |_| DialError::Unreachable("no answer".into());
+    let connection = timeout(HANDSHAKE_TIMEOUT, connecting)
+        .await
+        .map_err(slow)?
+        .map_err(|error| dial_error(&error))?;
+    let bearer = bearer_of_connection(connection.peer_identity(), shared.cluster);
+    Ok((connection, bearer.map_err(|error| DialError::Refused(error.to_string()))?))
 }
 
 /// This node's hello. Waits until the core has provided it.
@@ -350,12 +371,13 @@ async fn exchange_hellos(
 ) -> Result<Welcomed, Fault> {
     let opened = connection.open_bi().await.map_err(|_| Fault::Lost)?;
     let (mut send, mut frames) = framed(shared, opened, BACKGROUND_PRIORITY)?;
-    send_now(&mut send, &PeerMessage::Hello(own.clone())).await?;
+    send_now(&mut send, &PeerMessage::Hello(own.clone().for_version(own.version_min))).await?;
     let first = frames.first().await?;
     let PeerMessage::Welcome(welcome) = PeerMessage::read(&first).map_err(Fault::garbage)? else {
         return Err(Fault::garbage("the first answer is no welcome"));
     };
-    let verdict = judge(&own, &welcome.hello, node);
+    let verdict =
+        judge(&own, &welcome.hello, node).and_then(|()| shared.check_process(&welcome.hello));
     if let Some(theirs) = welcome.refused {
         let theirs: String = theirs.chars().take(THEIR_REASON_LENGTH_MAX).collect();
         let ours = verdict.err().unwrap_or_else(|| "no objection".into());

@@ -8,6 +8,9 @@ use std::sync::Arc;
 use quoit_ring::{NodeId, canonical};
 use tokio::sync::{Notify, oneshot, watch};
 
+/// Maximum number of addresses that are kept for a member from its host names and from contacts.
+const FOUND_MAX: usize = 16;
+
 /// What the dialler of a new member needs: the id, the addresses, the signal that the member is reachable, and
 /// a receiver whose sender is dropped when the member is removed.
 pub(super) type ToDial =
@@ -20,7 +23,9 @@ pub(super) struct Members(BTreeMap<NodeId, Member>);
 /// A member with a running dialler.
 struct Member {
     addresses: watch::Sender<Vec<SocketAddr>>,
-    /// Signalled when the member has connected to this node, so it is reachable.
+    /// Where the member's host name or a contact has led most recently, newest first.
+    found: Vec<SocketAddr>,
+    /// Signalled when the member has connected to this node or was found elsewhere, so it may be reachable.
     reachable: Arc<Notify>,
     /// Dropping it ends the dialler.
     _dialling: oneshot::Sender<()>,
@@ -33,7 +38,8 @@ impl Members {
         let mut members = BTreeMap::<NodeId, Vec<SocketAddr>>::new();
         for &(node, address) in wanted.iter().filter(|(node, _)| *node != own) {
             let (addresses, address) = (members.entry(node).or_default(), canonical(address));
-            if !addresses.contains(&address) {
+            // A member whose host name has never resolved has no address yet.
+            if !addresses.contains(&address) && !address.ip().is_unspecified() {
                 addresses.push(address);
             }
         }
@@ -51,12 +57,44 @@ impl Members {
             let (dialling, removed) = oneshot::channel();
             let reachable = Arc::new(Notify::new());
             let (addresses, watched) = watch::channel(addresses);
-            let member =
-                Member { addresses, reachable: Arc::clone(&reachable), _dialling: dialling };
+            let member = Member {
+                addresses,
+                found: Vec::new(),
+                reachable: Arc::clone(&reachable),
+                _dialling: dialling,
+            };
             self.0.insert(node, member);
             to_dial.push((node, watched, reachable, removed));
         }
         to_dial
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = NodeId> {
+        self.0.keys().copied()
+    }
+
+    /// Notes further addresses of a member, and wakes its dialler if one of them is new.
+    pub(super) fn on_found(&mut self, node: NodeId, addresses: &[SocketAddr]) {
+        let Some(member) = self.0.get_mut(&node) else { return };
+        let addresses = &addresses[..addresses.len().min(FOUND_MAX / 2)];
+        if addresses.iter().all(|address| member.found.contains(address)) {
+            return;
+        }
+        // Earlier results stay for a while: a stale host name must not displace what a contact has shown.
+        member.found.retain(|address| !addresses.contains(address));
+        member.found.splice(..0, addresses.iter().copied());
+        member.found.truncate(FOUND_MAX);
+        member.reachable.notify_waiters();
+    }
+
+    /// The addresses of [`Members::on_found`], newest first.
+    pub(super) fn found(&self, node: NodeId) -> Vec<SocketAddr> {
+        self.0.get(&node).map_or_else(Vec::new, |member| member.found.clone())
+    }
+
+    /// Forgets the addresses of [`Members::on_found`], except the one at which the member has answered.
+    pub(super) fn on_connected(&mut self, node: NodeId, address: SocketAddr) {
+        self.0.entry(node).and_modify(|member| member.found.retain(|it| *it == address));
     }
 
     pub(super) fn has(&self, node: NodeId) -> bool {

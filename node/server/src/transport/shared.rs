@@ -18,6 +18,7 @@ use tokio::time::{sleep_until, timeout};
 use super::admission::{RunningHandshakes, Source};
 use super::allowance::ALL_CONTROL_REQUESTS;
 use super::closing::Close;
+use super::finding::Directory;
 use super::inbox::Inbox;
 use super::limits::{AcceptLimits, CLIENT_IDLE_MIN, LINGER_TIMEOUT, Limits};
 use super::link::Link;
@@ -48,6 +49,9 @@ pub(super) struct Shared {
     pub(super) tls: Mutex<Arc<TlsConfigs>>,
     pub(super) inbox: Inbox,
     pub(super) hello: watch::Sender<Option<PeerHello>>,
+    pub(super) directory: watch::Sender<Directory>,
+    /// The errors of names that were looked up in vain.
+    pub(super) unresolved: watch::Sender<Vec<String>>,
     /// Signalled when the certificates have changed: each dialler then replaces its connection.
     pub(super) renewals: watch::Sender<()>,
     pub(super) counters: Arc<Counters>,
@@ -79,6 +83,8 @@ impl Shared {
             tls: Mutex::new(Arc::new(tls)),
             inbox,
             hello: watch::Sender::new(None),
+            directory: watch::Sender::default(),
+            unresolved: watch::Sender::default(),
             renewals: watch::Sender::new(()),
             counters: Arc::default(),
             handshakes: Arc::default(),
@@ -141,7 +147,50 @@ impl Shared {
                 theirs.node, own.epoch
             ));
         }
-        Ok(())
+        self.check_process(theirs)
+    }
+
+    /// Checks that no later process has taken the place of a peer.
+    pub(super) fn check_process(&self, theirs: &PeerHello) -> Result<(), String> {
+        self.directory.borrow().named.get(&theirs.node).map_or(Ok(()), |named| named.judge(theirs))
+    }
+
+    /// The id that a certificate proves for a peer which says that it is `claimed`.
+    pub(super) fn certified_id(&self, bearer: &Bearer, claimed: NodeId) -> Result<NodeId, String> {
+        match bearer {
+            Bearer::Node(node) => Ok(*node),
+            _ if self.directory.borrow().certifies(bearer, claimed) => Ok(claimed),
+            // One of the two nodes follows an outdated record. The core exchanges only records with a stranger.
+            Bearer::Named(_) if !self.state().members.has(claimed) => Ok(claimed),
+            _ => Err(format!(
+                "a node that calls itself {claimed} has the certificate of {bearer}: give each node its own"
+            )),
+        }
+    }
+
+    /// The members to which this node has no connection.
+    pub(super) fn missing_members(&self) -> Vec<NodeId> {
+        let state = self.state();
+        state.members.ids().filter(|node| !state.dialled.contains_key(node)).collect()
+    }
+
+    /// Whether this node or a connected member is at an address.
+    pub(super) fn is_occupied(&self, address: SocketAddr) -> bool {
+        let is_there = |link: &Arc<Link>| canonical(link.connection.remote_address()) == address;
+        self.hello.borrow().as_ref().is_some_and(|own| own.address == address)
+            || self.state().dialled.values().any(is_there)
+    }
+
+    /// Notes addresses at which a member may be.
+    pub(super) fn on_found(&self, node: NodeId, addresses: &[SocketAddr]) {
+        self.state().members.on_found(node, addresses);
+    }
+
+    /// The addresses of a member that were not set: the one that it has named itself, and those that were found.
+    pub(super) fn other_addresses(&self, node: NodeId) -> Vec<SocketAddr> {
+        let state = self.state();
+        let named = state.accepted.get(&node).map(|link| link.address);
+        named.into_iter().chain(state.members.found(node)).collect()
     }
 
     /// Whether gossip of a peer is passed on. Strangers that are connected must not appear in it as members.
@@ -185,7 +234,9 @@ impl Shared {
     }
 
     pub(super) fn add_dialled(&self, node: NodeId, link: &Arc<Link>) {
-        self.state().dialled.insert(node, Arc::clone(link));
+        let mut state = self.state();
+        state.dialled.insert(node, Arc::clone(link));
+        state.members.on_connected(node, canonical(link.connection.remote_address()));
     }
 
     /// Whether the link is the current connection that this node dialled to a peer.

@@ -44,7 +44,8 @@ fn a_joining_node_knows_contacts_and_itself() {
         capacity: 2,
     };
     assert_eq!(config.cluster.members, [own]);
-    let contacts = ["127.0.0.1:7101", "127.0.0.1:7102"].map(|at| at.parse::<SocketAddr>().unwrap());
+    let contacts =
+        ["127.0.0.1:7101", "127.0.0.1:7102"].map(|at| at.parse::<quoit_ring::Address>().unwrap());
     assert_eq!(config.cluster.contacts, contacts);
     assert_eq!(config.genesis().members.len(), 1);
     assert_eq!(parse(&config.to_toml()).unwrap(), config);

@@ -147,6 +147,7 @@ impl Node {
             genesis_hash: 7,
             epoch: Epoch(0),
             record_hash: 0,
+            lineage: None,
         }
     }
 

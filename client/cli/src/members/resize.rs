@@ -1,0 +1,246 @@
+//! `quoit resize`: makes the nodes with certain names the members of the cluster.
+//!
+//! The command takes one step at a time, and computes each one from the present record. So it can be interrupted and
+//! repeated, and it continues a plan that runs.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use quoit_admin::{Changes, ClusterView, Proposal, count_text, names_text};
+use quoit_client::Client;
+use quoit_protocol::members::MembersChange;
+use quoit_ring::layout::{Change, Staged, apply};
+use quoit_ring::{ClusterRecord, NodeId, NodeName};
+use serde_json::json;
+
+use super::addresses::check_addresses;
+use super::answers::Present;
+use super::apply::approve_unattended;
+use super::patience::Patience;
+use crate::arguments::ConnectionOptions;
+use crate::command;
+use crate::failure::{CommandError, one_line};
+use crate::output::{Output, note};
+
+/// Let nodes join and leave until exactly these are the members, and wait for the end.
+///
+/// The command discards other staged changes. It waits for nodes that have not asked to join yet, and for members that are
+/// down and have to leave: it never gives up the data of a dead member. With --timeout-ms, it stops waiting after that time.
+#[derive(Debug, Args)]
+pub struct ResizeArguments {
+    /// The names of all members. For a member without a name, write its id.
+    #[arg(long, value_name = "NAME", required = true, num_args = 1.., value_delimiter = ',')]
+    members: Vec<NodeName>,
+}
+
+/// The next step towards the wanted members.
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Done,
+    Wait(String),
+    /// End the running plan, because it lets a wanted member leave.
+    Cancel,
+    /// Start the plan for these changes.
+    Start(Vec<Staged>),
+}
+
+pub(crate) async fn resize(
+    arguments: &ResizeArguments,
+    options: &ConnectionOptions,
+    output: Output,
+) -> Result<(), CommandError> {
+    let wanted: BTreeSet<&NodeName> = arguments.members.iter().collect();
+    let mut patience = Patience::new(options);
+    let client = patience.connect(options).await?;
+    let resized = run(&client, &wanted, &mut patience).await;
+    client.close().await;
+    let record = resized?;
+    if output.is_json() {
+        let members = record.members.iter().map(|member| {
+            json!({ "node": member.id.to_string(), "name": record.names().name_of(member.id) })
+        });
+        return output.json(&json!({ "members": members.collect::<Vec<_>>() }));
+    }
+    note(&format!("the members are {}", listed(wanted)));
+    Ok(())
+}
+
+/// Returns the record that has the wanted members.
+async fn run(
+    client: &Client,
+    wanted: &BTreeSet<&NodeName>,
+    patience: &mut Patience,
+) -> Result<ClusterRecord, CommandError> {
+    loop {
+        let present = match Present::ask_majority(client).await {
+            Ok(present) => present,
+            Err(CommandError::NotDone(reason)) => {
+                patience.wait(&reason).await?;
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        let change = match next_step(&present.record, wanted) {
+            Step::Done => return Ok(present.record),
+            Step::Wait(reason) => Err(reason),
+            Step::Cancel => Ok((MembersChange::Cancel, "the running plan is cancelled".to_owned())),
+            Step::Start(staged) => prepare(client, &present.record, staged).await?,
+        };
+        let (change, title) = match change {
+            Ok(change) => change,
+            Err(reason) => {
+                patience.wait(&reason).await?;
+                continue;
+            }
+        };
+        patience.on_change();
+        match present.change(client, change).await {
+            Ok(_) => note(&title),
+            Err(error @ quoit_client::MembersError::Forbidden { .. }) => return Err(error.into()),
+            // The change was valid for the record, so another one has come first. The next record shows what is left.
+            Err(error) => patience.wait(&one_line(&error)).await?,
+        }
+    }
+}
+
+/// The request that starts the plan for these changes, and the plan's title. The inner error is a reason to wait.
+async fn prepare(
+    client: &Client,
+    record: &ClusterRecord,
+    staged: Vec<Staged>,
+) -> Result<Result<(MembersChange, String), String>, CommandError> {
+    let mut restaged = record.clone();
+    restaged.layout.iter_mut().for_each(|layout| layout.staged.clear());
+    let bad_input =
+        |rejected: quoit_ring::layout::Rejected| CommandError::BadInput(rejected.to_string());
+    if !staged.is_empty() {
+        restaged = apply(&restaged, &Change::Stage(staged)).map_err(bad_input)?;
+    }
+    let proposal = Proposal::of(&restaged).map_err(bad_input)?;
+    check_addresses(&proposal)?;
+    approve_unattended(&proposal)?;
+    let (view, _) = ClusterView::ask_reachable(client).await;
+    let is_down = |change: &&Staged| matches!(change, Staged::Leave(node) if view.is_down(*node));
+    if let Some(node) = proposal.plan.staged.iter().find(is_down).map(Staged::node) {
+        return Ok(Err(format!(
+            "{} is down, and must hand over its data before it leaves: start it, or give its data up with `{} remove {node}`",
+            label(record, node),
+            command::client()
+        )));
+    }
+    Ok(Ok((MembersChange::ApplyInstead(proposal.plan.clone()), proposal.title())))
+}
+
+fn next_step(record: &ClusterRecord, wanted: &BTreeSet<&NodeName>) -> Step {
+    let layout = record.layout.clone().unwrap_or_default();
+    let (mut staged, mut staying, mut absent) = (Vec::new(), BTreeSet::new(), Vec::new());
+    for &name in wanted {
+        let unnamed =
+            || name.as_str().parse().ok().filter(|node| record.names().name_of(*node).is_none());
+        let node =
+            record.names().id_of(name).or_else(unnamed).filter(|node| !layout.is_dead(*node));
+        match (
+            node.filter(|node| record.member(*node).is_some()),
+            node.and_then(|it| record.staged_join(it)),
+        ) {
+            // A cancellation would also bring dead members back.
+            (Some(node), _)
+                if layout.is_leaving(node)
+                    && record.owned_vnodes(node) > 0
+                    && layout.dead.is_empty() =>
+            {
+                return Step::Cancel;
+            }
+            (Some(node), _) if !layout.is_leaving(node) => drop(staying.insert(node)),
+            (_, Some(member)) => staged.push(Staged::Join(member.clone())),
+            _ => absent.push(name),
+        }
+    }
+    if !absent.is_empty() {
+        return Step::Wait(format!(
+            "no node has asked to join as {}: start the node, also if it has left before, and see its /readyz",
+            listed(absent)
+        ));
+    }
+    let members = record.members.iter().map(|member| member.id);
+    let going = members.filter(|node| !staying.contains(node));
+    let (leaving, new): (Vec<NodeId>, Vec<NodeId>) =
+        going.partition(|node| layout.is_leaving(*node));
+    staged.extend(new.into_iter().map(Staged::Leave));
+    staged.sort_by_key(Staged::node);
+    let moves = Changes::of(record).moves_left();
+    // `quoit recover` leaves dead members behind that have seats, and no plan.
+    let is_unplanned = moves == 0 && leaving.iter().any(|node| record.owned_vnodes(*node) > 0);
+    match leaving.first() {
+        _ if !staged.is_empty() || is_unplanned => Step::Start(staged),
+        _ if moves > 0 => Step::Wait(format!("moves left: {}", count_text(moves as u64))),
+        Some(node) => Step::Wait(format!("{} is about to leave", label(record, *node))),
+        None => Step::Done,
+    }
+}
+
+fn listed<'a>(names: impl IntoIterator<Item = &'a NodeName>) -> String {
+    names_text(&names.into_iter().map(NodeName::as_str).collect::<Vec<_>>())
+}
+
+/// A member's name and id.
+fn label(record: &ClusterRecord, node: NodeId) -> String {
+    record.names().name_of(node).map_or_else(|| node.to_string(), |name| format!("{name} ({node})"))
+}
+
+#[cfg(test)]
+mod tests {
+    use quoit_admin::sample;
+    use quoit_ring::{Applicant, Naming};
+
+    use super::*;
+
+    fn name(text: &str) -> NodeName {
+        text.parse().expect("a name")
+    }
+
+    /// The members a, b and n3, and the staged joins of d (n4) and e (n5).
+    fn record() -> ClusterRecord {
+        let mut record = sample::record();
+        for (id, text) in [(1, "a"), (2, "b")] {
+            record.names_mut().set(NodeId(id), Naming { name: Some(name(text)), host: None });
+        }
+        ["d", "e"].into_iter().fold(record, |record, text| {
+            let (address, zone) = (([10, 0, 0, 1], 1).into(), record.members[0].zone.clone());
+            let applicant = Applicant { name: name(text), host: None, address, zone, capacity: 1 };
+            record.with_claim(&applicant).expect("a possible join")
+        })
+    }
+
+    fn step(record: &ClusterRecord, names: &str) -> Step {
+        let names: Vec<NodeName> = names.split(' ').map(name).collect();
+        next_step(record, &names.iter().collect())
+    }
+
+    #[test]
+    fn only_the_wanted_joins_are_planned_and_all_other_members_leave() {
+        let record = record();
+        let join = Staged::Join(record.staged_join(NodeId(5)).expect("e").clone());
+        assert_eq!(step(&record, "a b n3"), Step::Done);
+        assert_eq!(step(&record, "a n3 e"), Step::Start(vec![Staged::Leave(NodeId(2)), join]));
+    }
+
+    #[test]
+    fn nothing_leaves_while_a_name_is_unknown() {
+        for names in ["a b typo", "a n2 n3"] {
+            assert!(
+                matches!(step(&record(), names), Step::Wait(text) if text.contains("asked to join"))
+            );
+        }
+    }
+
+    #[test]
+    fn a_running_plan_is_waited_for_or_cancelled_if_it_lets_a_wanted_member_leave() {
+        let staged = apply(&record(), &Change::Stage(vec![Staged::Leave(NodeId(2))]));
+        let running = Proposal::of(&staged.expect("possible")).expect("possible").started;
+        assert!(
+            matches!(step(&running, "a n3 d e"), Step::Wait(text) if text.contains("moves left"))
+        );
+        assert_eq!(step(&running, "a b n3"), Step::Cancel);
+    }
+}

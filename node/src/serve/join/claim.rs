@@ -1,0 +1,59 @@
+//! How a node with a name joins: the cluster gives it an id.
+
+use std::cell::RefCell;
+
+use quoit_client::Client;
+use quoit_core::enrolment::{EmptyNode, Enrolled, Step};
+use quoit_protocol::members::MembersChange;
+use tokio::time::sleep;
+
+use super::{ASK_INTERVAL, Candidate, JoinClusterError, Problem};
+
+/// The status of a node with a name whose join is staged.
+const WAITS_FOR_PLAN: &str = "waits to join: run quoit resize, or quoit plan and quoit apply";
+
+impl Candidate<'_> {
+    /// Waits until the node's name stands for a member. It may be dropped at any time.
+    pub(in crate::serve) async fn claim(
+        self,
+        node: &RefCell<EmptyNode>,
+    ) -> Result<Enrolled, JoinClusterError> {
+        let client = self.connect("waits for `quoit init`, or for a cluster at its contacts").await;
+        loop {
+            match self.advance(&client, node).await {
+                Ok(Some(enrolled)) => {
+                    client.close().await;
+                    return Ok(enrolled);
+                }
+                Ok(None) => self.notices.report(WAITS_FOR_PLAN.to_owned()),
+                Err(Problem::Final(error)) => return Err(error),
+                Err(Problem::Rejected(rejected)) => self.report_problem(&rejected.to_string()),
+                Err(Problem::NoAnswer(reason)) => self.report_problem(&reason),
+            }
+            sleep(ASK_INTERVAL).await;
+        }
+    }
+
+    /// Asks a member for the record, and claims the name if necessary. `None` while the join is staged.
+    async fn advance(
+        &self,
+        client: &Client,
+        node: &RefCell<EmptyNode>,
+    ) -> Result<Option<Enrolled>, Problem> {
+        let mut record = self.checked(client.members(None).await)?;
+        if node.borrow().on_record(&record) == Step::Claim {
+            let applicant = Box::new(node.borrow().applicant().clone());
+            // A member that has lost its disk is not held up, because its replicas are needed.
+            if record.living_member(&applicant.name).is_none() {
+                self.check_rules(client, &record).await?;
+            }
+            let claimed = client.change_members(None, MembersChange::Claim(applicant)).await;
+            record = self.checked(claimed)?;
+            node.borrow_mut().on_claimed(&record);
+        }
+        Ok(match node.borrow().on_record(&record) {
+            Step::Start(enrolled) => Some(enrolled),
+            Step::Claim | Step::Wait => None,
+        })
+    }
+}
