@@ -31,6 +31,9 @@ pub struct ResizeArguments {
     /// The names of all members. For a member without a name, write its id.
     #[arg(long, value_name = "NAME", required = true, num_args = 1.., value_delimiter = ',')]
     members: Vec<NodeName>,
+    /// Only let the other members leave. Names that are no members are ignored, and no node joins.
+    #[arg(long)]
+    leave_only: bool,
 }
 
 /// The next step towards the wanted members.
@@ -52,7 +55,7 @@ pub(crate) async fn resize(
     let wanted: BTreeSet<&NodeName> = arguments.members.iter().collect();
     let mut patience = Patience::new(options);
     let client = patience.connect(options).await?;
-    let resized = run(&client, &wanted, &mut patience).await;
+    let resized = run(&client, &wanted, arguments.leave_only, &mut patience).await;
     client.close().await;
     let record = resized?;
     if output.is_json() {
@@ -61,7 +64,9 @@ pub(crate) async fn resize(
         });
         return output.json(&json!({ "members": members.collect::<Vec<_>>() }));
     }
-    note(&format!("the members are {}", listed(wanted)));
+    let is_member =
+        |name: &&NodeName| id_of(&record, name).is_some_and(|node| record.member(node).is_some());
+    note(&format!("the members are {}", listed(wanted.into_iter().filter(is_member))));
     Ok(())
 }
 
@@ -69,6 +74,7 @@ pub(crate) async fn resize(
 async fn run(
     client: &Client,
     wanted: &BTreeSet<&NodeName>,
+    is_leave_only: bool,
     patience: &mut Patience,
 ) -> Result<ClusterRecord, CommandError> {
     loop {
@@ -80,7 +86,7 @@ async fn run(
             }
             Err(error) => return Err(error),
         };
-        let change = match next_step(&present.record, wanted) {
+        let change = match next_step(&present.record, wanted, is_leave_only) {
             Step::Done => return Ok(present.record),
             Step::Wait(reason) => Err(reason),
             Step::Cancel => Ok((MembersChange::Cancel, "the running plan is cancelled".to_owned())),
@@ -131,14 +137,11 @@ async fn prepare(
     Ok(Ok((MembersChange::ApplyInstead(proposal.plan.clone()), proposal.title())))
 }
 
-fn next_step(record: &ClusterRecord, wanted: &BTreeSet<&NodeName>) -> Step {
+fn next_step(record: &ClusterRecord, wanted: &BTreeSet<&NodeName>, is_leave_only: bool) -> Step {
     let layout = record.layout.clone().unwrap_or_default();
     let (mut staged, mut staying, mut absent) = (Vec::new(), BTreeSet::new(), Vec::new());
     for &name in wanted {
-        let unnamed =
-            || name.as_str().parse().ok().filter(|node| record.names().name_of(*node).is_none());
-        let node =
-            record.names().id_of(name).or_else(unnamed).filter(|node| !layout.is_dead(*node));
+        let node = id_of(record, name).filter(|node| !layout.is_dead(*node));
         match (
             node.filter(|node| record.member(*node).is_some()),
             node.and_then(|it| record.staged_join(it)),
@@ -152,6 +155,7 @@ fn next_step(record: &ClusterRecord, wanted: &BTreeSet<&NodeName>) -> Step {
                 return Step::Cancel;
             }
             (Some(node), _) if !layout.is_leaving(node) => drop(staying.insert(node)),
+            _ if is_leave_only => {}
             (_, Some(member)) => staged.push(Staged::Join(member.clone())),
             _ => absent.push(name),
         }
@@ -177,6 +181,13 @@ fn next_step(record: &ClusterRecord, wanted: &BTreeSet<&NodeName>) -> Step {
         Some(node) => Step::Wait(format!("{} is about to leave", label(record, *node))),
         None => Step::Done,
     }
+}
+
+/// The node with this name, or the one without a name that has this id.
+fn id_of(record: &ClusterRecord, name: &NodeName) -> Option<NodeId> {
+    let unnamed =
+        || name.as_str().parse().ok().filter(|node| record.names().name_of(*node).is_none());
+    record.names().id_of(name).or_else(unnamed)
 }
 
 fn listed<'a>(names: impl IntoIterator<Item = &'a NodeName>) -> String {
@@ -214,7 +225,7 @@ mod tests {
 
     fn step(record: &ClusterRecord, names: &str) -> Step {
         let names: Vec<NodeName> = names.split(' ').map(name).collect();
-        next_step(record, &names.iter().collect())
+        next_step(record, &names.iter().collect(), false)
     }
 
     #[test]
@@ -223,6 +234,13 @@ mod tests {
         let join = Staged::Join(record.staged_join(NodeId(5)).expect("e").clone());
         assert_eq!(step(&record, "a b n3"), Step::Done);
         assert_eq!(step(&record, "a n3 e"), Step::Start(vec![Staged::Leave(NodeId(2)), join]));
+    }
+
+    #[test]
+    fn with_leave_only_no_node_joins_or_is_waited_for() {
+        let step = |names: [&str; 4]| next_step(&record(), &names.map(name).iter().collect(), true);
+        assert_eq!(step(["a", "b", "n3", "later"]), Step::Done);
+        assert_eq!(step(["a", "n3", "e", "later"]), Step::Start(vec![Staged::Leave(NodeId(2))]));
     }
 
     #[test]
