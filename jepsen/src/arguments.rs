@@ -104,7 +104,7 @@ pub(crate) struct AllArguments {
     /// Run only the first tests of the matrix, which find most bugs.
     #[arg(long, value_name = "COUNT")]
     pub(crate) first: Option<usize>,
-    /// Run only the tests in which members or datacenters change, datacenters are cut off, or a disk hangs.
+    /// Run only the tests in which members, datacenters or N change, datacenters are cut off, or a disk hangs.
     #[arg(long)]
     pub(crate) changes: bool,
     /// The `quoit` program of an earlier version. Without it no test upgrades nodes.

@@ -30,7 +30,7 @@ pub(crate) use disk::{CutReport, Disk, DiskFaults, DiskKind, Keep};
 pub(crate) use endpoint::{Endpoint, HttpsCertificate, SERVER_NAME};
 pub(crate) use error::{ClusterError, file};
 pub(crate) use membership::{MEMBERS_MIN, Standing};
-pub(crate) use network::{LOSS_PERCENT_MAX, Network, NetworkKind};
+pub(crate) use network::{LOSS_PERCENT_MAX, Network, NetworkKind, PLACES};
 pub(crate) use node::Node;
 pub(crate) use program::Program;
 
@@ -69,6 +69,8 @@ pub(crate) struct ClusterOptions {
     pub(crate) plant: Option<String>,
     /// Whether a fault will delay, reorder, duplicate or damage packets, which needs a relay.
     pub(crate) is_network_disturbed: bool,
+    /// Whether a fault will change the addresses of nodes, which needs host names.
+    pub(crate) has_host_names: bool,
     /// Whether the nodes serve data on their HTTP ports.
     pub(crate) serves_dynamodb: bool,
     /// Seed of the relay's and the disks' random choices.
@@ -103,10 +105,11 @@ impl Cluster {
             options.network,
             options.nodes,
             options.is_network_disturbed,
+            options.has_host_names.then(|| directory.join("hosts")),
             options.seed,
         )
         .await?;
-        let addresses = network.addresses();
+        let addresses = network.written_addresses();
         let authority = directory.join("authority");
         // The files of an earlier version must serve a later one, so the first program creates them.
         let program = options.old_program.as_ref().unwrap_or(&options.program);
@@ -368,12 +371,12 @@ fn configuration(
          {}\n\
          [cluster]\nid = \"{cluster}\"\nvnodes = 64\nreplication = {}\n",
         network.listen(at),
-        network.address(at),
+        network.written_address(at),
         settings(network, at, http_lines, options.repair_interval_seconds),
         initial_members.min(3),
     );
-    for (at, address) in network.addresses().iter().enumerate().take(initial_members) {
-        let number = at + 1;
+    for at in 0..initial_members {
+        let (number, address) = (at + 1, network.written_address(at));
         let datacenter = datacenters.name(datacenters.of_node(at, *nodes));
         let _ = write!(
             text,

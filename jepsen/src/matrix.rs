@@ -24,6 +24,8 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Counter, Nemesis::Pause),
     (Workload::DynamodbItem, Nemesis::Partition),
     (Workload::Register, Nemesis::Members),
+    (Workload::Cas, Nemesis::Addresses),
+    (Workload::Cas, Nemesis::Replication),
     (Workload::Set, Nemesis::Upgrade),
     (Workload::Insert, Nemesis::DatacenterCut),
     (Workload::Cas, Nemesis::DatacenterJoin),
@@ -54,6 +56,9 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Add, Nemesis::Mix),
     (Workload::DynamodbClaim, Nemesis::Kill),
     (Workload::Set, Nemesis::Kill),
+    (Workload::Set, Nemesis::Addresses),
+    (Workload::Delete, Nemesis::Replication),
+    (Workload::Latest, Nemesis::Replication),
     (Workload::Insert, Nemesis::GrowShrink),
     (Workload::Set, Nemesis::DatacenterBurn),
     (Workload::Latest, Nemesis::DatacenterJoin),
@@ -98,6 +103,8 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Add, Nemesis::DatacenterLoss),
     (Workload::Insert, Nemesis::DatacenterLoss),
     (Workload::Add, Nemesis::DiskHang),
+    (Workload::DynamodbAdd, Nemesis::Addresses),
+    (Workload::DynamodbAdd, Nemesis::Replication),
     (Workload::Append, Nemesis::None),
 ];
 /// Estimated time for starting and checking a test, until it has been measured.
@@ -132,6 +139,7 @@ pub(crate) fn run(
         .iter()
         .copied()
         .filter(|(_, nemesis)| is_possible(nemesis.disks()))
+        .filter(|(_, nemesis)| *nemesis != Nemesis::Addresses || has_root)
         .filter(|(_, nemesis)| *nemesis != Nemesis::Upgrade || old.is_some())
         .filter(|(_, nemesis)| !changes || is_about_changes(*nemesis))
         .take(first.unwrap_or(MATRIX.len()))
@@ -194,7 +202,9 @@ pub(crate) fn stories() -> impl Iterator<Item = String> {
 
 /// Whether `all --changes` has this nemesis.
 fn is_about_changes(nemesis: Nemesis) -> bool {
-    nemesis.changes_members() || nemesis.is_story() || nemesis == Nemesis::DatacenterCut
+    nemesis.changes_members()
+        || nemesis.is_story()
+        || matches!(nemesis, Nemesis::DatacenterCut | Nemesis::Replication)
 }
 
 /// The arguments for the datacenters and the levels of a test.

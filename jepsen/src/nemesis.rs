@@ -1,6 +1,7 @@
 //! The nemesis: draws faults from a seed, causes them one after another and heals each, until the time
 //! of the test is over.
 
+mod addresses;
 mod age;
 mod catalog;
 mod clock;
@@ -12,6 +13,7 @@ mod packets;
 mod partition;
 mod power;
 mod process;
+mod replication;
 mod selection;
 mod sequence;
 mod upgrade;
@@ -20,7 +22,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use fastrand::Rng;
-use quoit_client::{Client, Level};
+use quoit_client::{Client, Level, Table};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cluster::{Cluster, ClusterError, DiskFaults, LOSS_PERCENT_MAX};
@@ -29,6 +31,7 @@ use crate::relay::Counts;
 
 use self::catalog::Fault;
 pub(crate) use self::catalog::Nemesis;
+pub(crate) use self::replication::HIGH as REPLICATION_HIGH;
 use self::selection::{names, shuffled, some_of};
 use self::sequence::Loss;
 
@@ -51,6 +54,8 @@ const NOTICE: Duration = Duration::from_secs(12);
 /// The faults of a test, and what its workload allows.
 pub(crate) struct Course {
     pub(crate) nemesis: Nemesis,
+    /// The name of the workload's table.
+    pub(crate) table: &'static str,
     /// Whether acknowledged writes survive the loss of one node.
     pub(crate) survives_loss: bool,
     /// The level of all requests.
@@ -71,6 +76,11 @@ struct State {
     survives_loss: bool,
     /// The level of all requests.
     level: Level,
+    /// The name of the workload's table, and whether its N was raised.
+    table: &'static str,
+    is_replication_high: bool,
+    /// The table that shows when requests succeed at new addresses; `None` if addresses cannot change.
+    probe: Option<Table>,
 }
 
 /// Causes and heals faults until `until`. No fault is active when this returns `Ok`. A sequence that has
@@ -79,7 +89,7 @@ struct State {
 /// # Errors
 /// [`ClusterError`] if a fault cannot be caused, or the cluster does not recover from one.
 pub(crate) async fn run(
-    Course { nemesis, survives_loss, level }: Course,
+    Course { nemesis, table, survives_loss, level }: Course,
     cluster: &mut Cluster,
     client: &Client,
     until: Instant,
@@ -88,7 +98,20 @@ pub(crate) async fn run(
 ) -> Result<(), ClusterError> {
     let mut relayed = Counts::default();
     let victim = random.usize(..cluster.nodes.len());
-    let mut state = State { victim, copy: None, strobes: Vec::new(), survives_loss, level };
+    let probe = match cluster.network.has_names() {
+        true => Some(addresses::prepare(cluster, client).await?),
+        false => None,
+    };
+    let mut state = State {
+        victim,
+        copy: None,
+        strobes: Vec::new(),
+        survives_loss,
+        level,
+        table,
+        is_replication_high: false,
+        probe,
+    };
     if nemesis.changes_members() {
         cluster.revoke_a_client().await?;
     }
@@ -150,6 +173,9 @@ async fn hold(
         [Fault::LastCopyWiped | Fault::LastCopyDamaged] => HOLD_LONG_MS,
         [
             Fault::Blink
+            | Fault::MoveOne
+            | Fault::MoveAll
+            | Fault::ChangeReplication
             | Fault::GrowAndShrink
             | Fault::BurnDatacenter
             | Fault::HangDisk
@@ -223,6 +249,23 @@ async fn begin(
         Fault::KillAll => process::kill(cluster, &(0..count).collect::<Vec<_>>()).await,
         Fault::Pause => process::pause(cluster, one),
         Fault::Rolling => process::restart_in_turn(cluster, recorder, random).await?,
+        Fault::MoveOne | Fault::MoveAll => match &state.probe {
+            Some(probe) => {
+                addresses::restart_elsewhere(
+                    cluster,
+                    probe,
+                    fault == Fault::MoveAll,
+                    recorder,
+                    random,
+                )
+                .await?
+            }
+            None => process::kill(cluster, &[one]).await,
+        },
+        Fault::ChangeReplication => {
+            let is_high = &mut state.is_replication_high;
+            replication::change(cluster, client, state.table, is_high, recorder, random).await?
+        }
         Fault::Clock => clock::set(cluster, random).await?,
         Fault::ClockJump => clock::jump(cluster, random)?,
         Fault::ClockStrobe => {

@@ -50,7 +50,7 @@ pub(crate) struct NodeAddresses {
 #[derive(Debug)]
 pub(crate) struct Relay {
     shared: Arc<Shared>,
-    _tasks: JoinSet<()>,
+    tasks: JoinSet<()>,
 }
 
 #[derive(Debug)]
@@ -141,7 +141,18 @@ impl Relay {
                 tasks.spawn(drive(Arc::clone(&shared), from, to));
             }
         }
-        Ok(Self { shared, _tasks: tasks })
+        Ok(Self { shared, tasks })
+    }
+
+    /// Stops the relay, and waits until its fronts are free for another one.
+    pub(crate) async fn stop(mut self) {
+        self.tasks.shutdown().await;
+        // The tasks for clients are aborted by those that have just ended, and hold the fronts a little longer.
+        let fronts: Vec<_> = self.shared.fronts.iter().map(Arc::downgrade).collect();
+        drop(self);
+        while fronts.iter().any(|front| front.strong_count() > 0) {
+            tokio::task::yield_now().await;
+        }
     }
 
     /// The number of nodes, which is also the index that stands for all clients.

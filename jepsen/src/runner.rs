@@ -122,6 +122,7 @@ pub(crate) async fn run(
         seed: options.seed,
         plant: options.plant.clone(),
         is_network_disturbed: options.nemesis.disturbs_packets(),
+        has_host_names: options.nemesis.changes_addresses(),
         serves_dynamodb: options.workload.uses_dynamodb(),
     })
     .await?;
@@ -143,6 +144,7 @@ pub(crate) async fn run(
     let (mut interrupted, mut has_found) = (false, false);
     let course = nemesis::Course {
         nemesis: options.nemesis,
+        table: options.workload.name(),
         survives_loss: options.workload.survives_loss(),
         level: options.levels.unwrap_or(Level::Quorum),
     };

@@ -190,6 +190,7 @@ async fn start(
         plant: None,
         serves_dynamodb: false,
         is_network_disturbed: false,
+        has_host_names: false,
         seed: 1,
     })
     .await?;

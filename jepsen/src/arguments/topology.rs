@@ -3,8 +3,9 @@
 use quoit_client::Level;
 
 use super::TestArguments;
+use crate::cluster::NetworkKind;
 use crate::datacenters::{Datacenters, NODES_EACH};
-use crate::nemesis::Nemesis;
+use crate::nemesis::{Nemesis, REPLICATION_HIGH};
 use crate::workload::Workload;
 
 /// Distance of several datacenters unless the command line has one, in milliseconds.
@@ -18,6 +19,7 @@ impl TestArguments {
     pub(crate) fn datacenters(&self) -> Result<Datacenters, String> {
         let Self { workload, nemesis, datacenters, distance, levels, nodes, .. } = self;
         let count = *datacenters;
+        self.check_nemesis()?;
         if count == 1 && distance.is_some() {
             return Err(
                 "--distance is the time between datacenters: add --datacenters 2".to_owned()
@@ -54,8 +56,10 @@ impl TestArguments {
                     .to_owned());
             }
         }
-        let is_for_one =
-            matches!(nemesis, Nemesis::Members | Nemesis::GrowShrink | Nemesis::Upgrade);
+        let is_for_one = matches!(
+            nemesis,
+            Nemesis::Members | Nemesis::GrowShrink | Nemesis::Upgrade | Nemesis::Replication
+        );
         if count > 1 && is_for_one {
             let nemesis = nemesis.name();
             return Err(format!("{nemesis} is for one datacenter: leave --datacenters out"));
@@ -71,6 +75,22 @@ impl TestArguments {
             ));
         }
         Ok(Datacenters { count, distance_ms: distance.unwrap_or(DISTANCE_MS) })
+    }
+
+    /// Refuses a network, a table or a number of nodes with which addresses or N cannot change.
+    fn check_nemesis(&self) -> Result<(), String> {
+        match self.nemesis {
+            Nemesis::Addresses if self.common.network == NetworkKind::Loopback => {
+                Err("addresses needs a host for each node: leave --network out".to_owned())
+            }
+            Nemesis::Replication if self.workload.table().sloppy => {
+                Err("the N of a sloppy table cannot change: choose another workload".to_owned())
+            }
+            Nemesis::Replication if self.node_count() < REPLICATION_HIGH.into() => {
+                Err(format!("replication raises N to {REPLICATION_HIGH}: choose more --nodes"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Number of nodes in all datacenters together.
@@ -113,6 +133,9 @@ mod tests {
             ("cas --nemesis datacenter-join", "add --datacenters 2"),
             ("session --datacenters 2 --nemesis datacenter-loss", "another workload"),
             ("dynamodb-add --nemesis disk-hang", "another workload"),
+            ("set --nemesis addresses --network loopback", "leave --network out"),
+            ("sloppy --nemesis replication", "another workload"),
+            ("set --nemesis replication --nodes 4", "choose more --nodes"),
             ("set --levels one", "choose local-quorum"),
             ("cas --levels quorum", "choose local-quorum"),
         ] {

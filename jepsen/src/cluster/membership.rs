@@ -189,6 +189,34 @@ impl Cluster {
         self.run_until_done(&["apply", "--yes"]).await
     }
 
+    /// Stages another N for a table.
+    pub(crate) async fn alter_replication(&self, table: &str, n: u8) -> Result<(), ClusterError> {
+        self.run_until_done(&["tables", "alter", table, "--n", &n.to_string()]).await
+    }
+
+    /// Waits until all members know that a table has this N, and that the plan has ended. No fault may be active.
+    pub(crate) async fn wait_for_replication(
+        &self,
+        client: &Client,
+        table: &str,
+        n: u8,
+    ) -> Result<(), ClusterError> {
+        let has_ended = |record: ClusterRecord| {
+            let has_n = record.tables.iter().any(|it| it.name == table && it.replicas_max() == n);
+            has_n && record.layout.is_none_or(|layout| layout.moves.is_empty())
+        };
+        let began = Instant::now();
+        while !self.agreed_record(client).await.is_some_and(has_ended) {
+            if began.elapsed() > CHANGE_TIMEOUT {
+                return Err(
+                    self.not_ready(CHANGE_TIMEOUT, format!("the change to N = {n} does not end"))
+                );
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+
     /// Cancels the running plan. Returns `false` if the plan has ended already, or if no node answers.
     pub(crate) async fn cancel(&self) -> bool {
         self.program.operate(&self.client_directory, &["cancel"], CHANGE_TIMEOUT).await.is_ok()

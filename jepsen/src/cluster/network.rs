@@ -3,10 +3,18 @@
 //! In namespaces nftables drops packets at the receiver. On loopback, where all nodes are on one host, a
 //! relay does this, and every packet passes through it. The relay also delays, reorders, duplicates and
 //! damages packets in both cases. In namespaces it only runs for nemeses that need this.
+//!
+//! For nemeses that change addresses, the nodes have host names (module `names`), and each listens at a *place* that may
+//! change. HTTP keeps the first address of its host.
+
+mod names;
 
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::path::PathBuf;
 
+use self::names::Names;
 use super::error::ClusterError;
 use super::namespaces;
 use super::program::run_with_input;
@@ -24,6 +32,11 @@ const PORT_TRIES: usize = 200;
 /// The networks inside the namespaces, of the nodes and of the relay. They are not visible outside.
 const NETWORK: [u8; 3] = [10, 77, 0];
 const FRONTS: [u8; 3] = [10, 77, 1];
+/// The same networks for nodes with host names.
+const NAMED_NETWORK: [u8; 3] = [10, 77, 2];
+const NAMED_FRONTS: [u8; 3] = [10, 77, 3];
+/// The places of such nodes: the last byte of their addresses.
+pub(crate) const PLACES: Range<u8> = 1..100;
 /// Last byte of the address that the clients use.
 const CONTROL: u8 = 254;
 /// Maximum percentage of lost packets. With more loss no connection survives, which is a partition.
@@ -45,10 +58,15 @@ pub(crate) struct Network {
     nodes: u16,
     base_port: u16,
     relay: Option<Relay>,
+    seed: u64,
+    /// The place of each node.
+    places: Vec<u8>,
+    names: Option<Names>,
 }
 
 impl Network {
     /// Creates the network. `is_disturbed`: whether the nemesis needs a relay also in namespaces.
+    /// `hosts_files`: a directory for the nodes' host names, if they are to have any. On loopback they have none.
     ///
     /// # Errors
     /// [`ClusterError::Command`], [`ClusterError::Ports`] and [`ClusterError::Relay`].
@@ -56,13 +74,22 @@ impl Network {
         kind: NetworkKind,
         nodes: u16,
         is_disturbed: bool,
+        hosts_files: Option<PathBuf>,
         seed: u64,
     ) -> Result<Self, ClusterError> {
         let base_port = match kind {
             NetworkKind::Namespaces => PORT,
             NetworkKind::Loopback => free_ports(nodes).ok_or(ClusterError::Ports)?,
         };
-        let mut network = Self { kind, nodes, base_port, relay: None };
+        let mut network = Self {
+            kind,
+            nodes,
+            base_port,
+            relay: None,
+            seed,
+            places: PLACES.take(nodes.into()).collect(),
+            names: None,
+        };
         match kind {
             NetworkKind::Namespaces => network.make_namespaces().await?,
             // The suite is inside namespaces only to mount disks. The loopback of a new network
@@ -72,20 +99,78 @@ impl Network {
             }
             NetworkKind::Loopback => {}
         }
+        if let (Some(directory), NetworkKind::Namespaces) = (hosts_files, kind) {
+            network.names = Some(Names::install(directory).await?);
+            network.change_addresses("add", &Vec::from_iter(0..nodes.into())).await?;
+        }
         if is_disturbed || kind == NetworkKind::Loopback {
-            network.relay = Some(network.start_relay(seed)?);
+            network.relay = Some(network.start_relay()?);
+        }
+        for reader in (0..usize::from(nodes)).map(Some).chain([None]) {
+            network.publish_names(reader)?;
         }
         Ok(network)
     }
 
-    fn start_relay(&self, seed: u64) -> Result<Relay, ClusterError> {
+    /// Whether the nodes have host names, and can move.
+    pub(crate) fn has_names(&self) -> bool {
+        self.names.is_some()
+    }
+
+    pub(crate) fn places(&self) -> &[u8] {
+        &self.places
+    }
+
+    /// Gives the nodes these places. Nodes whose place changes must not run, and their names keep the old addresses until
+    /// [`Network::publish_names`]. A relay begins anew, without its faults.
+    ///
+    /// # Errors
+    /// [`ClusterError::Command`] and [`ClusterError::Relay`].
+    pub(crate) async fn move_to(&mut self, places: Vec<u8>) -> Result<(), ClusterError> {
+        let had_relay = self.relay.is_some();
+        if let Some(relay) = self.relay.take() {
+            relay.stop().await;
+        }
+        let moved = |at: &usize| places[*at] != self.places[*at];
+        let moving: Vec<usize> = (0..places.len()).filter(moved).collect();
+        self.change_addresses("del", &moving).await?;
+        self.places = places;
+        self.change_addresses("add", &moving).await?;
+        // The network of a container engine announces a reused address, so that nobody keeps the old hardware address.
+        run_with_input("ip", &["neigh", "flush", "all"], "").await?;
+        run_with_input("ip", &["-all", "netns", "exec", "ip", "neigh", "flush", "all"], "").await?;
+        if had_relay {
+            self.relay = Some(self.start_relay()?);
+        }
+        Ok(())
+    }
+
+    /// Adds or deletes the addresses at the present places of some nodes.
+    async fn change_addresses(&self, verb: &str, some: &[usize]) -> Result<(), ClusterError> {
+        for at in some {
+            let [own, front] =
+                [self.listen(*at), self.front(*at)].map(|it| format!("{}/16", it.ip()));
+            let namespace = format!("n{}", at + 1);
+            run_with_input("ip", &["-n", &namespace, "addr", verb, &own, "dev", "eth0"], "")
+                .await?;
+            run_with_input("ip", &["addr", verb, &front, "dev", "quoit0"], "").await?;
+        }
+        Ok(())
+    }
+
+    /// Lets one node, or with `None` the clients, resolve all names to the present addresses.
+    pub(crate) fn publish_names(&self, reader: Option<usize>) -> Result<(), ClusterError> {
+        self.names.as_ref().map_or(Ok(()), |names| names.write(reader, &self.addresses()))
+    }
+
+    fn start_relay(&self) -> Result<Relay, ClusterError> {
         let addresses = |at| NodeAddresses { listen: self.listen(at), front: self.front(at) };
         let nodes = (0..usize::from(self.nodes)).map(addresses).collect();
         let client = match self.kind {
             NetworkKind::Namespaces => host(NETWORK, CONTROL),
             NetworkKind::Loopback => Ipv4Addr::LOCALHOST,
         };
-        Relay::start(nodes, client.into(), seed).map_err(ClusterError::Relay)
+        Relay::start(nodes, client.into(), self.seed).map_err(ClusterError::Relay)
     }
 
     async fn make_namespaces(&self) -> Result<(), ClusterError> {
@@ -124,16 +209,16 @@ impl Network {
 
     /// The address on which a node listens.
     pub(super) fn listen(&self, at: usize) -> SocketAddr {
-        self.socket_address(at, NETWORK, 0)
+        self.socket_address(at, if self.has_names() { NAMED_NETWORK } else { NETWORK }, 0)
     }
 
     /// The address on which the relay receives packets for a node.
     fn front(&self, at: usize) -> SocketAddr {
-        self.socket_address(at, FRONTS, FRONT_OFFSET)
+        self.socket_address(at, if self.has_names() { NAMED_FRONTS } else { FRONTS }, FRONT_OFFSET)
     }
 
     fn socket_address(&self, at: usize, network: [u8; 3], offset: u16) -> SocketAddr {
-        let number = u8::try_from(at + 1).unwrap_or(u8::MAX);
+        let number = self.places[at];
         match self.kind {
             NetworkKind::Namespaces => (host(network, number), PORT).into(),
             NetworkKind::Loopback => {
@@ -148,22 +233,38 @@ impl Network {
     }
 
     pub(crate) fn http_address(&self, at: usize) -> SocketAddr {
-        let mut address = self.listen(at);
-        address.set_port(match self.kind {
-            NetworkKind::Namespaces => HTTP_PORT,
-            NetworkKind::Loopback => address.port() + HTTP_OFFSET,
-        });
-        address
+        match self.kind {
+            NetworkKind::Namespaces => {
+                (host(NETWORK, u8::try_from(at + 1).unwrap_or(u8::MAX)), HTTP_PORT).into()
+            }
+            NetworkKind::Loopback => self.socket_address(at, NETWORK, HTTP_OFFSET),
+        }
     }
 
-    pub(super) fn addresses(&self) -> Vec<SocketAddr> {
+    /// [`Network::address`] as configurations have it: with the host name, if there is one.
+    pub(super) fn written_address(&self, at: usize) -> String {
+        match self.has_names() {
+            true => format!("{}:{PORT}", Names::of(at)),
+            false => self.address(at).to_string(),
+        }
+    }
+
+    pub(super) fn written_addresses(&self) -> Vec<String> {
+        (0..usize::from(self.nodes)).map(|at| self.written_address(at)).collect()
+    }
+
+    fn addresses(&self) -> Vec<SocketAddr> {
         (0..usize::from(self.nodes)).map(|at| self.address(at)).collect()
     }
 
     /// The command that runs another program on a node's host, in the same process.
     pub(super) fn command(&self, at: usize) -> (&'static str, Vec<String>) {
         match self.kind {
-            NetworkKind::Namespaces => ("nsenter", vec![format!("--net=/run/netns/n{}", at + 1)]),
+            NetworkKind::Namespaces => {
+                let mut arguments = vec![format!("--net=/run/netns/n{}", at + 1)];
+                arguments.extend(self.names.iter().flat_map(|names| names.command(at)));
+                ("nsenter", arguments)
+            }
             // On loopback no namespace ends the node when this process is killed.
             NetworkKind::Loopback => ("setpriv", vec!["--pdeathsig".to_owned(), "KILL".to_owned()]),
         }

@@ -163,7 +163,8 @@ impl Node {
         let log = OpenOptions::new().create(true).append(true).open(&path);
         let log = log.map_err(file("written", &path))?;
         let output = log.try_clone().map_err(file("written", &path))?;
-        let (before, arguments) = network.command(usize::from(self.number) - 1);
+        let at = usize::from(self.number) - 1;
+        let (before, arguments) = network.command(at);
         let mut command = Command::new(before);
         command
             .args(arguments)
@@ -183,6 +184,10 @@ impl Node {
         }
         command.env("QUOIT_CLOCK_OFFSET_MS", (self.age_ms + self.clock_offset_ms).to_string());
         command.env("QUOIT_CLOCK_OFFSET_FILE", self.clock_file());
+        if network.has_names() {
+            // The file has the node's first address.
+            command.env("QUOIT_NODE_LISTEN", network.listen(at).to_string());
+        }
         if let Some(bug) = &self.plant {
             command.env("PLANTED_BUG", bug);
         }

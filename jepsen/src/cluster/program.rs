@@ -74,13 +74,12 @@ impl Program {
         &self,
         authority: &Path,
         out: &Path,
-        contact_points: &[SocketAddr],
+        contact_points: &[String],
     ) -> Result<(), ClusterError> {
         let (authority, out) = (authority.to_string_lossy(), out.to_string_lossy());
-        let points: Vec<String> = contact_points.iter().map(SocketAddr::to_string).collect();
         let mut arguments = vec!["ca", "issue", "--dir", &authority, "--out", &out, "--for-client"];
         arguments.extend(["--role", "admin"]);
-        for point in &points {
+        for point in contact_points {
             arguments.extend(["--contact-point", point]);
         }
         self.run(&arguments, COMMAND_TIMEOUT).await.map(drop)

@@ -12,7 +12,7 @@ impl Cluster {
     pub(crate) async fn revoke_a_client(&self) -> Result<(), ClusterError> {
         let directory = self.revoked_directory();
         self.program
-            .ca_issue_client(&self.authority, &directory, &self.network.addresses())
+            .ca_issue_client(&self.authority, &directory, &self.network.written_addresses())
             .await?;
         let certificate = directory.join("client.pem");
         let (authority, certificate) =

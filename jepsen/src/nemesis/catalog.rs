@@ -24,6 +24,9 @@ pub(super) enum Fault {
     KillAll,
     Pause,
     Rolling,
+    MoveOne,
+    MoveAll,
+    ChangeReplication,
     Clock,
     ClockJump,
     ClockStrobe,
@@ -89,6 +92,11 @@ pub(crate) enum Nemesis {
     Pause,
     /// Each node in turn is killed and started again.
     Rolling,
+    /// One node or all restart with new addresses, or with each other's. Their host names stay. Prints how long it takes
+    /// until quorum requests succeed.
+    Addresses,
+    /// The table's N changes from 3 to 5 and back, while a node is killed, stands still or is cut off.
+    Replication,
     /// Restarts with wall clocks that are off by up to two hours.
     Clock,
     /// Wall clocks of some nodes jump while they run, by up to two hours, and back.
@@ -135,7 +143,7 @@ pub(crate) enum Nemesis {
     /// The nodes of an earlier version (`--old`) are replaced by this one, one after another, and no
     /// request may fail. Members cannot change before all nodes are upgraded.
     Upgrade,
-    /// Partitions, losses, delays, kills, power cuts, pauses, clocks and lost disks, often two at a
+    /// Partitions, losses, delays, kills, power cuts, pauses, clocks, lost disks and new addresses, often two at a
     /// time.
     Mix,
 }
@@ -189,6 +197,8 @@ impl Nemesis {
             | Self::KillAll
             | Self::Pause
             | Self::Rolling
+            | Self::Addresses
+            | Self::Replication
             | Self::Clock
             | Self::ClockJump
             | Self::ClockStrobe
@@ -232,6 +242,11 @@ impl Nemesis {
             Self::Members | Self::GrowShrink => nodes.min(MEMBERS_MIN),
             _ => nodes,
         }
+    }
+
+    /// Whether nodes restart with other addresses. That needs namespaces; on loopback, a node is killed instead.
+    pub(crate) fn changes_addresses(self) -> bool {
+        matches!(self, Self::Addresses | Self::Mix)
     }
 
     /// Whether nodes join and leave.
@@ -278,7 +293,7 @@ impl Nemesis {
 
     /// Draws the faults that are active at the same time.
     pub(super) fn draw(self, random: &mut Rng) -> Vec<Fault> {
-        let draw = random.u8(..8);
+        let draw = random.u8(..9);
         let mut one = |faults: &[Fault]| vec![faults[random.usize(..faults.len())]];
         match self {
             Self::None => Vec::new(),
@@ -299,6 +314,8 @@ impl Nemesis {
             Self::KillAll => one(&[Fault::KillAll]),
             Self::Pause => one(&[Fault::Pause]),
             Self::Rolling => one(&[Fault::Rolling]),
+            Self::Addresses => one(&[Fault::MoveOne, Fault::MoveAll]),
+            Self::Replication => one(&[Fault::ChangeReplication]),
             Self::Clock => one(&[Fault::Clock]),
             Self::ClockJump => one(&[Fault::ClockJump]),
             Self::ClockStrobe => one(&[Fault::ClockStrobe]),
@@ -319,6 +336,7 @@ impl Nemesis {
             Self::GrowShrink => one(&[Fault::GrowAndShrink]),
             Self::Upgrade => one(&[Fault::Upgrade]),
             Self::Mix if draw == 0 => vec![Fault::Wipe],
+            Self::Mix if draw == 8 => one(&[Fault::MoveOne, Fault::MoveAll]),
             Self::Mix => {
                 let network = one(&[&PARTITIONS[..], &[Fault::Loss], &PACKETS[..]].concat());
                 let process = one(&PROCESSES);
@@ -339,6 +357,9 @@ impl Fault {
         matches!(
             self,
             Self::Wipe
+                | Self::MoveOne
+                | Self::MoveAll
+                | Self::ChangeReplication
                 | Self::Restore
                 | Self::Corrupt
                 | Self::Clock
