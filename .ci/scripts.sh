@@ -17,7 +17,7 @@ if ! python3 -m venv "$tools"; then
 fi
 "$tools/bin/pip" install -q --disable-pip-version-check "${packages[@]}"
 
-for folder in node/docs/performance node/docs/pictures node/dynamodb/examples/python; do
+for folder in node/containers/tests node/docs/performance node/docs/pictures node/dynamodb/examples/python; do
     "$tools/bin/ruff" format --no-cache --check "$folder"
     "$tools/bin/ruff" check --no-cache "$folder"
     "$tools/bin/mypy" --cache-dir "$tools/cache" --strict "$folder"
@@ -25,7 +25,7 @@ done
 "$tools/bin/ruff" format --no-cache --check .ci
 "$tools/bin/ruff" check --no-cache .ci
 "$tools/bin/shellcheck" --external-sources .ci/run .ci/*.sh node/guided-build node/systemd/debian/build \
-    simulations/planted/rustc-wrapper
+    node/containers/build simulations/planted/rustc-wrapper
 
 source .ci/sdks.sh
 [ -z "$javascript_sdk" ] || (cd "$javascript_sdk" && npm run --silent check)
