@@ -48,18 +48,14 @@ function links(nodes, choose) {
 
 export function showFigures(overview) {
   const { nodes, operations } = overview;
-  const kinds = operations.filter((kind) => kind.name === "get" || kind.name === "put" || kind.per_second > 0);
-  const requests = kinds.map((kind) => {
-    const times = kind.p99_us ? `p50\u00a0${time(kind.p50_us)}, p99\u00a0${time(kind.p99_us)}` : "\u00a0";
-    return figure(`${kind.name}s per second`, count(kind.per_second), times);
-  });
   const failed = sum(operations, (kind) => kind.failed_per_second);
   const inFlight = `${count(sum(nodes, (node) => node.in_flight))} in flight`;
   const data = bytes(sum(nodes, (node) => node.disk_bytes));
   const silent = nodes.filter((node) => !node.up).length;
   $("figures").replaceChildren(
     nodesFigure(nodes),
-    ...requests,
+    requestsFigure("reads per second", operations, ["get", "scan"]),
+    requestsFigure("writes per second", operations, ["put", "delete"]),
     figure("not done per second", count(failed), inFlight, failed > 0),
     figure("data on disk", data, silent > 0 ? `without ${counted(silent, "node")}` : "of all nodes"),
     backupFigure(overview.backups),
@@ -68,6 +64,15 @@ export function showFigures(overview) {
 
 function figure(heading, value, remark, isBad = false) {
   return element("div", isBad ? "failed" : "", element("dt", "", heading), element("dd", "", value), element("dd", "quiet", remark));
+}
+
+// The rate of some kinds of request together, and the longest of their response times. A figure for each kind would come and
+// go with its requests, and move the others. Scans may be of any length, so their times do not count.
+function requestsFigure(heading, operations, names) {
+  const kinds = operations.filter((kind) => names.includes(kind.name));
+  const longest = (percentile) => Math.max(0, ...kinds.map((kind) => (kind.name === "scan" ? 0 : kind[percentile])));
+  const times = longest("p99_us") ? `p50\u00a0${time(longest("p50_us"))}, p99\u00a0${time(longest("p99_us"))}` : "\u00a0";
+  return figure(heading, count(sum(kinds, (kind) => kind.per_second)), times);
 }
 
 // The number of nodes that are up, above a dot for each node. Each datacenter is a group of dots.
@@ -89,5 +94,7 @@ function backupFigure(backups) {
   const { age_seconds: seconds, late, uploading } = backups;
   const every = `every ${age(1_000 * backups.interval_seconds)}`;
   const remark = late ? `late; due ${every}` : uploading.length > 0 ? `${every}; uploading` : every;
-  return shown(seconds === null ? "none yet" : `${age(1_000 * seconds)} ago`, remark, late);
+  // After the first minute, running seconds would only distract.
+  const rounded = seconds < 60 ? seconds : seconds - (seconds % 60);
+  return shown(seconds === null ? "none yet" : `${age(1_000 * rounded)} ago`, remark, late);
 }
