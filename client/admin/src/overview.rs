@@ -195,6 +195,8 @@ impl ClusterOverview {
         };
         let mut node = share_json(member, share);
         let now = json!({
+            "name": self.view.changes.names.name_of(member.id),
+            "host": self.view.changes.names.host_of(member.id),
             "state": self.view.state(member.id),
             "up": status.is_some(),
             "silence": self.view.silent.get(&member.id),

@@ -198,6 +198,8 @@ async fn shows_thirty_nodes(page: &mut Browser) {
     assert_eq!(texts(page, &format!("{west} h4")).await[1..], ["r2", "r10"]);
     let in_r10 = texts(page, &format!("{west} .rack:last-child .name b")).await;
     assert_eq!(in_r10, ["n1", "n4", "n7", "n10"]);
+    let names = texts(page, ":is([data-node=n1], [data-node=n4]) .name b + span").await;
+    assert!(names[0] == "db1.example.com" && names[1].starts_with("<img src=x>"), "{names:?}");
     let totals = texts(page, &format!("{west} .totals > span")).await;
     assert_eq!(totals[..2], ["1 of 10 nodes down", "900 requests/s"]);
     assert_eq!(texts(page, ".node:has(.state.warn) b, .node.away b").await, ["n12", "n7"]);

@@ -2,7 +2,7 @@
 
 use quoit_protocol::activity::{HotKey, LargeSet, Measured};
 use quoit_protocol::backup::{BACKUP_AGE_SECONDS, BACKUP_INTERVAL_SECONDS, BACKUP_NEWEST};
-use quoit_ring::{TableId, VnodeIndex};
+use quoit_ring::{Naming, TableId, VnodeIndex};
 
 use super::*;
 use crate::members::Changes;
@@ -96,4 +96,14 @@ fn the_last_backup_and_the_size_of_a_disk_are_null_unless_a_node_reports_them() 
         ["age_seconds", "interval_seconds", "late", "uploading"].map(|it| &json["backups"][it]);
     assert_eq!(json!(backups), json!([121, 60, true, []]));
     assert_eq!(json!([0, 1].map(|at| &json["nodes"][at]["disk_size_bytes"])), json!([null, 500]));
+}
+
+#[test]
+fn a_node_has_its_name_and_host_also_while_it_does_not_answer() {
+    let mut overview = overview();
+    let naming = Naming { name: "quoit-2".parse().ok(), host: "db3.example.com:7101".parse().ok() };
+    overview.view.changes.names.set(NodeId(3), naming);
+    let json = overview.json();
+    let called = [0, 2].map(|at| ["name", "host"].map(|field| &json["nodes"][at][field]));
+    assert_eq!(json!(called), json!([[null, null], ["quoit-2", "db3.example.com:7101"]]));
 }

@@ -1,6 +1,6 @@
 // Makes the page's document describe 30 nodes in three datacenters, which are copies of the first real node. n7 is down, n12
-// has a nearly full disk, n13 is slow, and n30 runs an earlier release. The names are long, and look like markup. The
-// backup is late.
+// has a nearly full disk, n13 is slow, and n30 runs an earlier release. n1 has only a host name.
+// The other names are long, and look like markup. The backup is late.
 {
   window.realFetch = window.fetch;
   window.fetch = async (...request) => {
@@ -19,6 +19,7 @@
     });
     overview.nodes = Array.from({ length: 30 }, copy);
     Object.assign(overview.nodes[6], { state: "down", up: false, silence: "no answer", operations: null });
+    Object.assign(overview.nodes[0], { name: null, host: "db1.example.com:7101" });
     Object.assign(overview.nodes[29], { version: "0.0.1", disk_size_bytes: null, disk_free_bytes: null });
     overview.problems = Array.from({ length: 6 }, (_, at) => ({ nodes: ["n12"], what: `problem ${at}`, remedy: null }));
     overview.backups = { interval_seconds: 6 * 3_600, age_seconds: 13 * 3_600 + 300, late: true, uploading: [] };
