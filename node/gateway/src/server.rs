@@ -43,6 +43,8 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 64;
 /// How long requests in progress may continue when the node stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the cluster's client may then take to close its connections.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Pause after the system has failed to accept a connection, for example for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -171,7 +173,9 @@ impl HttpServer {
         let listener = tokio::net::TcpListener::from_std(self.listener)?;
         let authentication = self.authentication.subscribe();
         let settings = self.settings;
-        let cluster = ClusterClient::start(&self.identity, settings.connects_at_once, stop.clone());
+        // The client must outlast `stop`, because the requests in progress need it.
+        let (drained, is_drained) = watch::channel(false);
+        let cluster = ClusterClient::start(&self.identity, settings.connects_at_once, is_drained);
         let gateway =
             Gateway::new(self.host, authentication.clone(), cluster, settings.in_flight_max);
         let handler = Arc::new(Handler { endpoint, gateway });
@@ -218,6 +222,8 @@ impl HttpServer {
         background.abort();
         // After the timeout, the remaining connections are cut off when the runtime ends.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, graceful.shutdown()).await;
+        drained.send_replace(true);
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, drained.closed()).await;
         Ok(())
     }
 }

@@ -442,3 +442,34 @@ async fn preconditions_codings_and_methods_follow_rfc_9110() {
     assert_eq!(nodes.ask("GET", "/v1/tables/t/keys/k", &[], b"").await.body, &b"v"[..]);
     nodes.stop().await;
 }
+
+#[tokio::test]
+async fn a_fully_ready_node_finishes_a_request_in_progress_when_it_stops() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+
+    let nodes = Nodes::start().await;
+    nodes.table("plain", "").await;
+    let began = Instant::now();
+    while nodes.ask("GET", "/readyz?full", &[], b"").await.status != 200 {
+        assert!(began.elapsed() < LIMIT, "the members do not see each other");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let mut stream = TcpStream::connect(nodes.address(0)).await.unwrap();
+    let head = "PUT /v1/tables/plain/keys/a HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\n\
+                content-length: 1\r\n\r\n";
+    stream.write_all(head.as_bytes()).await.unwrap();
+    let mut interim = [0; "HTTP/1.1 100 Continue\r\n\r\n".len()];
+    stream.read_exact(&mut interim).await.unwrap();
+
+    nodes.signal(0, "-TERM");
+    while TcpStream::connect(nodes.address(0)).await.is_ok() {
+        assert!(began.elapsed() < LIMIT, "the node goes on listening");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    stream.write_all(b"v").await.unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.unwrap();
+    assert!(answer.starts_with("HTTP/1.1 20"), "{answer}");
+    nodes.stop().await;
+}
