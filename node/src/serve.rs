@@ -55,6 +55,9 @@ use parts::{bind_transport, core_config, distance, start_gossip};
 
 /// The status of a node until its data directory is open.
 const RECOVERING: &str = "recovering: opening the tables and replaying the log";
+/// How long a node with a name serves HTTP through the other members after it has left. Nothing has announced that moment to
+/// a load balancer, which needs several failed health checks to notice it.
+const HTTP_LINGER: Duration = Duration::from_secs(15);
 /// Number of storage threads that read.
 const READER_COUNT: usize = 2;
 
@@ -274,6 +277,7 @@ async fn run_node(
         audit: audit.clone(),
     });
     tracing::info!(node = %config.node.id, cluster = %config.cluster.id, address = %place.listen, "serving");
+    let may_be_balanced = config.http.data && config.node.name.is_some();
     let reloader = Reloader {
         source: options.source,
         watch,
@@ -292,9 +296,16 @@ async fn run_node(
     let mut running = tokio::spawn(event_loop.run());
     tokio::select! {
         ended = &mut running => {
+            let mut standing = or_resume_panic(ended);
+            if standing == Standing::Left && may_be_balanced {
+                let lingering = tokio::time::sleep(HTTP_LINGER);
+                if until_stopped(lingering, service, signals, &AuditLog::default()).await.is_none() {
+                    standing = Standing::Member;
+                }
+            }
             // The port is needed again if the process stays.
             http.stop().await;
-            return Ok(or_resume_panic(ended));
+            return Ok(standing);
         }
         () = wait_for_stop(signals, reloader, service) => {}
         // Stop at once: an orderly stop would go on acknowledging writes.
