@@ -8,7 +8,7 @@ use clap::{Command, Subcommand};
 pub const GROUPS: [(&str, &[&str]); 8] = [
     ("Run nodes", &["up", "serve", "init", "ready", "reload"]),
     ("Read and write", &["tables", "put", "get", "delete", "add", "edit", "scan", "keys"]),
-    ("Copy and back up data", &["import", "export", "snapshot", "restore"]),
+    ("Copy and back up data", &["import", "export", "snapshot", "backup", "restore"]),
     ("Watch and measure", &["status", "top", "ring", "bench"]),
     (
         "Change members",

@@ -6,6 +6,7 @@
 //! mistakes are reported at once, each with its line.
 
 mod access;
+mod backup;
 mod document;
 mod http;
 mod instances;
@@ -30,6 +31,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use quoit_backup::BackupSettings;
 use quoit_certificates::credentials::CredentialSource;
 use quoit_certificates::roles::AccessSettings;
 use quoit_cli::command;
@@ -87,6 +89,8 @@ pub struct Config {
     pub audit: AuditSettings,
     /// `[storage]`: the commit log, the caches and snapshots.
     pub storage: StorageSettings,
+    /// `[backup]`: the backup key, and the object store.
+    pub backup: BackupSettings,
     /// `[repair]`: hints, anti-entropy and the scrub.
     pub repair: RepairSettings,
     /// `[limits]`: sizes, requests, connections and memory.
@@ -278,6 +282,7 @@ impl Config {
         let storage = document.section("storage", |section| {
             storage::read(section, directory, &limits.memory, resources)
         });
+        let backup = document.section("backup", |section| backup::read(section, directory));
         let repair = document.section("repair", storage::read_repair);
         let clock = document.section("clock", |section| ClockSettings {
             offset_bound_ms: positive(section, "offset_bound_ms", 1..=86_400_000, 300_000),
@@ -301,6 +306,7 @@ impl Config {
                     access,
                     audit,
                     storage,
+                    backup,
                     repair,
                     limits,
                     clock,

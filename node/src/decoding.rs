@@ -14,7 +14,7 @@ use crate::config::{Config, Resources};
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 19] = [
+pub const TARGETS: [(&str, Target); 20] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("seen", quoit_protocol::decoding::seen),
@@ -34,6 +34,7 @@ pub const TARGETS: [(&str, Target); 19] = [
     ("dynamodb_requests", quoit_dynamodb::decoding::requests),
     ("imported_items", imported_items),
     ("signatures", quoit_signature::decoding::signatures),
+    ("backups", quoit_backup::decoding::backups),
 ];
 
 /// Runs the check with this name. Returns whether there is one.

@@ -1,9 +1,10 @@
 //! The program `quoit`: it reads the configuration, and puts a node together from its packages ([`serve`]). This package
-//! also has the commands that work on the files of nodes: `quoit up`, `ca`, `restore`, `reload` and `ready`.
+//! also has the commands that work on the files of nodes: `quoit up`, `ca`, `backup`, `restore`, `reload` and `ready`.
 //!
 //! `node/docs/design.md` shows the path of one write through the code, and `node/docs/performance.md` has
 //! measurements.
 
+pub mod backup;
 pub mod ca;
 pub mod command_groups;
 pub mod config;

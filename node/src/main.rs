@@ -23,6 +23,7 @@ use quoit_cli::{
     node_rows, note, render_nodes_table, say, say_words, write_out,
 };
 use quoit_client::{ClientBuilder, NameResolver, with_sources};
+use quoit_node::backup::BackupArguments;
 use quoit_node::ca::{self, CaCommand, CaError};
 use quoit_node::command_groups;
 use quoit_node::config::{Config, HttpSettings, Resources, Source, environment};
@@ -72,6 +73,7 @@ enum Command {
     Bench(Box<BenchArguments>),
     #[command(flatten)]
     Cluster(ClusterCommand),
+    Backup(BackupArguments),
     Restore(RestoreArguments),
     /// Print shell completions; use them with `source <(quoit completions bash)`.
     Completions {
@@ -221,6 +223,9 @@ fn main() -> ExitCode {
         Command::Data(command) => return quoit_cli::run(command.execute(&arguments.connection)),
         Command::Bench(options) => return quoit_bench::run(&options, &arguments.connection),
         Command::Cluster(command) => return quoit_cli::run(command.execute(&arguments.connection)),
+        Command::Backup(options) => {
+            return quoit_node::backup::run(&options, &arguments.connection);
+        }
         Command::Restore(options) => {
             return quoit_node::restore::run(&options, &arguments.connection);
         }
@@ -267,6 +272,7 @@ fn set_modes_of_new_files(command: &Command) {
         | Command::Data(_)
         | Command::Bench(_)
         | Command::Cluster(_)
+        | Command::Backup(_)
         | Command::Restore(_) => Mode::RWXG | Mode::RWXO,
     };
     rustix::process::umask(withheld);

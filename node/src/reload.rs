@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use quoit_backup::{BackupError, BackupService};
 use quoit_certificates::credentials::CheckError;
 use quoit_certificates::material::TlsError;
 use quoit_client::with_sources;
@@ -36,7 +37,7 @@ use crate::log::LogLevel;
 /// Maximum length of a refusal's reason in the node's status, in characters. The log has the whole reason.
 const REASON_CHARACTERS_MAX: usize = 500;
 
-/// The settings that a reload applies. `value_bytes_max` is applied only up to the `set_bytes_max` of the last start,
+/// The settings and sections that a reload applies. `value_bytes_max` is applied only up to the `set_bytes_max` of the last start,
 /// because the store keeps that limit.
 pub(crate) const RELOADED: [&str; 23] = [
     "tls.authority",
@@ -53,6 +54,7 @@ pub(crate) const RELOADED: [&str; 23] = [
     "http.token_file",
     "http.require_token",
     "log.level",
+    "backup",
     "limits.key_bytes_max",
     "limits.value_bytes_max",
     "limits.in_flight_max",
@@ -90,6 +92,9 @@ pub(crate) enum ReloadError {
     /// A start would refuse the cluster secret.
     #[error(transparent)]
     Secret(#[from] SecretError),
+    /// A start would refuse a file that `[backup]` names.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
     /// Other hosts reach the HTTP server, and the new settings would serve data without authentication.
     #[error(
         "until the node is restarted, it listens for HTTP on {0}, which other hosts reach: this needs \
@@ -134,6 +139,7 @@ pub(crate) struct Reloader {
     pub(crate) file_rules: watch::Sender<Arc<FileRules>>,
     /// Why the last reload was refused, for the node's status; `None` if it succeeded.
     pub(crate) refusal: watch::Sender<Option<String>>,
+    pub(crate) backups: BackupService,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) audit: AuditLog,
 }
@@ -227,6 +233,7 @@ impl Reloader {
         if self.running.http.data && !listen.ip().is_loopback() && !new.http.is_guarded() {
             return Err(ReloadError::Unguarded(listen));
         }
+        new.backup.check_files()?;
         let secret = token_secret(&new)?;
         let authentication =
             Authentication::open(&new.http.gateway(), &rules, cluster, &material, secret.clone())?;
@@ -243,6 +250,7 @@ impl Reloader {
         self.authentication.send_replace(Arc::new(authentication));
         self.file_rules.send_replace(Arc::new(file_rules));
         self.metrics.set_certificates(expiry_times(&new, &material));
+        self.backups.set_settings(new.backup);
         self.running.access = new.access;
         self.running.http.tls = new.http.tls;
         self.running.http.token_file = new.http.token_file;
@@ -306,8 +314,8 @@ fn needing_restart(running: &Config, new: &Config) -> Vec<String> {
         };
         for (key, value) in values {
             let name = format!("{section}.{key}");
-            let is_due =
-                !RELOADED.contains(&name.as_str()) && !FOR_JOINING.contains(&name.as_str());
+            let is_reloaded = RELOADED.iter().any(|it| *it == name || it == section);
+            let is_due = !is_reloaded && !FOR_JOINING.contains(&name.as_str());
             if others.get(key) != Some(value) && is_due {
                 names.push(name);
             }
@@ -394,8 +402,9 @@ mod tests {
         // Environment variables cannot set lists of entries, and a secret takes the place of the files.
         let is_set = |name: &&str| !["access.clients", "tls.secret_file"].contains(name);
         for name in RELOADED.into_iter().filter(is_set) {
-            let (section, key) = name.split_once('.').unwrap();
-            assert!(settings(&all)[section].get(key).is_some(), "{name} is no setting");
+            let (section, key) = name.split_once('.').unzip();
+            let values = &settings(&all)[section.unwrap_or(name)];
+            assert!(key.is_none_or(|key| values.get(key).is_some()), "{name} is no setting");
         }
     }
 }

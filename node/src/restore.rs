@@ -1,9 +1,11 @@
-//! `quoit restore`: writes the contents of a snapshot into a cluster: the same one or another one, of any size.
+//! `quoit restore`: writes the contents of a snapshot into a cluster: the same one or another one, of any size. A backup in
+//! a bucket is downloaded first, and is then a snapshot like any other.
 //!
 //! The folders of all nodes (or enough of them) are verified file by file. Then they are read side by side and merged
 //! key by key, as replicas merge. The results are written through the client library, as new writes: with their old
 //! dots, they would lose against everything that has replaced or deleted them since.
 
+mod download;
 mod exact;
 mod expiry;
 mod folders;
@@ -14,7 +16,7 @@ mod tables;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +24,16 @@ use std::time::Duration;
 use clap::Args;
 use quoit_admin::stored_name;
 use quoit_cli::{
-    CommandError, ConnectionOptions, Output, Progress, Restoration, remove_when_interrupted,
-    run_to_end,
+    CommandError, ConnectionOptions, Output, Progress, Restoration, change_access,
+    remove_when_interrupted, run_to_end,
 };
 use quoit_client::{Client, HybridTime, Key, with_sources};
+use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::{ClusterRecord, Table, TableId};
 use tokio::sync::mpsc;
 
+use crate::backup::bucket::blocking;
+use download::DownloadOptions;
 use expiry::Expiries;
 use folders::Folders;
 use merge::{Merge, MergeCounts, MergeError, Row, Source};
@@ -44,13 +49,13 @@ const BATCHES_MAX: usize = 4;
 /// Default time limit for writing one key, as for an import.
 const KEY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Restore a snapshot into a cluster, from the folders of all nodes, or of enough of them.
+/// Restore a backup from a bucket, or a snapshot from its folders.
 ///
 /// Verifies every file before it writes anything. Each key gets the values that it had, also if it has newer ones.
 /// Keys that are not in the snapshot stay, unless you use --exact. To continue an interrupted restore, run it again.
 #[derive(Debug, Args)]
 pub struct RestoreArguments {
-    /// The folders of one snapshot, one from each node, or a folder that holds them.
+    /// The folders of one snapshot, one from each node, or a folder that holds them; or s3://BUCKET/PREFIX.
     #[arg(required = true, value_name = "FOLDER")]
     folders: Vec<PathBuf>,
     /// Only this table.
@@ -65,6 +70,9 @@ pub struct RestoreArguments {
     /// Restore although folders are missing, and with them perhaps acknowledged writes.
     #[arg(long)]
     allow_missing: bool,
+    /// Also restore roles, access tokens and revocations, as far as the cluster has no others for the same clients.
+    #[arg(long)]
+    access: bool,
     /// Only verify the files and show what would be restored. Needs no cluster.
     #[arg(long)]
     dry_run: bool,
@@ -76,6 +84,8 @@ pub struct RestoreArguments {
         value_parser = clap::value_parser!(u16).range(1..=4_096)
     )]
     in_flight: u16,
+    #[command(flatten)]
+    download: DownloadOptions,
 }
 
 /// Runs the command on a runtime of its own, prints its error on standard error, and returns the exit code (see
@@ -89,14 +99,13 @@ async fn execute(
     options: &ConnectionOptions,
 ) -> Result<(), CommandError> {
     let output = Output::new(options.json);
-    let folders = Folders::open(&arguments.folders)?;
-    let tables = selected_tables(&folders.record, arguments.table.as_deref())?;
-    // Connect first: the verification may take hours, and should not end with a cluster that cannot be reached.
-    let client = if arguments.dry_run { None } else { Some(options.connect().await?) };
-    folders.verify()?;
-    let scratch = tempfile::tempdir()
+    let parent = arguments.download.temporary_dir.clone().unwrap_or_else(std::env::temp_dir);
+    let scratch = tempfile::tempdir_in(parent)
         .map_err(|error| CommandError::NotDone(format!("no temporary directory: {error}")))?;
     remove_when_interrupted(scratch.path());
+    let (folders, client) = open(arguments, options, scratch.path()).await?;
+    let tables = selected_tables(&folders.record, arguments.table.as_deref())?;
+    folders.verify()?;
     let sources = folders.read(&scratch)?;
     folders.check_enough(&sources, arguments.allow_missing)?;
     let mut report = Report::new(&folders, tables, arguments.into.as_deref());
@@ -110,9 +119,39 @@ async fn execute(
         return report.show(Ok(()), output);
     };
     let timeout = options.timeout().unwrap_or(KEY_TIMEOUT);
-    let restored = restore(&client, &contents, arguments, timeout, &mut report).await;
+    let mut restored = restore(&client, &contents, arguments, timeout, &mut report).await;
+    // The rules come last, because they may take this client's rights.
+    let rules = contents.record.access();
+    if restored.is_ok() && arguments.access && rules != Access::NONE {
+        restored = change_access(&client, AccessChange::Add(rules.clone()), &[]).await;
+        report.has_restored_access = restored.is_ok();
+    }
     client.close().await;
     report.show(restored, output.of_change())
+}
+
+/// Opens the folders, or downloads them into `scratch`. Also connects, unless this is a dry run: the download and the
+/// verification may take hours, and should not end with a cluster that cannot be reached.
+async fn open(
+    arguments: &RestoreArguments,
+    options: &ConnectionOptions,
+    scratch: &Path,
+) -> Result<(Folders, Option<Client>), CommandError> {
+    let connect = async || match arguments.dry_run {
+        true => Ok(None),
+        false => options.connect().await.map(Some),
+    };
+    let Some(destination) = arguments.download.destination(&arguments.folders)? else {
+        let folders = Folders::open(&arguments.folders)?;
+        selected_tables(&folders.record, arguments.table.as_deref())?;
+        return Ok((folders, connect().await?));
+    };
+    let client = connect().await?;
+    let (download, directory) = (arguments.download.clone(), scratch.to_owned());
+    let allows_missing = arguments.allow_missing;
+    let paths = blocking(move || download.download(&destination, allows_missing, &directory)).await;
+    let paths = paths.map_err(|error| error.advised("nothing was restored"))?;
+    Ok((Folders::open(&paths)?, client))
 }
 
 /// The opened folders. Clones share them.

@@ -2,6 +2,7 @@
 //! node join its cluster (module `join`), opens the data directory (module `data`), starts
 //! all parts of a node (module `parts`), and runs the event loop until the node is told to stop.
 
+mod backups;
 mod data;
 mod directory;
 mod enrol;
@@ -47,6 +48,7 @@ use crate::log::LogLevel;
 use crate::reload::{self, CredentialWatch, Reloader};
 use crate::relocation;
 use crate::stop::{StopReason, StopSignals};
+use backups::ServedBackups;
 use data::{Data, has_record, open_data, open_disk, stored_record};
 use directory::{Presence, check_rights};
 use join::Candidate;
@@ -101,7 +103,7 @@ pub fn check_files(config: &Config) -> Result<(), ServeError> {
     Authentication::open(&config.http.gateway(), &rules, config.cluster.id, &tls, None)
         .map_err(HttpError::Authentication)?;
     token_secret(config)?;
-    Ok(())
+    config.backup.check_files().map_err(ServeError::Backup)
 }
 
 async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> {
@@ -242,6 +244,7 @@ async fn run_node(
         clock.clone(),
         answered,
     );
+    let backups = backups::service(&config, snapshots.clone(), clock.clone());
     let (limits_changed, limits) = watch::channel(config.limits.of_requests());
     let (refusal, reload_refusal) = watch::channel(None);
     let event_loop = EventLoop::new(event_loop::Parts {
@@ -253,6 +256,7 @@ async fn run_node(
         answers,
         snapshots,
         snapshot_answers,
+        backups: Box::new(ServedBackups(backups.clone())),
         gossip,
         gossip_events,
         to_gossip,
@@ -289,6 +293,7 @@ async fn run_node(
         limits: limits_changed,
         file_rules: file_rules_changed,
         refusal,
+        backups,
         metrics,
         audit,
     };

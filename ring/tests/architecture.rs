@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 26] = [
+const ARROWS: [(&str, &str, &[&str]); 27] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -70,6 +70,11 @@ const ARROWS: [(&str, &str, &[&str]); 26] = [
         ],
     ),
     (
+        "quoit-backup",
+        "node/backup",
+        &["quoit-ring", "quoit-storage", "quoit-storage-files", "quoit-protocol", "quoit-admin"],
+    ),
+    (
         "quoit-gateway",
         "node/gateway",
         &[
@@ -103,6 +108,7 @@ const ARROWS: [(&str, &str, &[&str]); 26] = [
             "quoit-core",
             "quoit-certificates",
             "quoit-server",
+            "quoit-backup",
             "quoit-gateway",
             "quoit-http",
             "quoit-dynamodb",
@@ -475,7 +481,7 @@ fn modules_are_files_beside_their_folders() {
 /// A filter such as `quoit_node=debug` in `[log] level` would miss a line with the default target of another package.
 #[test]
 fn the_log_lines_of_the_node_name_their_targets() {
-    for folder in ["certificates", "server", "gateway", "http"] {
+    for folder in ["certificates", "server", "backup", "gateway", "http"] {
         for path in rust_files(&top().join("node").join(folder)) {
             for call in read(&path).split("tracing::").skip(1) {
                 let (_, arguments) = call.split_once('(').unwrap_or_default();

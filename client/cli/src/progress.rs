@@ -77,6 +77,10 @@ impl Progress {
 
     fn rate_text(&self, rows: u64) -> String {
         let seconds = self.seconds();
+        // Transfers of files have no rows.
+        if rows == 0 {
+            return format!("{seconds:.0} s");
+        }
         format!("{}, {} rows/s", count_of(rows, "row"), count_text(rate(rows, seconds)))
     }
 

@@ -30,7 +30,7 @@ use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-pub use parts::{Parts, RecordFollower, RequestLimits};
+pub use parts::{Backups, Parts, RecordFollower, RequestLimits};
 
 use crate::addresses;
 use crate::callers::Callers;
@@ -70,6 +70,7 @@ pub struct EventLoop {
     answers: UnboundedReceiver<Answers>,
     snapshots: SnapshotService,
     snapshot_answers: UnboundedReceiver<SnapshotAnswer>,
+    backups: Box<dyn Backups>,
     /// `None` after the node has left the gossip.
     gossip: Option<Gossip>,
     gossip_events: Receiver<GossipEvent>,
@@ -378,6 +379,13 @@ impl EventLoop {
             addresses::directory(self.core.record(), &self.initial_members, &self.initial_names);
         self.transport.set_directory(Directory { contacts: self.contacts.clone(), ..directory });
         self.storage.reader().set_coordinators_max(self.core.coordinators_max());
+        self.share_record_with_backups();
+    }
+
+    fn share_record_with_backups(&self) {
+        if let Some(record) = self.core.record().filter(|_| self.ready) {
+            self.backups.follow(record);
+        }
     }
 
     /// Updates the health check, the metrics and the service manager.
@@ -409,6 +417,7 @@ impl EventLoop {
         if reasons.is_empty() && !self.ready {
             tracing::info!(target: log_target::EVENT_LOOP, "ready");
             self.ready = true;
+            self.share_record_with_backups();
             self.health.set_ready();
             self.service.ready();
         } else if !reasons.is_empty() {

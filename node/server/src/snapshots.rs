@@ -22,6 +22,7 @@ use quoit_protocol::{ClientResponse, Failure, FailureCode};
 use quoit_ring::{ClusterRecord, NodeId};
 use quoit_storage::store::Durability;
 use quoit_storage_files::snapshot::{Listed, Manifest, SnapshotError, SnapshotName, Snapshots};
+use quoit_storage_files::tables::HeldTables;
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::clock::Clock;
@@ -119,6 +120,28 @@ impl SnapshotService {
             answers,
         };
         Self { inner: Arc::new(inner) }
+    }
+
+    /// Makes a snapshot in another folder than the operators', for a backup. Waits for a flush.
+    ///
+    /// # Errors
+    /// Why no snapshot was made, as text for people.
+    pub fn make_in(
+        &self,
+        snapshots: &Snapshots,
+        name: SnapshotName,
+        id: u64,
+        record: ClusterRecord,
+    ) -> Result<(), String> {
+        self.inner.try_make(snapshots, name, Some(id), record).map(drop)
+    }
+
+    /// Takes hold of the present table files.
+    ///
+    /// # Errors
+    /// Why the files cannot be read, as text for people.
+    pub fn hold_tables(&self) -> Result<HeldTables, String> {
+        self.inner.freezer.tables().hold().map_err(|error| error.to_string())
     }
 
     /// How much deleting all snapshots would free at least on the file system of `data`, in bytes. Returns the last
@@ -249,7 +272,7 @@ impl Inner {
 
     fn make(&self, name: SnapshotName, id: Option<u64>, record: ClusterRecord) {
         let began = Instant::now();
-        let outcome = match self.try_make(name.clone(), id, record) {
+        let outcome = match self.try_make(&self.snapshots, name.clone(), id, record) {
             Ok(manifest) => {
                 let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let (files, bytes) = (manifest.files.len(), manifest.bytes());
@@ -276,6 +299,7 @@ impl Inner {
 
     fn try_make(
         &self,
+        snapshots: &Snapshots,
         name: SnapshotName,
         id: Option<u64>,
         record: ClusterRecord,
@@ -296,7 +320,7 @@ impl Inner {
             files: Vec::new(),
             record,
         };
-        self.snapshots
+        snapshots
             .create(manifest, &frozen.tables, &frozen.flushed)
             .map_err(|error| quoit_ring::with_sources(&error))
     }

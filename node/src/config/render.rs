@@ -3,6 +3,7 @@
 use std::fmt::{self, Write};
 use std::path::Path;
 
+use quoit_backup::BackupSettings;
 use quoit_certificates::credentials::CredentialSource;
 use quoit_certificates::toml_text::{address_list, quoted};
 use quoit_ring::Member;
@@ -89,6 +90,7 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     if let Some(directory) = &storage.snapshot_directory {
         writeln!(text, "snapshot_directory = {}", path(directory))?;
     }
+    write_backup(&config.backup, text)?;
     writeln!(text, "\n[repair]")?;
     writeln!(text, "interval_seconds = {}", repair.interval_ms / 1_000)?;
     writeln!(text, "mib_per_second = {}", repair.bytes_per_second / MIB)?;
@@ -131,6 +133,26 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     let endpoint = telemetry.otlp_endpoint.as_ref().map(ToString::to_string).unwrap_or_default();
     writeln!(text, "otlp_endpoint = {}\n", quoted(&endpoint))?;
     write_cluster(config, text)
+}
+
+fn write_backup(backup: &BackupSettings, text: &mut String) -> fmt::Result {
+    writeln!(text, "\n[backup]")?;
+    let files = [
+        ("key_file", &backup.key_file),
+        ("credentials_file", &backup.credentials_file),
+        ("authority", &backup.authority),
+    ];
+    for (name, file) in files {
+        if let Some(file) = file {
+            writeln!(text, "{name} = {}", path(file))?;
+        }
+    }
+    writeln!(text, "encrypt = {}", backup.encrypt)?;
+    writeln!(text, "cloud_credentials = {}", backup.cloud_credentials)?;
+    let endpoint = backup.endpoint.as_ref().map(ToString::to_string).unwrap_or_default();
+    writeln!(text, "endpoint = {}", quoted(&endpoint))?;
+    writeln!(text, "region = {}", quoted(backup.region.as_deref().unwrap_or_default()))?;
+    writeln!(text, "mib_per_second = {}", backup.bytes_per_second / MIB)
 }
 
 fn write_access(config: &Config, text: &mut String) -> fmt::Result {

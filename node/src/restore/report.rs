@@ -26,8 +26,9 @@ pub(super) struct Report {
     pub(super) counts: MergeCounts,
     pub(super) deleted: u64,
     pub(super) seconds: f64,
-    /// Whether the snapshot's cluster record has access rules, which a restore leaves out.
+    /// Whether the snapshot's cluster record has access rules, which a restore leaves out without `--access`.
     has_access_rules: bool,
+    pub(super) has_restored_access: bool,
     /// Whether a table was created.
     pub(super) created: bool,
     /// Whether this is a dry run, which writes nothing.
@@ -51,6 +52,7 @@ impl Report {
             deleted: 0,
             seconds: 0.0,
             has_access_rules: folders.record.access() != Access::NONE,
+            has_restored_access: false,
             created: false,
             is_dry: false,
             has_inexact_expiry: false,
@@ -84,9 +86,9 @@ impl Report {
                 note(INEXACT_EXPIRY);
             }
         }
-        if self.has_access_rules {
+        if self.has_access_rules && !self.has_restored_access {
             note(
-                "the roles, tokens and revocations of the snapshot's cluster are not restored: see `quoit access list`",
+                "the roles, tokens and revocations of the snapshot's cluster are not restored: --access adds them",
             );
         }
         if self.has_registers() {
@@ -138,6 +140,9 @@ impl Report {
                 ),
             });
         }
+        if self.has_restored_access {
+            text.push_str("roles, tokens and revocations restored\n");
+        }
         if gone > 0 {
             text.push_str(&format!("{} deleted or expired: left out\n", count_of(gone, "key")));
         }
@@ -187,6 +192,7 @@ impl Report {
             "file_bytes": self.file_bytes,
             "tables": tables.collect::<Vec<_>>(),
             "tables_made": self.created,
+            "access_restored": self.has_restored_access,
             "keys_gone": gone,
             "keys_deleted": self.deleted,
             "keys_lost": lost,

@@ -40,7 +40,7 @@ pub(super) fn held(client: &blocking::Client, table: &str) -> Held {
 }
 
 /// Fills two tables with short and long values, sort keys, siblings, a deletion, and a value with a time to live.
-fn fill(up: &Up, client: &blocking::Client) {
+pub(super) fn fill(up: &Up, client: &blocking::Client) {
     up.run(&["tables", "create", "names"]);
     up.run(&["tables", "create", "carts", "--policy", "siblings"]);
     let (names, carts) =

@@ -5,6 +5,7 @@
 
 mod backup;
 mod bench;
+mod buckets;
 mod catching_up;
 mod cluster;
 mod commands;

@@ -160,7 +160,11 @@ impl Snapshots {
         Ok(folders)
     }
 
-    fn names(&self) -> Result<Vec<SnapshotName>, SnapshotError> {
+    /// The names of all snapshots, ascending.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn names(&self) -> Result<Vec<SnapshotName>, SnapshotError> {
         let folders = self.folders()?.into_iter();
         Ok(folders.filter_map(|(name, _)| name.parse().ok()).collect())
     }

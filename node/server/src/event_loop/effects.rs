@@ -84,6 +84,7 @@ impl EventLoop {
                 self.relocation.adapt(&mut message);
                 if let ClientResponse::Status(status) = &mut message {
                     self.report_files(status);
+                    self.backups.report(status);
                     if let Some(activity) = &mut status.activity {
                         activity.measured = self.metrics.measured();
                         self.callers.withhold_apis(connection, &mut activity.measured);
@@ -152,7 +153,8 @@ impl EventLoop {
                 let message = self.answer_from_files(question).unwrap_or_else(Into::into);
                 effects.push(Effect::ToClient { connection, request, message });
             }
-            Effect::Backups { connection, request, answer, .. } => {
+            Effect::Backups { connection, request, question, mut answer } => {
+                self.backups.answer(question, self.core.record(), &mut answer);
                 effects.push(Effect::ToClient { connection, request, message: answer.into() });
             }
             Effect::Snapshots { connection, request, action } => {

@@ -38,6 +38,7 @@ impl EventLoop {
         }
         let mut status = self.core.status(held, now);
         self.report_files(&mut status);
+        self.backups.report(&mut status);
         self.health.set_replica(status.node, status.recovering_vnodes);
         self.metrics.set_status(&status);
         self.metrics.set_storage_queued_bytes(self.storage.waiting_bytes());

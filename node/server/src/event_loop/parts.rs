@@ -7,8 +7,10 @@ use std::sync::Arc;
 use quoit_core::NodeCore;
 use quoit_gossip::{Gossip, GossipEvent};
 use quoit_protocol::Limits;
+use quoit_protocol::backup::{BackupAnswer, BackupQuestion};
+use quoit_protocol::status::NodeStatus;
 use quoit_quic::Distance;
-use quoit_ring::{Address, Epoch, Member, Names, NodeId};
+use quoit_ring::{Address, ClusterRecord, Epoch, Member, Names, NodeId};
 use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver};
 use tokio::sync::watch;
 
@@ -46,6 +48,8 @@ pub struct Parts {
     pub snapshots: SnapshotService,
     /// The answers of the snapshot service.
     pub snapshot_answers: UnboundedReceiver<SnapshotAnswer>,
+    /// Makes and uploads backups.
+    pub backups: Box<dyn Backups>,
     /// The running failure detector.
     pub gossip: Gossip,
     /// What gossip finds out about peers.
@@ -119,6 +123,23 @@ pub trait RecordFollower: Send + Sync {
     fn on_revocation(&self);
 }
 
+/// The node's backups to object storage. They work on threads of their own, and the methods must not wait.
+pub trait Backups: Send + Sync {
+    /// Takes each record that the node follows once it has been ready. An earlier record may have an outdated schedule.
+    fn follow(&self, record: &ClusterRecord);
+
+    /// Adds the state of the backups to the node's status.
+    fn report(&self, status: &mut NodeStatus);
+
+    /// Completes the core's answer to an operator.
+    fn answer(
+        &self,
+        question: BackupQuestion,
+        record: Option<&ClusterRecord>,
+        answer: &mut BackupAnswer,
+    );
+}
+
 impl EventLoop {
     /// Connects the parts. Nothing happens until [`EventLoop::run`].
     pub fn new(parts: Parts) -> Self {
@@ -132,6 +153,7 @@ impl EventLoop {
             answers: parts.answers,
             snapshots: parts.snapshots,
             snapshot_answers: parts.snapshot_answers,
+            backups: parts.backups,
             gossip: Some(parts.gossip),
             gossip_events: parts.gossip_events,
             to_gossip: parts.to_gossip,

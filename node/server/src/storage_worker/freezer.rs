@@ -60,7 +60,7 @@ impl Freezer {
         &self.maintainer
     }
 
-    pub(super) fn tables(&self) -> &Tables {
+    pub(crate) fn tables(&self) -> &Tables {
         &self.tables
     }
 

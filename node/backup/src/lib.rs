@@ -1,0 +1,51 @@
+//! Scheduled backups in object storage: incremental, encrypted, and without a leader.
+//!
+//! When a backup is due, each node makes a snapshot, its **part**. It uploads the files that the bucket lacks, and then the
+//! part's manifest. Nodes exchange no messages about backups: the schedule is in the cluster record, and everything else is
+//! in the bucket. So whoever has the bucket and the key can tell which backups are complete, also when no node is left.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `rules` | the decisions, without I/O: what is due, what is complete, and what may be deleted |
+//! | `series`, `part`, `sealing` | the formats: names of objects, manifests, encryption |
+//! | `survey` | applies the rules to what a bucket holds |
+//! | `agent` | what a node does in the bucket: uploads, repairs and deletions |
+//! | `verification`, `download` | what operators do: `quoit backup verify` and `quoit restore` |
+//! | `service`, `spool` | the threads of a node, and its snapshots that wait for their upload |
+//! | `bucket`, `settings` | the object store, and how it is reached |
+//!
+//! Invariant: a complete backup stays complete until it has expired and a later one is complete, unless the bucket loses or
+//! damages an object. That holds although requests fail, take effect late or twice, and nodes crash or lose their disks.
+//!
+//! All functions block. Call them outside of an async runtime.
+
+mod agent;
+mod bucket;
+pub mod decoding;
+mod download;
+mod error;
+mod key;
+mod log_target;
+mod name;
+mod part;
+mod period;
+mod rules;
+mod sealing;
+mod series;
+mod service;
+mod settings;
+mod spool;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod verification;
+
+pub use download::{Downloaded, Wanted, download, find};
+pub use error::BackupError;
+pub use name::{ParseNameError, name_of, parse_name};
+pub use period::{ParsePeriodError, Period};
+pub use series::Series;
+pub use service::{BackupService, Host};
+pub use settings::{BackupSettings, Endpoint, EndpointError, MIB_PER_SECOND};
+pub use survey::{Backup, inventory};
+pub use verification::verify;

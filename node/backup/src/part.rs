@@ -1,0 +1,111 @@
+//! The manifest of a node's part of a backup. It has all that is needed to judge a backup without reading its files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quoit_ring::backup::BackupTime;
+use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeCount, VnodeIndex};
+use serde::{Deserialize, Serialize};
+
+use crate::name::name_of;
+
+/// The folder of the table files in a snapshot.
+const TABLES: &str = "tables/";
+
+/// One node's part of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Part {
+    pub(crate) time: BackupTime,
+    pub(crate) node: NodeId,
+    /// The record that the node followed when it made the part.
+    pub(crate) record: ClusterRecord,
+    pub(crate) distrust: Distrust,
+    /// All files of the snapshot's folder.
+    pub(crate) files: Vec<PartFile>,
+}
+
+/// One file of a part.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PartFile {
+    /// The path of the file in the snapshot's folder.
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    /// The xxh3-128 of the file, in 32 hexadecimal digits.
+    pub(crate) checksum: String,
+}
+
+/// The data that a node did not trust, as groups of placements and of the virtual nodes in which these were distrusted.
+/// It covers all placements, because another part may know a table that this one does not.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Distrust(Vec<(BTreeSet<u8>, BTreeSet<VnodeIndex>)>);
+
+impl Part {
+    /// MessagePack. The object around it has the version and the checksum.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        rmp_serde::to_vec(self).expect("plain data always encodes into memory")
+    }
+
+    /// `None` if the bytes are no manifest, or if the manifest names a file outside of its folder.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let part: Self = rmp_serde::from_slice(bytes).ok()?;
+        (part.record.check().is_ok() && part.files.iter().all(PartFile::is_valid)).then_some(part)
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.files.iter().fold(0, |sum, file| sum.saturating_add(file.bytes))
+    }
+
+    /// Each file with the name of its object.
+    pub(crate) fn objects(&self) -> impl Iterator<Item = (String, &PartFile)> {
+        self.files.iter().map(|file| (file.object(self.time), file))
+    }
+}
+
+impl PartFile {
+    /// The name of the file's object in the backup of this time.
+    ///
+    /// Backups share table files. Their numbers repeat after a node has lost its disk, so the name has the checksum too. The
+    /// few other files are never shared: the same content may come back, after its object's deletion was requested.
+    pub(crate) fn object(&self, time: BackupTime) -> String {
+        match self.name.strip_prefix(TABLES) {
+            Some(number) => format!("{number}-{}", self.checksum),
+            None => format!("{}.{}-{}", name_of(time), self.name, self.checksum),
+        }
+    }
+
+    fn is_valid(&self) -> bool {
+        let name = self.name.strip_prefix(TABLES).unwrap_or(&self.name);
+        name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'))
+            && self.checksum.len() == 32
+            && self.checksum.bytes().all(|it| it.is_ascii_hexdigit())
+    }
+}
+
+/// Formats a checksum as snapshots do.
+pub(crate) fn checksum_text(checksum: u128) -> String {
+    format!("{checksum:032x}")
+}
+
+impl Distrust {
+    pub(crate) fn new(
+        vnodes: VnodeCount,
+        is_trusted: impl Fn(VnodeIndex, Placement) -> bool,
+    ) -> Self {
+        let mut groups = BTreeMap::<BTreeSet<u8>, BTreeSet<VnodeIndex>>::new();
+        for vnode in vnodes.all() {
+            let distrusted = (0..=u8::MAX).filter(|id| !is_trusted(vnode, Placement::new(*id)));
+            let placements: BTreeSet<u8> = distrusted.collect();
+            if !placements.is_empty() {
+                groups.entry(placements).or_default().insert(vnode);
+            }
+        }
+        Self(groups.into_iter().collect())
+    }
+
+    pub(crate) fn concerns(&self, vnode: VnodeIndex, placement: Placement) -> bool {
+        let id = placement.to_byte();
+        self.0
+            .iter()
+            .any(|(placements, vnodes)| placements.contains(&id) && vnodes.contains(&vnode))
+    }
+}

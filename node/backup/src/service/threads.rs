@@ -1,0 +1,210 @@
+//! The two threads of a node's backups. They decide nothing: they give the rules and the agent the time, and report results.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use quoit_ring::backup::{BackupTime, Destination, Schedule};
+use quoit_ring::{ClusterRecord, WallTime, with_sources};
+
+use super::{RateLimit, Shared, State, lower_priority};
+use crate::agent::{Agent, Spool, Step};
+use crate::error::BackupError;
+use crate::log_target;
+use crate::name::name_of;
+use crate::rules::Timetable;
+use crate::series::Series;
+use crate::settings::BackupSettings;
+
+/// How long a part may take while owners change. A former owner deletes its data after 15 s, so a slower part could lack data
+/// that its record promises.
+const MAKING_MAX: Duration = Duration::from_secs(10);
+/// The first pause after a change. Each further pause is twice as long, so a node soon sees the parts of the others, and
+/// then sends few requests.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// Maximum pause after a failure.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Makes each part when it is due.
+pub(super) fn make_parts(shared: &Shared) {
+    let running_ms = u64::try_from(shared.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let started = WallTime(shared.host.now().0.saturating_sub(running_ms));
+    let mut timetable = Timetable::new(BackupTime::of(started));
+    loop {
+        // The time comes first: the record of a part must not be older than its backup.
+        let now = shared.host.now();
+        let state = shared.state();
+        let (record, seen) = (state.record.clone(), state.changes);
+        drop(state);
+        let record = record.expect("the threads start with a record");
+        let schedule = record.backup_schedule();
+        if let Some(time) = schedule.and_then(|it| timetable.due(it, BackupTime::of(now))) {
+            make_part(shared, time, &record);
+            continue;
+        }
+        shared.state().requested = timetable.requested;
+        let until_next_second = Duration::from_millis(1_000 - now.0 % 1_000);
+        shared.wait(seen, if schedule.is_some() { until_next_second } else { PAUSE_MAX });
+    }
+}
+
+fn make_part(shared: &Shared, time: BackupTime, record: &ClusterRecord) {
+    let began = Instant::now();
+    let made = shared.spool.make(time, record, || {
+        let present = shared.state().record.clone();
+        let has_moved = present.is_some_and(|it| it.configurations != record.configurations);
+        match has_moved && began.elapsed() > MAKING_MAX {
+            true => {
+                Err(BackupError::Snapshot("the disk was too slow while data was moving".into()))
+            }
+            false => Ok(()),
+        }
+    });
+    let problem = made.err().map(|error| {
+        format!("the part of {} cannot be made: {}", name_of(time), with_sources(&error))
+    });
+    shared.change(|state| {
+        if problem.is_none() {
+            state.pending.push(time);
+            // The next attempt begins now, and reports its own result.
+            state.bucket_problem = None;
+        }
+        note(state, problem, |state| &mut state.part_problem);
+    });
+}
+
+/// Uploads the parts, and tends the bucket.
+pub(super) fn upload(shared: &Shared) {
+    lower_priority();
+    let mut uploader = Uploader { shared, agent: Agent::new(shared.node), place: None };
+    let mut pause = PAUSE_MIN;
+    loop {
+        let state = shared.state();
+        let (record, settings, seen) =
+            (state.record.clone(), state.settings.clone(), state.changes);
+        drop(state);
+        let record = record.expect("the threads start with a record");
+        let result = match record.backup_schedule() {
+            Some(schedule) => uploader.step(&record, schedule, &settings),
+            None => uploader.give_up(),
+        };
+        let has_more = uploader.show_pending();
+        let problem = result.as_ref().err().map(|error| with_sources(error));
+        note(&mut shared.state(), problem, |state| &mut state.bucket_problem);
+        let limit = match (&result, record.backup_schedule()) {
+            (Ok(()), _) if has_more => continue,
+            (Err(_), _) => RETRY_PAUSE_MAX,
+            (Ok(()), None) => PAUSE_MAX,
+            (Ok(()), Some(it)) => {
+                PAUSE_MAX.min(Duration::from_secs(it.policy.interval_seconds / 2))
+            }
+        };
+        pause = if shared.wait(seen, pause.min(limit)) { PAUSE_MIN } else { limit.min(2 * pause) };
+    }
+}
+
+struct Uploader<'a> {
+    shared: &'a Shared,
+    agent: Agent,
+    /// The destination and the series in which the agent works.
+    place: Option<(Destination, String)>,
+}
+
+impl Uploader<'_> {
+    fn step(
+        &mut self,
+        record: &ClusterRecord,
+        schedule: &Schedule,
+        settings: &BackupSettings,
+    ) -> Result<(), BackupError> {
+        self.show_pending();
+        let result = self.work(record, schedule, settings);
+        // Also after a failure: a node that cannot reach the bucket knows of no backup, and must raise the alert.
+        self.shared.state().newest_complete = Some(self.agent.newest_complete);
+        result
+    }
+
+    fn work(
+        &mut self,
+        record: &ClusterRecord,
+        schedule: &Schedule,
+        settings: &BackupSettings,
+    ) -> Result<(), BackupError> {
+        let (shared, policy) = (self.shared, &schedule.policy);
+        let protection = settings.protection()?;
+        shared.state().key_id = Some(protection.id());
+        let series = Series::of_cluster(settings.bucket(&policy.destination)?, protection, record);
+        let place = Some((policy.destination.clone(), series.name().to_owned()));
+        let step = Step {
+            series: &series,
+            spool: &shared.spool,
+            record,
+            keep_seconds: policy.keep_seconds,
+        };
+        let mut limit = RateLimit::new(settings.bytes_per_second);
+        let mut meter = |bytes| {
+            shared.uploaded_bytes.fetch_add(bytes, Ordering::Relaxed);
+            limit.wait_for(bytes);
+            // An upload may take hours. The operator may have stopped it, or have changed its place or its rate.
+            let state = shared.state();
+            let present = state.record.as_ref().and_then(|it| it.backup_schedule());
+            let is_wanted = present.is_some_and(|it| it.policy == *policy);
+            if is_wanted && state.settings == *settings {
+                Ok(())
+            } else {
+                Err(BackupError::Abandoned)
+            }
+        };
+        if self.place != place {
+            (self.agent, self.place) = (Agent::new(shared.node), place);
+            // The status needs the newest backup before a long upload. A failure comes again below.
+            if self.agent.tend(step, shared.now(), &mut meter).is_ok() {
+                shared.state().newest_complete = Some(self.agent.newest_complete);
+            }
+        }
+        let uploaded = match self.agent.upload(step, &mut meter) {
+            Err(BackupError::Abandoned) => return Ok(()),
+            Err(error @ (BackupError::Snapshot(_) | BackupError::Io { .. })) => {
+                let problem = format!("a part is given up: {}", with_sources(&error));
+                note(&mut shared.state(), Some(problem), |state| &mut state.part_problem);
+                Ok(())
+            }
+            result => result,
+        };
+        // Tend the bucket even if the upload has failed: the bucket may be full.
+        match self.agent.tend(step, shared.now(), &mut meter) {
+            Err(BackupError::Abandoned) => uploaded,
+            tended => uploaded.and(tended),
+        }
+    }
+
+    /// Deletes the pending parts after the schedule has gone.
+    fn give_up(&mut self) -> Result<(), BackupError> {
+        (self.agent, self.place) = (Agent::new(self.shared.node), None);
+        self.shared.state().newest_complete = None;
+        let spool = &self.shared.spool;
+        spool.pending()?.into_iter().try_for_each(|time| spool.discard(time))
+    }
+
+    /// Puts the pending parts into the state. Returns whether there are any.
+    fn show_pending(&self) -> bool {
+        let seen = self.shared.state().changes;
+        let Ok(pending) = self.shared.spool.pending() else { return false };
+        let (mut state, has_any) = (self.shared.state(), !pending.is_empty());
+        // A part that was made meanwhile is in the state, and not in this list.
+        if state.changes == seen {
+            state.pending = pending;
+        }
+        has_any
+    }
+}
+
+/// Keeps the result of an attempt. A failure is counted, and is logged unless it is the same as before.
+fn note(state: &mut State, problem: Option<String>, field: fn(&mut State) -> &mut Option<String>) {
+    state.failures += u64::from(problem.is_some());
+    let kept = field(state);
+    if let Some(reason) = problem.as_ref().filter(|_| *kept != problem) {
+        tracing::error!(target: log_target::BACKUPS, reason, "backups fail");
+    }
+    *kept = problem;
+}

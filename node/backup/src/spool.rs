@@ -1,0 +1,136 @@
+//! The node's parts that wait for their upload: snapshots in a folder of their own, named like their backups. They survive a
+//! restart, so the upload continues with the files that the bucket still lacks.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quoit_ring::backup::BackupTime;
+use quoit_ring::{ClusterRecord, with_sources};
+use quoit_storage::store::FrozenTrust;
+use quoit_storage_files::snapshot::{
+    MANIFEST_FILE, Snapshot, SnapshotError, SnapshotName, Snapshots,
+};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::agent::{Held, Spool};
+use crate::error::BackupError;
+use crate::log_target;
+use crate::name::{name_of, parse_name};
+use crate::part::{Distrust, Part, PartFile, checksum_text};
+use crate::rules;
+use crate::service::Host;
+
+/// The pending parts of a running node.
+pub(crate) struct SnapshotSpool {
+    snapshots: Snapshots,
+    host: Arc<dyn Host>,
+    /// Locked while a part is made. Its files may have left the tables already, and are not in the folder yet.
+    making: Mutex<()>,
+}
+
+impl SnapshotSpool {
+    pub(crate) fn new(directory: &Path, host: Arc<dyn Host>) -> Self {
+        Self { snapshots: Snapshots::new(directory), host, making: Mutex::new(()) }
+    }
+
+    /// Removes the unfinished snapshots that a crash has left. Only for the start.
+    pub(crate) fn clean(&self) -> Result<(), BackupError> {
+        self.snapshots.clean().map_err(|error| failed(&error))
+    }
+
+    /// Makes a part. `is_valid` is asked afterwards whether the part may be kept.
+    pub(crate) fn make(
+        &self,
+        time: BackupTime,
+        record: &ClusterRecord,
+        is_valid: impl FnOnce() -> Result<(), BackupError>,
+    ) -> Result<(), BackupError> {
+        let _making = self.lock();
+        if self.times()?.contains(&time) {
+            return Ok(());
+        }
+        let made = self.host.snapshot(&self.snapshots, snapshot_name(time), time.0, record.clone());
+        made.map_err(BackupError::Snapshot)?;
+        if let Err(error) = is_valid() {
+            return self.discard(time).and(Err(error));
+        }
+        while let Some(surplus) = rules::surplus(&self.times()?) {
+            let backup = name_of(surplus);
+            tracing::warn!(target: log_target::BACKUPS, backup, "uploads are behind, so a part is given up");
+            self.discard(surplus)?;
+        }
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ()> {
+        self.making.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn times(&self) -> Result<Vec<BackupTime>, BackupError> {
+        let names = self.snapshots.names().map_err(|error| failed(&error))?;
+        Ok(names.iter().filter_map(|name| parse_name(&name.to_string()).ok()).collect())
+    }
+}
+
+impl Spool for SnapshotSpool {
+    fn pending(&self) -> Result<Vec<BackupTime>, BackupError> {
+        let _making = self.lock();
+        self.times()
+    }
+
+    fn open(&self, time: BackupTime) -> Result<(Part, PathBuf), BackupError> {
+        let folder = self.snapshots.folder(&snapshot_name(time));
+        let snapshot = Snapshot::open(&folder).map_err(|error| failed(&error))?;
+        let trust: FrozenTrust = snapshot.trust().map_err(|error| failed(&error))?;
+        let path = folder.join(MANIFEST_FILE);
+        let own = fs::read(&path).map_err(BackupError::io("read", &path))?;
+        let (node, manifest) = (snapshot.manifest.node(), snapshot.manifest);
+        let files = manifest.files.into_iter().map(|it| (it.name, it.bytes, it.checksum));
+        let own = (MANIFEST_FILE.to_owned(), own.len() as u64, checksum_text(xxh3_128(&own)));
+        let files =
+            files.chain([own]).map(|(name, bytes, checksum)| PartFile { name, bytes, checksum });
+        let part = Part {
+            time,
+            node: node.expect("the manifest was checked"),
+            distrust: Distrust::new(manifest.record.vnodes, |vnode, placement| {
+                trust.is_trusted(vnode, placement)
+            }),
+            record: manifest.record,
+            files: files.collect(),
+        };
+        Ok((part, folder))
+    }
+
+    fn discard(&self, time: BackupTime) -> Result<(), BackupError> {
+        match self.snapshots.delete(&snapshot_name(time)) {
+            Ok(()) | Err(SnapshotError::Unknown(_)) => Ok(()),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    fn hold(&self) -> Result<Held, BackupError> {
+        let _making = self.lock();
+        let mut held = Held::default();
+        for time in self.times()? {
+            let (part, folder) = self.open(time)?;
+            held.paths.extend(part.objects().map(|(object, it)| (object, folder.join(&it.name))));
+        }
+        let tables = self.host.hold_tables().map_err(BackupError::Snapshot)?;
+        for table in &tables.tables {
+            let (name, checksum) = (table.name.clone(), checksum_text(table.checksum));
+            // The object of a table file has the same name in all backups.
+            let object = PartFile { name, bytes: 0, checksum }.object(BackupTime(0));
+            held.paths.insert(object, tables.directory.join(&table.name));
+        }
+        Ok(Held { _guard: Some(Box::new(tables)), ..held })
+    }
+}
+
+fn snapshot_name(time: BackupTime) -> SnapshotName {
+    name_of(time).parse().expect("the name of a backup has only letters and digits")
+}
+
+fn failed(error: &dyn std::error::Error) -> BackupError {
+    BackupError::Snapshot(with_sources(error))
+}

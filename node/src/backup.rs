@@ -1,0 +1,194 @@
+//! `quoit backup`: schedules backups to object storage, and lists and verifies them.
+//!
+//! The commands normally work through the cluster, so only the nodes need the backup key and the credentials. With the URL of
+//! a bucket, `list` and `verify` read the bucket themselves, and need no cluster.
+
+pub(crate) mod bucket;
+mod cluster;
+mod schedule;
+mod show;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use quoit_backup::{Period, inventory, parse_name, verify};
+use quoit_cli::{CommandError, ConnectionOptions, Output, Progress};
+use quoit_client::Client;
+use quoit_protocol::backup::{Inspection, Inventory};
+use quoit_ring::backup::{BackupPolicy, BackupTime};
+
+use bucket::{BucketOptions, blocking, failure, parse_destination};
+
+/// Schedule, list and verify backups to object storage (S3).
+///
+/// Each node uploads the files that the bucket lacks, encrypted. The nodes need the settings in [backup]: the backup key,
+/// the credentials, and the endpoint of a server other than Amazon's. `quoit restore s3://...` restores a backup.
+#[derive(Debug, Args)]
+pub struct BackupArguments {
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Make a backup now, and then regularly. Replaces an earlier schedule.
+    Schedule(ScheduleArguments),
+    /// Show the schedule, the newest complete backup, and what the nodes are uploading (the default).
+    #[command(alias = "status")]
+    Show,
+    /// Make a backup now, and wait until it is complete.
+    Now {
+        /// Only start the backup.
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// List the backups, and say which are complete.
+    #[command(alias = "ls")]
+    List(Place),
+    /// Read the objects of the backups, and mark the damaged ones. Nodes upload these again if they can.
+    Verify {
+        #[command(flatten)]
+        place: Place,
+        /// Only this backup, or `latest` for the newest complete one [default: all].
+        #[arg(long, value_name = "NAME")]
+        backup: Option<Which>,
+    },
+    /// Make and delete no more backups. Those in the bucket stay.
+    Stop,
+}
+
+#[derive(Debug, Args)]
+struct ScheduleArguments {
+    /// The time between two backups, such as 6h or "1 day".
+    #[arg(long, value_name = "TIME")]
+    every: Period,
+    /// The age at which a backup is deleted, provided that a later one is complete, such as 7d.
+    #[arg(long, value_name = "TIME")]
+    keep: Period,
+    /// The bucket and a folder in it.
+    // A text, because clap would repeat a wrong value, which may contain credentials.
+    #[arg(long, value_name = "s3://BUCKET/PREFIX")]
+    to: String,
+}
+
+/// Where `list` and `verify` look.
+#[derive(Debug, Args)]
+struct Place {
+    /// Read this bucket from this host, without a cluster [default: a node reads the bucket of the schedule].
+    #[arg(value_name = "s3://BUCKET/PREFIX")]
+    url: Option<String>,
+    #[command(flatten)]
+    bucket: BucketOptions,
+}
+
+/// The value of `--backup`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Which {
+    Latest,
+    At(BackupTime),
+}
+
+impl std::str::FromStr for Which {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.trim().eq_ignore_ascii_case("latest") {
+            return Ok(Self::Latest);
+        }
+        parse_name(text).map(Self::At).map_err(|error| format!("write `latest` or a name; {error}"))
+    }
+}
+
+/// Runs the command on a runtime of its own, prints its error on standard error, and returns the exit code (see
+/// `quoit_cli`).
+pub fn run(arguments: &BackupArguments, options: &ConnectionOptions) -> ExitCode {
+    quoit_cli::run(execute(arguments.action.as_ref().unwrap_or(&Action::Show), options))
+}
+
+async fn execute(action: &Action, options: &ConnectionOptions) -> Result<(), CommandError> {
+    let output = Output::new(options.json);
+    match action {
+        Action::Schedule(ScheduleArguments { every, keep, to }) => {
+            let destination = parse_destination(to)?;
+            let policy =
+                BackupPolicy { destination, interval_seconds: every.0, keep_seconds: keep.0 };
+            policy.check().map_err(|error| CommandError::BadInput(error.to_string()))?;
+            with_client(options, async |client| schedule::set(client, policy, output).await).await
+        }
+        Action::Show => with_client(options, async |it| schedule::show(it, output).await).await,
+        Action::Stop => with_client(options, async |it| schedule::stop(it, output).await).await,
+        Action::Now { no_wait } => {
+            with_client(options, async |it| schedule::now(it, !no_wait, output).await).await
+        }
+        Action::List(place) => {
+            show::list(&inspect(place, Inspection::List, options).await?, output)
+        }
+        Action::Verify { place, backup } => {
+            let only = match backup {
+                None => None,
+                Some(Which::At(time)) => Some(*time),
+                Some(Which::Latest) => {
+                    Some(newest_complete(&inspect(place, Inspection::List, options).await?)?)
+                }
+            };
+            show::verification(&inspect(place, Inspection::Verify(only), options).await?, output)
+        }
+    }
+}
+
+async fn with_client<T>(
+    options: &ConnectionOptions,
+    work: impl AsyncFnOnce(&Client) -> Result<T, CommandError>,
+) -> Result<T, CommandError> {
+    let client = options.connect().await?;
+    let result = work(&client).await;
+    client.close().await;
+    result
+}
+
+/// Lists or verifies each series at a place.
+async fn inspect(
+    place: &Place,
+    inspection: Inspection,
+    options: &ConnectionOptions,
+) -> Result<Vec<Inventory>, CommandError> {
+    let Some(url) = &place.url else {
+        const ADVICE: &str =
+            "without a cluster, name the bucket: s3://BUCKET/PREFIX --key-file FILE";
+        if place.bucket.names_series() {
+            let text = "--series needs the bucket too: s3://BUCKET/PREFIX";
+            return Err(CommandError::BadInput(text.to_owned()));
+        }
+        let client = options.connect().await.map_err(|error| error.advised(ADVICE))?;
+        let found = cluster::inspect_through_any(&client, &inspection).await;
+        client.close().await;
+        return Ok(vec![found?]);
+    };
+    let (destination, bucket) = (parse_destination(url)?, place.bucket.clone());
+    blocking(move || match inspection {
+        Inspection::Verify(only) => {
+            let all = match only {
+                Some(_) => vec![bucket.one_series(&destination)?],
+                None => bucket.series(&destination)?,
+            };
+            let (mut progress, mut total) = (Progress::new("verify", None), 0);
+            let mut meter = |bytes| {
+                total += bytes;
+                progress.set(total, 0);
+                Ok(())
+            };
+            let found = all.iter().map(|series| verify(series, only, &mut meter)).collect();
+            progress.finish();
+            Result::map_err(found, failure)
+        }
+        _ => bucket.series(&destination)?.iter().map(|it| inventory(it).map_err(failure)).collect(),
+    })
+    .await
+}
+
+fn newest_complete(found: &[Inventory]) -> Result<BackupTime, CommandError> {
+    let complete = found.iter().flat_map(|it| &it.backups).filter(|it| it.shortage.is_none());
+    let none =
+        || CommandError::NotDone("no backup is complete: see `quoit backup list`".to_owned());
+    complete.map(|backup| backup.time).max().ok_or_else(none)
+}

@@ -1,0 +1,98 @@
+//! How a command reads a bucket from this host. The options have the names and the variables of a node's settings in
+//! `[backup]`. None of them takes a secret, because other users can read the arguments of a process.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use quoit_backup::{BackupError, BackupSettings, Series, inventory, name_of};
+use quoit_cli::CommandError;
+use quoit_ring::backup::Destination;
+use quoit_ring::with_sources;
+
+/// How this host reaches a bucket.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "With s3://BUCKET/PREFIX")]
+pub(crate) struct BucketOptions {
+    /// The file with the backup key.
+    #[arg(long, value_name = "FILE", env = "QUOIT_BACKUP_KEY_FILE")]
+    key_file: Option<PathBuf>,
+    /// The file with the access key for the bucket [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY].
+    #[arg(long, value_name = "FILE", env = "QUOIT_BACKUP_CREDENTIALS_FILE")]
+    credentials_file: Option<PathBuf>,
+    /// Get credentials from the cloud: by a web identity, or from its metadata address.
+    #[arg(long, env = "QUOIT_BACKUP_CLOUD_CREDENTIALS")]
+    cloud_credentials: bool,
+    /// The URL of the S3 server [default: AWS_ENDPOINT_URL, or else Amazon's].
+    #[arg(long, value_name = "URL", env = "QUOIT_BACKUP_ENDPOINT", hide_env_values = true)]
+    endpoint: Option<String>,
+    /// The region of the bucket [default: AWS_REGION, or else us-east-1].
+    #[arg(long, value_name = "NAME", env = "QUOIT_BACKUP_REGION")]
+    region: Option<String>,
+    /// A file with the certificate of the authority that has issued that of the S3 server.
+    #[arg(long, value_name = "FILE", env = "QUOIT_BACKUP_AUTHORITY")]
+    authority: Option<PathBuf>,
+    /// The series, if several clusters have backups with this key here; `quoit backup list` shows the series.
+    #[arg(long, value_name = "NAME")]
+    series: Option<String>,
+}
+
+impl BucketOptions {
+    pub(crate) fn names_series(&self) -> bool {
+        self.series.is_some()
+    }
+
+    /// The series at a destination that fit the key and `--series`; at least one. Blocks.
+    pub(super) fn series(&self, destination: &Destination) -> Result<Vec<Series>, CommandError> {
+        let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+        let endpoint = given(&self.endpoint).map(|text| text.parse()).transpose();
+        let endpoint =
+            endpoint.map_err(|error| CommandError::BadInput(format!("--endpoint: {error}")))?;
+        let settings = BackupSettings {
+            key_file: self.key_file.clone(),
+            encrypt: self.key_file.is_some(),
+            endpoint,
+            region: given(&self.region),
+            authority: self.authority.clone(),
+            credentials_file: self.credentials_file.clone(),
+            cloud_credentials: self.cloud_credentials,
+            ..BackupSettings::default()
+        };
+        Series::find(&settings, destination, self.series.as_deref()).map_err(failure)
+    }
+
+    /// The only series that fits. The newest one need not be the right one: a new, empty cluster may have made it.
+    pub(crate) fn one_series(&self, destination: &Destination) -> Result<Series, CommandError> {
+        let mut all = self.series(destination)?;
+        if all.len() == 1 {
+            return Ok(all.remove(0));
+        }
+        let describe = |series: &Series| {
+            let backups = inventory(series).map_err(failure)?.backups;
+            let [first, last] = [backups.first(), backups.last()]
+                .map(|backup| backup.map_or_else(String::new, |it| name_of(it.time)));
+            Ok(format!("{} (from {first} to {last})", series.name()))
+        };
+        let described = all.iter().map(describe).collect::<Result<Vec<_>, CommandError>>()?;
+        Err(CommandError::BadInput(format!(
+            "{destination} has backups of several clusters; choose one with --series: {}",
+            described.join(", ")
+        )))
+    }
+}
+
+pub(crate) fn parse_destination(text: &str) -> Result<Destination, CommandError> {
+    text.parse().map_err(|error| CommandError::BadInput(format!("{error}")))
+}
+
+pub(crate) fn failure(error: BackupError) -> CommandError {
+    let text = with_sources(&error);
+    if error.is_bad_input() { CommandError::BadInput(text) } else { CommandError::NotDone(text) }
+}
+
+/// Works with a bucket on another thread. Its client has a runtime of its own, so it must be made and dropped there.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
+) -> Result<T, CommandError> {
+    let ended = tokio::task::spawn_blocking(work).await;
+    ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}

@@ -1,0 +1,42 @@
+//! `[backup]`: the backup key, and how the node reaches the object store. The schedule is in the cluster record.
+
+use std::path::Path;
+
+use quoit_backup::{BackupSettings, MIB_PER_SECOND};
+
+use super::document::Section;
+use super::values::{non_empty, positive};
+
+pub(super) fn read(section: &mut Section<'_>, directory: &Path) -> BackupSettings {
+    let [key_file, credentials_file, authority] = ["key_file", "credentials_file", "authority"]
+        .map(|key| {
+            let text = section.text(key);
+            non_empty(section, key, text).map(|text| directory.join(text))
+        });
+    let encrypt = section.switch("encrypt", true);
+    if !encrypt && key_file.is_some() {
+        section.wrong("encrypt", "is false, but there is a key_file: remove one of the two");
+    }
+    let cloud_credentials = section.switch("cloud_credentials", false);
+    if cloud_credentials && credentials_file.is_some() {
+        let message = "is true, but there is a credentials_file: remove one of the two";
+        section.wrong("cloud_credentials", message);
+    }
+    // `Section::parse` would repeat a wrong URL, which may contain a password.
+    let endpoint = section.text("endpoint").filter(|text| !text.is_empty());
+    let endpoint =
+        endpoint.and_then(|text| text.parse().map_err(|why| section.wrong("endpoint", why)).ok());
+    let region = section.text("region").filter(|text| !text.is_empty());
+    let mib_per_second =
+        positive(section, "mib_per_second", 1..=65_536, MIB_PER_SECOND.cast_signed());
+    BackupSettings {
+        key_file,
+        encrypt,
+        endpoint,
+        region,
+        authority,
+        credentials_file,
+        cloud_credentials,
+        bytes_per_second: mib_per_second << 20,
+    }
+}

@@ -1,0 +1,72 @@
+//! Connects the backups to the server. The two packages do not know each other.
+
+use std::sync::Arc;
+
+use quoit_backup::{BackupService, Host};
+use quoit_protocol::backup::{BackupAnswer, BackupQuestion};
+use quoit_protocol::status::NodeStatus;
+use quoit_ring::{ClusterRecord, WallTime};
+use quoit_server::clock::Clock;
+use quoit_server::event_loop::Backups;
+use quoit_server::snapshots::SnapshotService;
+use quoit_storage_files::snapshot::{SnapshotName, Snapshots};
+use quoit_storage_files::tables::HeldTables;
+
+use crate::config::Config;
+
+/// The folder of the parts that wait for their upload, in the data directory.
+const FOLDER: &str = "backups";
+
+/// The backups of the node with this configuration.
+pub(super) fn service(config: &Config, snapshots: SnapshotService, clock: Clock) -> BackupService {
+    let (directory, host) = (config.node.data_directory.join(FOLDER), Server { snapshots, clock });
+    BackupService::new(config.node.id, &directory, config.backup.clone(), Arc::new(host))
+}
+
+/// The server, as the backups see it.
+struct Server {
+    snapshots: SnapshotService,
+    clock: Clock,
+}
+
+impl Host for Server {
+    fn now(&self) -> WallTime {
+        self.clock.corrected()
+    }
+
+    fn snapshot(
+        &self,
+        snapshots: &Snapshots,
+        name: SnapshotName,
+        id: u64,
+        record: ClusterRecord,
+    ) -> Result<(), String> {
+        self.snapshots.make_in(snapshots, name, id, record)
+    }
+
+    fn hold_tables(&self) -> Result<HeldTables, String> {
+        self.snapshots.hold_tables()
+    }
+}
+
+/// The backups, as the server sees them.
+pub(super) struct ServedBackups(pub(super) BackupService);
+
+impl Backups for ServedBackups {
+    fn follow(&self, record: &ClusterRecord) {
+        self.0.follow(record);
+    }
+
+    fn report(&self, status: &mut NodeStatus) {
+        self.0.report(status);
+    }
+
+    fn answer(
+        &self,
+        question: BackupQuestion,
+        record: Option<&ClusterRecord>,
+        answer: &mut BackupAnswer,
+    ) {
+        self.0.answer(question, record, answer);
+    }
+}

@@ -1,0 +1,122 @@
+//! Backups in a bucket as an operator makes them: wrong settings, a schedule, damage, and a restore after all nodes are gone.
+
+mod server;
+
+use std::fs;
+use std::path::Path;
+
+use crate::backup::{client, fill, held};
+use crate::cluster::{Up, describe};
+use crate::ports::free_base_port;
+use server::{ACCESS_KEY, Server};
+
+const URL: &str = "s3://bucket/quoit";
+const SECRET: &str = "the/secret+of+the+bucket";
+const TOKEN: &str = "the-session-token";
+const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
+const SCHEDULE: [&str; 7] = ["backup", "schedule", "--every", "300 Days", "--keep", "400D", "--to"];
+
+#[test]
+fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
+    let (scratch, server) = (tempfile::tempdir().expect("a directory"), Server::start());
+    let file = |name: &str| scratch.path().join(name).to_str().expect("text").to_owned();
+    fs::write(file("key"), format!("{KEY}\r\n")).expect("written");
+    fs::write(file("other-key"), KEY.replace('0', "1")).expect("written");
+    let up = Up::start(&scratch.path().join("cluster"), free_base_port());
+    let connected = client(&up);
+    fill(&up, &connected);
+    up.run(&["access", "grant", "shop", "read-only"]);
+    let expected = ["names", "carts"].map(|table| held(&connected, table));
+
+    schedule(&up, &server, scratch.path());
+    let name = up.json(&["backup", "now"])["name"].as_str().expect("a name").to_owned();
+    assert!(up.run(&["backup", "list"]).contains(&format!("{name}  complete")));
+    assert!(up.run(&["backup"]).contains(URL));
+    assert_eq!(up.json(&["status"])["backups"]["interval_seconds"], 300 * 86_400);
+    assert!(server.objects().values().all(|object| !contains(object, "value 1")));
+    up.run(&["backup", "stop"]);
+    up.fails(&["backup", "now"], 2, "no backups are scheduled");
+    drop(connected);
+    let directory = up.directory.clone();
+    up.stop();
+    let logs = texts_below(&directory);
+    assert!(contains(&logs, "change_backups") && contains(&logs, "part of a backup uploaded"));
+    assert!([KEY, SECRET, TOKEN].iter().all(|secret| !contains(&logs, secret)));
+    fs::remove_dir_all(directory).expect("removed");
+
+    let new = Up::start_sized(&scratch.path().join("new"), free_base_port(), 1, &[]);
+    let (key, other_key, credentials) = (file("key"), file("other-key"), file("credentials"));
+    let bucket = [URL, "--endpoint", &server.url, "--credentials-file", &credentials];
+    new.fails(&[&["restore"], &bucket[..]].concat(), 2, "name the backup key");
+    new.fails(
+        &[&["restore", "--key-file", &other_key], &bucket[..]].concat(),
+        2,
+        "wrong backup key",
+    );
+    let bucket = [&bucket[..], &["--key-file", &key]].concat();
+    let (verify, restore) = (["backup", "verify"], ["restore", "--backup", "latest", "--access"]);
+    let (verify, restore) = ([&verify, &bucket[..]].concat(), [&restore, &bucket[..]].concat());
+    new.run(&verify);
+
+    damage(&server, &format!("/n1/files/{name}.flushed"));
+    let output = new.command(&restore).output().expect("the program runs");
+    let said = describe(&output);
+    assert!(output.status.success() && said.contains("the part of n1 is left out"), "{said}");
+    assert_eq!(["names", "carts"].map(|table| held(&client(&new), table)), expected);
+    assert!(new.run(&["access", "list"]).contains("shop"));
+
+    damage(&server, &format!("/n2/files/{name}.flushed"));
+    new.fails(&restore, 2, "is not complete");
+    new.fails(&verify, 3, "is damaged");
+    let listed = new.run(&[&["backup", "list"], &bucket[..]].concat());
+    assert!(listed.contains(&format!("{name}  incomplete")), "{listed}");
+    new.stop();
+}
+
+/// Sets the schedule, after each mistake in the settings has been refused with its cause.
+fn schedule(up: &Up, server: &Server, scratch: &Path) {
+    let to = |url| [&SCHEDULE[..], &[url]].concat();
+    let write_credentials = |id: &str| {
+        let text = format!(
+            "aws_access_key_id={id}\naws_secret_access_key={SECRET}\naws_session_token={TOKEN}"
+        );
+        fs::write(scratch.join("credentials"), text).expect("written");
+    };
+    write_credentials("WRONG");
+    up.fails(&to(URL), 3, "n1, n2 and n3: there is no backup key");
+    let settings = format!(
+        "\n[backup]\nkey_file = \"../../key\"\ncredentials_file = \"../../credentials\"\nendpoint = \"{}\"\n",
+        server.url
+    );
+    for (id, _) in &up.nodes {
+        let path = up.directory.join(id).join("quoit.toml");
+        fs::write(&path, fs::read_to_string(&path).expect("read") + &settings).expect("written");
+        up.run(&["reload", "--config", path.to_str().expect("text")]);
+    }
+    let with_secret = format!("s3://id:{SECRET}@bucket");
+    for (url, cause) in [(URL, "refuses the credentials"), (&with_secret, "write only s3://BUCKET")]
+    {
+        let said = describe(&up.command(&to(url)).output().expect("the program runs"));
+        assert!(said.contains(cause) && !said.contains(SECRET) && !said.contains(TOKEN), "{said}");
+    }
+    write_credentials(ACCESS_KEY);
+    up.fails(&to("s3://other/quoit"), 3, "does not exist");
+    assert!(up.run(&to(URL)).contains("every 300d, and are kept for 400d"));
+}
+
+fn damage(server: &Server, name: &str) {
+    let mut objects = server.objects();
+    let (_, object) = objects.iter_mut().find(|(path, _)| path.contains(name)).expect("uploaded");
+    *object.last_mut().expect("no object is empty") ^= 1;
+}
+
+/// The logs, audit logs and small files of the nodes.
+fn texts_below(cluster: &Path) -> Vec<u8> {
+    let folders = ["n1", "n2", "n3"].map(|id| [cluster.join(id), cluster.join(id).join("data")]);
+    let entries = folders.iter().flatten().flat_map(|folder| fs::read_dir(folder).expect("there"));
+    entries.filter_map(|entry| fs::read(entry.ok()?.path()).ok()).flatten().collect()
+}
+
+fn contains(bytes: &[u8], text: &str) -> bool {
+    String::from_utf8_lossy(bytes).contains(text)
+}
