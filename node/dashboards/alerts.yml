@@ -67,6 +67,20 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.instance }} will be full within three days"
           action: "unless data is moving to this node: enlarge the disk, or add nodes"
+      - alert: QuoitBackupMissed
+        expr: min by (job) (quoit_backup_age_seconds) > 2 * max by (job) (quoit_backup_interval_seconds)
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "no backup has become complete for {{ $value | humanizeDuration }}"
+          action: "quoit status; quoit backup list says which parts are missing; then quoit backup now"
+      - alert: QuoitBackupFails
+        expr: increase(quoit_backup_failures_total[10m]) > 0
+        for: 20m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot make, upload or delete its parts of backups"
+          action: "quoit backup show names the cause"
       - alert: QuoitHintsWait
         expr: quoit_hints_oldest_seconds > 6 * 3600
         labels: { severity: warning }

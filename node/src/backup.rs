@@ -18,6 +18,7 @@ use quoit_protocol::backup::{Inspection, Inventory};
 use quoit_ring::backup::{BackupPolicy, BackupTime};
 
 use bucket::{BucketOptions, blocking, failure, parse_destination};
+use cluster::{Answers, inspect_through_any};
 
 /// Schedule, list and verify backups to object storage (S3).
 ///
@@ -160,7 +161,10 @@ async fn inspect(
             return Err(CommandError::BadInput(text.to_owned()));
         }
         let client = options.connect().await.map_err(|error| error.advised(ADVICE))?;
-        let found = cluster::inspect_through_any(&client, &inspection).await;
+        let found = match Answers::ask(&client).await {
+            Ok(answers) => inspect_through_any(&client, &answers, &inspection).await,
+            Err(error) => Err(error),
+        };
         client.close().await;
         return Ok(vec![found?]);
     };

@@ -4,12 +4,15 @@
 use std::io::{self, IsTerminal};
 
 use tracing_subscriber::Registry;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::config::{LogFormat, LogSettings};
+
+/// The target of the lines of the library that speaks S3.
+const S3_CLIENT: &str = "object_store";
 
 /// The log cannot be started, or its level cannot be changed. The log continues as it was.
 #[derive(Debug, thiserror::Error)]
@@ -55,5 +58,8 @@ pub fn start(settings: &LogSettings) -> Result<LogLevel, LogError> {
 }
 
 fn targets(level: &str) -> Result<Targets, LogError> {
-    level.parse().map_err(|error| LogError::Level(format!("{error}")))
+    let targets: Targets = level.parse().map_err(|error| LogError::Level(format!("{error}")))?;
+    // The client of S3 logs each repetition of a request. The backups log a failure once, with its cause.
+    let is_named = targets.iter().any(|(target, _)| target == S3_CLIENT);
+    Ok(if is_named { targets } else { targets.with_target(S3_CLIENT, LevelFilter::OFF) })
 }

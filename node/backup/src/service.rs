@@ -84,6 +84,8 @@ struct State {
     part_problem: Option<String>,
     /// Why the last step in the bucket has failed.
     bucket_problem: Option<String>,
+    /// Whether a part was made after this failure. Whoever waits for this part needs the result of the next attempt.
+    is_retrying: bool,
     /// The time of the newest complete backup, if any; `None` until the node has tried to find it.
     newest_complete: Option<Option<BackupTime>>,
     key_id: Option<u32>,
@@ -175,7 +177,7 @@ impl BackupService {
             requested: state.requested,
             pending: state.pending.clone(),
             uploaded_bytes: self.0.uploaded_bytes.load(Ordering::Relaxed),
-            problem: state.problem().cloned(),
+            problem: state.problem().filter(|_| !state.is_retrying).cloned(),
         };
     }
 }

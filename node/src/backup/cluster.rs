@@ -26,10 +26,20 @@ pub(super) struct Answers {
 
 impl Answers {
     pub(super) async fn ask(client: &Client) -> Result<Self, CommandError> {
-        let record = client.record();
-        let asked = record.members.iter().map(|member| async move {
-            let answer = client.backups(member.id, BackupQuestion::Progress);
-            (member.id, timeout(STATUS_PATIENCE, answer).await)
+        Self::ask_some(client, client.record().members.iter().map(|member| member.id)).await
+    }
+
+    /// Asks the members that have answered before. Each question to the others would take the whole patience.
+    pub(super) async fn ask_again(&self, client: &Client) -> Result<Self, CommandError> {
+        Self::ask_some(client, self.nodes()).await
+    }
+
+    async fn ask_some(
+        client: &Client,
+        nodes: impl Iterator<Item = NodeId>,
+    ) -> Result<Self, CommandError> {
+        let asked = nodes.map(|node| async move {
+            (node, timeout(STATUS_PATIENCE, client.backups(node, BackupQuestion::Progress)).await)
         });
         let (mut answered, mut silent) = (Vec::new(), Vec::new());
         let mut why = CommandError::NotDone("no member has answered in time".to_owned());
@@ -89,9 +99,9 @@ impl Pauses {
 /// Has a member inspect the bucket of the schedule. Those without a problem are preferred.
 pub(super) async fn inspect_through_any(
     client: &Client,
+    answers: &Answers,
     inspection: &Inspection,
 ) -> Result<Inventory, CommandError> {
-    let answers = Answers::ask(client).await?;
     if answers.schedule().is_none() {
         return Err(CommandError::BadInput(format!(
             "no backups are scheduled: run `{} backup schedule`, or name the bucket of earlier backups: \

@@ -156,7 +156,8 @@ pub(super) async fn now(client: &Client, waits: bool, output: Output) -> Result<
             failures.entry(why.clone()).or_default().push(answer.node);
         }
     }
-    let listed = inspect_through_any(client, &Inspection::List).await.map_err(goes_on)?.backups;
+    let listed =
+        inspect_through_any(client, &after, &Inspection::List).await.map_err(goes_on)?.backups;
     // A later backup has all writes from before this command too.
     let mut later = listed.iter().filter(|backup| backup.time >= time);
     let Some(backup) = later.find(|backup| backup.shortage.is_none()) else {
@@ -196,7 +197,7 @@ async fn wait_for_parts(
     let mut progress = Progress::new("upload", None);
     loop {
         pauses.wait().await;
-        let answers = Answers::ask(client).await?;
+        let answers = before.ask_again(client).await?;
         // A node that has begun in time may need as long again to flush its memory.
         let may_begin = began.elapsed() <= Duration::from_secs(2 * LATE_SECONDS_MAX);
         let is_at_work = |BackupAnswer { progress, schedule, .. }: &BackupAnswer| {

@@ -25,7 +25,7 @@ fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
     let up = Up::start(&scratch.path().join("cluster"), free_base_port());
     let connected = client(&up);
     fill(&up, &connected);
-    up.run(&["access", "grant", "shop", "read-only"]);
+    up.run(&["access", "grant", "shop", "--role", "read-only"]);
     let expected = ["names", "carts"].map(|table| held(&connected, table));
 
     schedule(&up, &server, scratch.path());

@@ -24,6 +24,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 /// Maximum pause after a failure.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Length of an upload from which an earlier failure is over, in bytes: more than a node buffers before it sends.
+const WORKING_BYTES: u64 = 32 << 20;
 
 /// Makes each part when it is due.
 pub(super) fn make_parts(shared: &Shared) {
@@ -64,11 +66,8 @@ fn make_part(shared: &Shared, time: BackupTime, record: &ClusterRecord) {
         format!("the part of {} cannot be made: {}", name_of(time), with_sources(&error))
     });
     shared.change(|state| {
-        if problem.is_none() {
-            state.pending.push(time);
-            // The next attempt begins now, and reports its own result.
-            state.bucket_problem = None;
-        }
+        state.is_retrying = problem.is_none();
+        state.pending.extend(problem.is_none().then_some(time));
         note(state, problem, |state| &mut state.part_problem);
     });
 }
@@ -90,7 +89,10 @@ pub(super) fn upload(shared: &Shared) {
         };
         let has_more = uploader.show_pending();
         let problem = result.as_ref().err().map(|error| with_sources(error));
-        note(&mut shared.state(), problem, |state| &mut state.bucket_problem);
+        let mut state = shared.state();
+        note(&mut state, problem, |state| &mut state.bucket_problem);
+        state.is_retrying &= state.changes != seen;
+        drop(state);
         let limit = match (&result, record.backup_schedule()) {
             (Ok(()), _) if has_more => continue,
             (Err(_), _) => RETRY_PAUSE_MAX,
@@ -142,13 +144,18 @@ impl Uploader<'_> {
             keep_seconds: policy.keep_seconds,
         };
         let mut limit = RateLimit::new(settings.bytes_per_second);
+        let mut sent_bytes = 0;
         let mut meter = |bytes| {
             shared.uploaded_bytes.fetch_add(bytes, Ordering::Relaxed);
             limit.wait_for(bytes);
+            sent_bytes += bytes;
             // An upload may take hours. The operator may have stopped it, or have changed its place or its rate.
-            let state = shared.state();
+            let mut state = shared.state();
             let present = state.record.as_ref().and_then(|it| it.backup_schedule());
             let is_wanted = present.is_some_and(|it| it.policy == *policy);
+            if sent_bytes > WORKING_BYTES {
+                state.bucket_problem = None;
+            }
             if is_wanted && state.settings == *settings {
                 Ok(())
             } else {

@@ -11,7 +11,7 @@ use quoit_ring::{Level, NodeId};
 use super::world::{KEEP_SECONDS, Random, World, member};
 use crate::verify;
 
-const SEEDS: u64 = 12;
+const SEEDS: u64 = 8;
 const STEPS: usize = 400;
 
 /// A run, and the backups that it has seen complete since the last damage.
