@@ -14,7 +14,7 @@ from store import ACCESS_KEY, BUCKET, PORT, PROXY_PORT, SECRET, TLS_PORT, Proxy,
 from waiting import until
 
 URL = f"s3://{BUCKET}/quoit"
-KEYS = ["1" * 64, "2" * 64]
+KEYS = ["0123" * 16, "4567" * 16]
 CREDENTIALS = f"aws_access_key_id = {ACCESS_KEY}\naws_secret_access_key = {SECRET}\n"
 TABLE_FILE = r"files/\d+-"
 
@@ -129,7 +129,7 @@ class Faults:
         cluster, folder = self.cluster, self.cluster.folder
         cluster.run(
             f"ca invite --address 127.0.0.1:7104 --zone local/r4 "
-            f"--dir {folder}/authority --out {folder}/n4"
+            f"--dir {folder} --out {folder}/n4"
         )
         cluster.start("n4", waits=False)
         until("n4 waits to join", lambda: "n4 joins" in cluster.attempt("plan").stdout)
@@ -187,7 +187,7 @@ class Faults:
                     self.restore(plain, backup["name"], backup["time_ms"] / 1000)
                     restored.add(backup["name"])
         assert self.promised <= restored, self.promised - restored
-        (self.scratch / "key").write_text("3" * 64)
+        (self.scratch / "key").write_text("89ab" * 16)
         new.fails(f"restore {plain} --backup latest", "wrong backup key")
         print(f"{len(restored)} backups restored")
 

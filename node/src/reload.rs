@@ -39,7 +39,7 @@ const REASON_CHARACTERS_MAX: usize = 500;
 
 /// The settings and sections that a reload applies. `value_bytes_max` is applied only up to the `set_bytes_max` of the last start,
 /// because the store keeps that limit.
-pub(crate) const RELOADED: [&str; 23] = [
+pub(crate) const RELOADED: [&str; 24] = [
     "tls.authority",
     "tls.certificate",
     "tls.key",

@@ -72,7 +72,14 @@ const ARROWS: [(&str, &str, &[&str]); 27] = [
     (
         "quoit-backup",
         "node/backup",
-        &["quoit-ring", "quoit-storage", "quoit-storage-files", "quoit-protocol", "quoit-admin"],
+        &[
+            "quoit-ring",
+            "quoit-storage",
+            "quoit-storage-files",
+            "quoit-protocol",
+            "quoit-admin",
+            "quoit-certificates",
+        ],
     ),
     (
         "quoit-gateway",

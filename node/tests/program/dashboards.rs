@@ -126,7 +126,10 @@ fn text() -> String {
         &record(&["near", "far", "far"]),
         NodeId(1),
     );
-    metrics.set_status(&status());
+    let mut status = status();
+    let of_backups = ["age_seconds", "interval_seconds", "pending", "uploaded_bytes", "failures"];
+    status.counters.extend(of_backups.map(|name| (format!("backup_{name}"), 1)));
+    metrics.set_status(&status);
     metrics.set_layout(Some(&layout()));
     for outcome in ["done", "condition_false", "refused", "overloaded", "unavailable", "unknown"] {
         metrics.api_request("dynamodb", "PutItem", outcome, Duration::ZERO);
@@ -172,6 +175,16 @@ fn the_series_of_a_table_disappear_with_its_data() {
     let deleted = TableStatus { table: TableId(1), live_keys: 0, tombstones: 0, bytes: 0 };
     metrics.set_status(&NodeStatus { tables: vec![deleted], ..status() });
     assert!(!metrics.text().contains("table_id"), "{}", metrics.text());
+}
+
+#[test]
+fn the_age_of_backups_disappears_with_their_schedule() {
+    let metrics = Metrics::new();
+    let counters = vec![("backup_age_seconds".to_owned(), 7)];
+    metrics.set_status(&NodeStatus { counters, ..status() });
+    assert!(metrics.text().contains("quoit_backup_age_seconds{} 7"), "{}", metrics.text());
+    metrics.set_status(&status());
+    assert!(!metrics.text().contains("quoit_backup"), "{}", metrics.text());
 }
 
 #[test]

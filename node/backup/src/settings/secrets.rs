@@ -5,8 +5,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use base64::Engine;
-use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use quoit_certificates::authority::SharedSecret;
 
 use super::Credentials;
 use crate::error::BackupError;
@@ -30,32 +29,17 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, BackupError> {
 }
 
 pub(super) fn read_key(path: &Path) -> Result<[u8; KEY_BYTES], BackupError> {
-    parse_key(&read(path)?).ok_or_else(|| {
+    parse_key(&read(path)?).map_err(|why| {
         BackupError::Settings(format!(
-            "{} holds no backup key: a key is {KEY_BYTES} random bytes, raw, as 64 hexadecimal digits or in base64, such \
-             as `openssl rand -hex 32` gives",
+            "{} holds no backup key, because {why}: a key is {KEY_BYTES} random bytes, raw, as 64 hexadecimal digits or in \
+             base64, such as `openssl rand -hex 32` gives",
             path.display()
         ))
     })
 }
 
-pub(crate) fn parse_key(bytes: &[u8]) -> Option<[u8; KEY_BYTES]> {
-    // Random bytes are never all printable. Such a file has a password, or a key that was cut off.
-    if !bytes.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace())
-        && let Ok(raw) = bytes.try_into()
-    {
-        return Some(raw);
-    }
-    let text = text_of(bytes)?;
-    let text = text.trim();
-    let decoded = if text.len() == 2 * KEY_BYTES && text.bytes().all(|it| it.is_ascii_hexdigit()) {
-        let pair = |at| u8::from_str_radix(&text[at..at + 2], 16).ok();
-        (0..text.len()).step_by(2).map(pair).collect::<Option<Vec<u8>>>()?
-    } else {
-        let digits = text.trim_end_matches('=');
-        STANDARD_NO_PAD.decode(digits).or_else(|_| URL_SAFE_NO_PAD.decode(digits)).ok()?
-    };
-    decoded.try_into().ok()
+pub(crate) fn parse_key(bytes: &[u8]) -> Result<[u8; KEY_BYTES], String> {
+    SharedSecret::parse(bytes)?.only().ok_or_else(|| "it has more than one line".to_owned())
 }
 
 pub(super) fn read_credentials(path: &Path) -> Result<Credentials, BackupError> {
@@ -125,8 +109,6 @@ fn text_of(bytes: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use base64::engine::general_purpose::STANDARD;
-    use proptest::prelude::*;
     use quoit_ring::access::Hex;
 
     use super::*;
@@ -142,22 +124,13 @@ mod tests {
         ]
     }
 
-    proptest! {
-        #[test]
-        fn all_forms_of_a_key_give_the_same_key(key: [u8; KEY_BYTES]) {
-            let hex = Hex(&key).to_string();
-            let texts = [hex.to_uppercase(), hex, STANDARD.encode(key), URL_SAFE_NO_PAD.encode(key)];
-            for file in texts.iter().flat_map(|text| saved(text)).chain([key.to_vec()]) {
-                prop_assert_eq!(parse_key(&file), Some(key));
-            }
-        }
-    }
-
     #[test]
-    fn a_key_of_another_length_is_refused() {
-        for length in [0, 31, 32, 62, 63, 65, 128] {
-            assert_eq!(parse_key("a".repeat(length).as_bytes()), None, "{length}");
-        }
+    fn a_file_has_exactly_one_key() {
+        let key: [u8; KEY_BYTES] = std::array::from_fn(|at| at.to_le_bytes()[0]);
+        let line = Hex(&key).to_string();
+        assert!(saved(&line).iter().all(|file| parse_key(file) == Ok(key)));
+        assert!(parse_key(format!("{line}\n{line}").as_bytes()).is_err());
+        assert!(parse_key(&line.as_bytes()[2..]).is_err());
     }
 
     #[test]

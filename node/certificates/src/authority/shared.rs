@@ -104,6 +104,11 @@ impl SharedSecret {
         }
     }
 
+    /// The bytes of the only secret; `None` if the file has two. A backup key has the same forms as a secret.
+    pub fn only(&self) -> Option<[u8; SECRET_BYTES]> {
+        self.0.first().copied().filter(|_| self.0.len() == 1)
+    }
+
     /// The id of a cluster that is created with the first secret.
     pub fn cluster(&self) -> ClusterId {
         let derived = derive(&self.0[0], "cluster id");
