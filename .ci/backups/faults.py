@@ -92,7 +92,9 @@ class Faults:
 
     def a_kill_during_a_deletion_and_delayed_deletions(self) -> None:
         self.back_up()
-        self.proxy.delays = lambda method, path: method == "DELETE" and "/files/" in path
+        self.proxy.delays = lambda method, path: (
+            method == "DELETE" and "/files/" in path
+        )
         self.schedule("300d", "1s")
         until(
             "n2 deletes files",
@@ -133,9 +135,9 @@ class Faults:
         )
         cluster.start("n4", waits=False)
         until("n4 waits to join", lambda: "n4 joins" in cluster.attempt("plan").stdout)
-        cluster.wait_for("n4")
         cluster.run("leave n1")
         cluster.run("apply --yes")
+        cluster.wait_for("n4")
         cluster.run("tables create other")
         # A backup during moves may be incomplete, but must not be listed as complete then.
         while "n1" in [node["node"] for node in cluster.json("status")["nodes"]]:
@@ -220,7 +222,9 @@ def main() -> None:
             ):
                 step()
                 seconds = time.monotonic() - began
-                print(f"{seconds:4.0f} s: {step.__name__.replace('_', ' ')}", flush=True)
+                print(
+                    f"{seconds:4.0f} s: {step.__name__.replace('_', ' ')}", flush=True
+                )
         except BaseException:
             for log in sorted(Path(scratch).glob("*/*log*")):
                 print(f"--- {log.name}", *log.read_text().splitlines()[-8:], sep="\n")

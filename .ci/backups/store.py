@@ -39,7 +39,7 @@ class Store:
     def start(self) -> None:
         options = (
             "server -dir=data -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false "
-            "-master.electionTimeout=1s "
+            "-master.peers=none "
             "-master.volumeSizeLimitMB=256 -volume.max=32 -volume.minFreeSpace=64MiB "
             f"-s3 -s3.config=s3.json -s3.port={PORT} -s3.port.https={TLS_PORT} "
             "-s3.cert.file=s3.pem -s3.key.file=s3.key -s3.port.iceberg=0 "
