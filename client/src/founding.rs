@@ -39,7 +39,7 @@ impl FoundingClient {
     /// Sends a request to the node at an address, if that node is empty.
     ///
     /// # Errors
-    /// [`ConnectError::Forbidden`] and [`ConnectError::Identity`] say that trying again will not help.
+    /// [`ConnectError::Forbidden`], if this client is no administrator.
     pub async fn ask(&self, address: SocketAddr, request: Found) -> Result<Finding, ConnectError> {
         let target = Target {
             link: LinkId(0),
@@ -58,9 +58,7 @@ impl FoundingClient {
             Err(_) => Ok(Finding::Silent("no answer".to_owned())),
             Ok(Err(LinkFailure::Unreachable(reason))) => Ok(Finding::Silent(reason)),
             Ok(Err(LinkFailure::Forbidden(message))) => Err(ConnectError::Forbidden { message }),
-            Ok(Err(LinkFailure::Refused(reason))) => {
-                Err(ConnectError::Identity(format!("at {address}: {reason}")))
-            }
+            Ok(Err(LinkFailure::Refused(reason))) => Ok(Finding::Foreign(reason)),
         }
     }
 

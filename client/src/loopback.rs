@@ -24,7 +24,7 @@ pub(crate) struct Pair {
 
 /// Connects with the client's settings, or with another transport configuration.
 pub(crate) async fn connect(transport: Option<TransportConfig>) -> Pair {
-    let name = tls::server_name(ClusterId(7), None);
+    let name = tls::server_name(ClusterId(7));
     let identity = identity(&name);
     let node = node(&identity);
     let address = node.local_addr().unwrap();

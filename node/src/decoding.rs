@@ -8,13 +8,16 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use quoit_certificates::authority::SharedSecret;
+use quoit_ring::{Address, NodeName};
+
 use crate::config::{Config, Resources};
 
 /// A check of a decoder, for any input.
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 20] = [
+pub const TARGETS: [(&str, Target); 22] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("seen", quoit_protocol::decoding::seen),
@@ -29,6 +32,8 @@ pub const TARGETS: [(&str, Target); 20] = [
     ("logs", quoit_storage::decoding::logs),
     ("small_files", quoit_storage::decoding::small_files),
     ("configurations", configurations),
+    ("addresses", addresses),
+    ("secrets", secrets),
     ("http_requests", http_requests),
     ("http_batches", http_batches),
     ("dynamodb_requests", quoit_dynamodb::decoding::requests),
@@ -58,6 +63,24 @@ pub fn configurations(bytes: &[u8]) {
             assert!(again.is_ok_and(|again| again == config), "what is written reads back");
         }
         Err(problems) => assert!(!problems.is_empty(), "a refusal says why"),
+    }
+}
+
+/// An address or the name of a node is parsed or refused. What is shown of it reads back.
+pub fn addresses(bytes: &[u8]) {
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    if let Ok(address) = text.parse::<Address>() {
+        assert_eq!(address.to_string().parse(), Ok(address), "what is shown reads back");
+    }
+    if let Ok(name) = text.parse::<NodeName>() {
+        assert_eq!(name.to_string().parse(), Ok(name), "what is shown reads back");
+    }
+}
+
+/// The file of `[tls] secret_file` is parsed or refused. Each secret gives an authority.
+pub fn secrets(bytes: &[u8]) {
+    if let Ok(secret) = SharedSecret::parse(bytes) {
+        assert!(secret.authority(secret.cluster()).is_ok(), "any 32 bytes are a secret");
     }
 }
 

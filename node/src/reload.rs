@@ -30,12 +30,16 @@ use toml::Table;
 
 use crate::config::{Config, ConfigError, Source, environment};
 use crate::credentials::{
-    self, CredentialFileError, expiry_times, fingerprint, read_credentials, token_secret,
+    self, CHECK_INTERVAL, CredentialFileError, expiry_times, fingerprint, read_credentials,
+    token_secret,
 };
 use crate::log::LogLevel;
 
 /// Maximum length of a refusal's reason in the node's status, in characters. The log has the whole reason.
 const REASON_CHARACTERS_MAX: usize = 500;
+
+/// The action in the audit log, if the node has reloaded its credentials by itself.
+const RELOAD_CREDENTIALS: &str = "reload_credentials";
 
 /// The settings and sections that a reload applies. `value_bytes_max` is applied only up to the `set_bytes_max` of the last start,
 /// because the store keeps that limit.
@@ -105,8 +109,8 @@ pub(crate) enum ReloadError {
 
 /// What a node has seen of its credentials, as their [`fingerprint`]s.
 pub(crate) struct CredentialWatch {
-    /// The credentials in use.
-    loaded: u64,
+    /// The credentials in use; `None` while a refusal is reported.
+    loaded: Option<u64>,
     /// The credentials at the last look. Several files are not replaced at the same moment, so a refusal is reported only
     /// if the next look finds the same files.
     seen: u64,
@@ -115,7 +119,7 @@ pub(crate) struct CredentialWatch {
 impl CredentialWatch {
     pub(crate) fn new(config: &Config) -> Self {
         let present = fingerprint(config);
-        Self { loaded: present, seen: present }
+        Self { loaded: Some(present), seen: present }
     }
 }
 
@@ -165,36 +169,39 @@ impl Reloader {
         }
     }
 
-    /// Reloads the credentials if they have changed.
-    pub(crate) async fn follow_credentials(&mut self) {
+    /// Waits until the next look at the credentials is due, and returns their [`fingerprint`]. Cancel safe.
+    pub(crate) async fn next_look(&self) -> u64 {
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let config = self.running.clone();
         // Another thread, because a file may be on a disk that hangs.
-        let Ok(present) = tokio::task::spawn_blocking(move || fingerprint(&config)).await else {
-            return;
-        };
+        let present = tokio::task::spawn_blocking(move || fingerprint(&config)).await;
+        present.unwrap_or(self.watch.seen)
+    }
+
+    /// Reloads the credentials if they have changed. Refused ones are tried again at each look: a certificate that is not
+    /// valid yet becomes so without a change of its file.
+    pub(crate) fn on_look(&mut self, present: u64) {
         let was_seen = std::mem::replace(&mut self.watch.seen, present) == present;
-        if present == self.watch.loaded {
+        if self.watch.loaded == Some(present) {
             return;
         }
-        let (outcome, reason) = match self.apply(self.running.clone()) {
+        match self.apply(self.running.clone()) {
             Ok(()) => {
                 tracing::info!("reloaded the credentials, which have changed");
-                (AuditOutcome::Done, None)
+                self.watch.loaded = Some(present);
+                self.refusal.send_replace(None);
+                note(&self.audit, RELOAD_CREDENTIALS, AuditOutcome::Done, None);
             }
-            Err(_) if !was_seen => return,
-            Err(error) => {
+            Err(error) if was_seen => {
                 let reason = with_sources(&error);
-                tracing::error!(reason, "the changed credentials are not used");
-                (AuditOutcome::NotDone, Some(reason))
+                // Even the former files must be loaded again, so that the refusal leaves the status.
+                self.watch.loaded = None;
+                if self.refusal.send_replace(Some(one_line(&reason))) != Some(one_line(&reason)) {
+                    tracing::error!(reason, "the changed credentials are not used");
+                    note(&self.audit, RELOAD_CREDENTIALS, AuditOutcome::NotDone, Some(reason));
+                }
             }
-        };
-        // Certificates that are not valid yet become so without a change of their files.
-        if outcome == AuditOutcome::Done {
-            self.watch.loaded = present;
-        }
-        let refusal = reason.as_deref().map(one_line);
-        if self.refusal.send_replace(refusal.clone()) != refusal || refusal.is_none() {
-            note(&self.audit, "reload_credentials", outcome, reason);
+            Err(_) => {}
         }
     }
 

@@ -42,7 +42,7 @@ pub use join::{JoinClusterError, WAITS_TO_JOIN};
 pub use quoit_server::file_rules::SecretError;
 
 use crate::config::{Config, Source};
-use crate::credentials::{CHECK_INTERVAL, expiry_times, read_credentials, token_secret};
+use crate::credentials::{expiry_times, read_credentials, token_secret};
 use crate::endpoints::{GatewayFollower, NodeHost, open_http};
 use crate::log::LogLevel;
 use crate::reload::{self, CredentialWatch, Reloader};
@@ -349,12 +349,11 @@ async fn wait_for_stop(
     mut reloader: Reloader,
     service: &ServiceManager,
 ) {
-    let mut checks = tokio::time::interval(CHECK_INTERVAL);
     loop {
         let reason = tokio::select! {
             reason = signals.next() => reason,
-            _ = checks.tick() => {
-                reloader.follow_credentials().await;
+            present = reloader.next_look() => {
+                reloader.on_look(present);
                 continue;
             }
         };

@@ -58,6 +58,8 @@ pub struct Vacancy {
 pub enum Finding {
     /// No usable answer has come, for this reason.
     Silent(String),
+    /// A certificate was refused, for this reason. The node may belong to another cluster.
+    Foreign(String),
     /// An empty node.
     Empty(Box<Vacancy>),
     /// A node that has a cluster record.
@@ -103,6 +105,12 @@ impl Founder {
         if findings.values().any(|finding| matches!(finding, Finding::Member(_))) {
             return Decision::Exists;
         }
+        // A single foreign node may have got an address that a name still has.
+        if findings.values().all(|finding| matches!(finding, Finding::Foreign(_)))
+            && let Some((address, Finding::Foreign(reason))) = findings.first_key_value()
+        {
+            return Decision::Refuse(format!("{address}: {reason}"));
+        }
         self.empty_nodes(findings).and_then(|nodes| self.proceed(&nodes)).unwrap_or_else(|it| it)
     }
 
@@ -115,7 +123,7 @@ impl Founder {
         for (&address, finding) in findings {
             match finding {
                 // The node there may have a record. Then the others must join its cluster, and not create a second one.
-                Finding::Silent(reason) => {
+                Finding::Silent(reason) | Finding::Foreign(reason) => {
                     return Err(Decision::Wait(format!("{address}: {reason}")));
                 }
                 Finding::Member(_) => {}

@@ -471,7 +471,8 @@ impl State {
         let change = match change {
             MembersChange::Stage(staged) => Change::Stage(staged),
             MembersChange::Cancel => Change::Cancel,
-            MembersChange::Apply(plan) => Change::Apply(plan),
+            MembersChange::Apply(plan) | MembersChange::ApplyInstead(plan) => Change::Apply(plan),
+            MembersChange::Claim(_) => unreachable!("only nodes claim names"),
             MembersChange::Recover(record) => {
                 *self.record.lock().unwrap() = *record;
                 return self.members(node);

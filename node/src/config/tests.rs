@@ -1,6 +1,7 @@
 mod caches;
 mod contacts;
 mod invitation;
+mod names;
 mod polling;
 mod reference;
 mod variables;

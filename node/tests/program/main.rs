@@ -18,6 +18,7 @@ mod items;
 mod library;
 mod members;
 mod modes;
+mod named;
 mod ports;
 mod registers;
 mod reload;

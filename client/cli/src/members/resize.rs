@@ -123,7 +123,10 @@ async fn prepare(
         restaged = apply(&restaged, &Change::Stage(staged)).map_err(bad_input)?;
     }
     let proposal = Proposal::of(&restaged).map_err(bad_input)?;
-    check_addresses(&proposal)?;
+    // Addresses are used again, so one of the two nodes may be about to announce its new one.
+    if let Err(error) = check_addresses(&proposal) {
+        return Ok(Err(error.to_string()));
+    }
     approve_unattended(&proposal)?;
     let (view, _) = ClusterView::ask_reachable(client).await;
     let is_down = |change: &&Staged| matches!(change, Staged::Leave(node) if view.is_down(*node));

@@ -13,6 +13,7 @@ use quoit_ring::{
 use super::*;
 use crate::{Request, Retry, Trail, TrailEntry};
 
+mod addresses;
 mod beginnings;
 mod chaos;
 mod connections;

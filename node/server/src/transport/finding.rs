@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quoit_certificates::bearer::Bearer;
 use quoit_core::handshake::NamedMember;
@@ -22,6 +22,8 @@ use crate::log_target;
 
 /// Pause between two searches, while a member is not connected.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+/// Minimum time between two probes of one address. A probe without an answer repeats its packets for nearly as long.
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum number of probes in progress.
 const PROBES_MAX: usize = 64;
 /// Maximum number of names without an address that are reported.
@@ -63,15 +65,16 @@ pub(super) struct Finder {
     shared: Arc<Shared>,
     tasks: JoinSet<Outcome>,
     resolving: BTreeSet<Address>,
-    probing: BTreeSet<SocketAddr>,
+    /// The addresses that were probed within [`PROBE_INTERVAL`].
+    probed: BTreeMap<SocketAddr, Instant>,
     unresolved: BTreeMap<Address, ResolveError>,
 }
 
 impl Finder {
     /// Searches until the endpoint closes.
     pub(super) async fn run(shared: Arc<Shared>) {
-        let (resolving, probing, unresolved) = Default::default();
-        let mut finder = Self { shared, tasks: JoinSet::new(), resolving, probing, unresolved };
+        let (resolving, probed, unresolved) = Default::default();
+        let mut finder = Self { shared, tasks: JoinSet::new(), resolving, probed, unresolved };
         let mut directory = finder.shared.directory.subscribe();
         let mut searches = tokio::time::interval(SEARCH_INTERVAL);
         searches.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -91,6 +94,7 @@ impl Finder {
 
     /// Begins to resolve all names that may lead to a missing member.
     fn search(&mut self) {
+        self.probed.retain(|_, at| at.elapsed() < PROBE_INTERVAL);
         let missing = self.shared.missing_members();
         let directory = self.shared.directory.borrow();
         let hosts = directory.hosts.iter().filter(|(node, _)| missing.contains(node));
@@ -130,14 +134,15 @@ impl Finder {
             return;
         }
         for address in addresses.into_iter().filter(|it| !self.shared.is_occupied(*it)) {
-            if self.probing.len() < PROBES_MAX && self.probing.insert(address) {
+            let has_room = self.tasks.len() < self.resolving.len() + PROBES_MAX;
+            if has_room && !self.probed.contains_key(&address) {
+                self.probed.insert(address, Instant::now());
                 self.tasks.spawn(probe(Arc::clone(&self.shared), address));
             }
         }
     }
 
-    fn on_probed(&mut self, address: SocketAddr, bearer: Option<&Bearer>) {
-        self.probing.remove(&address);
+    fn on_probed(&self, address: SocketAddr, bearer: Option<&Bearer>) {
         let Some(bearer) = bearer else { return };
         let mut missing = self.shared.missing_members();
         missing.retain(|node| self.shared.directory.borrow().certifies(bearer, *node));

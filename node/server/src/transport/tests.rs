@@ -1,4 +1,5 @@
 mod hostile;
 mod limits;
+mod names;
 mod peers;
 mod world;

@@ -109,7 +109,8 @@ fn contacts_are_addresses_of_members() {
     refused(
         "127.0.0.1:7101",
         "n1",
-        "line 15: cluster.contacts: \"n1\" is not an IP address and a port, such as \"127.0.0.1:7101\"",
+        "line 15: cluster.contacts: \"n1\" is not an IP address or a host name with a port, such as \
+         \"192.0.2.1:7101\" or \"db1:7101\"",
     );
     refused(
         "[\"127.0.0.1:7101\", \"127.0.0.1:7102\"]",

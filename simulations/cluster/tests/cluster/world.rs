@@ -78,6 +78,19 @@ impl World {
         vnodes: u32,
         configure: fn(&mut CoreConfig),
     ) -> Self {
+        let mut world = Self::built(seed, datacenters, vnodes, configure);
+        for id in world.ids() {
+            world.start(id);
+        }
+        world
+    }
+
+    /// The machines of [`World::new`], on which no node runs yet.
+    pub fn unstarted(seed: u64, nodes: u64) -> Self {
+        Self::built(seed, &vec!["d"; nodes as usize], 8, |_| {})
+    }
+
+    fn built(seed: u64, datacenters: &[&str], vnodes: u32, configure: fn(&mut CoreConfig)) -> Self {
         let member = |(at, datacenter): (usize, &&str)| Member {
             id: node_id(at),
             address: SocketAddr::from(([127, 0, 0, 1], 7_000)),
@@ -97,7 +110,7 @@ impl World {
             network: NetworkLayout { delay_us_min: 50, delay_us_mean: 1_000, ..Default::default() },
             clients: Vec::new(),
         };
-        let mut world = Self {
+        Self {
             random: Random::new(seed),
             seen: None,
             disconnected: Vec::new(),
@@ -108,11 +121,12 @@ impl World {
             cuts: BTreeSet::new(),
             answers: BTreeMap::new(),
             next_request: 0,
-        };
-        for id in world.ids() {
-            world.start(id);
         }
-        world
+    }
+
+    /// Changes the configuration of the nodes that start from now on.
+    pub fn set_configuration(&mut self, configure: fn(&mut CoreConfig)) {
+        self.configure = configure;
     }
 
     pub fn ids(&self) -> Vec<NodeId> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quoit_core::handshake::Genesis;
 use quoit_core::record::RECORD_FILE;
-use quoit_ring::NodeId;
+use quoit_ring::{ClusterRecord, NodeId};
 use quoit_simulated_cluster::{DiskCopy, Fault, Machine, index_of};
 use quoit_storage::disk::Disk;
 use quoit_storage::small_file::SmallFile;
@@ -21,17 +21,22 @@ impl World {
     /// Starts the node of a new machine, which has joined the cluster. It gets the cluster record from a contact, whose
     /// record has it as a member.
     pub fn add(&mut self, id: NodeId, contact: NodeId) {
-        let file = |machine: &Machine| {
-            let disk: Arc<dyn Disk> = Arc::new(machine.disk.clone());
-            SmallFile::new(disk, RECORD_FILE)
-        };
-        assert!(self.boot_counts.insert(id, 0).is_none(), "{id} is new");
+        assert!(!self.boot_counts.contains_key(&id), "{id} is new");
+        let record = record_file(self.machine(contact)).load().expect("loads");
+        self.start_from(id, &record.expect("the contact has a record").bytes);
+    }
+
+    /// Starts a node with an empty disk that has got this record, by `quoit init` or by its name.
+    pub fn start_with(&mut self, id: NodeId, record: &ClusterRecord) {
+        self.start_from(id, &rmp_serde::to_vec(record).expect("plain data"));
+    }
+
+    fn start_from(&mut self, id: NodeId, record: &[u8]) {
+        self.boot_counts.entry(id).or_insert(0);
         while self.cluster.machines.len() <= index_of(id) {
             self.cluster.add_machine(machine_layout(self.genesis.vnodes));
         }
-        let record = file(self.machine(contact)).load().expect("loads");
-        let record = record.expect("the contact has a record");
-        file(self.machine(id)).save(&record.bytes).expect("the disk is well");
+        record_file(self.machine(id)).save(record).expect("the disk is well");
         self.start(id);
     }
 
@@ -92,4 +97,9 @@ impl World {
     pub fn skew(&mut self, id: NodeId, milliseconds: i64) {
         self.inject(Fault::JumpClock { node: index_of(id), by_ms: milliseconds });
     }
+}
+
+fn record_file(machine: &Machine) -> SmallFile {
+    let disk: Arc<dyn Disk> = Arc::new(machine.disk.clone());
+    SmallFile::new(disk, RECORD_FILE)
 }
