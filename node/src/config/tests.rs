@@ -254,9 +254,8 @@ fn errors_for_wrong_values_name_the_type_and_range() {
          \"trace\"",
     );
     added(
-        "[http]\nlisten = \"localhost:80\"",
-        "line 30: http.listen: \"localhost:80\" is not an IP \
-         address and a port, such as \"127.0.0.1:7101\"",
+        "[http]\nlisten = \"http://localhost:80\"",
+        "line 30: http.listen: \"http://localhost:80\" is a URL: write only the host and the port",
     );
     let section = minimal().replacen("[node]", "http = 3\n[node]", 1);
     assert_eq!(

@@ -8,8 +8,9 @@ use crate::arguments::ConnectionOptions;
 use crate::failure::{CommandError, one_line};
 use crate::output::note;
 
-/// Pause before the next attempt.
-const PAUSE: Duration = Duration::from_millis(250);
+/// Shortest and longest pause before the next attempt. The pause is a tenth of the time that the command has run.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Time for which a command waits without saying why. Most waits are shorter.
 const QUIET_FOR: Duration = Duration::from_secs(2);
 
@@ -47,7 +48,7 @@ impl Patience {
             note(&format!("waiting: {reason}"));
             self.shown = (reason.to_owned(), Instant::now());
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep((self.began.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         Ok(())
     }
 

@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use quoit_admin::{Changes, ClusterView, Proposal, count_text, names_text};
+use quoit_admin::{
+    Changes, ClusterView, KnownChanges, Proposal, STATUS_PATIENCE, count_text, names_text,
+};
 use quoit_client::Client;
 use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::{Change, Staged, apply};
@@ -41,6 +43,8 @@ pub struct ResizeArguments {
 enum Step {
     Done,
     Wait(String),
+    /// Wait for this many moves.
+    Follow(usize),
     /// End the running plan, because it lets a wanted member leave.
     Cancel,
     /// Start the plan for these changes.
@@ -89,6 +93,7 @@ async fn run(
         let change = match next_step(&present.record, wanted, is_leave_only) {
             Step::Done => return Ok(present.record),
             Step::Wait(reason) => Err(reason),
+            Step::Follow(moves) => Err(progress(client, moves).await),
             Step::Cancel => Ok((MembersChange::Cancel, "the running plan is cancelled".to_owned())),
             Step::Start(staged) => prepare(client, &present.record, staged).await?,
         };
@@ -107,6 +112,15 @@ async fn run(
             Err(error) => patience.wait(&one_line(&error)).await?,
         }
     }
+}
+
+/// Says how many moves are left, and what keeps them from ending.
+async fn progress(client: &Client, moves: usize) -> String {
+    let (view, _) = ClusterView::ask_reachable(client).await;
+    let waits = KnownChanges::default().add_to(view, client, STATUS_PATIENCE).await.plan_waits();
+    let waits: String =
+        waits.iter().map(|wait| format!("\n{}", wait.render().trim_end())).collect();
+    format!("moves left: {}{waits}", count_text(moves as u64))
 }
 
 /// The request that starts the plan for these changes, and the plan's title. The inner error is a reason to wait.
@@ -180,7 +194,7 @@ fn next_step(record: &ClusterRecord, wanted: &BTreeSet<&NodeName>, is_leave_only
     let is_unplanned = moves == 0 && leaving.iter().any(|node| record.owned_vnodes(*node) > 0);
     match leaving.first() {
         _ if !staged.is_empty() || is_unplanned => Step::Start(staged),
-        _ if moves > 0 => Step::Wait(format!("moves left: {}", count_text(moves as u64))),
+        _ if moves > 0 => Step::Follow(moves),
         Some(node) => Step::Wait(format!("{} is about to leave", label(record, *node))),
         None => Step::Done,
     }
@@ -259,9 +273,7 @@ mod tests {
     fn a_running_plan_is_waited_for_or_cancelled_if_it_lets_a_wanted_member_leave() {
         let staged = apply(&record(), &Change::Stage(vec![Staged::Leave(NodeId(2))]));
         let running = Proposal::of(&staged.expect("possible")).expect("possible").started;
-        assert!(
-            matches!(step(&running, "a n3 d e"), Step::Wait(text) if text.contains("moves left"))
-        );
+        assert!(matches!(step(&running, "a n3 d e"), Step::Follow(1..)));
         assert_eq!(step(&running, "a b n3"), Step::Cancel);
     }
 }

@@ -69,8 +69,8 @@ fn each_mistake_with_a_name_or_a_secret_is_reported_once() {
 fn members_may_have_host_names_which_are_written_back_as_they_were() {
     let text = minimal().replace("address = \"127.0.0.1:", "address = \"DB1.example.com:");
     let config = parse(&text).unwrap();
-    assert_eq!(config.node.advertise.to_string(), "db1.example.com:7101");
-    assert_eq!(config.cluster.names.host_of(NodeId(1)), Some(&config.node.advertise));
+    assert_eq!(config.node.advertise.to_string(), "db1.example.com:7102");
+    assert_eq!(config.cluster.names.host_of(NodeId(2)), Some(&config.node.advertise));
     assert_eq!(parse(&config.to_toml()).unwrap(), config);
 }
 

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use quoit_client::Client;
+use quoit_client::{Client, MembersError};
 use quoit_core::enrolment::{EmptyNode, Enrolled, Step};
 use quoit_protocol::members::MembersChange;
 use tokio::time::sleep;
@@ -11,6 +11,9 @@ use super::{ASK_INTERVAL, Candidate, JoinClusterError, Problem};
 
 /// The status of a node with a name whose join is staged.
 const WAITS_FOR_PLAN: &str = "waits to join: run quoit resize, or quoit plan and quoit apply";
+/// Why a claim has no answer.
+const NO_MAJORITY: &str = "no majority of the voters has given this node its id: start them, or see \
+                           `quoit recover --help` if their data is lost";
 
 impl Candidate<'_> {
     /// Waits until the node's name stands for a member. It may be dropped at any time.
@@ -48,6 +51,9 @@ impl Candidate<'_> {
                 self.check_rules(client, &record).await?;
             }
             let claimed = client.change_members(None, MembersChange::Claim(applicant)).await;
+            if let Err(MembersError::Unknown { .. }) = claimed {
+                return Err(Problem::NoAnswer(NO_MAJORITY.to_owned()));
+            }
             record = self.checked(claimed)?;
             node.borrow_mut().on_claimed(&record);
         }
