@@ -317,11 +317,11 @@ async fn run_node(
         lost = presence.lost() => return Err(lost.into()),
         // Without gossip, the node would not notice which peers are alive. Stop with an error, after which systemd
         // starts the node again.
-        end = gossip_end => {
+        Err(error) = gossip_end => {
             http.stop().await;
             stopper.send_replace(true);
-            let standing = or_resume_panic(running.await);
-            return end.map(|()| standing).map_err(ServeError::Gossip);
+            or_resume_panic(running.await);
+            return Err(ServeError::Gossip(error));
         }
     }
     // Finish the requests by HTTP first. They are carried out through the cluster, perhaps by this very node.
