@@ -109,12 +109,14 @@ class Application:
 
     def report_recovery(self, last_start: float) -> None:
         """Waits until quorum writes succeed, and says how long that took since `last_start`."""
-        wait_for(
-            "quorums", lambda: all(self.ask("PUT", f"values/keys/p{n}?timeout=1", "p")[0] == 204 for n in range(8))
-        )
-        say(
-            f"all addresses have changed: quorum requests succeed {time.monotonic() - last_start:.1f} s after the last start"
-        )
+
+        def succeeds(key: int) -> bool:
+            status, _ = self.ask("PUT", f"values/keys/probe-{key}?timeout=1", "here")
+            return 200 <= status < 300
+
+        wait_for("quorums", lambda: all(map(succeeds, range(8))))
+        took = time.monotonic() - last_start
+        say(f"all addresses have changed: quorum writes by HTTP succeed {took:.1f} s after the last start")
 
     def check_all_data(self) -> None:
         lines = "".join(json.dumps({"op": "get", "key": key}) + "\n" for key in self._written)

@@ -4,10 +4,12 @@ import re
 import threading
 import time
 import traceback
+import urllib.error
 import urllib.request
 from collections import deque
 from collections.abc import Callable
 from datetime import UTC, datetime
+from pathlib import Path
 
 from control_plane import CORE, HOST, NAMESPACE, ControlPlane, Object, Refused
 from host import expect
@@ -122,7 +124,7 @@ class Pod:
         settings = self._settings(spec, sandbox)
         container = self._kubelet.image.start(settings, spec["args"])
         self.settings, self.started = settings, time.monotonic()
-        liveness, readiness = Probe(spec, "livenessProbe", sandbox), Probe(spec, "readinessProbe", sandbox)
+        liveness, readiness = (Probe(spec, it, sandbox, container.log) for it in ("livenessProbe", "readinessProbe"))
         while not (self.is_deleted.wait(0.1) or self.is_lost):
             expect(container.exit_code() is None, f"{self.name} has ended: {container.describe()}")
             expect(liveness.verdict() is not False, f"{self.name} is not alive: {container.describe()}")
@@ -177,7 +179,8 @@ class Pod:
 class Probe:
     """An HTTP probe of a container."""
 
-    def __init__(self, container: Object, kind: str, sandbox: Sandbox) -> None:
+    def __init__(self, container: Object, kind: str, sandbox: Sandbox, log: Path) -> None:
+        self._log = log
         self._spec = container[kind]
         request = self._spec["httpGet"]
         (port,) = (it["containerPort"] for it in container["ports"] if it["name"] == request["port"])
@@ -192,7 +195,10 @@ class Probe:
         self._due = time.monotonic() + self._spec["periodSeconds"]
         try:
             urllib.request.urlopen(self._url, timeout=self._spec["timeoutSeconds"]).close()
-        except OSError:
+        except OSError as error:
+            reason = error.read().decode() if isinstance(error, urllib.error.HTTPError) else error
+            with self._log.open("a") as log:
+                print(datetime.now(UTC).isoformat(), "probe", self._url, repr(reason), file=log)
             self._failures += 1
             return False if self._failures >= self._spec["failureThreshold"] else None
         self._failures = 0
