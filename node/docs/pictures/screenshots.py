@@ -72,6 +72,7 @@ def capture_page(page: Page, port: int) -> None:
     page.wait_for_timeout(3000)
     bottom = page.locator(".side").evaluate("it => it.offsetTop + it.offsetHeight")
     page.set_viewport_size({"width": PAGE_WIDTH, "height": bottom + 12})
+    page.evaluate("scrollTo(0, 0)")
     save(page.screenshot(), "page.png")
 
 
@@ -113,10 +114,14 @@ def capture_cluster(quoit: str, port: int, seconds: int) -> None:
     ):
         client = [quoit, "--client", data]
         wait_for_cluster(client)
-        subprocess.run([*client, "tables", "create", "carts"], check=True)
-        load = ["bench", "--workload=b", "--table=carts", "--keys=1000", "--rate=100"]
+        for table in ["carts", "sessions"]:
+            subprocess.run([*client, "tables", "create", table], check=True)
+        load = [*client, "bench", "--workload=b", f"--seconds={seconds + 120}"]
+        carts = ["--datacenter=dc1", "--table=carts", "--keys=1000", "--rate=100"]
+        sessions = ["--datacenter=dc2", "--table=sessions", "--keys=400", "--rate=60"]
         with (
-            running([*client, *load, f"--seconds={seconds + 120}"]),
+            running([*load, *carts]),
+            running([*load, *sessions]),
             sync_playwright() as playwright,
         ):
             flags = ["--disable-gpu", "--disable-quic", "--disable-lcd-text"]
