@@ -20,6 +20,7 @@ fn changes() -> Changes {
         CopyingStatus { bytes: 3 << 30, recent_bytes: 20 << 20, ..CopyingStatus::default() };
     Changes {
         epoch: Epoch(7),
+        names: Names::default(),
         staged: vec![Staged::Leave(NodeId(1))],
         joining: vec![NodeId(4), NodeId(5)],
         leaving: vec![NodeId(2)],
