@@ -31,10 +31,13 @@
 //! uses the first N of each. Then a seat moves only within its datacenter. Two further kinds of moves change the
 //! datacenters of a row; [`Move`] describes them. They begin to count separately when a member of a second datacenter
 //! joins a cluster whose members were all in one.
+//!
+//! **Changes of N** use the same joint configurations, for one table at a time ([`Rescaling`]).
 
 mod changes;
 mod datacenters;
 mod draft;
+mod encoding;
 mod groups;
 mod levelling;
 mod numbers;
@@ -42,6 +45,7 @@ mod planner;
 mod rack_order;
 mod racks;
 mod recovery;
+mod rescaling;
 mod rules;
 mod running;
 mod seating;
@@ -60,6 +64,7 @@ pub use self::numbers::changed_without_number;
 pub use self::planner::plan;
 pub use self::racks::RackCount;
 pub use self::recovery::{recover, recover_accepted};
+pub use self::rescaling::{Rescaling, Stage, Step, end_rescaling};
 pub use self::running::{Closing, RunningMove, apply_valid};
 pub(crate) use self::separate::moved_row;
 pub use self::separate::{after_moves, planned_owners, rows_after, separated};
@@ -67,15 +72,15 @@ pub use self::voters::{choose_voters, dominant_datacenter};
 pub use self::widths::{narrow, widen};
 use crate::placement::PLACEMENT_MIN;
 use crate::{
-    ClusterRecord, ConfigurationNumber, Epoch, Member, NodeId, REPLICAS_MAX, RecordError,
-    VnodeIndex, Zone,
+    ClusterRecord, ConfigurationNumber, Epoch, Member, NodeId, REPLICAS_MAX, RecordError, Replicas,
+    TableId, VnodeIndex, Zone,
 };
 
 /// Maximum number of members of a cluster, because owners are stored as 16-bit indexes.
 pub const MEMBERS_MAX: usize = 65_535;
 
 /// The state of membership changes. All lists of ids ascend.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 pub struct Layout {
     /// For each recovery from the loss of a majority of the voters: the epoch of the record from which the cluster
     /// continued. Ascending.
@@ -96,9 +101,13 @@ pub struct Layout {
     /// The unfinished moves of the plan, ascending by virtual node and seat.
     pub moves: Vec<Move>,
     /// Whether datacenters count separately: each has N replicas of its own, and local levels ask one of them. Once set,
-    /// it stays. If `false`, the record has the same bytes as without this field, which must stay the last one.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// it stays.
+    #[serde(default)]
     pub is_separate: bool,
+    /// The changes of tables' N that have not ended, in the order in which they run. Only programs with version 7 of the
+    /// protocols can read a layout that has any.
+    #[serde(default)]
+    pub rescalings: Vec<Rescaling>,
 }
 
 /// The transfer of one seat of one virtual node.
@@ -186,7 +195,7 @@ pub enum Change {
     Stage(Vec<Staged>),
     /// Discards the staged changes and the rest of the running plan. Finished moves are not undone. Members that were
     /// to join leave again if they own nothing yet. Members that were to leave, or were declared dead, stay if they
-    /// still own something.
+    /// still own something. A change of N that has steps left is taken back.
     Cancel,
     /// Performs the staged changes and starts the moves of their plan, which replaces an earlier plan.
     Apply(Plan),
@@ -202,6 +211,12 @@ pub enum Change {
     Depart(NodeId),
     /// Chooses the members that vote on the next versions.
     Voters(Vec<NodeId>),
+    /// Stages other numbers of replicas for a table. They have no effect before [`Change::Rescale`].
+    StageReplicas(TableId, Replicas),
+    /// Starts the staged changes of N, which must be these ([`Layout::staged_replicas`]).
+    Rescale(Vec<(TableId, Replicas)>),
+    /// A member has finished its part of the stage of a rescaling that began in this epoch ([`Rescaling::since`]).
+    Ready(NodeId, Epoch),
 }
 
 impl Layout {
@@ -264,7 +279,8 @@ impl Layout {
         {
             return wrong("its joining or leaving nodes are no members or repeated");
         }
-        self.check_moves(record)
+        self.check_moves(record)?;
+        self.check_rescalings(record)
     }
 
     fn check_moves(&self, record: &ClusterRecord) -> Result<(), RecordError> {

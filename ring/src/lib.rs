@@ -28,6 +28,7 @@ mod placement;
 mod quorum;
 mod record;
 mod registers;
+mod replicas;
 mod size_text;
 mod spelling;
 mod table;
@@ -55,6 +56,7 @@ pub use record::{
     ClusterRecord, Extension, JointLists, Preference, REPLICAS_MAX, RecordError, VOTERS_MAX,
     voter_count,
 };
+pub use replicas::Replicas;
 pub use size_text::bytes_text;
 pub use spelling::{Misspelling, check_spelling};
 pub use table::{

@@ -159,10 +159,16 @@ impl ClusterRecord {
     /// The placement for a new table with these numbers of replicas, which ascend by datacenter: that of another table
     /// with the same numbers, or else the lowest one that no table has. `None` if all are in use.
     pub fn placement_for(&self, datacenters: &[(String, u8)]) -> Option<u8> {
-        let of_table = |table: &Table| table.options.replication;
-        let alike = self.tables.iter().find(|table| table.datacenters == datacenters);
-        let is_free = |name: &u8| !self.tables.iter().any(|table| of_table(table) == *name);
-        alike.map(of_table).or_else(|| (PLACEMENT_MIN..=u8::MAX).find(is_free))
+        let lasting = self.tables.iter().filter(|table| table.temporary_placement.is_none());
+        let mut alike = lasting.filter(|table| table.datacenters == datacenters);
+        alike.next().map(Table::placement).or_else(|| self.free_placement()).map(Placement::to_byte)
+    }
+
+    /// The lowest placement from 128 on that no table has or is about to get.
+    pub(crate) fn free_placement(&self) -> Option<Placement> {
+        let mut used = self.placements();
+        used.extend(self.rescaling().and_then(|it| it.announced));
+        (PLACEMENT_MIN..=u8::MAX).map(Placement::new).find(|it| !used.contains(it))
     }
 
     /// Number of replicas of a key in all datacenters together, if datacenters count separately. While a datacenter is

@@ -126,7 +126,14 @@ impl ClusterRecord {
     ) -> Result<Quorum, QuorumError> {
         let placement = placement.into();
         if !self.is_separate() {
-            return Ok(level.required(self.replicas_max(placement))?.into());
+            // A table that is being rescaled has different numbers of replicas in different lists.
+            let count = placement.replicas().unwrap_or_else(|| match self.temporary_placement() {
+                Some(temporary) if temporary == placement => {
+                    u8::try_from(replicas.len()).unwrap_or(u8::MAX)
+                }
+                Some(_) | None => self.replicas_max(placement),
+            });
+            return Ok(level.required(count)?.into());
         }
         let near_part = |count_of: fn(usize) -> usize| {
             let is_near = |node: &NodeId| self.datacenter(*node) == Some(near);

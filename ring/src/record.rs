@@ -109,7 +109,7 @@ impl Preference {
 
 /// The two lists of replicas of a virtual node in a joint configuration. Usually they have the same length, and differ in
 /// one seat: the source has it in the old list, and the learner in the new list. If a datacenter is being added or
-/// removed, one of them has further replicas.
+/// removed, or if a table's N changes, one of them has further replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JointLists {
     /// The replicas before the move; the same as [`ClusterRecord::primaries`].
@@ -234,13 +234,32 @@ impl ClusterRecord {
         self.table_with_placement(placement).map_or(placement.to_byte(), Table::replicas_max)
     }
 
+    /// Number of first seats that a placement uses in a virtual node if the row has enough: in a datacenter, or with `None` in
+    /// the whole row. It differs between virtual nodes while a table is rescaled.
+    pub(crate) fn seats_used(
+        &self,
+        vnode: VnodeIndex,
+        datacenter: Option<&str>,
+        placement: Placement,
+    ) -> usize {
+        if let Some(replicas) = placement.replicas() {
+            return replicas.into();
+        }
+        self.rescaled_replicas(placement, vnode, datacenter).unwrap_or_else(|| match datacenter {
+            Some(datacenter) => self.replicas_in(datacenter, placement),
+            None => self.replicas_max(placement).into(),
+        })
+    }
+
     /// A table whose placement has numbers of its own. All tables with this placement have the same ones.
     fn table_with_placement(&self, placement: Placement) -> Option<&Table> {
         if placement.replicas().is_some() {
             return None;
         }
-        let has_placement =
-            |table: &&Table| table.placement() == placement && !table.datacenters.is_empty();
+        let has_placement = |table: &&Table| {
+            let has_numbers = !table.datacenters.is_empty() || table.temporary_placement.is_some();
+            table.placement() == placement && has_numbers
+        };
         self.tables.iter().find(has_placement)
     }
 
@@ -296,7 +315,7 @@ impl ClusterRecord {
             true => row.len(),
             false => self.primary_count(vnode, placement),
         };
-        let is_used = move |at: usize| !is_separate || self.is_used(row, at, placement);
+        let is_used = move |at: usize| !is_separate || self.is_used(vnode, row, at, placement);
         let of_row = row.iter().copied().enumerate().take(count);
         let of_row = of_row.filter(move |(at, _)| is_used(*at)).map(|(_, index)| index);
         let further = count.saturating_sub(row.len());
@@ -316,9 +335,9 @@ impl ClusterRecord {
     }
 
     /// Whether tables with this placement use a seat of a row, if datacenters count separately.
-    fn is_used(&self, row: &[u16], seat: usize, placement: Placement) -> bool {
+    fn is_used(&self, vnode: VnodeIndex, row: &[u16], seat: usize, placement: Placement) -> bool {
         let datacenter = &self.members[usize::from(row[seat])].zone.datacenter;
-        self.rank(row, seat) < self.replicas_in(datacenter, placement)
+        self.rank(row, seat) < self.seats_used(vnode, Some(datacenter), placement)
     }
 
     /// Place of a seat among those of its datacenter in the same row.
@@ -346,11 +365,13 @@ impl ClusterRecord {
         placement: impl Into<Placement>,
     ) -> Option<JointLists> {
         let placement = placement.into();
-        let joint = self.layout.as_ref()?.joint_move(vnode)?;
+        let Some(joint) = self.layout.as_ref()?.joint_move(vnode) else {
+            return self.lists_of_step(vnode, placement);
+        };
         let old: Vec<NodeId> = self.primaries(vnode, placement).collect();
         if self.is_separate() {
             let row = moved_row(&self.members, &self.owners[vnode.0 as usize], &[joint]);
-            let used = (0..row.len()).filter(|seat| self.is_used(&row, *seat, placement));
+            let used = (0..row.len()).filter(|seat| self.is_used(vnode, &row, *seat, placement));
             let new: Vec<NodeId> =
                 used.map(|seat| self.members[usize::from(row[seat])].id).collect();
             return (new != old).then_some(JointLists { old, new });
@@ -383,7 +404,7 @@ impl ClusterRecord {
     }
 
     fn primary_count(&self, vnode: VnodeIndex, placement: Placement) -> usize {
-        let wanted = usize::from(self.replicas_max(placement));
+        let wanted = self.seats_used(vnode, None, placement);
         match self.layout {
             Some(_) => wanted.min(self.owners[vnode.0 as usize].len()),
             None => wanted,
@@ -454,7 +475,7 @@ impl ClusterRecord {
 
     /// The ids of [`ClusterRecord::placements`]. They are no numbers of replicas.
     pub fn replications(&self) -> BTreeSet<u8> {
-        self.tables.iter().map(|table| table.options.replication).collect()
+        self.tables.iter().map(|table| table.placement().to_byte()).collect()
     }
 
     /// Number of virtual nodes of which a node is an owner.

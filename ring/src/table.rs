@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::placement::PLACEMENT_MIN;
-use crate::{Level, LevelError, Placement};
+use crate::{Level, LevelError, Placement, Replicas};
 
 pub use schema::{SchemaError, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
 
@@ -181,7 +181,7 @@ pub enum DefaultTtl {
 
 impl TableAlteration {
     /// Why the other options of a table cannot change, and what to do instead; for people.
-    pub const FIXED: &'static str = "N, the conflict policy and sloppy quorums of a table cannot \
+    pub const FIXED: &'static str = "the conflict policy and sloppy quorums of a table cannot \
         change, because replicas that learn of the change at different moments would store different \
         data: create another table, and copy the data with `quoit export --format jsonl` and `quoit \
         import --restore`";
@@ -226,18 +226,32 @@ pub struct Table {
     pub datacenters: Vec<(String, u8)>,
     /// The schema, if the values are items with typed attributes.
     pub schema: Option<Arc<TableSchema>>,
+    /// Whether a change of the table's N has ever begun.
+    pub is_rescaled: bool,
+    /// The placement of the table while its N changes ([`Rescaling`](crate::layout::Rescaling)). Then `options` and
+    /// `datacenters` have the greater of the former and the future numbers. Clients never see such a placement.
+    pub temporary_placement: Option<Placement>,
 }
 
 impl Table {
     /// A new table.
     pub fn new(id: TableId, name: impl Into<String>, options: TableOptions) -> Self {
         let name = name.into();
-        Self { id, name, options, is_altered: false, datacenters: Vec::new(), schema: None }
+        Self {
+            id,
+            name,
+            options,
+            is_altered: false,
+            datacenters: Vec::new(),
+            schema: None,
+            is_rescaled: false,
+            temporary_placement: None,
+        }
     }
 
     /// The placement of the table. Tables with the same placement have the same replicas.
     pub fn placement(&self) -> Placement {
-        Placement::new(self.options.replication)
+        self.temporary_placement.unwrap_or(Placement::new(self.options.replication))
     }
 
     /// The greatest number of replicas in one datacenter, or in the whole cluster if datacenters do not count separately.
@@ -254,12 +268,7 @@ impl Table {
 
     /// The number of replicas in each datacenter, for people: `3`, or `dc1=3,dc2=2` if the numbers differ.
     pub fn replicas_text(&self) -> String {
-        let most = self.replicas_max();
-        if self.datacenters.iter().all(|(_, replicas)| *replicas == most) {
-            return most.to_string();
-        }
-        let numbers = self.datacenters.iter().map(|(name, replicas)| format!("{name}={replicas}"));
-        numbers.collect::<Vec<_>>().join(",")
+        Replicas::of(self).to_string()
     }
 
     /// Whether the table has these numbers of replicas, as a request to create it names them. A datacenter that one of
@@ -296,6 +305,7 @@ impl Table {
         numbers.all(|replicas| (1..PLACEMENT_MIN).contains(&replicas))
             && self.datacenters.is_sorted_by(|a, b| a.0 < b.0)
             && self.options.replication > 0
+            && self.temporary_placement.is_none_or(|it| it.replicas().is_none())
     }
 
     /// The options with the greatest number of replicas in place of the name of a placement. Programs that do not know
@@ -310,9 +320,11 @@ impl Table {
     }
 
     /// Whether a request to create a table with `options` succeeds because this table exists. If the table was altered,
-    /// the options that an alteration can change may differ.
+    /// the options that an alteration can change may differ, and so may N if it was changed.
     pub fn satisfies(&self, options: &TableOptions) -> bool {
-        let may_differ = self.is_altered && TableAlteration::reaches(&self.options, options);
+        let replication = if self.is_rescaled { options } else { &self.options }.replication;
+        let present = TableOptions { replication, ..self.options.clone() };
+        let may_differ = self.is_altered && TableAlteration::reaches(&present, options);
         self.options == *options || may_differ
     }
 }

@@ -127,6 +127,8 @@ features! {
     ExpiringCounters = 40,
     /// SDKs edit the items of a table with a schema, and its expiry attribute changes.
     Items = 35,
+    /// The N of a table changes.
+    Rescaling = 25,
 }
 
 impl Feature {
@@ -168,6 +170,7 @@ impl Feature {
             | Self::MemberLosses
             | Self::DatacenterLeaves
             | Self::DatacenterLosses
+            | Self::Rescaling
             | Self::VoterLosses => commands.any(|it| Self::of_command(it.command) == Some(self)),
             Self::DatacenterJoins => {
                 datacenters.is_some_and(|it| it.count() > initial_datacenters(schedule))
@@ -221,6 +224,7 @@ impl Feature {
                 | Self::VoterLosses
                 | Self::LostDisks
                 | Self::Damage
+                | Self::Rescaling
         );
         self.is_planned(&report.schedule)
             && (!may_be_left_out || report.tally.features.contains(&self))
@@ -237,6 +241,7 @@ impl Feature {
             Command::CloseDatacenter { .. } => Some(Self::DatacenterLeaves),
             Command::BurnDatacenter { .. } => Some(Self::DatacenterLosses),
             Command::LoseVoters { .. } => Some(Self::VoterLosses),
+            Command::Rescale { .. } => Some(Self::Rescaling),
             Command::Apply | Command::Cancel | Command::Recover => None,
         }
     }

@@ -29,7 +29,7 @@ pub use faults::{Fault, PlannedFault};
 pub use items::{ItemOperation, Items};
 pub use kinds::Kind;
 pub use levels::{Datacenters, Levels, Place};
-pub use members::{Command, Membership, PlannedCommand};
+pub use members::{Command, Membership, PlannedCommand, Rescaled};
 pub use moments::{Moment, MoveFault, Role, Strike};
 pub use profile::Profile;
 pub use quoit_simulated_cluster::stream;

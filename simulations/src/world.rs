@@ -56,6 +56,7 @@ mod recovery;
 mod removal;
 mod replacements;
 mod requests;
+mod rescaling;
 mod responses;
 mod storage;
 mod tables;

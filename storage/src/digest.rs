@@ -70,6 +70,20 @@ pub struct Delta {
     pub bytes: i64,
 }
 
+impl Delta {
+    /// The change that undoes this one.
+    pub(crate) fn inverse(&self) -> Self {
+        let inverse = |it: &BucketDelta| BucketDelta { pairs: it.pairs.saturating_neg(), ..*it };
+        Self {
+            permanent: self.permanent,
+            buckets: self.buckets.iter().map(inverse).collect(),
+            live: self.live.saturating_neg(),
+            tombstones: self.tombstones.saturating_neg(),
+            bytes: self.bytes.saturating_neg(),
+        }
+    }
+}
+
 /// The change of one bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BucketDelta {

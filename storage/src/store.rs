@@ -15,6 +15,7 @@
 //! | damaged and lost data | `vnodes`, then `loss` |
 //! | repair between replicas | `compare` (anti-entropy), `hints`, `scrub` |
 //! | garbage collection | `collect` |
+//! | a change of a table's N | `labels` |
 //! | data that a fallback keeps | `stand_ins` |
 //! | snapshots | `freeze` (takes one), `frozen` (reads one) |
 //!
@@ -41,6 +42,7 @@ mod frozen;
 mod heads;
 mod held;
 mod hints;
+mod labels;
 mod log_space;
 mod loss;
 mod lost_keys;
@@ -89,6 +91,7 @@ pub use distrust::{Distrust, PlacementSet};
 pub use flushed::FlushedError;
 pub use frozen::{Frozen, FrozenRow, FrozenTrust, Known, Stream};
 pub use hints::{CountedHints, Hint, HintFigures, Hints};
+pub use labels::{LabelSearch, Mislabelled};
 pub use loss::{is_held_by_others, vnodes_of};
 pub use maintainer::Maintainer;
 pub use mutation::{Change, Mutation, MutationOutcome};

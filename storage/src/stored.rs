@@ -3,8 +3,8 @@
 //! ```text
 //! u8 format, 1 | u8 flags (1: incomplete) | u8 placement | u32 era | u64 checksum | the encoded set
 //! ```
-//! The checksum covers everything else and the key, so a set under a wrong key counts as damaged. N is the
-//! placement of the key's table. It selects the digests that count the key, so the digests can be computed
+//! The checksum covers everything else and the key, so a set under a wrong key counts as damaged. The
+//! placement of the key's table is the key's **label** (see `store::labels`). It selects the digests that count the key, so the digests can be computed
 //! from the tables alone.
 //!
 //! **Incomplete** means that writes under this key may have been lost. The replica still merges sets, but it neither

@@ -40,8 +40,8 @@ pub use json::{datacenters_json, holder_json, put_bytes, put_size, size_json};
 pub use key_change::{ChangeDone, KeyChange};
 pub use load::Load;
 pub use members::{
-    Changes, CopyRates, Disks, KnownChanges, Learner, PlanRow, Proposal, RackChanges, staged_in,
-    staged_text,
+    Changes, CopyRates, Disks, KnownChanges, Learner, PlanRow, Proposal, RackChanges,
+    ReplicaChange, ReplicaPlan, staged_in, staged_text,
 };
 pub use notation::{Notation, Unfit, item_json, key_value, read_item};
 pub use overview::{ClusterOverview, HotKeyRow, LargeSetRow, SlowKeyRow};

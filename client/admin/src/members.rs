@@ -6,7 +6,9 @@ mod changes;
 mod datacenters;
 mod disks;
 mod plan;
+mod rescaling;
 
 pub use self::changes::{Changes, KnownChanges, Learner, staged_in, staged_text};
 pub use self::disks::{CopyRates, Disks};
 pub use self::plan::{PlanRow, Proposal, RackChanges};
+pub use self::rescaling::{ReplicaChange, ReplicaPlan};

@@ -32,6 +32,7 @@ pub fn shortages(
     record: &ClusterRecord,
     is_available: impl Fn(NodeId, VnodeIndex, Placement) -> bool,
 ) -> Vec<Shortage> {
+    let is_available = |node, vnode, table: &Table| is_available(node, vnode, table.placement());
     shortages_among(record, |_, _, _| true, is_available)
 }
 
@@ -39,14 +40,14 @@ pub fn shortages(
 /// which ones are not such nodes. The levels of the writes did not count the others.
 fn shortages_among(
     record: &ClusterRecord,
-    was_replica: impl Fn(NodeId, VnodeIndex, Placement) -> bool,
-    is_available: impl Fn(NodeId, VnodeIndex, Placement) -> bool,
+    was_replica: impl Fn(NodeId, VnodeIndex, &Table) -> bool,
+    is_available: impl Fn(NodeId, VnodeIndex, &Table) -> bool,
 ) -> Vec<Shortage> {
     let mut shortages = Vec::new();
     for table in &record.tables {
         let options = &table.options;
-        let was_replica = |node, vnode| was_replica(node, vnode, table.placement());
-        let is_available = |node, vnode| is_available(node, vnode, table.placement());
+        let was_replica = |node, vnode| was_replica(node, vnode, table);
+        let is_available = |node, vnode| is_available(node, vnode, table);
         let (mut vnodes, mut lacking) = (0, BTreeMap::new());
         for vnode in record.vnodes.all() {
             let replicas: Vec<NodeId> = match options.sloppy {
@@ -158,12 +159,12 @@ mod tests {
     fn a_node_that_was_no_replica_yet_has_no_writes_of_its_own() {
         let mut record = sample::separate_record();
         record.tables[0].options.write_level = Level::Quorum;
-        let is_available = |node: NodeId, _, _| node.0 <= 2;
-        let was_replica = |node: NodeId, _, _| node.0 <= 3;
+        let is_available = |node: NodeId, _, _: &Table| node.0 <= 2;
+        let was_replica = |node: NodeId, _, _: &Table| node.0 <= 3;
         let found = |shortages: Vec<Shortage>| {
             shortages.iter().any(|shortage| shortage.table == record.tables[0].name)
         };
-        assert!(found(shortages(&record, is_available)));
+        assert!(found(shortages(&record, |node, _, _| node.0 <= 2)));
         assert!(!found(shortages_among(&record, was_replica, is_available)));
     }
 }

@@ -14,6 +14,7 @@ mod init;
 mod patience;
 mod plan;
 mod recover;
+mod rescale;
 mod resize;
 mod stage;
 
@@ -34,6 +35,7 @@ pub(crate) use self::apply::apply;
 pub(crate) use self::init::init;
 pub(crate) use self::plan::show as plan;
 pub(crate) use self::recover::recover;
+pub(crate) use self::rescale::stage as stage_replicas;
 pub(crate) use self::resize::resize;
 pub(crate) use self::stage::{alter, cancel, join, leave, remove, replace};
 

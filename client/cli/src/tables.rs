@@ -18,9 +18,11 @@ use serde_json::{Value, json};
 use crate::command;
 use crate::duration::{ParseTimeToLiveError, TimeToLive, compact};
 use crate::failure::CommandError;
+use crate::members::stage_replicas;
 use crate::output::{Output, confirm, note};
 use crate::render::Grid;
 use creation::{CreateArguments, create};
+use replicas::{Replicas, ReplicasParser};
 
 /// Default N of a new table in a cluster that has enough members.
 const REPLICATION_DEFAULT: usize = 3;
@@ -39,11 +41,13 @@ enum TablesAction {
     List,
     /// Create a table. It is no error if the table exists with the same options, or was altered since its creation.
     Create(CreateArguments),
-    /// Change the default levels of a table, and how long its values live.
+    /// Change the number of replicas of a table, its default levels, and how long its values live.
     ///
     /// The new levels hold for requests that name none. Reads may miss writes from before the change until the
     /// replicas are in sync (`quoit repair status`), unless R + W > N holds for the new R and the old W. Values that
     /// exist keep the time to live that they have.
+    ///
+    /// Another N is only staged: `quoit plan` shows what follows, and `quoit apply` starts it. The table stays in use.
     ///
     /// In a table with a schema, --ttl-attribute and --no-ttl-attribute also apply to the items that exist. The command
     /// reads all items for that.
@@ -71,9 +75,10 @@ struct AlterArguments {
     /// In a table with a schema: let no item expire.
     #[arg(long, conflicts_with_all = ["read", "write", "ttl", "ttl_attribute"])]
     no_ttl_attribute: bool,
+    /// N: the number of replicas, or one for each datacenter, such as dc1=3,dc2=2.
+    #[arg(long = "n", value_name = "N", value_parser = ReplicasParser, conflicts_with_all = ["ttl_attribute", "no_ttl_attribute"])]
+    replication: Option<Replicas>,
     /// Options of `create` that cannot be altered. They are accepted here so that the error can say why.
-    #[arg(long = "n", hide = true)]
-    replication: Option<String>,
     #[arg(long, hide = true)]
     policy: Option<String>,
     #[arg(long, hide = true)]
@@ -91,7 +96,7 @@ fn parse_default_ttl(text: &str) -> Result<DefaultTtl, ParseTimeToLiveError> {
 
 impl AlterArguments {
     fn alteration(&self) -> Result<TableAlteration, CommandError> {
-        if self.replication.is_some() || self.policy.is_some() || self.sloppy {
+        if self.policy.is_some() || self.sloppy {
             return Err(CommandError::BadInput(format!("not altered: {}", TableAlteration::FIXED)));
         }
         if self.key.is_some() {
@@ -100,9 +105,11 @@ impl AlterArguments {
         }
         let alteration =
             TableAlteration { read_level: self.read, write_level: self.write, ttl: self.ttl };
-        if alteration == TableAlteration::default() && !self.alters_expiry_attribute() {
-            let text =
-                "nothing to alter: say what is to change with --r, --w, --ttl or --ttl-attribute";
+        if alteration == TableAlteration::default()
+            && !self.alters_expiry_attribute()
+            && self.replication.is_none()
+        {
+            let text = "nothing to alter: say what is to change with --n, --r, --w, --ttl or --ttl-attribute";
             return Err(CommandError::BadInput(text.to_owned()));
         }
         Ok(alteration)
@@ -176,6 +183,14 @@ async fn alter(
     output: Output,
 ) -> Result<(), CommandError> {
     let (name, alteration) = (&arguments.name, arguments.alteration()?);
+    if let Some(replicas) = arguments.replication.clone() {
+        // The levels come first, because the new N is checked against them.
+        if alteration != TableAlteration::default() {
+            client.alter_table(&stored_name(name), alteration).await?;
+            note(&format!("the other options of the table {name} are altered"));
+        }
+        return stage_replicas(client, name, replicas.into(), output).await;
+    }
     let record = if arguments.alters_expiry_attribute() {
         schemas::alter_expiry(client, name, arguments.ttl_attribute.as_deref()).await?;
         client.record()
@@ -419,7 +434,6 @@ mod tests {
         };
         assert!(refusal(arguments()).contains("--r, --w, --ttl or"));
         for fixed in [
-            AlterArguments { replication: Some("5".to_owned()), ..arguments() },
             AlterArguments { policy: Some("siblings".to_owned()), ..arguments() },
             AlterArguments { sloppy: true, ..arguments() },
             AlterArguments { key: Some("id:S".to_owned()), ..arguments() },

@@ -73,6 +73,14 @@ pub fn levels_in(
     write: Level,
 ) -> Result<(Level, Level), NotPromised> {
     let options = &table.options;
+    // A fixed number may be no majority any more, and this record may not show that yet.
+    let relative = |level: Level| match level {
+        Level::One | Level::Two | Level::Three | Level::Exactly(_) if table.is_rescaled => {
+            Level::Quorum
+        }
+        level => level,
+    };
+    let (read, write) = (relative(read), relative(write));
     if !record.is_separate() {
         return levels(options, read, write);
     }

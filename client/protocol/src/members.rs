@@ -2,7 +2,7 @@
 //! sends it to a node.
 
 use quoit_ring::layout::{Plan, Staged, planned_owners};
-use quoit_ring::{Applicant, ClusterRecord, NodeId};
+use quoit_ring::{Applicant, ClusterRecord, NodeId, Replicas, TableId};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
@@ -12,6 +12,8 @@ use crate::rights::Need;
 pub const MEMBERS_SINCE: u16 = 6;
 /// The oldest client protocol with [`MembersChange::Claim`] and [`MembersChange::ApplyInstead`].
 pub const NAMES_SINCE: u16 = 7;
+/// The oldest client protocol with changes of a table's N, in requests and in the layout of a record.
+pub const RESCALINGS_SINCE: u16 = 7;
 /// The request number of a [`RecordAnswer`](crate::RecordAnswer) that a node sends without a request. When members have
 /// joined or left, each node sends the record to all its clients in this way. Otherwise, after enough changes, an idle
 /// client might know no member any more. Older clients ignore such an answer.
@@ -52,6 +54,7 @@ impl Describe for ChangeMembers {
     fn facts(&self) -> Facts<'_> {
         Facts {
             version_min: match self.change {
+                MembersChange::StageReplicas(..) | MembersChange::Rescale(_) => RESCALINGS_SINCE,
                 MembersChange::Claim(_) | MembersChange::ApplyInstead(_) => NAMES_SINCE,
                 _ => MEMBERS_SINCE,
             },
@@ -67,6 +70,8 @@ impl Describe for ChangeMembers {
                 MembersChange::Apply(_) | MembersChange::ApplyInstead(_) => "apply_plan",
                 MembersChange::Claim(_) => "claim_name",
                 MembersChange::Recover(_) => "recover_cluster",
+                MembersChange::StageReplicas(..) => "stage_replicas",
+                MembersChange::Rescale(_) => "apply_replicas",
             }),
         }
     }
@@ -90,8 +95,17 @@ impl Describe for ChangeMembers {
             }
             MembersChange::Claim(applicant) => Some(applicant.name.to_string()),
             MembersChange::Recover(record) => Some(format!("version {}", record.epoch)),
+            MembersChange::StageReplicas(table, replicas) => Some(replicas_text(*table, replicas)),
+            MembersChange::Rescale(staged) => {
+                let texts = staged.iter().map(|(table, replicas)| replicas_text(*table, replicas));
+                Some(texts.collect::<Vec<_>>().join(", "))
+            }
         }
     }
+}
+
+fn replicas_text(table: TableId, replicas: &Replicas) -> String {
+    format!("table {} N={replicas}", table.0)
 }
 
 /// A change of the members that an operator asks for. See [`quoit_ring::layout::Change`].
@@ -111,6 +125,10 @@ pub enum MembersChange {
     /// Like `Apply`, but the changes of this plan take the place of all staged ones. Its joins must be staged. Nodes that
     /// wait stage their joins again and again, so separate steps could be overtaken for ever.
     ApplyInstead(Plan),
+    /// Stage other numbers of replicas for a table. They have no effect before `Rescale`.
+    StageReplicas(TableId, Replicas),
+    /// Start these staged changes of N.
+    Rescale(Vec<(TableId, Replicas)>),
 }
 
 impl MembersChange {
@@ -170,8 +188,16 @@ pub struct CopyingStatus {
 /// The name stands for the staged changes and for the owners after the plan. So it stays the same while moves of a
 /// running plan finish.
 pub fn plan_name(record: &ClusterRecord, plan: &Plan) -> String {
-    let bytes = rmp_serde::to_vec(&(&plan.staged, planned_owners(record, plan)));
-    let bytes = bytes.expect("plain data always encodes into memory");
+    name_of(&(&plan.staged, planned_owners(record, plan)))
+}
+
+/// The same for the plan of staged changes of N.
+pub fn replicas_name(staged: &[(TableId, Replicas)]) -> String {
+    name_of(&staged)
+}
+
+fn name_of(plan: &impl Serialize) -> String {
+    let bytes = rmp_serde::to_vec(plan).expect("plain data always encodes into memory");
     format!("{:04x}", xxhash_rust::xxh3::xxh3_64_with_seed(&bytes, 0) & 0xffff)
 }
 

@@ -473,6 +473,8 @@ impl State {
             MembersChange::Cancel => Change::Cancel,
             MembersChange::Apply(plan) | MembersChange::ApplyInstead(plan) => Change::Apply(plan),
             MembersChange::Claim(_) => unreachable!("only nodes claim names"),
+            MembersChange::StageReplicas(table, replicas) => Change::StageReplicas(table, replicas),
+            MembersChange::Rescale(staged) => Change::Rescale(staged),
             MembersChange::Recover(record) => {
                 *self.record.lock().unwrap() = *record;
                 return self.members(node);

@@ -42,6 +42,9 @@ pub(crate) struct Cluster {
     /// Whether members have changed without this node: a peer with a newer record has refused a request because of its
     /// configuration number.
     pub(crate) has_missed_changes: bool,
+    /// Whether the store may hold keys with the former placement of their table. Until they are relabelled, this node must not
+    /// compare itself with others (`membership::relabelling`).
+    pub(crate) is_relabelling: bool,
 }
 
 /// The state of this node's process as a member, from its start to its stop.
@@ -73,7 +76,16 @@ impl Cluster {
             durable_asked: false,
         };
         let liveness = Liveness::default();
-        Self { config, consensus, continuity, liveness, clocks, process, has_missed_changes: false }
+        Self {
+            config,
+            consensus,
+            continuity,
+            liveness,
+            clocks,
+            process,
+            has_missed_changes: false,
+            is_relabelling: false,
+        }
     }
 
     /// The id of this node.
@@ -155,7 +167,8 @@ impl Cluster {
         self.consensus.members().any(|member| member == node)
     }
 
-    /// The owners in the datacenter that a joint configuration removes from a virtual node.
+    /// The owners in the datacenter that a joint configuration removes from a virtual node, or the replica that it takes from
+    /// a table whose N is lowered.
     pub(crate) fn closed_owners(&self, vnode: VnodeIndex) -> Vec<NodeId> {
         let Some(record) = self.consensus.current() else { return Vec::new() };
         record.joint_closing(vnode).map(|it| record.closed_owners(&it)).unwrap_or_default()

@@ -5,6 +5,7 @@
 //! | [`learner`] | a member that is to get seats: copies the data, and enters and finishes its moves |
 //! | [`closing`] | an owner that stays while a datacenter is removed: gives the others what they lack |
 //! | [`leftovers`] | a former owner: gives the present owners what they lack, and has its data deleted |
+//! | [`relabelling`] | any member while a table's N changes: gives its keys the table's next placement |
 //! | [`coordination`] | a former coordinator of writes: forwards them to other owners |
 //! | [`upkeep`] | any member: abandons moves whose learner is lost, chooses voters, and lets members depart |
 //!
@@ -22,6 +23,7 @@ mod coordination;
 mod learner;
 mod leftovers;
 mod pings;
+mod relabelling;
 mod upkeep;
 mod version;
 mod waits;
@@ -30,7 +32,7 @@ use std::collections::BTreeSet;
 
 use quoit_protocol::members::CopyingStatus;
 use quoit_ring::layout::Change;
-use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
 
 use self::closing::Closings;
 pub(crate) use self::closing::rebuild_tally;
@@ -38,6 +40,7 @@ use self::coordination::Coordination;
 use self::learner::{Learner, forget_actor};
 use self::leftovers::Leftovers;
 use self::pings::Pings;
+use self::relabelling::Relabelling;
 use self::upkeep::Upkeep;
 use self::waits::{Setbacks, Wait};
 use crate::cluster::Cluster;
@@ -64,13 +67,14 @@ pub(crate) struct Membership {
     learner: Learner,
     closings: Closings,
     leftovers: Leftovers,
+    relabelling: Relabelling,
     upkeep: Upkeep,
     pub(crate) pings: Pings,
     pub(crate) coordination: Coordination,
     transfers: Transfers,
     setbacks: Setbacks,
-    /// The virtual nodes that the store was asked to distrust, until it has answered.
-    distrusting: Vec<VnodeIndex>,
+    /// The virtual nodes that the store was asked to distrust, until it has answered, and the placement if it is only one.
+    distrusting: Option<(Vec<VnodeIndex>, Option<Placement>)>,
     /// The last call of [`Membership::advance`].
     looked_at: Instant,
     /// When [`Membership::advance`] is to be called; `None` while the record has no layout.
@@ -117,17 +121,25 @@ impl Membership {
         changes.extend(self.closings.advance(recovery, &mut self.transfers, turn));
         // If this node owned the virtual node before, the present owners first get what they lack.
         if let Some(record) = turn.cluster.consensus.current() {
-            let learned = self.learner.to_distrust(recovery);
+            let learned = self.learner.to_distrust(recovery, None);
             to_distrust.extend(learned.filter(|vnode| self.leftovers.may_learn(*vnode, record)));
             self.setbacks.follow(record, turn.own(), &leftover_vnodes.unsent);
         }
-        self.distrust(to_distrust, turn);
+        self.distrust(to_distrust, None, turn);
+        if let Some(temporary) =
+            turn.cluster.consensus.current().and_then(|it| it.temporary_placement())
+        {
+            let learned = self.learner.to_distrust(recovery, Some(temporary)).collect();
+            self.distrust(learned, Some(temporary), turn);
+        }
+        changes.extend(self.relabelling.advance(recovery, &mut self.transfers, turn));
         // After `leftovers`, because a member must not depart while it has any.
         let upkeep = self.upkeep.advance(is_forwarding, turn, hints, leftover_vnodes).into_iter();
         changes.extend(upkeep.filter_map(|change| self.pings.spare_heard(change, turn)));
         let due = [
             self.learner.next_deadline(now),
             self.closings.next_deadline(now),
+            self.relabelling.next_deadline(now),
             self.upkeep.next_due(),
         ];
         self.wake = due.into_iter().flatten().chain([now.plus_ms(LOOK_MS)]).min();
@@ -139,14 +151,47 @@ impl Membership {
         self.upkeep.is_departing
     }
 
-    /// Has the store distrust virtual nodes, one request at a time.
-    fn distrust(&mut self, mut vnodes: Vec<VnodeIndex>, turn: &mut Turn<'_>) {
+    /// Follows the placements of the tables in the record in force. Returns whether a rescaled table has got another one.
+    pub(crate) fn follow_labels(
+        &mut self,
+        record: &ClusterRecord,
+        own: NodeId,
+        recovery: &Recovery,
+        now: Instant,
+    ) -> bool {
+        let has_changed = self.relabelling.follow(record, own, recovery, now);
+        if has_changed {
+            // Leftovers are known by their placements, so they are searched again.
+            self.leftovers.on_loss();
+        }
+        has_changed
+    }
+
+    /// Has the virtual nodes searched for former labels that the store distrusts after a loss.
+    pub(crate) fn check_labels_of_lost(&mut self, recovery: &Recovery) {
+        self.relabelling.on_loss(recovery);
+    }
+
+    /// Whether keys may have former labels.
+    pub(crate) fn is_relabelling(&self) -> bool {
+        self.relabelling.is_under_way()
+    }
+
+    /// Has the store distrust virtual nodes, one request at a time: for all tables, or for `only` one placement.
+    fn distrust(
+        &mut self,
+        mut vnodes: Vec<VnodeIndex>,
+        only: Option<Placement>,
+        turn: &mut Turn<'_>,
+    ) {
         vnodes.sort_unstable();
         vnodes.dedup();
-        if !vnodes.is_empty() && self.distrusting.is_empty() {
-            self.distrusting.clone_from(&vnodes);
-            turn.outbox
-                .ask_storage_for_core(CoreTask::Distrust, StorageRequest::Distrust { vnodes });
+        if !vnodes.is_empty() && self.distrusting.is_none() {
+            self.distrusting = Some((vnodes.clone(), only));
+            turn.outbox.ask_storage_for_core(
+                CoreTask::Distrust,
+                StorageRequest::Distrust { vnodes, only },
+            );
         }
     }
 
@@ -159,9 +204,8 @@ impl Membership {
         turn: &Turn<'_>,
         dots: &mut Dots,
     ) {
-        let vnodes = std::mem::take(&mut self.distrusting);
-        if is_durable {
-            recovery.add(&vnodes);
+        if let Some((vnodes, only)) = self.distrusting.take().filter(|_| is_durable) {
+            recovery.add(&vnodes, only);
             vnodes.into_iter().for_each(|vnode| forget_actor(vnode, dots));
             self.wake_at(turn.instant());
         }
@@ -201,7 +245,12 @@ impl Membership {
         turn: &mut Turn<'_>,
         pacing: &mut Pacing,
     ) {
-        if !self.leftovers.is_looking(number) {
+        if self.relabelling.awaits(number) {
+            self.relabelling.on_storage(answer, &mut self.transfers, turn, pacing);
+            if let Some(at) = self.relabelling.next_deadline(turn.instant()) {
+                self.wake_at(at);
+            }
+        } else if !self.leftovers.is_looking(number) {
             self.transfers.on_storage(number, answer, turn, pacing);
             self.wake_after_transfers(turn.instant());
         } else if self.leftovers.on_looked(number, answer, &mut self.transfers, turn) {
@@ -290,6 +339,7 @@ impl Membership {
         let mut waits: BTreeSet<Wait> = self.learner.waits(record, &cluster.liveness);
         waits.extend(self.closings.waits(record, recovery, cluster));
         waits.extend(self.leftovers.waits(record, is_awaited, &cluster.liveness));
+        waits.extend(self.relabelling.waits(record, recovery, cluster));
         waits.extend(self.setbacks.waits(is_awaited, cluster));
         waits.extend(waits::of_member(record, cluster, hints));
         waits.iter().map(|wait| wait.text(own)).collect()

@@ -178,6 +178,7 @@ impl NodeCore {
         // The process may have ended between the decision to drop a table and the deletion of the table's data.
         core.update_scrubbed_tables(now.instant);
         core.follow_owners();
+        core.follow_labels(now);
         core.wake_membership(now);
         core
     }
@@ -225,6 +226,7 @@ impl NodeCore {
         // messages to this node itself, which `finish_event` delivers.
         self.on_vnodes_merged(now);
         self.trust_refilled_vnodes(now, effects);
+        self.end_relabelling(now);
         self.advance_membership(now, effects);
         self.finish_event(now, effects);
     }

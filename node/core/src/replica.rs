@@ -422,6 +422,7 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
         | StorageAnswer::Gathered(..)
         | StorageAnswer::Hints(_)
         | StorageAnswer::Scrubbed(_)
+        | StorageAnswer::Mislabelled(_)
         | StorageAnswer::Recounted { .. }
         | StorageAnswer::Saved(_)
         | StorageAnswer::Collectible(_)

@@ -12,9 +12,9 @@ use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId, VnodeIn
 use quoit_storage::engine::Direction;
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::{
-    Collectible, Distrust, FallbackWrite, Hint, Hints, Mutation, MutationOutcome, PageRow,
-    PlacementSet, Portion, Promised, Range, ReadResult, Reconciliation, Root, RootsCompared, Row,
-    ScrubStep, Scrubbed, StoreFigures, Survey,
+    Collectible, Distrust, FallbackWrite, Hint, Hints, LabelSearch, Mislabelled, Mutation,
+    MutationOutcome, PageRow, PlacementSet, Portion, Promised, Range, ReadResult, Reconciliation,
+    Root, RootsCompared, Row, ScrubStep, Scrubbed, StoreFigures, Survey,
 };
 use quoit_storage::version::Dot;
 
@@ -124,12 +124,16 @@ pub enum StorageRequest {
     Distrust {
         /// The virtual nodes.
         vnodes: Vec<VnodeIndex>,
+        /// The placement that is distrusted; `None` for all tables.
+        only: Option<Placement>,
     },
     /// Forget the promises for keys of `register` tables in virtual nodes that this node is to learn. Answered by
     /// [`StorageAnswer::Saved`].
     ForgetPromises {
         /// The virtual nodes.
         vnodes: BTreeSet<VnodeIndex>,
+        /// The table whose promises are forgotten; `None` for all tables.
+        only: Option<TableId>,
     },
     /// Delete keys and out-of-line values of virtual nodes that this node has handed over. Answered by
     /// [`StorageAnswer::Saved`], which is an error if the store trusts one of these virtual nodes.
@@ -276,6 +280,8 @@ pub enum StorageRequest {
     },
     /// Read and verify the next entries of the store. Answered by [`StorageAnswer::Scrubbed`].
     Scrub(Box<ScrubStep>),
+    /// Find the next keys whose labels are not the placements of their tables. Answered by [`StorageAnswer::Mislabelled`].
+    FindMislabelled(Box<LabelSearch>),
     /// Compute leaf digests anew from the stored data. Answered by [`StorageAnswer::Recounted`].
     RecountLeaves {
         /// Indices of the leaves.
@@ -377,6 +383,8 @@ pub enum StorageAnswer {
     Gathered(usize, Vec<Row>, bool),
     /// What one step of the scrub has read and found.
     Scrubbed(Box<Scrubbed>),
+    /// The keys with wrong labels, or why the tables cannot be read now.
+    Mislabelled(Result<Mislabelled, String>),
     /// The leaf digests were computed anew.
     Recounted {
         /// Indices of the leaves.
@@ -409,7 +417,9 @@ impl StorageRequest {
             Self::Gather { .. } | Self::ReadStandIns { .. } | Self::NextHints { .. } => {
                 Some(ReadClass::Handoff)
             }
-            Self::Survey { .. } | Self::Reconcile { .. } => Some(ReadClass::Repair),
+            Self::Survey { .. } | Self::Reconcile { .. } | Self::FindMislabelled(_) => {
+                Some(ReadClass::Repair)
+            }
             Self::Scrub(_) => Some(ReadClass::Scrub),
             Self::Apply { .. }
             | Self::Learn { .. }

@@ -45,7 +45,10 @@ enum LevelJson {
 }
 
 /// The options of a table that cannot be altered.
-const FIXED_OPTIONS: [&str; 3] = ["n", "policy", "sloppy"];
+const FIXED_OPTIONS: [&str; 2] = ["policy", "sloppy"];
+/// Why an alteration cannot change N.
+const N_NEEDS_PLAN: &str = "another N moves data, so an operator must plan it: run `quoit tables alter TABLE --n N`, \
+    `quoit plan` and `quoit apply`";
 
 /// The options in a request body. An option that is left out gets its default when a table is created, and stays as
 /// it is when a table is altered.
@@ -334,6 +337,9 @@ fn take_replicas(options: &mut Json) -> Result<BTreeMap<String, u8>, Problem> {
 
 /// Reads the changes of an existing table. `"ttl_ms": null` removes the default time to live.
 fn alteration(document: Json) -> Result<TableAlteration, Problem> {
+    if document.get("n").is_some() {
+        return Err(invalid(N_NEEDS_PLAN.to_owned()));
+    }
     if FIXED_OPTIONS.iter().any(|name| document.get(name).is_some()) {
         return Err(invalid(TableAlteration::FIXED.to_owned()));
     }

@@ -13,6 +13,7 @@ use quoit_protocol::access::ACCESS_SINCE;
 use quoit_protocol::activity::{Measured, OperationActivity};
 use quoit_protocol::change::EXACT_CHANGES_SINCE;
 use quoit_protocol::facts::Label;
+use quoit_protocol::members::RESCALINGS_SINCE;
 use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, Seen, TraceId};
 use quoit_ring::ClusterRecord;
@@ -105,6 +106,7 @@ impl Callers {
             ClientResponse::Got(got) if got.siblings.is_empty() => &mut got.context,
             ClientResponse::Changed(changed) if !changed.is_done => &mut changed.context,
             ClientResponse::Welcome(_) | ClientResponse::Members(_) => {
+                self.withhold_rescalings(connection, message);
                 return self.withhold_rules(connection, message);
             }
             _ => return,
@@ -115,6 +117,18 @@ impl Callers {
             && Seen::of_context(context).is_some_and(|seen| seen.is_of_absent_key())
         {
             context.clear();
+        }
+    }
+
+    /// Keeps the changes of N from an older client, which would refuse the record.
+    fn withhold_rescalings(&self, connection: ConnectionId, message: &mut ClientResponse) {
+        let knows_them = |caller: &Caller| caller.version >= RESCALINGS_SINCE;
+        if let ClientResponse::Members(members) = message
+            && !self.connected.get(&connection).is_some_and(knows_them)
+        {
+            let accepted = members.accepted.iter_mut().map(|accepted| &mut accepted.record);
+            let layouts = members.record.iter_mut().chain(accepted).flat_map(|it| &mut it.layout);
+            layouts.for_each(|layout| layout.rescalings.clear());
         }
     }
 

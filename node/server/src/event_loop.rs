@@ -98,6 +98,8 @@ pub struct EventLoop {
     announced_incarnation: Option<u64>,
     /// The members of the record in force; empty before the first record.
     members: Vec<Member>,
+    /// The epoch in which the stage of the running change of N began, as clients last heard of it.
+    rescaling_stage: Option<quoit_ring::Epoch>,
     relocation: Relocation,
     data_directory: PathBuf,
     forecast: Forecast,

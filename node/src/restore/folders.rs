@@ -141,7 +141,7 @@ impl Folders {
         let source = |(node, snapshot): &(NodeId, Snapshot)| {
             let frozen = snapshot.read(&scratch.path().join(node.to_string()), &options);
             let frozen = frozen.map_err(|error| CommandError::BadInput(with_sources(&error)))?;
-            Ok(Source { node: *node, frozen })
+            Ok(Source { node: *node, record: snapshot.manifest.record.clone(), frozen })
         };
         self.snapshots.iter().map(source).collect()
     }

@@ -26,6 +26,8 @@ const BYTES_MAX: usize = 1 << 20;
 /// The opened folder of one node.
 pub(super) struct Source {
     pub(super) node: NodeId,
+    /// The record that the node followed when the folder was made.
+    pub(super) record: ClusterRecord,
     pub(super) frozen: Frozen,
 }
 
@@ -163,7 +165,7 @@ impl Cursor {
         if self.ended || !self.rows.is_empty() {
             return Ok(());
         }
-        let Source { node, frozen } = &sources[self.source];
+        let Source { node, frozen, .. } = &sources[self.source];
         let rows = frozen
             .rows(self.stream, self.last.as_ref(), ROWS_MAX, BYTES_MAX)
             .map_err(|source| MergeError { node: *node, source })?;
@@ -191,12 +193,15 @@ fn known(
     table: &quoit_ring::Table,
     gathered: &Gathered,
 ) -> Known {
-    let (policy, placement) = (table.options.policy, table.placement());
-    let token = gathered.key.token();
+    let (policy, token) = (table.options.policy, gathered.key.token());
     let vnode = record.vnodes.vnode_of(token);
     let mut all = Known::default();
     for (index, source) in sources.iter().enumerate() {
-        let is_primary = record.is_primary(source.node, vnode, placement);
+        // A folder from before a change of N knows the table by its former placement. If its node was no replica then, it
+        // has the floor of its other tables, and yet lacks the keys of this one.
+        let placement = source.record.table_by_id(table.id).unwrap_or(table).placement();
+        let is_primary = record.is_primary(source.node, vnode, table.placement())
+            && source.record.is_replica(source.node, vnode, placement);
         let mut own = false;
         for (_, row) in gathered.rows.iter().filter(|(of, _)| *of == index) {
             let mut known = row.known.clone();
@@ -231,7 +236,7 @@ fn bytes_of(
         if let Some(value) = row.values.iter().find(is_it) {
             return Ok(Some(value.bytes.clone()));
         }
-        let Source { node, frozen } = &sources[*of];
+        let Source { node, frozen, .. } = &sources[*of];
         let found =
             frozen.value(key, version).map_err(|source| MergeError { node: *node, source })?;
         if found.is_some() {

@@ -47,7 +47,7 @@ async fn a_refused_patch_gives_the_reason_and_changes_nothing() {
     }
     let fixed = nodes.ask("PATCH", PATH, &JSON, br#"{"n": 2}"#).await.json();
     let detail = fixed["detail"].as_str().expect("text");
-    assert!(detail.contains("create another table"), "{detail}");
+    assert!(detail.contains("`quoit tables alter TABLE --n N`"), "{detail}");
     let elsewhere = nodes.ask("PATCH", "/v1/tables/elsewhere", &JSON, br#"{"r": "one"}"#).await;
     assert_eq!(elsewhere.problem(), (404, "unknown-table".into()));
     let unmet = [JSON[0], ("if-none-match", "*")];

@@ -22,6 +22,7 @@ mod named;
 mod ports;
 mod registers;
 mod reload;
+mod replicas;
 mod schemas;
 mod security;
 mod up;

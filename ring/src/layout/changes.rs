@@ -99,6 +99,39 @@ pub enum Rejected {
          cancel it"
     )]
     PlanRunning,
+    /// The table whose N is to change does not exist any more.
+    #[error("the table was dropped meanwhile: `quoit tables list` shows the tables")]
+    NoTable,
+    /// The table cannot have these numbers of replicas.
+    #[error("the N of table {table} does not fit: {reason}")]
+    Replicas {
+        /// The name of the table.
+        table: String,
+        /// The cause and the remedy.
+        reason: String,
+    },
+    /// Fallbacks hold writes for certain primaries, and take no part in joint configurations.
+    #[error(
+        "the N of table {0} cannot change, because its quorums are sloppy: create another table, and copy the data with \
+         `quoit export --format jsonl` and `quoit import --restore`"
+    )]
+    Sloppy(String),
+    /// A table has one change of N at a time.
+    #[error(
+        "the N of table {0} is changing already: wait until that has ended, or run `quoit cancel`"
+    )]
+    Rescaled(String),
+    /// The seats that a new N needs depend on the members that stay.
+    #[error(
+        "members are changing, or such changes are staged: apply them and wait until the plan has ended, or cancel it, \
+         and then change N"
+    )]
+    MembersChanging,
+    /// The steps of a change of N are made for the present datacenters.
+    #[error(
+        "no datacenter can be added while the N of a table is changing: wait until that has ended, or run `quoit cancel`"
+    )]
+    DatacenterWhileRescaling,
     /// One change would affect too many virtual nodes at the same time.
     #[error("{0} virtual nodes are too many for one change: choose at most {max}", max = MOVES_PER_CHANGE_MAX)]
     TooManyMoves(usize),
@@ -169,6 +202,9 @@ pub fn apply(record: &ClusterRecord, change: &Change) -> Result<ClusterRecord, R
         Change::Abandon(vnodes) => draft.abandon(vnodes)?,
         Change::Depart(node) => draft.depart(*node)?,
         Change::Voters(voters) => draft.choose_voters(voters)?,
+        Change::StageReplicas(table, replicas) => draft.stage_replicas(*table, replicas)?,
+        Change::Rescale(staged) => draft.start_rescalings(staged)?,
+        Change::Ready(node, since) => draft.note_ready(*node, *since)?,
     }
     let next = draft.into_record()?;
     // No assertion: an operator's request would stop every node that it is sent to.
@@ -206,8 +242,9 @@ impl Draft {
         // After a recovery, lost members own virtual nodes without any moves. One of them may have come back, and the
         // others may be too few without it.
         let may_stay = self.layout.leaving.iter().chain(&self.layout.dead).any(owns);
+        let has_rescalings = self.cancel_rescalings()?;
         if self.layout.staged.is_empty() && self.layout.moves.is_empty() && !may_stay {
-            return Err(Rejected::NothingToDo);
+            return if has_rescalings { Ok(()) } else { Err(Rejected::NothingToDo) };
         }
         self.layout.staged.clear();
         self.layout.leaving.retain(|node| !owns(node));
@@ -237,6 +274,8 @@ impl Draft {
         if plan.staged.is_empty() && plan.moves.is_empty() && self.layout.moves.is_empty() {
             return Err(Rejected::NothingToDo);
         }
+        // The plan may give seats to others, or declare their owners dead.
+        self.abandon_steps()?;
         self.perform(&plan.staged)?;
         self.layout.staged.clear();
         if !plan.staged.is_empty() {
@@ -332,6 +371,10 @@ impl Draft {
             if self.layout.joint_move(vnode).is_some() {
                 return Err(Rejected::Joint(vnode));
             }
+            if self.layout.moves_of(vnode).is_empty() {
+                self.enter_step(it)?;
+                continue;
+            }
             let learner = index_of(&self.record.members, to);
             let moves = &self.layout.moves;
             let at = moves.binary_search_by_key(&(vnode, seat), |it| (it.vnode, it.seat));
@@ -351,7 +394,10 @@ impl Draft {
     fn finish(&mut self, vnodes: &[(VnodeIndex, ConfigurationNumber)]) -> Result<(), Rejected> {
         check_count(vnodes.len())?;
         for &(vnode, configuration) in vnodes {
-            let at = self.joint_at(vnode, configuration)?;
+            let Some(at) = self.joint_at(vnode, configuration)? else {
+                self.end_step(vnode, true)?;
+                continue;
+            };
             let it = self.layout.moves.remove(at);
             match self.layout.is_separate {
                 true => self.finish_in_datacenters(&it),
@@ -368,7 +414,10 @@ impl Draft {
             return Err(Rejected::NothingToDo);
         }
         for &(vnode, configuration) in vnodes {
-            let at = self.joint_at(vnode, configuration)?;
+            let Some(at) = self.joint_at(vnode, configuration)? else {
+                self.end_step(vnode, false)?;
+                continue;
+            };
             self.layout.moves[at].is_joint = false;
             self.advance(vnode)?;
         }
@@ -429,17 +478,18 @@ impl Draft {
         owners.into_iter().map(|owner| self.record.members[usize::from(owner)].id).collect()
     }
 
-    /// The position of the move for which a virtual node is in a joint configuration with this number.
+    /// The position of the move for which a virtual node is in a joint configuration with this number. `None` if there is
+    /// no such move: then the joint configuration can only be that of a step.
     fn joint_at(
         &self,
         vnode: VnodeIndex,
         configuration: ConfigurationNumber,
-    ) -> Result<usize, Rejected> {
+    ) -> Result<Option<usize>, Rejected> {
         self.check_configuration(vnode, configuration)?;
         let start = self.layout.moves.partition_point(|it| it.vnode < vnode);
         let mut of_vnode = self.layout.moves[start..].iter().take_while(|it| it.vnode == vnode);
         let at = of_vnode.position(|it| it.is_joint);
-        at.map(|at| start + at).ok_or(Rejected::NotJoint(vnode))
+        Ok(at.map(|at| start + at))
     }
 
     fn check_configuration(

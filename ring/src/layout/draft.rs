@@ -32,10 +32,16 @@ impl Draft {
     }
 
     /// The finished record.
-    pub(super) fn into_record(self) -> Result<ClusterRecord, Rejected> {
+    pub(super) fn into_record(mut self) -> Result<ClusterRecord, Rejected> {
+        self.advance_rescalings()?;
         let record = ClusterRecord { layout: Some(self.layout), ..self.record };
         record.check()?;
         Ok(record)
+    }
+
+    /// A copy of the record with its layout, for the questions that depend on the layout.
+    pub(super) fn whole(&self) -> ClusterRecord {
+        ClusterRecord { layout: Some(self.layout.clone()), ..self.record.clone() }
     }
 
     /// Performs the staged changes. The owners stay the same; but if fewer members stay than a row has seats, the last

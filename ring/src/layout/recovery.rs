@@ -106,6 +106,7 @@ impl Draft {
         let members = &self.record.members;
         self.layout.moves.retain(|it| !lost.contains(&members[usize::from(it.to)].id));
         self.layout.moves.iter_mut().for_each(|it| it.is_joint = false);
+        self.layout.rescalings.iter_mut().for_each(|it| it.joint.clear());
         self.end_plan_without_moves();
     }
 }

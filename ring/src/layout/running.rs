@@ -1,4 +1,5 @@
-//! The unfinished moves of a record, as the nodes see them that take part in them.
+//! The unfinished moves of a record, as the nodes see them that take part in them. The next steps of a
+//! [rescaling](super::Rescaling) count as moves here, and follow the others in all lists.
 
 use super::{Change, Layout, Move, MoveKind, PlannedMove, apply};
 use crate::{ClusterRecord, ConfigurationNumber, NodeId, Placement, VnodeIndex};
@@ -20,6 +21,8 @@ pub struct RunningMove {
     pub is_joint: bool,
     /// The virtual node's configuration number.
     pub configuration: ConfigurationNumber,
+    /// For a step of a rescaling, the temporary placement. The learner has the seat already, and learns this table alone.
+    pub only: Option<Placement>,
 }
 
 impl RunningMove {
@@ -29,7 +32,7 @@ impl RunningMove {
     }
 }
 
-/// The removal of a datacenter's owners from a virtual node.
+/// The removal of a datacenter's owners from a virtual node, or of the last replica of a table whose N is lowered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Closing {
     /// The virtual node.
@@ -42,6 +45,8 @@ pub struct Closing {
     pub is_joint: bool,
     /// The virtual node's configuration number.
     pub configuration: ConfigurationNumber,
+    /// For a step of a rescaling, the temporary placement. Then this table alone ceases to use `seat`, and no other seat.
+    pub only: Option<Placement>,
 }
 
 impl Closing {
@@ -54,7 +59,8 @@ impl Closing {
 impl ClusterRecord {
     /// The unfinished moves with a learner, ascending by virtual node and seat.
     pub fn running_moves(&self) -> impl Iterator<Item = RunningMove> {
-        self.layout_moves().filter_map(|(layout, it)| self.running_move(layout, it))
+        let moves = self.layout_moves().filter_map(|(layout, it)| self.running_move(layout, it));
+        moves.chain(self.steps().filter_map(|step| step.raising(self)))
     }
 
     /// The unfinished moves to this learner, ascending by virtual node and seat. With many moves, this is much faster than
@@ -63,24 +69,41 @@ impl ClusterRecord {
         let moves = self
             .layout_moves()
             .filter(move |(_, it)| self.members[usize::from(it.to)].id == learner);
-        moves.filter_map(move |(layout, it)| self.running_move(layout, it))
+        let steps = self.steps().filter(move |step| step.actor == learner);
+        let moves = moves.filter_map(move |(layout, it)| self.running_move(layout, it));
+        moves.chain(steps.filter_map(|step| step.raising(self)))
     }
 
     /// The move with a learner for which a virtual node is in a joint configuration.
     pub fn joint_move(&self, vnode: VnodeIndex) -> Option<RunningMove> {
         let layout = self.layout.as_ref()?;
-        self.running_move(layout, layout.joint_move(vnode)?)
+        match layout.joint_move(vnode) {
+            Some(it) => self.running_move(layout, it),
+            None => self.joint_step(vnode)?.raising(self),
+        }
     }
 
     /// The unfinished removals of datacenters, ascending by virtual node and seat.
     pub fn closings(&self) -> impl Iterator<Item = Closing> {
-        self.layout_moves().filter_map(|(layout, it)| self.closing(layout, it))
+        let closings = self.layout_moves().filter_map(|(layout, it)| self.closing(layout, it));
+        closings.chain(self.steps().filter_map(|step| step.lowering(self)))
     }
 
     /// The removal of a datacenter for which a virtual node is in a joint configuration.
     pub fn joint_closing(&self, vnode: VnodeIndex) -> Option<Closing> {
         let layout = self.layout.as_ref()?;
-        self.closing(layout, layout.joint_move(vnode)?)
+        match layout.joint_move(vnode) {
+            Some(it) => self.closing(layout, it),
+            None => self.joint_step(vnode)?.lowering(self),
+        }
+    }
+
+    /// For each unfinished move of any kind: the virtual node, the learner or driver, and whether the joint configuration has
+    /// begun. Fast also with thousands of moves.
+    pub fn movers(&self) -> impl Iterator<Item = (VnodeIndex, NodeId, bool)> {
+        let mover = |it: &Move| (it.vnode, self.members[usize::from(it.to)].id, it.is_joint);
+        let steps = self.steps().map(|step| (step.planned().vnode, step.actor, step.is_joint));
+        self.layout_moves().map(move |(_, it)| mover(it)).chain(steps)
     }
 
     /// The owners that lose their seats when the joint configuration of a virtual node finishes.
@@ -96,6 +119,9 @@ impl ClusterRecord {
         let row = &self.owners[it.vnode.0 as usize];
         let owner = |index: u16| &self.members[usize::from(index)];
         let Some(&first) = row.get(usize::from(it.seat)) else { return Vec::new() };
+        if it.only.is_some() {
+            return vec![owner(first).id];
+        }
         let closed = &owner(first).zone.datacenter;
         let owners = row.iter().map(|index| owner(*index));
         owners.filter(|owner| owner.zone.datacenter == *closed).map(|owner| owner.id).collect()
@@ -109,33 +135,41 @@ impl ClusterRecord {
     /// 3. Other datacenters are removed. So there are never fewer replicas before the new ones exist.
     pub fn is_next(&self, vnode: VnodeIndex, seat: u8) -> bool {
         self.layout.as_ref().is_some_and(|layout| layout.is_next(self, vnode, seat))
+            || self.step_of(vnode).is_some_and(|step| step.planned().seat == seat)
     }
 
     /// Whether a virtual node is in a joint configuration, whatever changes there.
     pub fn is_joint(&self, vnode: VnodeIndex) -> bool {
         self.layout.as_ref().is_some_and(|layout| layout.joint_move(vnode).is_some())
+            || self.joint_step(vnode).is_some()
     }
 
     /// Whether tables with this placement use the seat that moves. Only their replicas change.
     pub fn uses_seat(&self, it: &RunningMove, placement: impl Into<Placement>) -> bool {
         let placement = placement.into();
-        if !self.is_separate() {
-            return it.rank < self.replicas_max(placement);
+        if let Some(only) = it.only {
+            return placement == only;
         }
-        let datacenter = self.datacenter(it.learner).unwrap_or_default();
-        usize::from(it.rank) < self.replicas_in(datacenter, placement)
+        let datacenter =
+            self.is_separate().then(|| self.datacenter(it.learner).unwrap_or_default());
+        usize::from(it.rank) < self.seats_used(it.vnode, datacenter, placement)
     }
 
     /// Whether a virtual node has unfinished moves of any kind.
     pub fn has_moves_in(&self, vnode: VnodeIndex) -> bool {
         self.layout.as_ref().is_some_and(|layout| !layout.moves_of(vnode).is_empty())
+            || self.has_steps_in(vnode)
     }
 
     /// Whether a node is the learner of an unfinished move of a virtual node.
     pub fn is_moving_to(&self, node: NodeId, vnode: VnodeIndex) -> bool {
         let Some(layout) = &self.layout else { return false };
         let moves = layout.moves_of(vnode).iter();
-        moves.filter_map(|it| self.running_move(layout, it)).any(|it| it.learner == node)
+        let step = self.step_of(vnode).and_then(|step| step.raising(self));
+        moves
+            .filter_map(|it| self.running_move(layout, it))
+            .chain(step)
+            .any(|it| it.learner == node)
     }
 
     /// Whether a node has a seat in a virtual node's row. Some seats may be used by no table.
@@ -176,6 +210,7 @@ impl ClusterRecord {
             driver: self.members[usize::from(it.to)].id,
             is_joint: it.is_joint,
             configuration: self.configuration(it.vnode),
+            only: None,
         })
     }
 
@@ -207,6 +242,7 @@ impl ClusterRecord {
             learner: learner.id,
             is_joint: it.is_joint,
             configuration: self.configuration(it.vnode),
+            only: None,
         })
     }
 }

@@ -32,11 +32,19 @@ impl Draft {
         }
         self.check_names(staged)?;
         let datacenters = self.datacenters_after(staged);
+        let is_added = match self.layout.is_separate {
+            true => datacenters.len() > self.record.datacenters().len(),
+            false => adds_datacenter(&self.record.members, staged),
+        };
+        if is_added && self.layout.applied_rescalings().next().is_some() {
+            return Err(Rejected::DatacenterWhileRescaling);
+        }
         if self.layout.is_separate || adds_datacenter(&self.record.members, staged) {
             return self.check_datacenters(&datacenters);
         }
         let staying = datacenters.values().map(|it| it.staying).sum();
-        let needed = self.record.replication_max().map_or(1, usize::from);
+        let future = self.layout.applied_rescalings().map(|it| it.target().most);
+        let needed = future.chain(self.record.replication_max()).max().map_or(1, usize::from);
         match staying < needed {
             true => Err(Rejected::TooFewMembers { staying, needed }),
             false => Ok(()),

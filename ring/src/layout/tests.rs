@@ -489,6 +489,7 @@ mod datacenters;
 mod properties;
 mod racks;
 mod recovery;
+mod rescaling;
 mod running;
 mod separate;
 mod sequences;

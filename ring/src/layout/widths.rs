@@ -24,16 +24,25 @@ const SEATS_KEPT: usize = 3;
 /// already. [`Rejected::TooFewMembers`] if fewer members stay than the table needs. [`Rejected::TooManyReplicas`] if
 /// datacenters count separately, and would have too many replicas together.
 pub fn widen(record: &ClusterRecord, placement: Placement) -> Result<ClusterRecord, Rejected> {
-    let mut next = record.clone();
-    let Some(layout) = &record.layout else { return Ok(next) };
     let others = match record.tables.split_last() {
         Some((new, others)) if new.placement() == placement => others,
         _ => record.tables.as_slice(),
     };
+    widen_beside(record, others, placement)
+}
+
+/// As [`widen`]. The seats that `others` use keep their owners.
+pub(super) fn widen_beside(
+    record: &ClusterRecord,
+    others: &[Table],
+    placement: Placement,
+) -> Result<ClusterRecord, Rejected> {
+    let mut next = record.clone();
+    let Some(layout) = &record.layout else { return Ok(next) };
     // Without the layout, the walk around the ring includes the members that own nothing yet.
     let walked = ClusterRecord { layout: None, ..record.clone() };
     let mut is_short = false;
-    for datacenter in groups(record) {
+    for datacenter in record.seat_groups() {
         let group = Seats::new(&walked, layout, datacenter);
         let used = seats_used(others, datacenter);
         let wanted = match datacenter {
@@ -81,7 +90,7 @@ pub fn narrow(record: &ClusterRecord, dropped: &Table) -> ClusterRecord {
     if record.layout.as_ref().is_none_or(|layout| !layout.moves.is_empty()) {
         return next;
     }
-    for datacenter in groups(record) {
+    for datacenter in record.seat_groups() {
         let kept = seats_used(&record.tables, datacenter).max(SEATS_KEPT);
         if seats_used(std::slice::from_ref(dropped), datacenter) <= kept {
             continue;
@@ -98,11 +107,13 @@ pub fn narrow(record: &ClusterRecord, dropped: &Table) -> ClusterRecord {
     next
 }
 
-/// The datacenters that have seats of their own. `None` stands for all members together.
-fn groups(record: &ClusterRecord) -> Vec<Option<&str>> {
-    match record.is_separate() {
-        true => record.datacenters().into_iter().map(Some).collect(),
-        false => vec![None],
+impl ClusterRecord {
+    /// The datacenters that have seats of their own. `None` stands for all members together.
+    pub fn seat_groups(&self) -> Vec<Option<&str>> {
+        match self.is_separate() {
+            true => self.datacenters().into_iter().map(Some).collect(),
+            false => vec![None],
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 //! correct the cause.
 
 use super::{ClusterRecord, RecordError};
+use crate::layout::Rescaling;
 use crate::{Level, Table};
 
 impl ClusterRecord {
@@ -15,6 +16,7 @@ impl ClusterRecord {
     /// clients of all releases use local levels there without naming it.
     pub fn for_clients(&self) -> Self {
         let mut shown = Self { layout: None, extension: None, ..self.clone() };
+        shown.show_least_replicas(self.rescaling());
         if self.layout.is_none() || !self.is_separate() {
             return shown;
         }
@@ -23,11 +25,21 @@ impl ClusterRecord {
         let is_plain = |table: &Table| {
             table.datacenters.is_empty() && usize::from(table.options.replication) <= seats
         };
-        if datacenters.len() > 1 || !self.tables.iter().all(is_plain) {
+        if datacenters.len() > 1 || !shown.tables.iter().all(is_plain) {
             let members = u8::try_from(self.members.len()).unwrap_or(u8::MAX);
             shown.tables.iter_mut().for_each(|table| show(table, &datacenters, members));
         }
         shown
+    }
+
+    /// Gives a table that is being rescaled the lesser of its former and its future numbers. These first owners are replicas
+    /// in every virtual node, whichever steps it has taken.
+    fn show_least_replicas(&mut self, rescaling: Option<&Rescaling>) {
+        let Some(Rescaling { table, from, to, .. }) = rescaling else { return };
+        let Some(table) = self.tables.iter_mut().find(|it| it.id == *table) else { return };
+        if let Some(temporary) = table.temporary_placement.take() {
+            table.set_replicas(from.combined(to, u8::min), temporary);
+        }
     }
 
     /// Like [`ClusterRecord::check`], but accepts tables whose numbers and levels do not fit the members. Nodes refuse the

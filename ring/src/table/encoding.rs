@@ -10,7 +10,7 @@
 //! A table with numbers of replicas for datacenters is encoded with the greatest of them as its N, which older clients
 //! accept. The name of its placement is an additional field.
 //!
-//! A schema is an additional field too. Older clients skip it, and see a `register` table.
+//! A schema is an additional field too. Older clients skip it, and see a `register` table. So are the marks of a rescaling.
 
 use std::sync::Arc;
 
@@ -18,6 +18,7 @@ use serde::ser::{SerializeMap, SerializeStruct};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{ConflictPolicy, Table, TableId, TableOptions, TableSchema};
+use crate::Placement;
 
 /// A table as it is decoded.
 #[derive(Deserialize)]
@@ -36,6 +37,10 @@ pub(super) struct EncodedTable {
     placement: Option<u8>,
     #[serde(default)]
     schema: Option<TableSchema>,
+    #[serde(default)]
+    is_rescaled: bool,
+    #[serde(default)]
+    temporary_placement: Option<Placement>,
 }
 
 impl From<EncodedTable> for Table {
@@ -49,6 +54,8 @@ impl From<EncodedTable> for Table {
             datacenters,
             placement,
             schema,
+            is_rescaled,
+            temporary_placement,
         } = table;
         if is_register {
             options.policy = ConflictPolicy::Register;
@@ -56,16 +63,35 @@ impl From<EncodedTable> for Table {
         if let Some(placement) = placement {
             options.replication = placement;
         }
-        Self { id, name, options, is_altered, datacenters, schema: schema.map(Arc::new) }
+        let schema = schema.map(Arc::new);
+        Self {
+            id,
+            name,
+            options,
+            is_altered,
+            datacenters,
+            schema,
+            is_rescaled,
+            temporary_placement,
+        }
     }
 }
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { id, name, options, is_altered, datacenters, schema } = self;
+        let Self {
+            id,
+            name,
+            options,
+            is_altered,
+            datacenters,
+            schema,
+            is_rescaled,
+            temporary_placement,
+        } = self;
         let is_register = options.policy == ConflictPolicy::Register;
         let has_datacenters = !datacenters.is_empty();
-        if !is_altered && !is_register && !has_datacenters && schema.is_none() {
+        if !is_altered && !is_register && !has_datacenters && schema.is_none() && !is_rescaled {
             let mut fields = serializer.serialize_struct("Table", 3)?;
             fields.serialize_field("id", id)?;
             fields.serialize_field("name", name)?;
@@ -75,7 +101,14 @@ impl Serialize for Table {
         let policy = if is_register { ConflictPolicy::Latest } else { options.policy };
         let known_to_all = TableOptions { policy, ..self.options_for_all() };
         let placement = Some(options.replication).filter(|name| *name != self.replicas_max());
-        let further = [is_register, has_datacenters, placement.is_some(), schema.is_some()];
+        let further = [
+            is_register,
+            has_datacenters,
+            placement.is_some(),
+            schema.is_some(),
+            *is_rescaled,
+            temporary_placement.is_some(),
+        ];
         let further = further.into_iter().filter(|is_present| *is_present).count();
         let mut fields = serializer.serialize_map(Some(4 + further))?;
         fields.serialize_entry("id", id)?;
@@ -93,6 +126,12 @@ impl Serialize for Table {
         }
         if let Some(schema) = schema {
             fields.serialize_entry("schema", &**schema)?;
+        }
+        if *is_rescaled {
+            fields.serialize_entry("is_rescaled", &true)?;
+        }
+        if let Some(placement) = temporary_placement {
+            fields.serialize_entry("temporary_placement", placement)?;
         }
         fields.end()
     }

@@ -80,6 +80,7 @@ pub(crate) fn may_be_slow(request: &StorageRequest) -> bool {
         StorageRequest::Read { .. }
             | StorageRequest::Page { .. }
             | StorageRequest::Survey { .. }
+            | StorageRequest::FindMislabelled(_)
             | StorageRequest::Reconcile { .. }
             | StorageRequest::Gather { .. }
             | StorageRequest::ReadStandIns { .. }

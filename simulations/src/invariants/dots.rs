@@ -98,6 +98,10 @@ fn versions_of(change: &Change) -> &[Version] {
     match change {
         Change::Write { version, .. } => std::slice::from_ref(version),
         Change::Merge { set, .. } => set.versions(),
-        Change::Collect | Change::Drop | Change::KeepValues | Change::DropValue(_) => &[],
+        Change::Collect
+        | Change::Drop
+        | Change::Relabel
+        | Change::KeepValues
+        | Change::DropValue(_) => &[],
     }
 }

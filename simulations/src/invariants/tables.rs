@@ -1,10 +1,10 @@
 //! Invariant 22: a table disappears only by a drop that was requested while this table existed. A
 //! drop that is decided late never removes a later table of the same name. Table ids are never used
-//! again, and an alteration changes only what may be altered.
+//! again, and an alteration changes only what may be altered. N changes only by a rescaling.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{ClusterRecord, Epoch, Table, TableAlteration, TableId};
+use quoit_ring::{ClusterRecord, Epoch, Table, TableAlteration, TableId, TableOptions};
 
 use super::Verdict;
 
@@ -56,8 +56,9 @@ impl Tables {
         for (id, before) in std::mem::replace(&mut self.current, now) {
             let name = &before.name;
             if let Some(now) = self.current.get(&id) {
-                let is_kept =
-                    now.name == *name && TableAlteration::reaches(&before.options, &now.options);
+                let replication = if now.is_rescaled { now } else { &before }.options.replication;
+                let allowed = TableOptions { replication, ..before.options.clone() };
+                let is_kept = now.name == *name && TableAlteration::reaches(&allowed, &now.options);
                 self.verdict.expect(is_kept, || format!("{before:?} has become {now:?}"));
                 continue;
             }

@@ -20,9 +20,21 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Whether members may change in this run.
+    /// Whether members, or the N of a table, may change in this run.
     pub fn is_planned(&self) -> bool {
         !self.commands.is_empty()
+    }
+
+    /// Whether the N of a table may change in this run.
+    pub fn rescales(&self, wanted: Rescaled) -> bool {
+        let is_it = |command| matches!(command, Command::Rescale { table, .. } if table == wanted);
+        self.commands.iter().any(|planned| is_it(planned.command))
+    }
+
+    /// Whether the operator does anything but change the N of tables.
+    pub fn changes_members(&self) -> bool {
+        let is_other = |command| !matches!(command, Command::Rescale { .. } | Command::Cancel);
+        self.commands.iter().any(|planned| is_other(planned.command))
     }
 }
 
@@ -66,6 +78,17 @@ pub enum Command {
     LoseVoters { after_ms: u64 },
     /// `quoit recover`, which declares all members lost that do not answer.
     Recover,
+    /// `quoit tables alter --n` and `quoit apply`. With `is_uneven`, every other datacenter gets half as many replicas.
+    Rescale { table: Rescaled, replicas: u8, is_uneven: bool },
+}
+
+/// A table whose N changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rescaled {
+    /// The table at this position of the schedule.
+    Table(u32),
+    /// The table with a schema.
+    Items,
 }
 
 impl Command {
@@ -84,6 +107,7 @@ impl Command {
             Self::Cancel => "cancel",
             Self::LoseVoters { .. } => "loss of most voters",
             Self::Recover => "recover",
+            Self::Rescale { .. } => "change of N",
         }
     }
 
@@ -101,6 +125,7 @@ impl Command {
             | Self::Apply
             | Self::Cancel
             | Self::LoseVoters { .. }
+            | Self::Rescale { .. }
             | Self::Recover => None,
         }
     }

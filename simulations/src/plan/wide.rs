@@ -9,6 +9,7 @@
 mod faults;
 mod load;
 mod operator;
+mod rescaling;
 mod tables;
 
 use quoit_core::random::Random;

@@ -116,6 +116,7 @@ impl World {
         if !self.checks.is_violated() {
             self.check_stores(cluster, &keys);
             self.check_copies(cluster, &keys);
+            self.check_labels(cluster);
         }
         let members: Vec<usize> =
             (0..self.histories.len()).filter(|node| self.is_member(*node)).collect();
@@ -414,7 +415,12 @@ impl World {
                 && !self.histories[node].is_damaged
             {
                 let worker = &process.worker;
-                self.checks.digests.on_end(node, &worker.reader, worker.writer.digests());
+                self.checks.digests.on_end(
+                    node,
+                    &worker.reader,
+                    worker.writer.digests(),
+                    |table| self.tables.label_of(table),
+                );
             }
         }
     }

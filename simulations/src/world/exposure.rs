@@ -187,6 +187,7 @@ impl World {
         let plan = self.tables.plan(table);
         match self.tables.levels(table) {
             Some(levels) => (levels.read, levels.write),
+            None if self.tables.is_rescaled(table) => (Level::Quorum, Level::Quorum),
             None => (Level::Exactly(plan.read), Level::Exactly(plan.write)),
         }
     }

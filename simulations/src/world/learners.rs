@@ -178,7 +178,11 @@ impl World {
     fn check_acknowledged(&mut self, cluster: &SimulatedCluster, it: &RunningMove) {
         for held in self.replica_sets_of(cluster, index_of(it.learner), |vnode| vnode == it.vnode) {
             let plan = self.tables.plan(held.table_key.0);
-            let (required, silent) = (plan.write, usize::from(plan.replication) - held.all.len());
+            let record = self.record.as_ref().expect("a seat has moved");
+            let replicas = record.replica_count(it.vnode, self.tables.placement(held.table_key.0));
+            let is_rescaled = self.tables.is_rescaled(held.table_key.0);
+            let required = if is_rescaled { replicas as u8 / 2 + 1 } else { plan.write };
+            let silent = replicas - held.all.len();
             if plan.sloppy {
                 continue;
             }

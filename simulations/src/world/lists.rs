@@ -78,8 +78,9 @@ impl World {
             }
         }
         // The numbers of the plan say nothing about several datacenters. There a `register` table needs a majority.
-        let needs_majority =
-            self.schedule.datacenters.is_some() && plan.policy == ConflictPolicy::Register;
+        let needs_majority = (self.schedule.datacenters.is_some()
+            && plan.policy == ConflictPolicy::Register)
+            || self.tables.is_rescaled(operation.table);
         let write = plan.write;
         for (count, nodes) in found {
             let required = match needs_majority {

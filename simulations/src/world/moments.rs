@@ -79,6 +79,7 @@ impl World {
         if self.record.as_ref().is_none_or(|known| known.epoch < record.epoch) {
             let before = self.record.replace(record);
             self.note_new_tables(cluster);
+            self.note_rescaling(cluster);
             self.on_newer_record(cluster, before.as_deref());
         }
         if has_layout {
@@ -248,6 +249,10 @@ fn count_moved_seats(before: &ClusterRecord, record: &ClusterRecord) -> u64 {
 /// Whether the learner of a move has the seat of this move. A new plan may end the move, and give the learner another seat
 /// that no table uses.
 fn has_got_seat(record: &ClusterRecord, it: &RunningMove) -> bool {
+    if let Some(only) = it.only {
+        return record.placements().contains(&only)
+            && record.is_primary(it.learner, it.vnode, only);
+    }
     let row = record.owners[it.vnode.0 as usize].iter();
     let owners = row.map(|index| record.members[usize::from(*index)].id);
     let is_near = |node: &NodeId| {

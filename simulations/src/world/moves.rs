@@ -108,7 +108,10 @@ impl World {
         let is_over = record.layout.as_ref().is_none_or(|layout| {
             let nodes = [&layout.joining, &layout.leaving, &layout.dead];
             let has_nobody = nodes.iter().all(|nodes| nodes.is_empty());
-            has_nobody && layout.staged.is_empty() && layout.moves.is_empty()
+            has_nobody
+                && layout.staged.is_empty()
+                && layout.moves.is_empty()
+                && layout.rescalings.is_empty()
         });
         let is_settled = |at: usize| match &cluster.machines[at].process {
             Some(process) => self.is_member(at) && process.core.epoch() == record.epoch,

@@ -31,6 +31,8 @@ const PATIENCE_US: u64 = 5_000_000;
 const RETRY_US: u64 = 700_000;
 /// Maximum number of failed requests for one command. Then the operator gives it up.
 const FAILURES_MAX: u32 = 40;
+/// Number of refusals after which the operator gives up a change of N, so that later commands still meet the load.
+const RESCALING_FAILURES_MAX: u32 = 10;
 /// Maximum time that a request is on its way.
 const SENT_US: u64 = 3_000;
 
@@ -191,6 +193,12 @@ impl World {
                 return self.ask_any_node(cluster, &AskMembers {}.into());
             }
             Command::Cancel => return self.change_members(cluster, MembersChange::Cancel),
+            Command::Rescale { table, replicas, is_uneven } => {
+                return match self.rescaling_request(table, replicas, is_uneven) {
+                    Some(change) => self.change_members(cluster, change),
+                    None => self.end_command(cluster),
+                };
+            }
             Command::Recover => return self.go_on_recovering(cluster),
             Command::LoseVoters { .. } => unreachable!("nobody is asked for that"),
         };
@@ -267,6 +275,7 @@ impl World {
             return;
         }
         let Some(&command) = self.operator.commands.front() else { return };
+        let is_rescaling = matches!(command, Command::Rescale { .. });
         match message {
             ClientResponse::Members(members)
                 if command == Command::Apply && !self.operator.has_plan =>
@@ -275,6 +284,9 @@ impl World {
             }
             ClientResponse::Members(members) if command == Command::Recover => {
                 self.on_recovery_answered(cluster, members);
+            }
+            ClientResponse::Members(members) if is_rescaling && has_staged_replicas(members) => {
+                self.try_again_later(cluster);
             }
             ClientResponse::Members(_) => self.end_command(cluster),
             ClientResponse::Failure(failure) => {
@@ -292,7 +304,9 @@ impl World {
                         | Command::BurnDatacenter { .. }
                         | Command::Recover
                 );
-                if failure.code == FailureCode::Invalid && !may_succeed_later {
+                // A change of N is refused until the earlier plan has ended.
+                let is_patient = is_rescaling && self.operator.failures < RESCALING_FAILURES_MAX;
+                if failure.code == FailureCode::Invalid && !may_succeed_later && !is_patient {
                     self.end_command(cluster);
                 } else {
                     self.plan_in(cluster, RETRY_US, Event::Operate { request });
@@ -368,6 +382,12 @@ pub(super) fn ask_all_nodes(cluster: &mut SimulatedCluster, message: &ClientRequ
     }
 }
 
+fn has_staged_replicas(members: &Members) -> bool {
+    let layouts = members.record.iter().flat_map(|record| &record.layout);
+    layouts.flat_map(|layout| layout.staged_replicas()).next().is_some()
+}
+
+/// Whether seats are moving. The steps of a change of N move none.
 pub(super) fn has_moves(record: &ClusterRecord) -> bool {
-    record.running_moves().next().is_some()
+    record.running_moves().any(|it| it.only.is_none())
 }

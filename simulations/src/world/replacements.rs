@@ -56,7 +56,11 @@ impl World {
                 let owns = |node: &NodeId| record.owned_vnodes(*node) > 0;
                 let is_stuck =
                     layout.moves.is_empty() && layout.leaving.iter().chain(&layout.dead).any(owns);
-                (is_stuck || !layout.staged.is_empty()).then_some(Command::Apply)
+                let is_left_staged =
+                    !layout.staged_replicas().is_empty() && layout.are_members_settled();
+                (is_stuck || !layout.staged.is_empty())
+                    .then_some(Command::Apply)
+                    .or(is_left_staged.then_some(Command::Cancel))
             }
         }
     }
@@ -89,6 +93,13 @@ impl World {
                 .tables
                 .iter()
                 .map(|table| table.replicas_in(&name))
+                .chain(
+                    record
+                        .layout
+                        .iter()
+                        .flat_map(Layout::applied_rescalings)
+                        .map(|it| it.target().most),
+                )
                 .max()
                 .map_or(1, usize::from);
             let is_near = |member: &&u16| {

@@ -6,7 +6,7 @@ use quoit_ring::VnodeIndex;
 use quoit_simulated_cluster::{SimulatedCluster, SlowAnswer, Stored, Subject};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{Found, MutationOutcome};
+use quoit_storage::store::{Change, Found, MutationOutcome};
 
 use super::World;
 use super::floors::set_of;
@@ -32,8 +32,18 @@ impl World {
                 let vnodes: Vec<VnodeIndex> = self.genesis.vnodes.all().collect();
                 self.on_distrusted(node, &vnodes);
             }
-            StorageRequest::Distrust { vnodes } => {
-                self.checks.dots.on_distrusted(life, vnodes);
+            StorageRequest::ApplyMany { mutations, .. }
+                if mutations.iter().any(|it| it.change == Change::Drop) =>
+            {
+                // A former replica deletes keys that it had reported as durable.
+                let dropped = mutations.iter().filter(|it| it.change == Change::Drop);
+                dropped.for_each(|it| drop(self.histories[node].durable.remove(it.key.bytes())));
+            }
+            StorageRequest::Distrust { vnodes, only } => {
+                // The learner of a single table goes on to coordinate writes of the others until the store has answered.
+                if only.is_none() {
+                    self.checks.dots.on_distrusted(life, vnodes);
+                }
                 self.on_distrusted(node, vnodes);
                 self.on_vnodes_distrusted(cluster, node, vnodes);
             }

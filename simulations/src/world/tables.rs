@@ -18,7 +18,7 @@ use super::recovery;
 use super::requests::{CHANGES_FROM, PATIENCE_US, RECORDS_FROM};
 use crate::features::Feature;
 use crate::invariants::settling;
-use crate::plan::{Datacenters, Levels, Table, TableAction};
+use crate::plan::{Datacenters, Levels, Rescaled, Table, TableAction};
 use crate::workloads::items;
 
 /// A table that the cluster has created.
@@ -29,6 +29,8 @@ struct Made {
     placement: Placement,
     /// The levels, if the run has datacenters. They take the place of the numbers in the plan.
     levels: Option<Levels>,
+    /// Whether the table's N may change. Then it asks majorities, and not the numbers in the plan.
+    is_rescaled: bool,
 }
 
 /// The tables that exist or existed.
@@ -68,6 +70,25 @@ impl Tables {
         self.made[number as usize].placement
     }
 
+    /// Follows the placements in the newest record. They change with a table's N.
+    pub(super) fn follow_placements(&mut self, record: &ClusterRecord) {
+        for made in &mut self.made {
+            made.placement =
+                record.table_by_id(made.id).map_or(made.placement, |it| it.placement());
+        }
+    }
+
+    /// Whether the N of a table may change.
+    pub(super) fn is_rescaled(&self, number: u32) -> bool {
+        self.made[number as usize].is_rescaled
+    }
+
+    /// The label of a table's keys; `None` if they may have several, because the table was dropped while its N changed.
+    pub(super) fn label_of(&self, id: TableId) -> Option<Placement> {
+        let made = &self.made[self.number_of(id)? as usize];
+        Some(made.placement).filter(|_| !made.is_rescaled || !self.dropped.contains(&id))
+    }
+
     /// The levels of a table, if the run has datacenters.
     pub(super) fn levels(&self, number: u32) -> Option<Levels> {
         self.made[number as usize].levels
@@ -98,7 +119,7 @@ impl Tables {
 }
 
 /// The name of a table, by its position in the schedule.
-fn name(position: usize) -> String {
+pub(super) fn name(position: usize) -> String {
     format!("t{position}")
 }
 
@@ -107,7 +128,9 @@ impl World {
     pub(super) fn creation(&self, position: usize) -> Request {
         let (table, datacenters) =
             (&self.schedule.tables[position], self.schedule.datacenters.as_ref());
+        let is_rescaled = self.schedule.membership.rescales(Rescaled::Table(position as u32));
         let level = |exactly| match table.policy {
+            _ if is_rescaled => Level::Quorum,
             ConflictPolicy::Latest | ConflictPolicy::Siblings => Level::Exactly(exactly),
             ConflictPolicy::Register => Level::Quorum,
         };
@@ -161,6 +184,7 @@ impl World {
                 id: table.id,
                 placement: table.placement(),
                 levels,
+                is_rescaled: self.schedule.membership.rescales(Rescaled::Table(position as u32)),
             });
             self.expose_to_earlier_losses(cluster, self.tables.len() as u32 - 1);
         }
@@ -182,7 +206,13 @@ impl World {
         let levels = self.schedule.datacenters.as_ref().map(|_| quorum);
         let number = self.tables.len() as u32;
         self.ledger.on_table(plan.clone());
-        self.tables.made.push(Made { plan, id: table.id, placement: table.placement(), levels });
+        self.tables.made.push(Made {
+            plan,
+            id: table.id,
+            placement: table.placement(),
+            levels,
+            is_rescaled: self.schedule.membership.rescales(Rescaled::Items),
+        });
         self.items.table = Some(number);
         self.expose_to_earlier_losses(cluster, number);
     }

@@ -51,6 +51,11 @@ impl PlacementSet {
         placement != Placement::NONE && self.members.contains(&placement.to_byte())
     }
 
+    /// The set with one more placement; `None` if there are too many.
+    pub fn with(self, placement: Placement) -> Option<Self> {
+        Self::of(self.members.map(Placement::new).into_iter().chain([placement]))
+    }
+
     /// The placements that are in both sets.
     pub(super) fn and(self, other: Self) -> Self {
         let both = self.members.into_iter().map(Placement::new).filter(|it| other.contains(*it));
@@ -65,6 +70,12 @@ impl PlacementSet {
     /// Decodes the result of [`PlacementSet::to_bytes`]; `None` for any other bytes.
     pub(super) fn from_bytes(bytes: [u8; PLACEMENTS_MAX]) -> Option<Self> {
         Self::of(bytes.map(Placement::new)).filter(|set| set.members == bytes)
+    }
+}
+
+impl From<Placement> for PlacementSet {
+    fn from(placement: Placement) -> Self {
+        Self::of([placement]).expect("a set has room for one placement")
     }
 }
 

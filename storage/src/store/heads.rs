@@ -12,7 +12,7 @@
 
 use std::hint::black_box;
 
-use quoit_ring::HybridTime;
+use quoit_ring::{HybridTime, Placement};
 use siphasher::sip128::SipHasher13;
 
 use crate::layout::StoredKey;
@@ -133,6 +133,8 @@ pub(super) struct Head {
     pairs: Pairs,
     /// As in [`crate::stored::Standing`].
     pub(super) era: Era,
+    /// The placement whose digests count the key.
+    pub(super) label: Placement,
     /// Whether [`Head::set`] has the vector of the key's set.
     pub(super) is_whole: bool,
 }
@@ -150,7 +152,7 @@ enum Pairs {
 impl Head {
     /// The head of a set; `None` if the set has out-of-line values. In a head, these would be hard to tell from the
     /// others.
-    pub(super) fn new(set: &SiblingSet, era: Era) -> Option<Self> {
+    pub(super) fn new(set: &SiblingSet, era: Era, label: Placement) -> Option<Self> {
         let pairs = match set.versions() {
             [Version { dot, content: Content::Value { bytes, .. }, expires: None }]
                 if has_only(set, *dot) =>
@@ -159,13 +161,13 @@ impl Head {
             }
             _ => Pairs::Any(Box::new(without_values(set)?)),
         };
-        Some(Self { pairs, era, is_whole: true })
+        Some(Self { pairs, era, label, is_whole: true })
     }
 
     /// The head of an accepted state, without its list of changes.
-    pub(super) fn of_state(state: &SiblingSet, era: Era) -> Option<Self> {
+    pub(super) fn of_state(state: &SiblingSet, era: Era, label: Placement) -> Option<Self> {
         let version = state.versions().last()?.clone();
-        Some(Self { is_whole: false, ..Self::new(&SiblingSet::of(version), era)? })
+        Some(Self { is_whole: false, ..Self::new(&SiblingSet::of(version), era, label)? })
     }
 
     /// The set, in which all values look out-of-line. They have their length, but no checksum.
@@ -235,7 +237,7 @@ mod tests {
 
     fn head(time: u64) -> Head {
         let set = SiblingSet::of(version(time, Some("value"), None));
-        Head::new(&set, Era(0)).expect("the value is short")
+        Head::new(&set, Era(0), 3.into()).expect("the value is short")
     }
 
     #[test]
@@ -251,7 +253,7 @@ mod tests {
             SiblingSet::new(seen, two).expect("the vector claims both dots"),
         ];
         for set in sets {
-            let head = Head::new(&set, Era(3)).expect("all values are short");
+            let head = Head::new(&set, Era(3), 3.into()).expect("all values are short");
             let known = head.set();
             assert!(head.is_whole);
             assert!(known.has_same_dots(&set), "{known:?} of {set:?}");
@@ -269,11 +271,11 @@ mod tests {
         for (value, expires) in [(Some("value"), None), (Some("value"), Some(9)), (None, None)] {
             let version = version(5, value, expires);
             let state = SiblingSet::blind(version, &[ChangeName::of_id((1, 2))]);
-            let head = Head::of_state(&state, Era(3)).expect("the value is short");
+            let head = Head::of_state(&state, Era(3), 3.into()).expect("the value is short");
             assert!(!head.is_whole);
             assert_eq!(head.set().ballot(), state.ballot());
             assert_eq!(head.set().vector().entries().len(), 1);
-            assert!(Head::new(&state, Era(3)).is_some_and(|head| head.is_whole));
+            assert!(Head::new(&state, Era(3), 3.into()).is_some_and(|head| head.is_whole));
         }
     }
 
@@ -306,7 +308,8 @@ mod tests {
         let mut heads = Heads::new(LIMIT as u64, 1);
         // Small heads come first, so that the buckets have all their slots when the larger ones arrive.
         for set in [siblings(1), expiring, siblings(2), siblings(3), siblings(5), siblings(1)] {
-            (0..3_000).for_each(|number| heads.replace(&key(number), Head::new(&set, Era(0))));
+            (0..3_000)
+                .for_each(|number| heads.replace(&key(number), Head::new(&set, Era(0), 3.into())));
             let slots: usize = heads.buckets.iter().map(Vec::capacity).sum();
             let sets = heads.buckets.iter().flatten().map(|slot| match &slot.head.pairs {
                 Pairs::One { .. } => 0,

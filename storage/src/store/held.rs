@@ -1,7 +1,7 @@
 //! The writer's view of one key: its set, and whether that set can be trusted.
 
 use bytes::Bytes;
-use quoit_ring::HybridTime;
+use quoit_ring::{HybridTime, Placement};
 
 use super::heads::Head;
 use crate::codec;
@@ -15,6 +15,8 @@ pub(super) struct Held {
     pub(super) set: SiblingSet,
     /// `set`, encoded.
     pub(super) encoded: Bytes,
+    /// The placement whose digests count the key; `None` if the key is absent or cannot be read.
+    pub(super) label: Option<Placement>,
     /// The key itself is marked as incomplete, whatever holds for its virtual node.
     pub(super) is_marked: bool,
     /// The era in which the key was last known to be complete. If its virtual node is trusted only from a later
@@ -40,6 +42,7 @@ impl Held {
         Self {
             set,
             encoded,
+            label: None,
             is_marked,
             era,
             is_incomplete: is_marked,
@@ -57,7 +60,12 @@ impl Held {
 
     /// A key of which only the head is in memory.
     pub(super) fn of_head(head: &Head) -> Self {
-        Self { set: head.set(), is_head: true, ..Self::nothing(false, head.era) }
+        Self {
+            set: head.set(),
+            label: Some(head.label),
+            is_head: true,
+            ..Self::nothing(false, head.era)
+        }
     }
 
     /// Decodes what the tables have under a key; `None` if it is damaged. The caller compares the era with that of
@@ -65,8 +73,9 @@ impl Held {
     pub(super) fn open(key: &StoredKey, sealed: &Bytes) -> Option<Self> {
         let Stored { standing, set: encoded } = Stored::open(key.bytes(), sealed).ok()?;
         let set = codec::decode(&encoded).ok()?;
-        let Standing { incomplete: is_marked, era, .. } = standing;
-        Some(Self { set, encoded, counts_mark: is_marked, ..Self::nothing(is_marked, era) })
+        let Standing { incomplete: is_marked, era, placement } = standing;
+        let label = Some(placement);
+        Some(Self { set, encoded, label, counts_mark: is_marked, ..Self::nothing(is_marked, era) })
     }
 
     /// The head to cache for later writes; `None` if the key needs a read of the tables next time.
@@ -74,8 +83,8 @@ impl Held {
         let is_fit = !(self.is_marked || self.is_damaged || self.counts_mark || self.is_head);
         match self.is_accepted {
             _ if !is_fit || self.set.is_empty() => None,
-            true => Head::of_state(&self.set, self.era),
-            false => Head::new(&self.set, self.era),
+            true => Head::of_state(&self.set, self.era, self.label?),
+            false => Head::new(&self.set, self.era, self.label?),
         }
     }
 

@@ -14,7 +14,7 @@ pub(super) const UNREADABLE: &str = "the tables cannot be read";
 pub struct Mutation {
     /// The key.
     pub key: StoredKey,
-    /// N of the key's table: selects the digests that count the key. A table never changes its N.
+    /// The placement of the key's table: decides whether the key is trusted, and is the label of a new key.
     pub placement: Placement,
     /// The conflict policy of the key's table.
     pub policy: ConflictPolicy,
@@ -49,8 +49,10 @@ pub enum Change {
     },
     /// Garbage-collects the key up to the floor of its virtual node. Incomplete keys stay as they are.
     Collect,
-    /// Removes the key, because its table was dropped.
+    /// Removes the key, because its table was dropped, or is not stored here any more.
     Drop,
+    /// Gives the key the placement of the mutation as its label, and moves its pairs to the digests of this placement.
+    Relabel,
     /// Stores the values of the mutation for a set that comes later, if all of them together are too large for one
     /// message. The key's set stays as it is.
     KeepValues,

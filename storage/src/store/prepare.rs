@@ -7,6 +7,7 @@ mod forgetting;
 mod learning;
 mod merging;
 mod prefetching;
+mod relabelling;
 
 use std::sync::atomic::Ordering;
 
@@ -63,6 +64,7 @@ impl Writer {
         match mutation.change {
             Change::KeepValues => return self.keep_values(mutation),
             Change::DropValue(dot) => return self.drop_value(&mutation, dot),
+            Change::Relabel => return self.relabel(mutation),
             Change::Write { .. } | Change::Merge { .. } | Change::Collect | Change::Drop => {}
         }
         if let Some(outcome) = self.prepare_by_head(&mutation) {
@@ -96,6 +98,7 @@ impl Writer {
             Change::Merge { rebuild: true, .. }
             | Change::Collect
             | Change::Drop
+            | Change::Relabel
             | Change::KeepValues
             | Change::DropValue(_) => return None,
         }
@@ -154,7 +157,9 @@ impl Writer {
                 self.merge(key, held, &incoming, values)
             }
             Change::Drop => Ok(NewState::of(SiblingSet::default())),
-            Change::KeepValues | Change::DropValue(_) => unreachable!("they change no set"),
+            Change::KeepValues | Change::DropValue(_) | Change::Relabel => {
+                unreachable!("they change no set")
+            }
             Change::Collect => {
                 Ok(NewState::of(held.set.clone().without_collectible(floor).packed(floor)))
             }
@@ -426,7 +431,8 @@ impl Writer {
         if is_marked != before.counts_mark {
             delta.permanent ^= digest::mark_digest(&key);
         }
-        let change = DigestChange { delta, over_damage: before.is_damaged };
+        let change = DigestChange { delta, over_damage: before.is_damaged, former: None };
+        let label = before.label.unwrap_or(placement);
         // A merge that does not complete the key keeps the old era. The key then becomes complete together with its
         // virtual node, once enough other replicas have been merged in.
         let era = if completes { self.pending_vnodes().era() } else { before.era };
@@ -435,14 +441,14 @@ impl Writer {
         let is_gone = set.is_empty()
             && !is_marked
             && (!completes || self.pending_vnodes().trusted_from(&key, Some(placement)) == Era(0));
-        let standing = Standing { incomplete: is_marked, placement, era };
+        let standing = Standing { incomplete: is_marked, placement: label, era };
         let record = KeyRecord::new(&key, &change, standing, &set, is_gone, &mut self.record_block);
         let encoded = record.set();
         self.batch.entries.push(BatchEntry {
             key: key.clone(),
             value: record.sealed(),
             record: record.bytes,
-            digest_change: Some((placement, change)),
+            digest_change: Some((label, change)),
         });
         // In a head all values look out-of-line, but a key with real out-of-line values has no head.
         let old_values = before.set.out_of_line().filter(|_| !before.is_head);
@@ -452,6 +458,7 @@ impl Writer {
         let held = Held {
             set,
             encoded: encoded.clone(),
+            label: (!is_gone).then_some(label),
             is_marked,
             era,
             is_incomplete: !completes,

@@ -10,7 +10,8 @@
 //!                    | 4 bytes: placements that stay distrusted, ascending, then zeros
 //!   8, floor:        u32 virtual node | u64 floor | u32 zero
 //!   9, key's set:    u16 length | stored key | u8 placement | u32 CRC-32C of everything before
-//!                    | u8 flags (1: over damage, 2: gone) | the change of the digests | envelope (see `stored`)
+//!                    | u8 flags (1: over damage, 2: gone, 4: relabelled) | only if relabelled: u8 former placement
+//!                    | the change of the digests | envelope (see `stored`)
 //!   10, lost keys:   u32 era | u32 virtual node | ranges of keys (see `lost_keys`)
 //!   11, distrust:    u32 era | u32 number of virtual nodes, at least 1 | u64 zero
 //!                    | for each, ascending: u32 virtual node
@@ -28,6 +29,8 @@
 //!
 //! **Flags.** *Over damage*: the key could not be read when the record was made, so the change of the digests lacks
 //! the pairs that were there. *Gone*: the key is removed from the tables, because an absent key says the same.
+//! *Relabelled*: the change adds all pairs of the key, and its inverse takes them out of the digests of the former placement.
+//! One record has both, so no crash can leave one of them undone.
 
 mod check;
 
@@ -37,7 +40,7 @@ use quoit_ring::{HybridTime, Placement, VnodeIndex};
 use super::distrust::PlacementSet;
 use super::lost_keys::KeyRanges;
 use crate::codec;
-use crate::digest::{BUCKET_BYTES, BucketDelta, Delta};
+use crate::digest::{BUCKET_BYTES, BucketDelta, Delta, Digests};
 use crate::layout::StoredKey;
 use crate::stored::{ENVELOPE_BYTES, Era, Standing};
 use crate::version::SiblingSet;
@@ -55,6 +58,7 @@ const KIND_LOST_KEYS: u8 = 10;
 const KIND_DISTRUST: u8 = 11;
 const OVER_DAMAGE: u8 = 1;
 const GONE: u8 = 2;
+const RELABELLED: u8 = 4;
 const LEASE_BYTES: usize = 9;
 const ERA_BYTES: usize = 5;
 const TRUST_BYTES: usize = 13;
@@ -101,6 +105,29 @@ pub(super) struct DigestChange {
     pub(super) delta: Delta,
     /// The key's old set could not be read, so `delta` does not remove its pairs.
     pub(super) over_damage: bool,
+    /// The former label of a key that is relabelled. Then `delta` adds all pairs of the key.
+    pub(super) former: Option<Placement>,
+}
+
+impl DigestChange {
+    /// Applies the change of a key that has the label `placement` afterwards.
+    pub(super) fn apply(&self, key: &StoredKey, placement: Placement, digests: &mut Digests) {
+        if let Some(former) = self.former {
+            digests.apply(key, former, &self.delta.inverse());
+        }
+        digests.apply(key, placement, &self.delta);
+    }
+
+    /// Writes the flags and the change.
+    fn put(&self, is_gone: bool, out: &mut BytesMut) {
+        let flags =
+            [(OVER_DAMAGE, self.over_damage), (GONE, is_gone), (RELABELLED, self.former.is_some())];
+        out.put_u8(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum());
+        if let Some(former) = self.former {
+            out.put_u8(former.to_byte());
+        }
+        put_delta(&self.delta, out);
+    }
 }
 
 /// A damaged record, as far as it can be recognised.
@@ -138,8 +165,8 @@ impl KeyRecord {
         block: &mut BytesMut,
     ) -> Self {
         let key = key.bytes();
-        let DigestChange { delta, over_damage } = change;
-        let delta_bytes = DELTA_BYTES + delta.buckets.len() * BUCKET_BYTES;
+        let former_bytes = usize::from(change.former.is_some());
+        let delta_bytes = DELTA_BYTES + former_bytes + change.delta.buckets.len() * BUCKET_BYTES;
         let envelope_at = 3 + key.len() + 1 + 4 + delta_bytes;
         let bytes = envelope_at + ENVELOPE_BYTES + codec::encoded_bytes(set);
         let out = match bytes <= SHARED_RECORD_BYTES_MAX {
@@ -150,8 +177,7 @@ impl KeyRecord {
             *out = BytesMut::with_capacity(BLOCK_BYTES);
         }
         put_head(KIND_KEY, key, standing.placement, out);
-        out.put_u8(if *over_damage { OVER_DAMAGE } else { 0 } | if is_gone { GONE } else { 0 });
-        put_delta(delta, out);
+        change.put(is_gone, out);
         assert_eq!(out.len(), envelope_at, "the record is laid out as it was counted");
         standing.seal_into(key, set, out);
         Self { bytes: out.split().freeze(), envelope_at, is_gone }
@@ -335,11 +361,15 @@ impl Record {
                 let (key, placement, length) = record_key(payload)?;
                 let mut input = payload.slice(length..);
                 let flags = input.try_get_u8().ok()?;
-                if flags & !(OVER_DAMAGE | GONE) != 0 {
+                if flags & !(OVER_DAMAGE | GONE | RELABELLED) != 0 {
                     return None;
                 }
+                let former = match flags & RELABELLED {
+                    0 => None,
+                    _ => Some(Placement::new(input.try_get_u8().ok()?)),
+                };
                 let delta = take_delta(&mut input)?;
-                let change = DigestChange { delta, over_damage: flags & OVER_DAMAGE != 0 };
+                let change = DigestChange { delta, over_damage: flags & OVER_DAMAGE != 0, former };
                 let sealed = (flags & GONE == 0).then_some(input);
                 Some(Self::Key { key, placement, change, sealed })
             }

@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, Placement, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, TableId, VnodeIndex};
 
 use super::held::Held;
 use super::mutation::UNREADABLE;
@@ -125,9 +125,12 @@ impl Writer {
 
     /// Forgets the promises for the keys of virtual nodes in which this node is no replica. They would keep it from
     /// copying older states as a learner, which needs no earlier promises: a new node has none either.
-    pub fn forget_promises(&mut self, vnodes: &BTreeSet<VnodeIndex>) {
+    /// With `only`, the node is no replica of this table alone.
+    pub fn forget_promises(&mut self, vnodes: &BTreeSet<VnodeIndex>, only: Option<TableId>) {
         let count = self.options.vnodes;
-        self.promises.forget(|key| vnodes.contains(&count.vnode_of(key.token())));
+        self.promises.forget(|key| {
+            vnodes.contains(&count.vnode_of(key.token())) && only.is_none_or(|it| it == key.table())
+        });
     }
 
     /// Returns the encoded state, or the outcome if the state does not count as accepted.

@@ -206,7 +206,7 @@ impl<'a> Replay<'a> {
                 // The digests are a sum of changes, so each change must be applied exactly once. The checkpoint
                 // contains those up to its own sequence.
                 if sequence > self.checkpoint.sequence {
-                    self.checkpoint.digests.apply(&key, placement, &change.delta);
+                    change.apply(&key, placement, &mut self.checkpoint.digests);
                     self.checkpoint.recount_due |= change.over_damage;
                 }
                 // A record has the key's whole set, so it repairs the damage of earlier records.

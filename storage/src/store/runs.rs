@@ -17,10 +17,10 @@
 //! nothing would end these promises after all replicas have lost their power.
 
 use bytes::{Buf, BufMut, BytesMut};
-use quoit_ring::VnodeIndex;
+use quoit_ring::{Placement, VnodeIndex};
 
 use super::vnodes::Vnodes;
-use super::{CommitError, Durability, Writer};
+use super::{CommitError, Distrust, Durability, Writer};
 use crate::small_file::SmallFile;
 use crate::stored::Era;
 
@@ -73,11 +73,12 @@ impl Writer {
     /// # Errors
     /// The disk has failed or is full.
     pub fn begin_run(&mut self, boot: BootId) -> Result<bool, CommitError> {
-        self.begin_run_owning(boot, |_| true)
+        self.begin_run_owning(boot, |_| true, |_| None)
     }
 
     /// As [`Writer::begin_run`], for a node that may have handed over virtual nodes, or may be copying some. Those are
-    /// distrusted although nothing was lost there. `owns` says of which virtual nodes the node is an owner.
+    /// distrusted although nothing was lost there. `owns` says of which virtual nodes the node is an owner. `learns` gives
+    /// the placement that the node is copying in a virtual node that it owns, because a table's N is raised.
     ///
     /// # Errors
     /// The disk has failed or is full.
@@ -85,8 +86,12 @@ impl Writer {
         &mut self,
         boot: BootId,
         owns: impl Fn(VnodeIndex) -> bool,
+        learns: impl Fn(VnodeIndex) -> Option<Placement>,
     ) -> Result<bool, CommitError> {
-        let has_lost = |vnodes: &Vnodes| vnodes.distrusted().any(|(vnode, _)| owns(vnode));
+        let is_loss = |(vnode, distrust): (VnodeIndex, Distrust)| {
+            owns(vnode) && learns(vnode).is_none_or(|it| distrust != Distrust::Of(it.into()))
+        };
+        let has_lost = |vnodes: &Vnodes| vnodes.distrusted().any(is_loss);
         let is_periodic = self.options.durability == Durability::Periodic;
         // A program that wrote no notes may have left writes unsynced.
         let is_upgraded = is_periodic && self.log.last_sequence().0 > 0;

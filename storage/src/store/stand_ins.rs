@@ -107,7 +107,11 @@ impl Writer {
                 written.map_err(|Older(time)| MutationOutcome::Older(time))
             }
             Change::Merge { set, .. } => Ok(set),
-            Change::Collect | Change::Drop | Change::KeepValues | Change::DropValue(_) => {
+            Change::Collect
+            | Change::Drop
+            | Change::Relabel
+            | Change::KeepValues
+            | Change::DropValue(_) => {
                 Err(MutationOutcome::Refused("a fallback can only merge and write"))
             }
         }

@@ -181,6 +181,15 @@ impl Writer {
         self.batch.vnode_records.push(distrust_record(era, &ascending));
     }
 
+    /// As [`Writer::distrust`], but for the tables of one placement only. Virtual nodes that are distrusted already stay as
+    /// they are. If a crash cuts off the end of the batch, some virtual nodes are distrusted for all tables, and are refilled.
+    pub fn distrust_placement(&mut self, vnodes: &[VnodeIndex], placement: Placement) {
+        let is_trusted = |vnode: &VnodeIndex| self.pending_vnodes().distrust(*vnode).is_none();
+        let trusted: Vec<VnodeIndex> = vnodes.iter().copied().filter(is_trusted).collect();
+        self.distrust(&trusted);
+        trusted.into_iter().for_each(|vnode| self.trust_except(vnode, placement.into()));
+    }
+
     /// Trusts a virtual node again with the next commit, after enough other replicas have been merged in. Its absent
     /// keys then count as absent, and sets from earlier eras count again, except for keys with their own mark.
     ///
@@ -407,8 +416,11 @@ impl Writer {
         for entry in &batch.entries {
             if let Some((placement, change)) = &entry.digest_change {
                 let vnode = self.options.vnodes.vnode_of(entry.key.token());
-                self.digests.apply(&entry.key, *placement, &change.delta);
+                change.apply(&entry.key, *placement, &mut self.digests);
                 self.trees.on_changed(*placement, vnode);
+                if let Some(former) = change.former {
+                    self.trees.on_changed(former, vnode);
+                }
                 self.recount_due |= change.over_damage;
             }
         }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::datacenters::{Removal, removals, removals_text};
 use super::disks::Disks;
+use super::rescaling::ReplicaChange;
 use crate::command;
 use crate::problem::Problem;
 use crate::status::ClusterView;
@@ -43,6 +44,8 @@ pub struct Changes {
     moves: Vec<RunningMove>,
     /// The virtual nodes from which a datacenter is to be removed.
     removals: Vec<Removal>,
+    /// The changes of tables' N. Their steps are not among the moves.
+    replicas: Vec<ReplicaChange>,
     /// What each learner has copied, if it has answered.
     copying: BTreeMap<NodeId, CopyingStatus>,
     /// The sizes of the virtual nodes that move. Empty unless [`KnownChanges`] has added them.
@@ -75,8 +78,9 @@ impl Changes {
             joining: layout.joining.clone(),
             leaving: layout.leaving.clone(),
             dead: layout.dead.clone(),
-            moves: record.running_moves().collect(),
+            moves: record.running_moves().filter(|it| it.only.is_none()).collect(),
             removals: removals(record),
+            replicas: ReplicaChange::all_of(record),
             copying: BTreeMap::new(),
             disks: Disks::default(),
         }
@@ -138,6 +142,11 @@ impl Changes {
     /// Whether no move is left.
     pub fn are_over(&self) -> bool {
         self.moves.is_empty() && self.removals.is_empty()
+    }
+
+    /// The changes of tables' N that are staged or run.
+    pub fn replica_changes(&self) -> &[ReplicaChange] {
+        &self.replicas
     }
 
     /// Number of moves that are left, those that remove datacenters included.
@@ -220,7 +229,9 @@ impl Changes {
     /// Whether this member takes part in a move that is left, and was not declared dead.
     pub(crate) fn needs(&self, node: NodeId) -> bool {
         let moves = self.moves.iter().any(|it| it.learner == node || it.source == Some(node));
-        !self.is_dead(node) && (moves || self.removals.iter().any(|it| it.owners.contains(&node)))
+        let is_pending = self.replicas.iter().any(|it| it.pending().contains(&node));
+        !self.is_dead(node)
+            && (moves || is_pending || self.removals.iter().any(|it| it.owners.contains(&node)))
     }
 
     /// Returns a line for the staged changes, one for the plan, and one for each learner. Empty without changes.
@@ -253,7 +264,9 @@ impl Changes {
             };
             text.push_str(&line);
         }
-        text + &self.removals_text()
+        text.push_str(&self.removals_text());
+        text.extend(self.replicas.iter().map(|change| change.text() + "\n"));
+        text
     }
 
     /// Returns a line about the removals of datacenters that are left; empty if there are none.
@@ -281,6 +294,7 @@ impl Changes {
             "moves_left": self.moves_left(),
             "seconds_left_estimate": self.seconds_left(),
             "learners": learners.collect::<Vec<_>>(),
+            "tables": self.replicas.iter().map(ReplicaChange::json).collect::<Vec<_>>(),
         })
     }
 

@@ -95,7 +95,7 @@ fn datacenters_of_rows(record: &ClusterRecord) -> BTreeMap<&str, usize> {
 
 /// Whether R + W > N for the levels of a table, so that its reads include all acknowledged writes. `false` for `register`
 /// tables, which ignore levels, for sloppy tables, and for levels that count single datacenters.
-fn do_levels_meet(options: &TableOptions, replicas: usize) -> bool {
+pub(super) fn do_levels_meet(options: &TableOptions, replicas: usize) -> bool {
     let count = |level: Level| match level {
         Level::One => Some(1),
         Level::Two => Some(2),
@@ -132,7 +132,7 @@ pub(super) fn removals(record: &ClusterRecord) -> Vec<Removal> {
             owners: row.iter().map(|index| owner(*index).id).collect(),
         }
     };
-    record.closings().map(removal).collect()
+    record.closings().filter(|it| it.only.is_none()).map(removal).collect()
 }
 
 /// Returns a line about the removals that are left; empty if there are none.

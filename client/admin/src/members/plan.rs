@@ -73,7 +73,7 @@ impl Proposal {
 
     /// Number of moves that copy data, and of virtual nodes from which a datacenter is removed.
     pub fn moves(&self) -> usize {
-        self.started.running_moves().count() + self.started.closings().count()
+        self.started.layout.as_ref().map_or(0, |layout| layout.moves.len())
     }
 
     /// Whether this plan runs already, so that there is nothing to start.
@@ -144,7 +144,7 @@ impl Proposal {
     pub fn rows(&self, disks: &Disks) -> Vec<PlanRow<'_>> {
         let after = self.vnodes_after();
         let mut sources = BTreeMap::<NodeId, Vec<NodeId>>::new();
-        for it in self.started.running_moves() {
+        for it in self.started.running_moves().filter(|it| it.only.is_none()) {
             // A new seat has no owner yet, and copies the data of any other one.
             let other = || self.started.primaries(it.vnode, u8::MAX).next();
             sources.entry(it.learner).or_default().extend(it.source.or_else(other));

@@ -3,10 +3,13 @@
 //! The latest record among the folders decides which replicas must be there. A folder may be older than the move that
 //! made its node an owner. Then the folder of the former owner stands for it: a former owner keeps its data for a
 //! while after the move. The parts of a backup in a bucket are such folders too.
+//!
+//! If a table's N changed meanwhile, each folder knows the table by the placement in its own record. Then the replicas of the
+//! earliest record must be enough as well: a replica that has gone may be the only one to which the others owe a write.
 
 use std::collections::BTreeMap;
 
-use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, Placement, Table, VnodeIndex};
 
 use super::{Shortage, shortages_among};
 
@@ -21,66 +24,100 @@ pub fn shortages_of_parts(
     records: BTreeMap<NodeId, &ClusterRecord>,
     is_trusted: impl Fn(NodeId, VnodeIndex, Placement) -> bool,
 ) -> Vec<Shortage> {
-    let latest = records.values().copied().max_by_key(|record| record.epoch);
-    let replicas = Replicas { latest: latest.expect("there is at least one part"), records };
-    let is_there = |node, vnode, placement| {
-        replicas.has((node, vnode, placement), |node| is_trusted(node, vnode, placement))
+    let by_epoch = || records.values().copied();
+    let earliest = by_epoch().min_by_key(|it| it.epoch).expect("there is at least one part");
+    let latest = by_epoch().max_by_key(|it| it.epoch).unwrap_or(earliest);
+    let judged_by = |latest| {
+        let replicas = Replicas { latest, records: records.clone() };
+        let is_there = |node, vnode, table: &Table| {
+            replicas.has((node, vnode, table), |node, own| is_trusted(node, vnode, own))
+        };
+        let was_replica = |node, vnode, table: &Table| !replicas.is_later((node, vnode, table));
+        shortages_among(latest, was_replica, is_there)
     };
-    let was_replica = |node, vnode, placement| !replicas.is_later((node, vnode, placement));
-    shortages_among(replicas.latest, was_replica, is_there)
+    let mut shortages = judged_by(latest);
+    for table in latest.tables.iter().filter(|table| has_lost_replicas(earliest, latest, table)) {
+        if shortages.iter().all(|it| it.table != table.name) {
+            shortages.extend(judged_by(earliest).into_iter().filter(|it| it.table == table.name));
+        }
+    }
+    shortages
+}
+
+/// The placement that a table has in another record.
+fn placement_in(record: &ClusterRecord, table: &Table) -> Placement {
+    record.table_by_id(table.id).unwrap_or(table).placement()
+}
+
+/// Whether a change of its N has taken replicas from a table between two records.
+fn has_lost_replicas(earliest: &ClusterRecord, latest: &ClusterRecord, table: &Table) -> bool {
+    let has_lost = |vnode| {
+        let mut former = earliest.primaries(vnode, placement_in(earliest, table));
+        former.any(|node| !latest.is_primary(node, vnode, table.placement()))
+    };
+    let is_rescaled = earliest.rescaling().is_some_and(|it| it.table == table.id)
+        || placement_in(earliest, table) != table.placement();
+    is_rescaled && latest.vnodes.all().any(has_lost)
 }
 
 /// The records in the folders.
 struct Replicas<'a> {
-    /// The latest of them.
+    /// The one that decides which replicas must be there; usually the latest.
     latest: &'a ClusterRecord,
     /// The record that each node followed when its folder was made.
     records: BTreeMap<NodeId, &'a ClusterRecord>,
 }
 
 impl Replicas<'_> {
-    /// Whether a member has got a new seat of its datacenter while the folders were made, and so was no replica when the
-    /// snapshot was begun. It needs no folder: the other replicas have all writes from before.
-    fn is_later(&self, (node, vnode, placement): (NodeId, VnodeIndex, Placement)) -> bool {
+    /// Whether a member has got a new seat of its datacenter, or a further replica of the table, while the folders were
+    /// made, and so was no replica when the snapshot was begun.
+    /// It needs no folder: the other replicas have all writes from before.
+    fn is_later(&self, (node, vnode, table): (NodeId, VnodeIndex, &Table)) -> bool {
         let earliest = self.records.values().min_by_key(|record| record.epoch);
-        let Some(earliest) = earliest.filter(|_| self.latest.is_separate()) else { return false };
+        let Some(earliest) = earliest.filter(|_| self.latest.is_separate() || table.is_rescaled)
+        else {
+            return false;
+        };
         let own = self.latest.datacenter(node);
         let replicas_in_own = |record: &ClusterRecord| -> Vec<NodeId> {
-            let replicas = record.primaries(vnode, placement);
-            replicas.filter(|other| record.datacenter(*other) == own).collect()
+            let replicas = record.primaries(vnode, placement_in(record, table));
+            let is_counted =
+                |it: &NodeId| !self.latest.is_separate() || record.datacenter(*it) == own;
+            replicas.filter(is_counted).collect()
         };
         let rank = replicas_in_own(self.latest).iter().position(|other| *other == node);
         rank.is_some_and(|rank| rank >= replicas_in_own(earliest).len())
     }
 
     /// Whether the folders have everything that a member had acknowledged when the snapshot was begun, in one virtual
-    /// node and for tables with this N. `is_whole` says whether a node trusted its data there when its folder was made.
+    /// node and one table. `is_whole` says whether a node trusted its data of a placement there when its folder was made.
     /// Ask this only about members for which [`Replicas::is_later`] is false.
     fn has(
         &self,
-        (node, vnode, placement): (NodeId, VnodeIndex, Placement),
-        is_whole: impl Fn(NodeId) -> bool,
+        (node, vnode, table): (NodeId, VnodeIndex, &Table),
+        is_whole: impl Fn(NodeId, Placement) -> bool,
     ) -> bool {
         let Some(record) = self.records.get(&node) else { return false };
-        if self.latest.layout.is_none() {
+        let is_whole = |node| is_whole(node, placement_in(self.records[&node], table));
+        if self.latest.layout.is_none() && record.layout.is_none() {
             return is_whole(node);
         }
-        let mut owners = self.latest.primaries(vnode, placement);
+        let mut owners = self.latest.primaries(vnode, table.placement());
         // A member that is no replica has only writes that it holds for others. Its trust says nothing about these.
         let Some(seat) = owners.position(|owner| owner == node) else { return true };
-        if record.is_replica(node, vnode, placement) {
+        if record.is_replica(node, vnode, placement_in(record, table)) {
             return is_whole(node);
         }
-        self.source(vnode, placement, seat).is_some_and(is_whole)
+        self.source(vnode, table, seat).is_some_and(is_whole)
     }
 
     /// The node from which the present owner of a seat has got it, if that was the last change of the virtual node.
-    fn source(&self, vnode: VnodeIndex, placement: Placement, seat: usize) -> Option<NodeId> {
+    fn source(&self, vnode: VnodeIndex, table: &Table, seat: usize) -> Option<NodeId> {
         let present = self.latest.configuration(vnode).0;
         let had_seat = |(node, record): &(&NodeId, &&ClusterRecord)| {
             let changes = present.checked_sub(record.configuration(vnode).0);
             changes.is_some_and(|changes| changes <= CHANGES_PER_MOVE)
-                && record.primaries(vnode, placement).nth(seat) == Some(**node)
+                && record.primaries(vnode, placement_in(record, table)).nth(seat) == Some(**node)
         };
         self.records.iter().find(had_seat).map(|(node, _)| *node)
     }
@@ -92,7 +129,8 @@ mod tests {
 
     use quoit_ring::layout::{Layout, Move};
     use quoit_ring::{
-        ClusterId, ConfigurationNumber, Epoch, Member, RingKey, TableId, VnodeCount, Zone,
+        ClusterId, ConfigurationNumber, Epoch, Member, RingKey, TableId, TableOptions, VnodeCount,
+        Zone,
     };
 
     use super::*;
@@ -129,9 +167,10 @@ mod tests {
         let latest = records.iter().max_by_key(|(_, record)| record.epoch).unwrap().1;
         let records = records.iter().map(|(node, record)| (NodeId(*node), *record)).collect();
         let replicas = Replicas { latest, records };
-        let is_whole = |node: NodeId| whole.contains(&node.0);
+        let is_whole = |node: NodeId, _| whole.contains(&node.0);
+        let table = Table::new(TableId(1), "t", TableOptions::default());
         let is_missing = |node: &u64| {
-            let replica = (NodeId(*node), VNODE, Placement::new(3));
+            let replica = (NodeId(*node), VNODE, &table);
             !replicas.is_later(replica) && !replicas.has(replica, is_whole)
         };
         (1..=4).filter(is_missing).collect()
@@ -191,6 +230,34 @@ mod tests {
         assert_eq!(missing(&folders, &[1, 3]), [2]);
         let of_latest = [(1, &after), (2, &after), (3, &after)];
         assert_eq!(missing(&of_latest, &[1, 2, 3]), [4], "it was a replica from the beginning");
+    }
+
+    /// A record in which four members own the virtual node, and one table has `replicas`.
+    fn with_replicas(epoch: u64, replicas: u8) -> ClusterRecord {
+        let mut record = record(epoch, u32::try_from(epoch).unwrap(), [0, 1, 2]);
+        record.owners[0].push(3);
+        let options = TableOptions { replication: replicas, ..TableOptions::default() };
+        record.tables = vec![Table { is_rescaled: true, ..Table::new(TableId(1), "t", options) }];
+        record
+    }
+
+    fn is_short(folders: &[(u64, &ClusterRecord)]) -> bool {
+        let records = folders.iter().map(|(node, record)| (NodeId(*node), *record)).collect();
+        !shortages_of_parts(records, |_, _, _| true).is_empty()
+    }
+
+    #[test]
+    fn folders_from_before_n_was_raised_count_as_the_replicas_that_they_were() {
+        let (before, after) = (with_replicas(5, 1), with_replicas(20, 4));
+        assert!(!is_short(&[(1, &before), (4, &after)]));
+        assert!(is_short(&[(2, &before), (3, &before), (4, &after)]));
+    }
+
+    #[test]
+    fn folders_from_before_n_was_lowered_need_the_replicas_that_have_gone() {
+        let (before, after) = (with_replicas(5, 3), with_replicas(20, 2));
+        assert!(is_short(&[(1, &before), (4, &after)]));
+        assert!(!is_short(&[(1, &before), (3, &before), (4, &after)]));
     }
 
     #[test]

@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::addresses::check_addresses;
 use super::answers::Present;
+use super::rescale;
 use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, confirm, note};
@@ -24,18 +25,18 @@ use crate::progress::Lines;
 /// The word that the user types to confirm that data is given up.
 const CONFIRMATION: &str = "remove";
 /// Pause between two questions about the progress of a plan.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a plan must have run before the remaining time is estimated. The first moves wait until the nodes have
 /// connected, so an earlier estimate would be far too long.
 const ESTIMATE_AFTER: Duration = Duration::from_secs(10);
 /// Part of its moves, in percent, that a learner must have finished before its remaining time is estimated.
 const ESTIMATE_FROM_PERCENT: u64 = 5;
 /// Number of questions in a row that may be unanswered before the command stops waiting.
-const UNANSWERED_MAX: u32 = 60;
+pub(super) const UNANSWERED_MAX: u32 = 60;
 /// Number of questions in a row after which a member that answers none of them is reported.
 const SILENT_FROM: u32 = 5;
 /// Time without a finished move after which the members are asked what the plan waits for.
-const STALLED_AFTER: Duration = Duration::from_secs(5);
+pub(super) const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// Time without a finished move after which that is reported, even if no member knows a reason and nothing is copied. It
 /// is longer than the pause after a move that was abandoned.
 const UNEXPLAINED_AFTER: Duration = Duration::from_secs(45);
@@ -79,16 +80,34 @@ pub(crate) async fn apply(
     let approve = |proposal: &Proposal| {
         arguments.approve(proposal.force_text().as_deref(), proposal.new_loss_text().as_deref())
     };
-    let started = start(client, arguments.plan.as_deref(), arguments.wait, approve).await?;
+    let (present, wanted) = (Present::ask(client).await?, arguments.plan.as_deref());
+    if let Some(plan) = rescale::plan_of(&present.record)? {
+        return rescale::start(client, (&present, &plan), (wanted, arguments.wait), output).await;
+    }
+    let started = start(client, &present, wanted, arguments.wait, approve).await?;
+    // A change of N that runs already is part of what the operator waits for.
+    let is_rescaling =
+        present.record.layout.iter().any(|it| it.applied_rescalings().next().is_some());
+    if is_rescaling && arguments.wait {
+        rescale::wait(client, present.record.epoch).await?;
+    }
     if output.is_json() {
         return output.json(&json!({
             "plan": started.as_ref().map(|started| &started.name),
             "moves": started.as_ref().map_or(0, Proposal::moves),
-            "finished": arguments.wait || started.is_none(),
+            "finished": arguments.wait || (started.is_none() && !is_rescaling),
         }));
     }
     let Some(started) = started else {
-        note("nothing to do: no change of members is staged, and the ring is balanced");
+        note(&match (is_rescaling, arguments.wait) {
+            (true, true) => "the change of N has ended".to_owned(),
+            (true, false) => {
+                format!("nothing to start: a change of N runs; see `{} status`", command::client())
+            }
+            (false, _) => {
+                "nothing to do: no change of members is staged, and the ring is balanced".to_owned()
+            }
+        });
         return Ok(());
     };
     let state = match arguments.wait {
@@ -133,7 +152,7 @@ pub async fn start_plan(
 ) -> Result<(), CommandError> {
     let approve =
         |proposal: &Proposal| approve_unattended(proposal).inspect(|()| note(&proposal.title()));
-    start(client, wanted, wait, approve).await.map(drop)
+    start(client, &Present::ask(client).await?, wanted, wait, approve).await.map(drop)
 }
 
 /// Refuses a plan that an operator would have to confirm.
@@ -149,11 +168,11 @@ pub(super) fn approve_unattended(proposal: &Proposal) -> Result<(), CommandError
 /// refuse the plan.
 async fn start(
     client: &Client,
+    present: &Present,
     wanted: Option<&str>,
     wait: bool,
     approve: impl FnOnce(&Proposal) -> Result<(), CommandError>,
 ) -> Result<Option<Proposal>, CommandError> {
-    let present = Present::ask(client).await?;
     let proposal = match Proposal::of(&present.record) {
         Ok(proposal) => proposal,
         Err(Rejected::NothingToDo) if wanted.is_none() => return Ok(None),
@@ -177,7 +196,7 @@ async fn start(
     Ok(Some(proposal))
 }
 
-fn check_name(name: &str, wanted: Option<&str>) -> Result<(), CommandError> {
+pub(super) fn check_name(name: &str, wanted: Option<&str>) -> Result<(), CommandError> {
     match wanted {
         Some(wanted) if wanted != name => Err(CommandError::BadInput(format!(
             "this is not the plan that `{quoit} plan` shows now: look at it, and then run `{quoit} apply {name}`",
@@ -248,17 +267,18 @@ async fn wait_for_moves(
                 lines.set(&(progress_text(&totals, &changes, is_silent, elapsed) + &waits));
                 last = changes;
             }
-            None if unanswered >= UNANSWERED_MAX => {
-                return Err(CommandError::Unknown(format!(
-                    "the plan was started, but no node answers any more: it continues once the nodes do; see \
-                     `{} status`",
-                    command::client()
-                )));
-            }
+            None if unanswered >= UNANSWERED_MAX => return Err(unanswered_error()),
             None => unanswered += 1,
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+pub(super) fn unanswered_error() -> CommandError {
+    CommandError::Unknown(format!(
+        "the plan was started, but no node answers any more: it continues once the nodes do; see `{} status`",
+        command::client()
+    ))
 }
 
 /// Returns the lines that say what the plan waits for and what to do, each after a line break. Empty while the plan goes on.

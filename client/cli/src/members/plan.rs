@@ -2,19 +2,20 @@
 
 use clap::Args;
 use futures_util::future::join;
-use quoit_admin::{CopyRates, Disks, Proposal, RackChanges, bytes_text};
+use quoit_admin::{Changes, CopyRates, Disks, Proposal, RackChanges, bytes_text};
 use quoit_client::Client;
 use quoit_ring::layout::Rejected;
 use serde_json::json;
 
 use super::answers::Answers;
+use super::rescale;
 use crate::failure::CommandError;
 use crate::output::Output;
 use crate::render::Grid;
 
 /// Show which data would move, and how long that takes, before `quoit apply` starts it.
 ///
-/// If no change of members is staged, the plan balances the ring.
+/// If no change of members is staged, the plan changes the N of tables as staged, or else balances the ring.
 #[derive(Debug, Args)]
 pub struct PlanArguments {}
 
@@ -27,6 +28,9 @@ pub(crate) async fn show(
     let (answers, disks) = join(answers, Disks::ask(client)).await;
     let rates = CopyRates::lowest(&answers.members);
     let record = answers.into_record()?;
+    if let Some(plan) = rescale::plan_of(&record)? {
+        return rescale::show(client, &plan, output).await;
+    }
     let proposal = match Proposal::of(&record) {
         Ok(proposal) => proposal,
         Err(Rejected::NothingToDo) if output.is_json() => {
@@ -37,8 +41,9 @@ pub(crate) async fn show(
         }
         Err(Rejected::NothingToDo) => {
             let racks = RackChanges::of(&record, &record).render();
+            let running = Changes::of(&record).render();
             return output.text(&format!(
-                "no change of members is staged, and the ring is balanced\n{racks}"
+                "no change of members is staged, and the ring is balanced\n{racks}{running}"
             ));
         }
         Err(rejected) => return Err(CommandError::BadInput(rejected.to_string())),

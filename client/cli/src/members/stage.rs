@@ -166,7 +166,12 @@ pub(crate) async fn cancel(
         return output.json(&changes.json());
     }
     let was_running = before.layout.as_ref().is_some_and(|layout| !layout.moves.is_empty());
-    let ended = match (staged_in(&before).is_empty(), was_running) {
+    let has_staged = !staged_in(&before).is_empty()
+        || before.layout.as_ref().is_some_and(|layout| !layout.staged_replicas().is_empty());
+    let ended = match (!has_staged, was_running) {
+        (true, false) if !changes.replica_changes().is_empty() => {
+            "the change of N is being taken back"
+        }
         (false, true) => "the staged changes are discarded, and the plan has ended",
         (false, false) => "the staged changes are discarded",
         (true, _) => "the plan has ended",

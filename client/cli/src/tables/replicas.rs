@@ -4,13 +4,25 @@ use std::ffi::OsStr;
 
 use clap::builder::{StringValueParser, TypedValueParser};
 
-/// The number of replicas of a new table.
+/// The number of replicas of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Replicas {
     /// In the cluster or, if datacenters count separately, in each of them.
     Same(u8),
     /// In each datacenter, by its name.
     Each(Vec<(String, u8)>),
+}
+
+impl From<Replicas> for quoit_ring::Replicas {
+    fn from(replicas: Replicas) -> Self {
+        match replicas {
+            Replicas::Same(most) => most.into(),
+            Replicas::Each(datacenters) => {
+                let most = datacenters.iter().map(|(_, replicas)| *replicas).max().unwrap_or(0);
+                Self { most, datacenters }
+            }
+        }
+    }
 }
 
 /// Parses `3` and `dc1=3,dc2=2`.

@@ -69,6 +69,20 @@ fn a_late_part_does_not_make_a_backup_incomplete() {
 }
 
 #[test]
+fn parts_from_before_n_was_raised_do_not_stand_for_the_only_replica() {
+    let mut first = sample::record();
+    first.members.push(quoit_ring::Member { id: NodeId(4), ..first.members[0].clone() });
+    first.owners = vec![vec![2, 0, 1]; 4];
+    first.tables.truncate(1);
+    first.tables[0].options.replication = 1;
+    let raised = next(&first, |tables| {
+        (tables[0].options.replication, tables[0].is_rescaled) = (3, true);
+    });
+    assert!(!choice(&[(1, &first), (2, &first), (4, &raised)]).1);
+    assert!(choice(&[(1, &raised), (2, &raised), (4, &raised)]).1);
+}
+
+#[test]
 fn a_node_that_is_cut_off_makes_no_complete_backup_of_the_tables_that_it_knows() {
     let without_tables = next(&sample::record(), Vec::clear);
     assert_eq!(choice(&[(3, &without_tables)]), (vec![3], false));

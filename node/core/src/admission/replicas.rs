@@ -64,8 +64,9 @@ pub(super) fn primaries_tally(
 /// What a level requires of the primaries.
 fn primaries_quorum(routing: Routing, level: Level, cluster: &Cluster) -> Result<Quorum, Failure> {
     let record = cluster.record()?;
-    // In one datacenter, the number of replicas says everything.
-    let replicas: Vec<NodeId> = match record.is_separate() {
+    // In one datacenter, the number of replicas says everything, unless it is changing.
+    let needs_list = record.is_separate() || routing.placement.replicas().is_none();
+    let replicas: Vec<NodeId> = match needs_list {
         true => record.primaries(routing.vnode, routing.placement).collect(),
         false => Vec::new(),
     };

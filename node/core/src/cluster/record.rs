@@ -136,7 +136,9 @@ impl RecordState {
         // Before the first change of members, a node counts as an owner of all.
         let record = self.record.as_ref().filter(|record| record.layout.is_some());
         let is_owner = |vnode| record.is_none_or(|record| record.has_seat(node, vnode));
-        let lost_power = writer.begin_run_owning(boot, is_owner)?;
+        let learned: BTreeMap<_, _> =
+            record.iter().flat_map(|it| it.learned_placements(node)).collect();
+        let lost_power = writer.begin_run_owning(boot, is_owner, |it| learned.get(&it).copied())?;
         // The end of a joint configuration may have been decided, although this node has not stored it.
         let may_own = record.is_some_and(|record| record.moves_to(node).any(|it| it.is_joint));
         Ok(lost_power || (may_own && writer.has_lost_power_last()))

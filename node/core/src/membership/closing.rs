@@ -11,6 +11,9 @@
 //! All comparisons begin and end under the number of the joint configuration. If an owner cannot be reached or is being
 //! refilled, the removal waits. No data is distrusted, and the driver stays an owner all the time.
 //!
+//! **A step of a rescaling** that takes a replica away is carried out in the same way, for the rescaled table alone. The former
+//! replica keeps its seat, and deletes its keys in the last stage ([`super::relabelling`]).
+//!
 //! **`register` tables.** A promise may keep an owner from merging a state. Then a round has to bring the key into one
 //! state, although a majority of the owners may be dead ([`rebuild_tally`]).
 
@@ -69,8 +72,9 @@ impl Closings {
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
     ) -> Vec<Change> {
-        let record = turn.cluster.consensus.current_shared().cloned();
-        let Some(record) = record.filter(|record| record.is_separate()) else { return Vec::new() };
+        let Some(record) = turn.cluster.consensus.current_shared().cloned() else {
+            return Vec::new();
+        };
         self.follow(&record, turn);
         // After a loss, peers may still count what this node has acknowledged before, until they follow a record that
         // names its new incarnation.
@@ -80,7 +84,7 @@ impl Closings {
         let (own, now) = (turn.own(), turn.instant());
         for progress in self.running.values_mut().filter(|it| it.closing.is_joint) {
             progress.is_in_vain |= recovery.distrust(progress.closing.vnode).is_some();
-            if progress.is_in_vain || progress.next_at > now {
+            if progress.is_in_vain || progress.next_at > now || turn.cluster.is_relabelling {
                 continue;
             }
             for id in progress.due(&record, own) {
@@ -99,7 +103,8 @@ impl Closings {
         let mut before = std::mem::take(&mut self.running);
         for it in record.closings().filter(|it| it.driver == own) {
             let key = (it.vnode, it.seat);
-            let mut progress = before.remove(&key).unwrap_or_else(|| Progress::new(it, now));
+            let earlier = before.remove(&key).filter(|earlier| earlier.closing.only == it.only);
+            let mut progress = earlier.unwrap_or_else(|| Progress::new(it, now));
             if progress.follow(it, now) {
                 turn.observer.counters.abandoned_moves += 1;
             }
@@ -196,14 +201,15 @@ impl Closings {
         recovery: &Recovery,
         cluster: &Cluster,
     ) -> BTreeSet<Wait> {
-        let (own, kinds) = (cluster.config.node, record.placements());
+        let own = cluster.config.node;
         let mut waits = BTreeSet::new();
         for progress in self.running.values() {
             let vnode = progress.closing.vnode;
             if record.has_seat(own, vnode) && recovery.distrust(vnode).is_some() {
                 waits.insert(Wait::Refill(own));
             }
-            let owners = kinds.iter().flat_map(|it| progress.others(record, *it, own));
+            let owners =
+                progress.placements(record).flat_map(|it| progress.others(record, it, own));
             waits.extend(owners.filter(|it| !cluster.liveness.is_connected(*it)).map(Wait::Member));
         }
         waits
@@ -246,6 +252,11 @@ impl Progress {
         is_abandoned
     }
 
+    /// The placements of the tables that lose replicas.
+    fn placements(&self, record: &ClusterRecord) -> impl Iterator<Item = Placement> {
+        self.closing.only.map_or_else(|| record.placements(), |only| [only].into()).into_iter()
+    }
+
     /// The other owners that are not declared dead, in tables with this N.
     fn others(&self, record: &ClusterRecord, placement: Placement, own: NodeId) -> Vec<NodeId> {
         let owners = record.primaries(self.closing.vnode, placement);
@@ -270,7 +281,7 @@ impl Progress {
     /// Whether each owner that stays has everything.
     fn is_done(&self, record: &ClusterRecord, own: NodeId) -> bool {
         !self.is_in_vain
-            && record.placements().into_iter().all(|placement| {
+            && self.placements(record).all(|placement| {
                 self.has_gathered(record, placement, own)
                     && self.to_share(record, placement, own).is_empty()
             })
@@ -280,7 +291,7 @@ impl Progress {
     fn due(&self, record: &ClusterRecord, own: NodeId) -> Vec<TransferId> {
         let vnode = self.closing.vnode;
         let mut ids = Vec::new();
-        for placement in record.placements() {
+        for placement in self.placements(record) {
             let peers = match self.has_gathered(record, placement, own) {
                 true => self.to_share(record, placement, own),
                 false => {
@@ -312,7 +323,7 @@ impl Progress {
             && record.is_next(vnode, seat)
             && self.enter_at <= turn.instant()
             && recovery.distrust(vnode).is_none()
-            && record.placements().into_iter().all(are_up)
+            && self.placements(record).all(are_up)
     }
 }
 
@@ -326,7 +337,9 @@ impl Progress {
 /// states that only the dead owners had stay lost, as in the virtual nodes whose removal has ended.
 pub(crate) fn rebuild_tally(vnode: VnodeIndex, usual: Tally, cluster: &Cluster) -> Tally {
     let record = cluster.consensus.current();
-    let Some(record) = record.filter(|record| record.joint_closing(vnode).is_some()) else {
+    let Some(record) =
+        record.filter(|record| record.joint_closing(vnode).is_some_and(|it| it.only.is_none()))
+    else {
         return usual;
     };
     let living: Vec<NodeId> = usual.primaries().filter(|node| !record.is_dead(*node)).collect();

@@ -16,6 +16,9 @@
 //! **A new seat** has no source, if datacenters count separately and one of them gets more replicas. Then several other owners
 //! complete the copy, as they do for a dead source, and there is nobody to take over from.
 //!
+//! **A step of a rescaling** has no source either. The learner has its seat already, and may be a replica of other tables
+//! there. So it distrusts and copies the rescaled table alone, and only while it trusts all others.
+//!
 //! **The floor comes first**, as for a replica that is refilled (`repair::recovery`): a copy counts only if the source's
 //! floor was never higher than this node's. `repair::settle` raises it, which needs a clock that may promise the floor.
 //! So a node whose clock is behind never enters.
@@ -30,7 +33,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::Change;
-use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, Placement, TableId, VnodeIndex};
 use quoit_storage::store::{Distrust, PlacementSet};
 
 use self::progress::Progress;
@@ -89,7 +92,7 @@ impl Learner {
         self.follow(&record, turn);
         // After a loss, peers may still count what this node has acknowledged before, until they follow a record that
         // names its new incarnation.
-        if turn.cluster.consensus.is_named() {
+        if turn.cluster.consensus.is_named() && !turn.cluster.is_relabelling {
             self.complete(&record, recovery, transfers, turn, floors);
             self.take_over(&record, recovery, transfers, turn);
             self.fill(&record, recovery, transfers, turn, floors);
@@ -101,32 +104,48 @@ impl Learner {
     fn follow(&mut self, record: &ClusterRecord, turn: &mut Turn<'_>) {
         let (own, now) = (turn.own(), turn.instant());
         let mut before = std::mem::take(&mut self.moves);
-        let mut begun = BTreeSet::new();
+        let mut begun: BTreeMap<Option<TableId>, BTreeSet<VnodeIndex>> = BTreeMap::new();
         for it in record.moves_to(own) {
+            // A step may follow the move that has given this node the seat. It has nothing of that move's progress.
+            if before.get(&it.vnode).is_some_and(|progress| progress.running.only != it.only) {
+                before.remove(&it.vnode);
+            }
             let is_new = !before.contains_key(&it.vnode);
             let mut progress = before.remove(&it.vnode).unwrap_or_else(|| Progress::new(it, now));
             let is_abandoned = progress.follow(it, now);
             turn.observer.counters.abandoned_moves += u64::from(is_abandoned);
             if (is_new || is_abandoned) && !it.is_joint {
-                begun.insert(it.vnode);
+                let table = it.only.and(record.rescaling()).map(|it| it.table);
+                begun.entry(table).or_default().insert(it.vnode);
             }
             progress.is_loss_accepted =
                 turn.cluster.continuity.accepted_losses().has(record, it.vnode);
             self.moves.insert(it.vnode, progress);
         }
         // Only a round ends a promise, and none succeeds while too many owners are dead.
-        if !begun.is_empty() && record.has_registers() {
-            let request = StorageRequest::ForgetPromises { vnodes: begun };
+        for (only, vnodes) in begun.into_iter().filter(|_| record.has_registers()) {
+            let request = StorageRequest::ForgetPromises { vnodes, only };
             turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
         }
     }
 
-    /// The virtual nodes that the store has to distrust before anything is copied.
-    pub(super) fn to_distrust(&self, recovery: &Recovery) -> impl Iterator<Item = VnodeIndex> {
+    /// The virtual nodes that the store has to distrust before anything is copied: for all tables, or for `only` the placement
+    /// of a rescaled table.
+    pub(super) fn to_distrust(
+        &self,
+        recovery: &Recovery,
+        only: Option<Placement>,
+    ) -> impl Iterator<Item = VnodeIndex> {
         let to_distrust = self.moves.values().filter(move |progress| {
-            !progress.running.is_joint
+            let is_due = match only {
+                // A refill ends first.
+                Some(_) => recovery.distrust(progress.running.vnode).is_none(),
+                None => !is_distrusted(progress, recovery),
+            };
+            progress.running.only == only
+                && !progress.running.is_joint
                 && !progress.is_trusting
-                && !is_distrusted(progress, recovery)
+                && is_due
         });
         to_distrust.map(|progress| progress.running.vnode)
     }
@@ -147,7 +166,9 @@ impl Learner {
             }
             // The restart has forgotten the promises that this learner made in the joint configuration. The move is
             // given up, and begins again later.
-            if progress.has_restarted && record.has_registers() {
+            // After a loss, the other tables of a step's learner must be refilled first.
+            let has_lost = progress.running.only.is_some() && !is_distrusted(progress, recovery);
+            if has_lost || (progress.has_restarted && record.has_registers()) {
                 progress.give_up_at = turn.instant();
                 continue;
             }
@@ -396,9 +417,17 @@ impl Learner {
     }
 }
 
-/// Whether the store distrusts the virtual node of a move for all tables.
+/// Whether the store distrusts exactly what a move copies, and goes on to do so.
 fn is_distrusted(progress: &Progress, recovery: &Recovery) -> bool {
-    recovery.distrust(progress.running.vnode) == Some(Distrust::All)
+    let vnode = progress.running.vnode;
+    match progress.running.only {
+        // While the step had to wait for a move, nothing kept the placement distrusted.
+        Some(only) => {
+            recovery.distrust(vnode) == Some(Distrust::Of(only.into()))
+                && !recovery.is_trusting(vnode)
+        }
+        None => recovery.distrust(vnode) == Some(Distrust::All),
+    }
 }
 
 /// Replaces the actor of a virtual node of which this node was no owner for a while. It may have forgotten dots of that

@@ -239,6 +239,7 @@ impl Leftovers {
     /// Begins searches for keys, up to [`LOOKS_MAX`].
     fn look(&mut self, transfers: &mut Transfers, turn: &mut Turn<'_>) {
         while self.barrier.is_none()
+            && !turn.cluster.is_relabelling
             && self.looks.len() < LOOKS_MAX
             && !turn.is_storage_full()
             && let Some(vnode) = self.to_look.pop_first()
@@ -324,7 +325,10 @@ impl Leftovers {
                 continue;
             };
             let is_due = leftover.next_at <= now && !transfers.is_running(vnode);
-            if !is_due || transfers.count_for(Purpose::GiveUp) >= EXCHANGES_MAX {
+            if !is_due
+                || turn.cluster.is_relabelling
+                || transfers.count_for(Purpose::GiveUp) >= EXCHANGES_MAX
+            {
                 continue;
             }
             let owners = record.primaries(vnode, placement);

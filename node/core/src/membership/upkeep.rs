@@ -99,14 +99,8 @@ impl Upkeep {
         now: Instant,
     ) -> Option<Change> {
         let record = view.record;
-        // The virtual node and its number, the member that carries out the move, and whether it has entered. This is
-        // read at each look, so it must be cheap also while there are thousands of moves.
-        let moves = view.layout.moves.iter().map(move |it| {
-            let learner = record.members[usize::from(it.to)].id;
-            ((it.vnode, record.configuration(it.vnode)), learner, it.is_joint)
-        });
         // Learners that are lost before their joint configuration begins count too: it may begin without them.
-        let learners: BTreeSet<NodeId> = moves.clone().map(|(_, learner, _)| learner).collect();
+        let learners: BTreeSet<NodeId> = record.movers().map(|(_, learner, _)| learner).collect();
         let down: BTreeSet<NodeId> =
             learners.into_iter().filter(|learner| !(view.is_up)(*learner)).collect();
         self.down_since.retain(|learner, _| down.contains(learner));
@@ -115,7 +109,7 @@ impl Upkeep {
         }
         self.due = None;
         let mut lost = Vec::new();
-        for ((vnode, configuration), learner, _) in moves.filter(|(.., is_joint)| *is_joint) {
+        for (vnode, learner, _) in record.movers().filter(|(.., is_joint)| *is_joint) {
             let Some(since) = self.down_since.get(&learner) else { continue };
             if !record.has_seat(view.own, vnode) {
                 continue;
@@ -126,7 +120,7 @@ impl Upkeep {
             let turns = before.filter(|owner| (view.is_up)(*owner)).count() as u64;
             let due = since.plus_ms(LEARNER_LOST_MS + TURN_MS * turns);
             if due <= now {
-                lost.push((vnode, configuration));
+                lost.push((vnode, record.configuration(vnode)));
             } else {
                 self.due = Some(self.due.map_or(due, |earliest| earliest.min(due)));
             }

@@ -42,6 +42,8 @@ pub(super) enum Wait {
     Transfers(NodeId, String),
     /// This node is to leave, but has not handed over the writes that it holds for others.
     HeldWrites,
+    /// This node cannot relabel the keys of a table whose N changes, for this reason.
+    Relabelling(String),
 }
 
 impl Wait {
@@ -91,6 +93,10 @@ impl Wait {
             Self::HeldWrites => "until this node has handed over the writes that it holds for others: start the members \
                                  that are down, and see `quoit hints`"
                 .to_owned(),
+            Self::Relabelling(reason) => format!(
+                "until this node has rewritten the keys of a table whose N changes, which fails ({reason}): check its \
+                 disk, and see `quoit scrub status`"
+            ),
         };
         format!("{PLAN_WAITS} {rest}")
     }
@@ -102,7 +108,8 @@ pub(super) fn of_member(record: &ClusterRecord, cluster: &Cluster, hints: &Hints
     let own = cluster.config.node;
     let is_here = |node: &NodeId| *node == own || cluster.liveness.is_connected(*node);
     let may_depart = layout.is_leaving(own) && record.owned_vnodes(own) == 0;
-    let has_moves = layout.moves.iter().any(|it| record.members[usize::from(it.to)].id == own);
+    let has_moves = record.movers().any(|(_, mover, _)| mover == own)
+        || record.rescaling().is_some_and(|it| it.pending.contains(&own));
     let mut waits = Vec::new();
     let voters = record.voters.iter().filter(|voter| is_here(voter)).count();
     if (has_moves || may_depart) && 2 * voters <= record.voters.len() {

@@ -71,6 +71,7 @@ impl NodeCore {
         self.forget_lost_data(now);
         self.wake_membership(now);
         self.shard.recovery.begin(distrusted.into_iter());
+        self.check_labels_of_lost();
         self.follow_owners();
         turn!(self, now, effects)
             .outbox
@@ -110,6 +111,7 @@ impl NodeCore {
             };
             let all = vnodes.all().map(|vnode| (vnode, Distrust::All));
             self.shard.recovery.begin(all);
+            self.check_labels_of_lost();
         }
         self.cluster.continuity.on_era_begun(result, now.instant);
         self.advance_continuity(now, effects);
@@ -163,6 +165,7 @@ impl NodeCore {
         let named = self.cluster.consensus.current().map_or(0, |record| record.incarnation(own));
         self.cluster.continuity.on_named(named);
         self.follow_owners();
+        self.follow_labels(now);
         if self.record().is_some_and(|record| record.layout.is_some()) {
             // Data that this node keeps for a former owner goes to the present owners.
             self.shard.handoff.wake_at(now.instant);
@@ -350,7 +353,6 @@ impl NodeCore {
         let is_held =
             |vnode: &VnodeIndex| kinds.iter().any(|it| record.is_primary(own, *vnode, *it));
         let held = record.vnodes.all().filter(is_held).count();
-        let distrusted = self.shard.recovery.distrusted().map(|(vnode, _)| vnode);
-        (count(held), count(distrusted.filter(is_held).count()))
+        (count(held), count(self.shard.recovery.lost().filter(is_held).count()))
     }
 }

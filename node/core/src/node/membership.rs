@@ -17,6 +17,7 @@ use crate::event::{Effect, Effects};
 use crate::membership::Membership;
 use crate::messages::handshake::LAYOUT_SINCE;
 use crate::messages::peer::{NotMember, PeerMessage, Refusal, TakeOver, TookOver};
+use crate::repair::anti_entropy::Wanted;
 use crate::repair::settle::owners;
 use crate::time::Now;
 
@@ -51,6 +52,33 @@ impl NodeCore {
         let consensus = &mut self.cluster.consensus;
         consensus.set_own_changes(changes, now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);
+    }
+
+    /// Begins to relabel keys if the record in force asks for that. Call this whenever another record is in force.
+    pub(super) fn follow_labels(&mut self, now: Now) {
+        let Some(record) = self.cluster.consensus.current() else { return };
+        let (own, shard) = (self.cluster.config.node, &mut self.shard);
+        if shard.membership.follow_labels(record, own, &shard.recovery, now.instant) {
+            shard.settling.on_placements_changed();
+        }
+        self.cluster.is_relabelling = shard.membership.is_relabelling();
+    }
+
+    /// Has the virtual nodes searched for former labels that the store distrusts after a loss.
+    pub(super) fn check_labels_of_lost(&mut self) {
+        self.shard.membership.check_labels_of_lost(&self.shard.recovery);
+        self.cluster.is_relabelling = self.shard.membership.is_relabelling();
+    }
+
+    /// Lets comparisons go on once all keys are relabelled.
+    pub(super) fn end_relabelling(&mut self, now: Now) {
+        if self.cluster.is_relabelling && !self.shard.membership.is_relabelling() {
+            self.cluster.is_relabelling = false;
+            self.wake_membership(now);
+            if self.shard.recovery.is_under_way() {
+                self.shard.anti_entropy.run(Wanted::default(), now.instant);
+            }
+        }
     }
 
     /// Looks at the moves again, because something has happened that may concern them.
@@ -102,8 +130,12 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let refusal = self.members_refusal(&message.change);
-        let refusal = refusal.map(|reason| not_done(FailureCode::Invalid, reason));
+        let refusal = match &message.change {
+            MembersChange::StageReplicas(..) => {
+                self.extension_refusal("changes of N", "change of N")
+            }
+            change => self.members_refusal(change).map(|it| not_done(FailureCode::Invalid, it)),
+        };
         if let Some(failure) = refusal.or_else(|| self.claim_refusal(&message.change)) {
             let (connection, request) = from;
             let origin = Origin::Client { connection, request };
@@ -119,6 +151,12 @@ impl NodeCore {
             MembersChange::Apply(plan) => Some(OperatorChange::of_members(Change::Apply(plan))),
             MembersChange::ApplyInstead(plan) => Some(OperatorChange::of_other_plan(plan)),
             MembersChange::Claim(applicant) => Some(OperatorChange::of_claim(applicant)),
+            MembersChange::StageReplicas(table, replicas) => {
+                Some(OperatorChange::of_members(Change::StageReplicas(table, replicas)))
+            }
+            MembersChange::Rescale(staged) => {
+                Some(OperatorChange::of_members(Change::Rescale(staged)))
+            }
             MembersChange::Recover(record) => {
                 consensus.on_recover(from, *record, deadline, now.instant, effects, &mut events);
                 None
@@ -149,7 +187,11 @@ impl NodeCore {
         let staged = match change {
             MembersChange::Stage(staged) => staged,
             MembersChange::Apply(plan) | MembersChange::ApplyInstead(plan) => &plan.staged,
-            MembersChange::Cancel | MembersChange::Recover(_) | MembersChange::Claim(_) => {
+            MembersChange::Cancel
+            | MembersChange::Recover(_)
+            | MembersChange::Claim(_)
+            | MembersChange::StageReplicas(..)
+            | MembersChange::Rescale(_) => {
                 return None;
             }
         };

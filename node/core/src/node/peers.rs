@@ -304,6 +304,7 @@ impl NodeCore {
             _ if waits_for_writes || exceeds_share => Refusal::Overloaded,
             _ if turn.is_storage_full() || turn.outbox.is_disk_hanging() => Refusal::Overloaded,
             _ if !turn.cluster.continuity.is_confirmed() => Refusal::Recovering,
+            _ if turn.cluster.is_relabelling && !is_hint => Refusal::WrongConfiguration,
             Err(_) => Refusal::WrongConfiguration,
             Ok(record) => match message.admit(record, turn.own(), from, distrust) {
                 Ok(storage) => {

@@ -155,6 +155,7 @@ impl NodeCore {
             | StorageAnswer::Gathered(..)
             | StorageAnswer::Hints(_)
             | StorageAnswer::Scrubbed(_)
+            | StorageAnswer::Mislabelled(_)
             | StorageAnswer::Recounted { .. }
             | StorageAnswer::Found(_)
             | StorageAnswer::Page(..)

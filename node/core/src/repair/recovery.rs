@@ -45,6 +45,9 @@
 //!   - A new table may give a seat to a node that distrusts the virtual node, for example to a former owner. The node has
 //!     lost nothing of tables that were created after the last record in which it had no seat. So it needs no merges for
 //!     them. Otherwise several such nodes would wait for each other.
+//! - **While a table's N changes**, two more:
+//!   - An owner that learns the table distrusts it without a loss, and only its step ends that.
+//!   - The placement that the table is about to get stays distrusted wherever its present one does.
 //!
 //! The list of merges is kept in memory only: after a restart all others are merged again.
 
@@ -107,6 +110,10 @@ struct Seats {
     joint: BTreeSet<VnodeIndex>,
     /// The id that the next table gets. `None` if this node may have followed a later record before a loss.
     table_id_next: Option<TableId>,
+    /// Virtual nodes in which this node learns a table whose N is raised, each with the table's placement.
+    learned: BTreeMap<VnodeIndex, Placement>,
+    /// The present placement of a rescaled table and its next one, while that is announced.
+    announced: Option<(Placement, Placement)>,
 }
 
 impl Seats {
@@ -116,7 +123,28 @@ impl Seats {
             owned: record.vnodes.all().filter(|vnode| record.has_seat(own, *vnode)).collect(),
             joint: record.vnodes.all().filter(|vnode| record.is_joint(*vnode)).collect(),
             table_id_next: None,
+            learned: record.learned_placements(own).collect(),
+            announced: record.announced_placement(),
         }
+    }
+
+    /// Whether a virtual node is distrusted only because this node learns a table there.
+    fn is_only_learned(&self, vnode: VnodeIndex, distrust: Distrust) -> bool {
+        self.learned.get(&vnode).is_some_and(|it| distrust == Distrust::Of((*it).into()))
+    }
+
+    /// Adds the placements that a rescaling keeps distrusted to those that are `left` after a refill. `None` if the
+    /// distrust stays as it is then.
+    fn with_rescaled(
+        &self,
+        vnode: VnodeIndex,
+        distrust: Distrust,
+        left: PlacementSet,
+    ) -> Option<PlacementSet> {
+        let next = self.announced.filter(|(present, _)| left.contains(*present)).map(|it| it.1);
+        let kept = self.learned.get(&vnode).copied().into_iter().chain(next);
+        let left = kept.filter(|it| distrust.concerns(*it)).try_fold(left, PlacementSet::with)?;
+        (distrust != Distrust::Of(left)).then_some(left)
     }
 
     fn is_refilled(&self, vnode: VnodeIndex) -> bool {
@@ -168,11 +196,16 @@ impl Recovery {
         *self = Self { distrusted, to_judge, seats, ..Self::default() };
     }
 
-    /// The store distrusts these virtual nodes now, for all of their tables. Their merges are forgotten, and other
-    /// virtual nodes stay as they are.
-    pub(crate) fn add(&mut self, vnodes: &[VnodeIndex]) {
+    /// The store distrusts these virtual nodes now, for all of their tables or for `only` one placement. Their merges are
+    /// forgotten, and other virtual nodes stay as they are.
+    pub(crate) fn add(&mut self, vnodes: &[VnodeIndex], only: Option<Placement>) {
         for vnode in vnodes {
-            self.distrusted.insert(*vnode, Distrust::All);
+            // A loss may have been found meanwhile, and the store has left such a virtual node as it was.
+            if only.is_some() && self.distrusted.contains_key(vnode) {
+                continue;
+            }
+            self.distrusted
+                .insert(*vnode, only.map_or(Distrust::All, |it| Distrust::Of(it.into())));
             self.merged.remove(vnode);
             self.merged_distrusted.remove(vnode);
             self.merged_damaged.remove(vnode);
@@ -240,9 +273,36 @@ impl Recovery {
     /// Whether this node is being refilled: it distrusts a virtual node of which it is a replica.
     pub(crate) fn is_under_way(&self) -> bool {
         match &self.seats {
-            Some(seats) => self.distrusted.keys().any(|vnode| seats.owned.contains(vnode)),
+            Some(seats) => self.lost().any(|vnode| seats.owned.contains(&vnode)),
             None => !self.distrusted.is_empty(),
         }
+    }
+
+    /// Whether this node is being refilled for a placement, or has not stored the end of that yet.
+    pub(crate) fn is_refilling(&self, placement: Placement) -> bool {
+        let is_owned = |vnode| self.seats.as_ref().is_none_or(|it| it.owned.contains(&vnode));
+        self.distrusted().any(|(vnode, it)| {
+            it.concerns(placement)
+                && (is_owned(vnode) || it != Distrust::All || self.is_trusting(vnode))
+        })
+    }
+
+    /// Whether the store was asked to trust a virtual node, for some tables at least, and has not answered.
+    pub(crate) fn is_trusting(&self, vnode: VnodeIndex) -> bool {
+        self.trusting.contains_key(&vnode)
+    }
+
+    /// Whether a power failure is the only reason why this node distrusts virtual nodes that it owns.
+    pub(crate) fn has_only_lost_power(&self) -> bool {
+        self.power_failed.is_some()
+    }
+
+    /// The distrusted virtual nodes, ascending, without those in which this node only learns a table whose N is raised.
+    pub(crate) fn lost(&self) -> impl Iterator<Item = VnodeIndex> {
+        let is_lost = |(vnode, distrust): &(VnodeIndex, Distrust)| {
+            self.seats.as_ref().is_none_or(|seats| !seats.is_only_learned(*vnode, *distrust))
+        };
+        self.distrusted().filter(is_lost).map(|(vnode, _)| vnode)
     }
 
     /// The virtual nodes that are distrusted, ascending, each with the tables for which it is.
@@ -290,8 +350,7 @@ impl Recovery {
             vnode.is_none_or(|vnode| vnode == *it)
                 && self.seats.as_ref().is_none_or(|seats| seats.accepts_loss(*it))
         };
-        let accepted: Vec<VnodeIndex> =
-            self.distrusted.keys().copied().filter(is_accepted).collect();
+        let accepted: Vec<VnodeIndex> = self.lost().filter(is_accepted).collect();
         self.to_judge.extend(&accepted);
         self.accepted.extend(&accepted);
         accepted.len()
@@ -320,8 +379,12 @@ impl Recovery {
             let distrust =
                 self.distrusted.get(vnode).filter(|_| !self.trusting.contains_key(vnode))?;
             let seats = self.seats.as_ref();
+            let with_rescaled = |left| match seats {
+                Some(seats) => Some((*vnode, seats.with_rescaled(*vnode, *distrust, left)?)),
+                None => Some((*vnode, left)),
+            };
             if self.accepted.contains(vnode) && seats.is_none_or(|it| it.accepts_loss(*vnode)) {
-                return Some((*vnode, PlacementSet::EMPTY));
+                return with_rescaled(PlacementSet::EMPTY);
             }
             if seats.is_some_and(|it| !it.is_refilled(*vnode)) {
                 return None;
@@ -336,7 +399,7 @@ impl Recovery {
                         None => self.has_merged_enough(replica, required, after_all),
                     }
             };
-            Some((*vnode, required.still_distrusted(record, *vnode, own, *distrust, is_met)?))
+            with_rescaled(required.still_distrusted(record, *vnode, own, *distrust, is_met)?)
         };
         let due: Vec<(VnodeIndex, PlacementSet)> =
             self.to_judge.iter().filter_map(judge).take(room).collect();

@@ -63,6 +63,7 @@ mod round;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quoit_ring::layout::RunningMove;
 use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, Table, VnodeIndex, WallTime};
 use quoit_storage::store::Distrust;
 use quoit_storage::version::BUCKET_MS_BITS;
@@ -271,7 +272,10 @@ impl Settling {
         let tables = record.tables.iter().map(Table::placement);
         let is_held_by = |node, n: Placement| record.is_primary(node, merged.vnode, n);
         // A learner is no primary yet. It copies the tables that use its seat.
-        let learned = record.moves_to(own).find(|it| it.vnode == merged.vnode);
+        // The step of a rescaling waits for a refill of the other tables, so their floor must not wait for its copy.
+        let is_begun =
+            |it: &RunningMove| it.is_joint || it.only.is_none_or(|only| merged_for.contains(&only));
+        let learned = record.moves_to(own).find(|it| it.vnode == merged.vnode).filter(is_begun);
         let is_copied = |n: Placement| learned.is_some_and(|it| record.uses_seat(&it, n));
         let is_held_here = |n: Placement| is_held_by(own, n) || is_copied(n);
         let shared = tables.filter(|n| is_held_here(*n) && is_held_by(merged.peer, *n));
@@ -340,6 +344,11 @@ impl Settling {
     fn raise(&mut self, vnodes: Vec<VnodeIndex>, floor: HybridTime, turn: &mut Turn<'_>) {
         let number = self.number(Request::Raise { vnodes: vnodes.clone(), floor });
         turn.outbox.ask_storage_settling(number, StorageRequest::RaiseFloors { vnodes, floor });
+    }
+
+    /// A table has got another placement. Comparisons of that placement from before did not include the table.
+    pub(crate) fn on_placements_changed(&mut self) {
+        self.catching_up.clear();
     }
 
     /// A peer has lost its data, and with it its promises. A round that relied on them is given up.

@@ -95,6 +95,9 @@ impl StorageRequest {
                 }
             }
             Self::Scrub(step) => StorageAnswer::Scrubbed(Box::new(reader.scrub(&step))),
+            Self::FindMislabelled(search) => {
+                StorageAnswer::Mislabelled(reader.mislabelled(&search).map_err(|it| it.to_string()))
+            }
             Self::NextHints { queue: (kind, target), from, count_max } => {
                 StorageAnswer::Hints(reader.hints(kind, target, from, count_max))
             }
@@ -206,12 +209,15 @@ impl StorageRequest {
                 writer.begin_era();
                 (None, StorageAnswer::Saved(Ok(())))
             }
-            Self::Distrust { vnodes } => {
-                writer.distrust(&vnodes);
+            Self::Distrust { vnodes, only } => {
+                match only {
+                    Some(placement) => writer.distrust_placement(&vnodes, placement),
+                    None => writer.distrust(&vnodes),
+                }
                 (None, StorageAnswer::Saved(Ok(())))
             }
-            Self::ForgetPromises { vnodes } => {
-                writer.forget_promises(&vnodes);
+            Self::ForgetPromises { vnodes, only } => {
+                writer.forget_promises(&vnodes, only);
                 (None, StorageAnswer::Saved(Ok(())))
             }
             Self::Forget { keys } => {
@@ -266,6 +272,7 @@ impl StorageRequest {
             | Self::ReadStandIns { .. }
             | Self::NextHints { .. }
             | Self::Scrub(_)
+            | Self::FindMislabelled(_)
             | Self::Figures
             | Self::Durable) => {
                 unreachable!("a read was handed to the writer: {other:?}")

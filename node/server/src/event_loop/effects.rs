@@ -51,7 +51,10 @@ impl EventLoop {
         tracing::info!(target: log_target::EVENT_LOOP_EFFECTS, %epoch, tables, "cluster record");
         self.connect_members(&record.members);
         self.share_record();
-        if self.members != record.members {
+        // Clients must not go on with the former N: they choose nodes and the levels of conditional puts by it.
+        let stage = record.rescaling().map(|rescaling| rescaling.since);
+        let has_new_stage = std::mem::replace(&mut self.rescaling_stage, stage) != stage;
+        if self.members != record.members || has_new_stage {
             let is_first = self.members.is_empty();
             self.members.clone_from(&record.members);
             if record.layout.is_some() || !is_first {

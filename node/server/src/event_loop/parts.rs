@@ -176,6 +176,7 @@ impl EventLoop {
             contacts: parts.contacts,
             announced_incarnation: None,
             members: Vec::new(),
+            rescaling_stage: None,
             relocation: parts.relocation,
             data_directory: parts.data_directory,
             forecast: Forecast::default(),

@@ -335,8 +335,10 @@ impl StatusSeries {
 
     /// Updates the series of membership changes. `None`: the members have never changed.
     pub(super) fn show_layout(&self, layout: Option<&Layout>) {
-        let (staged, moves) =
-            layout.map_or((0, 0), |layout| (layout.staged.len(), layout.moves.len()));
+        let (staged, moves) = layout.map_or((0, 0), |layout| {
+            let steps = layout.rescaling().map_or(0, |it| it.steps_left());
+            (layout.staged.len() + layout.staged_replicas().len(), layout.moves.len() + steps)
+        });
         self.staged_changes.set(gauge_value(staged as u64));
         self.moves_left.set(gauge_value(moves as u64));
     }

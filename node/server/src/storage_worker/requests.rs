@@ -102,7 +102,11 @@ fn mutation_value_bytes(mutation: &Mutation) -> usize {
             Content::OutOfLine { .. } | Content::Tombstone => 0,
         },
         Change::Merge { set, .. } => codec::encoded_bytes(set),
-        Change::Collect | Change::Drop | Change::KeepValues | Change::DropValue(_) => 0,
+        Change::Collect
+        | Change::Drop
+        | Change::Relabel
+        | Change::KeepValues
+        | Change::DropValue(_) => 0,
     };
     inline + out_of_line
 }

@@ -80,7 +80,8 @@ impl Node {
         let from = self.opened.writer.begin_freeze().unwrap();
         let hold = || Ok(self.tables.copy());
         let (flushed, tables) = self.opened.maintainer.freeze(from, hold).unwrap().unwrap();
-        Source { node: self.id, frozen: Frozen::open(Arc::new(tables.open()), &flushed).unwrap() }
+        let frozen = Frozen::open(Arc::new(tables.open()), &flushed).unwrap();
+        Source { node: self.id, record: record(), frozen }
     }
 }
 
@@ -179,4 +180,16 @@ fn keys_that_only_a_former_owner_has_or_that_are_held_for_a_former_member_are_ke
     }
     found.sort();
     assert_eq!(found, ["held", "moved"]);
+}
+
+#[test]
+fn a_folder_from_before_n_was_raised_does_not_say_that_a_key_is_deleted() {
+    let (mut replica, mut later) = (Node::new(1), Node::new(2));
+    replica.write(write("kept", 1, Some("value"), &[], 0));
+    record().vnodes.all().for_each(|vnode| later.opened.writer.raise_floor(vnode, HybridTime(5)));
+    later.opened.writer.commit().unwrap();
+    let mut sources = [replica.freeze(), later.freeze()];
+    assert!(merged(&sources, 999).0.is_empty(), "a replica with this floor has deleted the key");
+    sources[1].record.tables[0].options.replication = 1;
+    assert_eq!(merged(&sources, 999).0["kept"], ["value"]);
 }

@@ -15,6 +15,7 @@ fn a_running_move_names_both_nodes_and_the_configuration() {
         learner: NodeId(4),
         is_joint: false,
         configuration: record.configuration(VnodeIndex(vnode)),
+        only: None,
     });
     assert_eq!(moves, expected);
     assert_eq!(record.moves_to(NodeId(4)).collect::<Vec<_>>(), expected);

@@ -39,6 +39,7 @@ mod registers;
 mod relays;
 mod removals;
 mod renumbering;
+mod rescaling;
 mod scrub;
 mod sessions;
 mod settle;

@@ -27,6 +27,10 @@ fn versions_of(mutation: &Mutation) -> &[Version] {
     match &mutation.change {
         Change::Write { version, .. } => std::slice::from_ref(version),
         Change::Merge { set, .. } => set.versions(),
-        Change::Collect | Change::Drop | Change::KeepValues | Change::DropValue(_) => &[],
+        Change::Collect
+        | Change::Drop
+        | Change::Relabel
+        | Change::KeepValues
+        | Change::DropValue(_) => &[],
     }
 }

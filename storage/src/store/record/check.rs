@@ -14,9 +14,7 @@ pub(crate) fn check_record(payload: &Bytes) {
     let again = match &record {
         Record::Key { key, placement, change, sealed } => {
             let mut out = head(KIND_KEY, key, *placement);
-            let flags = [(OVER_DAMAGE, change.over_damage), (GONE, sealed.is_none())];
-            out.put_u8(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum());
-            put_delta(&change.delta, &mut out);
+            change.put(sealed.is_none(), &mut out);
             // The decoder ignores what follows in the record of a key that is gone.
             let end = payload.len().min(out.len());
             out.put_slice(sealed.as_deref().unwrap_or(&payload[end..]));

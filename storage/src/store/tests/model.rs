@@ -344,7 +344,9 @@ fn expect(
             }
             held.merge_knowing(floor, set, HybridTime::ZERO, policy)
         }
-        Change::Collect | Change::KeepValues | Change::DropValue(_) => held.clone(),
+        Change::Collect | Change::Relabel | Change::KeepValues | Change::DropValue(_) => {
+            held.clone()
+        }
     };
     let set = set.without_collectible(floor).packed(floor);
     let known = held.clone().with_base(floor);

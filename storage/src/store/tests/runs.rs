@@ -48,17 +48,21 @@ fn another_loss_is_not_reported_as_a_power_failure() {
 fn a_virtual_node_that_was_handed_over_is_no_earlier_loss() {
     let owns = |vnode: VnodeIndex| vnode != VnodeIndex(1);
     let mut rig = rig(Durability::Periodic);
-    assert_eq!(rig.writer.begin_run_owning(FIRST, owns), Ok(false));
+    assert_eq!(rig.writer.begin_run_owning(FIRST, owns, |_| None), Ok(false));
     rig.writer.distrust(&[VnodeIndex(1)]);
     rig.apply(write(&key(0), 1, "one"));
     let mut rig = rig.crash();
-    assert_eq!(rig.writer.begin_run_owning(SECOND, owns), Ok(true));
+    assert_eq!(rig.writer.begin_run_owning(SECOND, owns, |_| None), Ok(true));
     for vnode in rig.writer.options.vnodes.all().filter(|vnode| owns(*vnode)) {
         rig.writer.trust(vnode);
     }
     rig.writer.commit().unwrap();
     let mut rig = rig.kill();
-    assert_eq!(rig.writer.begin_run_owning(SECOND, owns), Ok(false), "all that it owns is trusted");
+    assert_eq!(
+        rig.writer.begin_run_owning(SECOND, owns, |_| None),
+        Ok(false),
+        "all that it owns is trusted"
+    );
 }
 
 #[test]

@@ -8,6 +8,7 @@ use super::*;
 
 fn changes() -> Changes {
     let learner = |vnode, source, learner| RunningMove {
+        only: None,
         vnode: VnodeIndex(vnode),
         seat: 0,
         rank: 0,
@@ -27,6 +28,7 @@ fn changes() -> Changes {
         dead: vec![NodeId(3)],
         moves: vec![learner(0, 2, 4), learner(1, 3, 4), learner(2, 2, 5)],
         removals: Vec::new(),
+        replicas: Vec::new(),
         copying: [(NodeId(4), copying)].into(),
         disks: Disks::default(),
     }

@@ -19,7 +19,7 @@
 //! original options are then refused until the table is altered again.
 
 use quoit_protocol::TableChange;
-use quoit_ring::layout::{Change, narrow};
+use quoit_ring::layout::{Change, end_rescaling, narrow};
 use quoit_ring::{ClusterRecord, DatacentersError, Epoch, TableAlteration, TableId, TableSchema};
 
 use super::change_result::ChangeResult;
@@ -377,6 +377,8 @@ impl<O> PendingChange<O> {
                 };
                 next.tables.retain(|table| table.id != doomed.id);
                 next = narrow(&next, doomed);
+                next = end_rescaling(next, doomed.id)
+                    .map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;
             }
             Meaning::Operator(change) => {
                 return change.next_record(record, self.is_proposed).map(Some);

@@ -119,6 +119,8 @@ pub(super) fn altered(
     if alteration.read_level.is_some() || alteration.write_level.is_some() {
         check_levels(&altered.options, record.is_separate())?;
         check_replicas(record, &altered)?;
+        let rescaled = record.check_rescaled_levels(&altered);
+        rescaled.map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;
     }
     Ok(altered)
 }

@@ -144,9 +144,9 @@ fn a_joint_configuration_that_takes_too_long_is_abandoned() {
 #[test]
 fn a_driver_that_distrusts_its_data_removes_nothing() {
     let mut node = Node::new(removing(BEFORE));
-    node.bench.state.recovery.add(&[VNODE]);
+    node.bench.state.recovery.add(&[VNODE], None);
     assert_eq!(node.advance(), []);
     let mut node = Node::new(removing(JOINT));
-    node.bench.state.recovery.add(&[VNODE]);
+    node.bench.state.recovery.add(&[VNODE], None);
     assert_eq!(node.advance(), [Change::Abandon(vec![(VNODE, JOINT)])]);
 }

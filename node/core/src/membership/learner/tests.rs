@@ -114,10 +114,10 @@ fn nothing_is_copied_before_the_store_distrusts_the_virtual_node() {
     node.bench.state.recovery = Recovery::default();
     assert_eq!(node.advance(), []);
     assert_eq!(node.bench.asked(), []);
-    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery).collect();
+    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery, None).collect();
     assert_eq!(to_distrust, [VNODE]);
     node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
-    assert_eq!(node.learner.to_distrust(&node.bench.state.recovery).count(), 0);
+    assert_eq!(node.learner.to_distrust(&node.bench.state.recovery, None).count(), 0);
     node.advance();
     assert!(node.is_copying_from(NodeId(1)));
 }
@@ -347,7 +347,7 @@ fn after_an_abandoned_move_the_store_distrusts_the_copy_again() {
     node.bench.follow(moving(AFTER));
     assert_eq!(node.advance(), []);
     assert!(!node.is_copying_from(NodeId(1)));
-    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery).collect();
+    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery, None).collect();
     assert_eq!(to_distrust, [VNODE]);
 }
 
@@ -362,8 +362,8 @@ fn a_learner_copies_again_after_an_abandoned_move() {
     assert_eq!(node.advance(), [Change::Finish(vec![(VNODE, JOINT)])]);
     node.bench.follow(moving(AFTER));
     assert_eq!(node.advance(), []);
-    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery).collect();
-    node.bench.state.recovery.add(&to_distrust);
+    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery, None).collect();
+    node.bench.state.recovery.add(&to_distrust, None);
     let mut joint_again = moving(JOINT);
     joint_again.configurations = vec![ConfigurationNumber(AFTER.0 + 1)];
     node.bench.follow(joint_again);

@@ -403,7 +403,7 @@ fn a_virtual_node_that_is_distrusted_again_needs_new_merges() {
     let (mut recovery, vnode) = (Recovery::default(), VnodeIndex(1));
     recovery.on_record(true, Instant(5));
     for peer in [2, 3] {
-        recovery.add(&[vnode]);
+        recovery.add(&[vnode], None);
         merge(&mut recovery, vnode, 3, peer, 6);
     }
     assert_eq!(due(&mut recovery, Some(&record)), []);

@@ -128,6 +128,8 @@ impl Settling {
             // A dropped table has no live data, so the policy makes no difference.
             let table = record.table_by_id(key.table());
             let policy = table.map_or(ConflictPolicy::Latest, |table| table.options.policy);
+            // The label of the key may be outdated, and trust goes by the present placement.
+            let placement = table.map_or(placement, |table| table.placement());
             Mutation { key, placement, policy, change: Change::Collect, values: Vec::new() }
         };
         let mutations: Vec<Mutation> = keys.into_iter().map(mutation).collect();

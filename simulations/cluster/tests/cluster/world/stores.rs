@@ -1,7 +1,7 @@
 //! What the stores of the nodes hold, and damage to it.
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, NodeId, TableId, VnodeIndex};
+use quoit_ring::{HybridTime, NodeId, Placement, Table, TableId, VnodeIndex};
 use quoit_simulated_cluster::Worker;
 use quoit_storage::codec;
 use quoit_storage::store::{Distrust, Found};
@@ -18,8 +18,8 @@ impl World {
     pub fn stored(&mut self, id: NodeId, table: TableId, name: &str) -> Option<SiblingSet> {
         let key = self.stored_key(self.running(), table, name);
         let record = self.record(self.running());
-        let replication = record.table_by_id(table).map_or(0, |table| table.options.replication);
-        match self.worker(id).reader.for_placement(replication.into()).read(&key) {
+        let placement = record.table_by_id(table).map_or(Placement::NONE, Table::placement);
+        match self.worker(id).reader.for_placement(placement).read(&key) {
             Found::Set(set) => Some(codec::decode(&set).expect("it was checked")),
             Found::Unreadable => None,
         }

@@ -24,6 +24,11 @@ impl Exchange {
         turn: &Turn<'_>,
     ) -> Result<(), Failure> {
         let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
+        if turn.cluster.is_relabelling {
+            return Err(Failure::Refused(
+                "this node is relabelling the keys of a table whose N has changed".to_owned(),
+            ));
+        }
         if record.epoch == self.epoch {
             return Ok(());
         }

@@ -15,6 +15,7 @@
 //!   that is being refilled would accept them, so it takes nothing from such peers.
 
 use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
+use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{Distrust, Root};
 
 use super::{NotServed, has_later_table};
@@ -119,7 +120,11 @@ pub(super) fn check_handed_over(
     row: &RepairRow,
 ) -> Result<(), NotServed> {
     let is_known = !has_later_table(record, std::slice::from_ref(row));
-    match is_known && record.is_replica(own, vnode, placement) {
+    // One of the two nodes may not know yet that the table has another placement, because its N is changing.
+    let table =
+        StoredKey::from_bytes(row.0.clone()).ok().and_then(|it| record.table_by_id(it.table()));
+    let is_placed = table.is_none_or(|table| table.placement() == placement);
+    match is_known && is_placed && record.is_replica(own, vnode, placement) {
         true => Ok(()),
         false => Err(NotServed::OtherRecord),
     }

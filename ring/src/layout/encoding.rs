@@ -1,0 +1,45 @@
+//! The encoding of the layout. As in the rest of the record, the last fields are left out until they are used, because older
+//! programs refuse a layout with more fields than they know.
+
+use serde::ser::{Serialize, SerializeStruct, Serializer};
+
+use super::Layout;
+
+/// Number of fields that all releases with layouts know.
+const FIELDS_MIN: usize = 8;
+
+impl Serialize for Layout {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self {
+            recovered,
+            roster,
+            former,
+            staged,
+            joining,
+            leaving,
+            dead,
+            moves,
+            is_separate,
+            rescalings,
+        } = self;
+        let has_rescalings = !rescalings.is_empty();
+        let has_separate = *is_separate || has_rescalings;
+        let count = FIELDS_MIN + usize::from(has_separate) + usize::from(has_rescalings);
+        let mut fields = serializer.serialize_struct("Layout", count)?;
+        fields.serialize_field("recovered", recovered)?;
+        fields.serialize_field("roster", roster)?;
+        fields.serialize_field("former", former)?;
+        fields.serialize_field("staged", staged)?;
+        fields.serialize_field("joining", joining)?;
+        fields.serialize_field("leaving", leaving)?;
+        fields.serialize_field("dead", dead)?;
+        fields.serialize_field("moves", moves)?;
+        if has_separate {
+            fields.serialize_field("is_separate", is_separate)?;
+        }
+        if has_rescalings {
+            fields.serialize_field("rescalings", rescalings)?;
+        }
+        fields.end()
+    }
+}

@@ -1,0 +1,111 @@
+//! Changes of a table's N in the record.
+
+use super::*;
+use crate::{Level, Replicas};
+
+const TABLE: TableId = TableId(1);
+
+/// Five members, and a table with three replicas.
+fn five() -> ClusterRecord {
+    let (members, vnodes) = ((1..=5).map(|id| member(id, id)).collect(), VnodeCount::new(4));
+    let record = initial_record(ClusterId(7), RingKey(1, 2), vnodes.expect("four"), 3, members);
+    let mut record = ClusterRecord { table_id_next: TABLE, ..record.expect("good arguments") };
+    add_table(&mut record, 3);
+    record
+}
+
+fn started(record: &ClusterRecord, replicas: u8) -> ClusterRecord {
+    let staged = after(record, &Change::StageReplicas(TABLE, replicas.into()));
+    after(&staged, &Change::Rescale(vec![(TABLE, replicas.into())]))
+}
+
+/// The next thing that a member would propose; `None` at the end.
+fn next_change(record: &ClusterRecord) -> Option<Change> {
+    let rescaling = record.rescaling()?;
+    if let Some(node) = rescaling.pending.first() {
+        return Some(Change::Ready(*node, rescaling.since));
+    }
+    let raising = record.running_moves().map(|it| (it.planned(), it.is_joint));
+    let (it, is_joint) =
+        raising.chain(record.closings().map(|it| (it.planned(), it.is_joint))).next()?;
+    let number = record.configuration(it.vnode);
+    Some(if is_joint {
+        Change::Finish(vec![(it.vnode, number)])
+    } else {
+        Change::Enter(vec![(it, number)])
+    })
+}
+
+/// All records from this one to the end of the change.
+fn course(record: ClusterRecord) -> Vec<ClusterRecord> {
+    std::iter::successors(Some(record), |it| Some(after(it, &next_change(it)?))).collect()
+}
+
+fn replicas(record: &ClusterRecord, vnode: VnodeIndex) -> Vec<NodeId> {
+    record.primaries(vnode, record.tables[0].placement()).collect()
+}
+
+#[test]
+fn replicas_come_and_go_one_at_a_time_and_clients_see_only_those_that_stay() {
+    let mut records = course(started(&five(), 5));
+    records.extend(course(started(records.last().expect("some"), 2)));
+    for (pair, vnode) in
+        records.windows(2).flat_map(|it| it[0].vnodes.all().map(move |vnode| (it, vnode)))
+    {
+        let (before, now) = (replicas(&pair[0], vnode), replicas(&pair[1], vnode));
+        if before != now {
+            let lists = pair[0].joint_lists(vnode, pair[0].tables[0].placement());
+            assert_eq!(before.len().abs_diff(now.len()), 1);
+            assert_eq!(lists.map(|it| (it.old, it.new)), Some((before, now.clone())));
+        }
+        let shown = pair[1].for_clients();
+        assert_eq!((shown.check(), shown.tables[0].temporary_placement), (Ok(()), None));
+        assert!(now.starts_with(&replicas(&shown, vnode)));
+        let bytes = rmp_serde::to_vec(&pair[1]).expect("it encodes");
+        assert_eq!(rmp_serde::from_slice::<ClusterRecord>(&bytes).expect("it decodes"), pair[1]);
+    }
+    let last = records.last().expect("some");
+    assert_eq!((last.tables[0].placement(), last.owners[0].len()), (Placement::new(2), 3));
+    assert!(layout(last).rescalings.is_empty());
+    assert!(
+        last.tables[0].satisfies(&TableOptions::default()),
+        "programs create their tables at each start"
+    );
+}
+
+#[test]
+fn a_change_that_is_cancelled_at_any_time_ends_with_one_of_the_two_numbers() {
+    for record in course(started(&five(), 5)) {
+        let is_late = record.rescaling().is_none_or(|it| it.stage > Stage::Stepping);
+        let cancelled = apply(&record, &Change::Cancel);
+        assert_eq!(cancelled.is_err(), is_late);
+        let last = course(cancelled.unwrap_or(record)).pop().expect("some");
+        assert_eq!(last.tables[0].placement(), Placement::new(if is_late { 5 } else { 3 }));
+    }
+}
+
+#[test]
+fn impossible_changes_of_n_are_refused_with_their_cause() {
+    let check = |record: &ClusterRecord, replicas: Replicas, cause: &str| {
+        let refusal = apply(record, &Change::StageReplicas(TABLE, replicas)).expect_err(cause);
+        assert!(refusal.to_string().contains(cause), "{refusal}");
+    };
+    let with = |change: fn(&mut TableOptions)| {
+        let mut record = five();
+        change(&mut record.tables[0].options);
+        record
+    };
+    check(&five(), 6.into(), "choose N from 1 to 5");
+    check(&five(), 0.into(), "choose N from 1 to 5");
+    check(&five(), 3.into(), "nothing to change");
+    check(&five(), Replicas { most: 2, datacenters: vec![("d9".into(), 2)] }, "no datacenter");
+    check(&with(|it| it.sloppy = true), 4.into(), "sloppy");
+    check(&with(|it| it.write_level = Level::Three), 2.into(), "the level three");
+    check(&after(&five(), &Change::Stage(vec![leave(5)])), 4.into(), "members are changing");
+    let running = started(&five(), 5);
+    check(&running, 4.into(), "changing already");
+    let too_few = Rejected::TooFewMembers { staying: 4, needed: 5 };
+    refused(&running, &Change::Stage(vec![leave(5)]), &too_few);
+    let far = Member { zone: "d2/r1".parse().expect("a zone"), ..member(6, 1) };
+    refused(&running, &Change::Stage(vec![Staged::Join(far)]), &Rejected::DatacenterWhileRescaling);
+}
