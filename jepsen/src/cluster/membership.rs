@@ -203,7 +203,7 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         let has_ended = |record: ClusterRecord| {
             let has_n = record.tables.iter().any(|it| it.name == table && it.replicas_max() == n);
-            has_n && record.layout.is_none_or(|layout| layout.moves.is_empty())
+            has_n && record.layout.is_none_or(|layout| layout.rescalings.is_empty())
         };
         let began = Instant::now();
         while !self.agreed_record(client).await.is_some_and(has_ended) {
