@@ -15,6 +15,10 @@ ACCESS_KEY = "TESTACCESSKEY"
 SECRET = "test-secret-of-the-bucket"
 BUCKET = "backups"
 PORT, TLS_PORT, PROXY_PORT = 8333, 8443, 8334
+# The server's parts talk through sockets with fixed names in /tmp, which network
+# namespaces do not separate. So its folder becomes its /tmp, which may hide its program.
+SCRIPT = 'exec 3<"$0" && mount --bind . /tmp && cd /tmp && exec /proc/self/fd/3 "$@"'
+PRIVATE_TMP = ["unshare", "--mount", "sh", "-c", SCRIPT]
 
 Request = tuple[str, str, bytes, dict[str, str]]
 
@@ -47,7 +51,10 @@ class Store:
         )
         with (self.folder / "log.txt").open("a") as log:
             self.process = subprocess.Popen(
-                [self.weed, *options.split()], cwd=self.folder, stdout=log, stderr=log
+                [*PRIVATE_TMP, self.weed, *options.split()],
+                cwd=self.folder,
+                stdout=log,
+                stderr=log,
             )
         until("the bucket exists", self.makes_bucket)
         until("the server stores", lambda: self.send("PUT", "/ready", b"x") is not None)
