@@ -11,6 +11,7 @@ mod full_disk;
 mod heads;
 mod hints;
 pub(super) mod interleavings;
+mod labels;
 mod loss;
 mod model;
 mod moves;

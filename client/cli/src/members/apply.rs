@@ -115,6 +115,11 @@ pub(crate) async fn apply(
         false => format!("runs: see `{} status`", command::client()),
     };
     note(&format!("{}; it {state}", started.title()));
+    // Nodes with names have no list of members, and wait to join again after they have left.
+    let names = present.record.names();
+    if present.record.members.iter().any(|member| names.name_of(member.id).is_some()) {
+        return Ok(());
+    }
     if let Some(layout) = &started.started.layout
         && !layout.leaving.is_empty()
     {

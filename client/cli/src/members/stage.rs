@@ -27,7 +27,7 @@ pub struct JoinArguments {
 
 /// Let members give their data to others and leave the cluster.
 ///
-/// This has no effect before `quoit apply`. A node that has left stops by itself.
+/// This has no effect before `quoit apply`. A node that has left stops by itself, unless it has a name.
 #[derive(Debug, Args)]
 pub struct LeaveArguments {
     /// The members.

@@ -1,4 +1,4 @@
-// Shows the changes of members: who joins and leaves, which virtual nodes still have to move, and for how long.
+// Shows the changes of members and of N: who joins and leaves, which virtual nodes still have to move, and for how long.
 
 import { bytes, count, element, isDown, meter, names } from "./words.js";
 
@@ -53,14 +53,14 @@ function rowOf(learner, overview) {
 
 // Shows the changes, or hides their section if there are none. `now` is the time of the node's answer.
 export function show(overview, now) {
-  const { staged, joining, leaving, removed, moves_left: moves, learners, waits = [] } = overview.changes;
+  const { staged, joining, leaving, removed, moves_left: moves, learners, tables = [], waits = [] } = overview.changes;
   const running = [
     ...sentence(joining, "joins", "join"),
     ...sentence(leaving, "leaves", "leave"),
     ...sentence(removed, "is removed", "are removed"),
   ];
   const isRunning = moves > 0 || running.length > 0;
-  $("plan").hidden = !isRunning && staged.length === 0;
+  $("plan").hidden = !isRunning && staged.length === 0 && tables.length === 0;
   if (!isRunning) {
     seen = [];
     shares.clear();
@@ -77,5 +77,6 @@ export function show(overview, now) {
     const waiting = names([...new Set(staged.map((change) => change.node))]);
     parts.push(element("p", "", `Changes of ${waiting} wait: `, element("code", "", "quoit plan"), " shows what would move, and how to start it."));
   }
+  parts.push(...tables.map((change) => element("p", "", change.text)));
   $("plan").replaceChildren(...parts);
 }

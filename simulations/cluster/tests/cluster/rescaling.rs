@@ -202,6 +202,29 @@ fn a_replica_that_has_lost_the_table_does_not_trust_its_next_placement() {
 }
 
 #[test]
+fn a_learner_that_has_lost_its_disk_refills_its_other_tables_and_then_takes_its_step() {
+    let mut world = World::sized(1, 3, 1, often);
+    world.form();
+    let table = world.table("t", with_replicas(2, ConflictPolicy::Latest));
+    let other = world.table("other", options(ConflictPolicy::Latest));
+    for table in [table, other] {
+        world.put(node(1), table, at_level("k", Level::All)).expect("all are up");
+    }
+    let learner = row(&world)[2];
+    // The refill has to catch up with this floor.
+    while world.floor(learner, VNODE) == HybridTime::ZERO {
+        world.run_ms(10_000);
+    }
+    start(&mut world, table, 3);
+    world.run_until("the steps begin", |world| stage(world, node(1)) == Some(Stage::Stepping));
+    world.wipe(learner);
+    world.start(learner);
+    world.run_ms(5_000);
+    wait_for_end(&mut world);
+    [table, other].into_iter().for_each(|it| check_stores(&mut world, it, &["k"]));
+}
+
+#[test]
 fn an_older_copy_of_a_disk_is_relabelled_before_it_is_refilled() {
     let mut world = World::sized(4, 3, 2, often);
     world.form();

@@ -1,0 +1,38 @@
+//! Keys that get another label, because the N of their table changes.
+
+use super::*;
+
+/// The keys whose labels differ from the placements of their tables.
+fn mislabelled(rig: &Rig) -> Vec<StoredKey> {
+    let labels = [key(0), key(1)].map(|key| (key.table(), placement(&key)));
+    let labels = Arc::new(labels.into());
+    let search = LabelSearch { from: Bytes::new(), to: None, labels, unwanted: None };
+    rig.reader.mislabelled(&search).unwrap().keys
+}
+
+#[test]
+fn a_relabelled_key_changes_its_digests_once_whenever_the_process_ends() {
+    for is_flushed in [false, true] {
+        let mut rig = Rig::new(1);
+        let (moved, other) = (key(0), key(1));
+        rig.apply(Mutation { placement: placement(&other), ..write(&moved, 1, "old") });
+        rig.apply(write(&other, 2, "other"));
+        if is_flushed {
+            rig.flush();
+        }
+        // Other mutations keep the label, whichever placement they name.
+        rig.apply(write(&moved, 3, "new"));
+        assert_eq!(mislabelled(&rig), std::slice::from_ref(&moved));
+        let held =
+            [(moved.clone(), set(&moved, 3, "new")), (other.clone(), set(&other, 2, "other"))];
+        let held = BTreeMap::from(held);
+        for _ in 0..2 {
+            rig.apply(mutation(&moved, Change::Relabel));
+            rig.check_digests(&held);
+            rig = rig.kill();
+            rig.check_digests(&held);
+            assert_eq!(mislabelled(&rig), []);
+            assert_eq!(rig.read(&moved), value("new", &moved, 3));
+        }
+    }
+}
