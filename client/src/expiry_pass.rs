@@ -110,6 +110,10 @@ impl Client {
         let nodes: Vec<_> = record.members.iter().map(|member| member.id).collect();
         let answers = stream::iter(nodes).map(ask).buffer_unordered(EDITS_IN_FLIGHT);
         let behind: Vec<_> = answers.collect().await;
+        // While the table's N changes, this record shows only some of its replicas.
+        if record.table_by_id(table.definition.id).is_some_and(|table| table.is_rescaled) {
+            return behind.iter().all(Option::is_none);
+        }
         let placement = table.definition.placement();
         record.vnodes.all().all(|vnode| {
             let replicas = record.primaries(vnode, placement);

@@ -123,10 +123,11 @@ impl NewItemTable {
 
     fn is_satisfied_by(&self, table: &Table) -> bool {
         let Some(held) = table.schema.as_deref() else { return false };
+        let has_replicas = self.replication.is_none_or(|wanted| wanted == table.replicas_max())
+            && (self.datacenters.is_empty() || table.has_replicas(&self.datacenters));
         (&held.full_name, &held.keys) == (&self.schema.full_name, &self.schema.keys)
             && (held.version > 0 || held.expiry_attribute == self.schema.expiry_attribute)
-            && self.replication.is_none_or(|wanted| wanted == table.replicas_max())
-            && (self.datacenters.is_empty() || table.has_replicas(&self.datacenters))
+            && (has_replicas || table.is_rescaled)
     }
 }
 

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use quoit_admin::{bytes_text, count_of, count_text, list_text, shortages, uptime_text};
 use quoit_client::{Client, FailureCode, StatusError, new_trace_id};
 use quoit_protocol::snapshot::{NodeSnapshots, SnapshotAction, SnapshotInfo, SnapshotState};
-use quoit_ring::NodeId;
+use quoit_ring::{ClusterRecord, NodeId};
 use serde_json::{Value, json};
 
 use self::gaps::Gaps;
@@ -193,7 +193,18 @@ async fn create(
     let mut results = Results { failed: existing.silent, ..Results::default() };
     results.failed.extend(begun.silent);
     wait(client, name, begun.nodes.into_keys().collect(), &mut results).await;
-    report(client, name, results, began.elapsed(), allow_missing, output)
+    let took = began.elapsed();
+    report(&record_of_replicas(client).await, name, results, took, allow_missing, output)
+}
+
+/// A record that shows all replicas. While a table's N changes, that of a client has only those that stay throughout.
+async fn record_of_replicas(client: &Client) -> ClusterRecord {
+    let shown = client.record();
+    let whole = match shown.tables.iter().any(|table| table.is_rescaled) {
+        true => client.members(None).await.ok().and_then(|members| members.record),
+        false => None,
+    };
+    whole.unwrap_or_else(|| ClusterRecord::clone(&shown))
 }
 
 /// Waits until each node has completed its snapshot or failed.
@@ -236,15 +247,14 @@ async fn wait(client: &Client, name: &str, mut waiting: BTreeSet<NodeId>, result
 }
 
 fn report(
-    client: &Client,
+    record: &ClusterRecord,
     name: &str,
     results: Results,
     took: Duration,
     allow_missing: bool,
     output: Output,
 ) -> Result<(), CommandError> {
-    let record = client.record();
-    let short = shortages(&record, |node, _, _| results.complete.contains_key(&node));
+    let short = shortages(record, |node, _, _| results.complete.contains_key(&node));
     let (files, bytes) = results
         .complete
         .values()

@@ -73,19 +73,28 @@ pub fn levels_in(
     write: Level,
 ) -> Result<(Level, Level), NotPromised> {
     let options = &table.options;
-    // A fixed number may be no majority any more, and this record may not show that yet.
-    let relative = |level: Level| match level {
-        Level::One | Level::Two | Level::Three | Level::Exactly(_) if table.is_rescaled => {
-            Level::Quorum
+    // A fixed number may be no majority any more, and this record may not show that yet. No level is lowered.
+    let replicas = match record.is_separate() {
+        true => u8::try_from(record.replicas_in_all(table.placement())).unwrap_or(u8::MAX),
+        false => table.replicas_max(),
+    };
+    let relative = |level: Level| match (level, level.required(replicas)) {
+        (Level::One | Level::Two | Level::Three | Level::Exactly(_), Ok(asked))
+            if table.is_rescaled =>
+        {
+            if asked > replicas / 2 + 1 {
+                Level::All
+            } else {
+                Level::Quorum
+            }
         }
-        level => level,
+        _ => level,
     };
     let (read, write) = (relative(read), relative(write));
     if !record.is_separate() {
         return levels(options, read, write);
     }
     check_table(options)?;
-    let replicas = u8::try_from(record.replicas_in_all(table.placement())).unwrap_or(u8::MAX);
     let raised = |level: Level| match level {
         Level::LocalOne | Level::LocalQuorum => Ok(Level::Quorum),
         Level::Quorum | Level::EachQuorum | Level::All => Ok(level),
@@ -193,6 +202,14 @@ mod tests {
 
     fn siblings(replication: u8) -> TableOptions {
         TableOptions { replication, policy: ConflictPolicy::Siblings, ..TableOptions::default() }
+    }
+
+    #[test]
+    fn numbers_become_relative_levels_that_are_no_lower_once_n_has_changed() {
+        let table = Table { is_rescaled: true, ..Table::new(TableId(1), "t", siblings(3)) };
+        let record = ClusterRecord { layout: None, ..record_of_two_datacenters() };
+        let levels = levels_in(&record, &table, Level::Two, Level::Three);
+        assert_eq!(levels.ok(), Some((Level::Quorum, Level::All)));
     }
 
     #[test]

@@ -132,7 +132,8 @@ impl Membership {
             let learned = self.learner.to_distrust(recovery, Some(temporary)).collect();
             self.distrust(learned, Some(temporary), turn);
         }
-        changes.extend(self.relabelling.advance(recovery, &mut self.transfers, turn));
+        let has_room = !self.learner.is_disk_full();
+        changes.extend(self.relabelling.advance(recovery, has_room, &mut self.transfers, turn));
         // After `leftovers`, because a member must not depart while it has any.
         let upkeep = self.upkeep.advance(is_forwarding, turn, hints, leftover_vnodes).into_iter();
         changes.extend(upkeep.filter_map(|change| self.pings.spare_heard(change, turn)));
@@ -339,7 +340,12 @@ impl Membership {
         let mut waits: BTreeSet<Wait> = self.learner.waits(record, &cluster.liveness);
         waits.extend(self.closings.waits(record, recovery, cluster));
         waits.extend(self.leftovers.waits(record, is_awaited, &cluster.liveness));
-        waits.extend(self.relabelling.waits(record, recovery, cluster));
+        waits.extend(self.relabelling.waits(
+            record,
+            recovery,
+            !self.learner.is_disk_full(),
+            cluster,
+        ));
         waits.extend(self.setbacks.waits(is_awaited, cluster));
         waits.extend(waits::of_member(record, cluster, hints));
         waits.iter().map(|wait| wait.text(own)).collect()

@@ -242,9 +242,9 @@ impl Draft {
         // After a recovery, lost members own virtual nodes without any moves. One of them may have come back, and the
         // others may be too few without it.
         let may_stay = self.layout.leaving.iter().chain(&self.layout.dead).any(owns);
-        let has_rescalings = self.cancel_rescalings()?;
         if self.layout.staged.is_empty() && self.layout.moves.is_empty() && !may_stay {
-            return if has_rescalings { Ok(()) } else { Err(Rejected::NothingToDo) };
+            // Only now, because whoever discards a change of members does not mean to take back the steps of a rescaling.
+            return if self.cancel_rescalings()? { Ok(()) } else { Err(Rejected::NothingToDo) };
         }
         self.layout.staged.clear();
         self.layout.leaving.retain(|node| !owns(node));

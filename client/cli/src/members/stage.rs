@@ -168,8 +168,9 @@ pub(crate) async fn cancel(
     let was_running = before.layout.as_ref().is_some_and(|layout| !layout.moves.is_empty());
     let has_staged = !staged_in(&before).is_empty()
         || before.layout.as_ref().is_some_and(|layout| !layout.staged_replicas().is_empty());
+    let turns_back = |record: &ClusterRecord| record.rescaling().is_some_and(|it| it.is_cancelled);
     let ended = match (!has_staged, was_running) {
-        (true, false) if !changes.replica_changes().is_empty() => {
+        _ if after.as_ref().is_some_and(turns_back) && !turns_back(&before) => {
             "the change of N is being taken back"
         }
         (false, true) => "the staged changes are discarded, and the plan has ended",
@@ -177,6 +178,9 @@ pub(crate) async fn cancel(
         (true, _) => "the plan has ended",
     };
     let mut text = ended.to_owned();
+    if !changes.replica_changes().is_empty() && !after.as_ref().is_some_and(turns_back) {
+        text.push_str("; a change of N is left");
+    }
     let joining: Vec<NodeId> = staged_in(&before)
         .iter()
         .filter(|change| matches!(change, Staged::Join(_)))

@@ -9,7 +9,7 @@ use quoit_admin::{bytes_text, count_of, count_text, datacenters_json, list_text,
 use quoit_client::{Client, StatusError};
 use quoit_protocol::AskRepair;
 use quoit_protocol::status::{ExchangeStatus, NodeStatus, RepairStatus, VnodeRepair};
-use quoit_ring::{ClusterRecord, HybridTime, NodeId, Table};
+use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, Table};
 use serde_json::{Value, json};
 
 use crate::command;
@@ -221,6 +221,11 @@ fn table_of<'a>(record: &'a ClusterRecord, vnode: &VnodeRepair) -> Option<&'a Ta
     record.tables.iter().find(|table| table.placement() == vnode.replication.into())
 }
 
+/// The N for which a placement stands; `None` for the temporary placement of a table whose N changes.
+fn plain_replicas(vnode: &VnodeRepair) -> Option<u8> {
+    Placement::new(vnode.replication).replicas()
+}
+
 fn render_vnodes(answers: &Answers, record: &ClusterRecord) -> String {
     let mut grid = Grid::new(&["VNODE", "N", "NODE", "IN SYNC AS OF", "COUNTS", "BEHIND"], &[0, 1]);
     let mut rows: Vec<(&VnodeRepair, NodeId, HybridTime)> = answers
@@ -236,8 +241,9 @@ fn render_vnodes(answers: &Answers, record: &ClusterRecord) -> String {
         let behind: Vec<NodeId> = behind.map(|(peer, _)| *peer).collect();
         grid.row([
             vnode.vnode.0.to_string(),
-            table_of(record, vnode)
-                .map_or_else(|| vnode.replication.to_string(), Table::replicas_text),
+            (table_of(record, vnode).map(Table::replicas_text))
+                .or_else(|| plain_replicas(vnode).map(|it| it.to_string()))
+                .unwrap_or_else(|| "-".to_owned()),
             node.to_string(),
             in_sync_since(vnode, now).map_or_else(|| "-".to_owned(), |since| age(since, now)),
             if vnode.is_trusted { "yes" } else { "no: recovering" }.to_owned(),
@@ -270,7 +276,7 @@ fn repair_json(answers: &Answers, record: &ClusterRecord) -> Value {
             let table = table_of(record, vnode);
             let mut shown = json!({
                 "vnode": vnode.vnode.0,
-                "n": table.map_or(vnode.replication, Table::replicas_max),
+                "n": table.map(Table::replicas_max).or(plain_replicas(vnode)),
                 "counts": vnode.is_trusted,
                 "in_sync_as_of_ms": in_sync_since(vnode, repair.time).and_then(time),
                 "in_sync_with_ms": since.collect::<BTreeMap<_, _>>(),

@@ -392,7 +392,7 @@ impl Learner {
         self.free_disk = permille;
     }
 
-    fn is_disk_full(&self) -> bool {
+    pub(super) fn is_disk_full(&self) -> bool {
         self.free_disk.is_some_and(|permille| permille < FREE_DISK_PERMILLE_MIN)
     }
 

@@ -115,9 +115,12 @@ impl Relabelling {
     }
 
     /// Continues the pass. Returns the report that this node is ready for the next stage, if it is.
+    ///
+    /// Unless the disk `has_room`, no pass may begin: one that fills the disk would keep this node from giving data away.
     pub(super) fn advance(
         &mut self,
         recovery: &Recovery,
+        has_room: bool,
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
     ) -> Option<Change> {
@@ -134,7 +137,7 @@ impl Relabelling {
                     .leftover_beside_owners_ms
                     .min(turn.cluster.config.leftover_ms);
         let is_ready = match record.announced_placement() {
-            Some((present, _)) => !recovery.is_refilling(present) && !keeps_keys,
+            Some((present, _)) => has_room && !recovery.is_refilling(present) && !keeps_keys,
             None => self.queue.is_empty() && self.hidden.is_empty(),
         };
         (is_ready && turn.cluster.consensus.is_named()).then_some(Change::Ready(turn.own(), since))
@@ -267,6 +270,7 @@ impl Relabelling {
         &self,
         record: &ClusterRecord,
         recovery: &Recovery,
+        has_room: bool,
         cluster: &Cluster,
     ) -> Vec<Wait> {
         let Some(rescaling) = record.rescaling() else { return Vec::new() };
@@ -281,6 +285,9 @@ impl Relabelling {
         }
         if record.announced_placement().is_some_and(|(present, _)| recovery.is_refilling(present)) {
             waits.push(Wait::Refill(cluster.own()));
+        }
+        if rescaling.announced.is_some() && !has_room {
+            waits.push(Wait::FreeDisk);
         }
         let damage = (!self.hidden.is_empty()).then(|| "damaged blocks hide keys".to_owned());
         waits.extend(self.failure.clone().or(damage).map(Wait::Relabelling));

@@ -51,8 +51,8 @@ impl Wait {
     pub(super) fn text(&self, own: NodeId) -> String {
         let accept = |node: NodeId| format!("`quoit repair accept-loss --node {node} --all`");
         let rest = match self {
-            Self::FreeDisk => "for disk space: less than 10 % of this node's disk is free, so it copies no more virtual \
-                               nodes; free some space, or run `quoit cancel`"
+            Self::FreeDisk => "for disk space: less than 10 % of this node's disk is free, so it copies and rewrites no \
+                               more data; free some space, or run `quoit cancel`"
                 .to_owned(),
             Self::AcceptedLoss => format!(
                 "for an operator: too few replicas are left of virtual nodes that this node is to get from removed \

@@ -65,13 +65,18 @@ impl Rescaling {
 
 impl Layout {
     /// The step that a virtual node may take now. Moves come first, so that a dead owner is replaced before a step needs it.
+    /// After a recovery, dead owners have no moves yet. They may come back, so no step may go on without them.
     pub(in crate::layout) fn step_of(
         &self,
         record: &ClusterRecord,
         vnode: VnodeIndex,
     ) -> Option<NextStep> {
         let rescaling = self.rescalings.first().filter(|it| it.stage == Stage::Stepping)?;
-        rescaling.next_step(record, vnode).filter(|_| self.moves_of(vnode).is_empty())
+        let is_dead = |owner: &u16| self.is_dead(record.members[usize::from(*owner)].id);
+        let has_dead = || record.owners[vnode.0 as usize].iter().any(is_dead);
+        rescaling
+            .next_step(record, vnode)
+            .filter(|_| self.moves_of(vnode).is_empty() && !has_dead())
     }
 }
 

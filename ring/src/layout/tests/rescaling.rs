@@ -84,6 +84,36 @@ fn a_change_that_is_cancelled_at_any_time_ends_with_one_of_the_two_numbers() {
     }
 }
 
+/// A record in which the table begins its steps.
+fn stepping(replicas: u8) -> ClusterRecord {
+    let is_stepping =
+        |it: &ClusterRecord| it.rescaling().is_some_and(|it| it.stage == Stage::Stepping);
+    course(started(&five(), replicas)).into_iter().find(is_stepping).expect("it has this stage")
+}
+
+#[test]
+fn no_step_is_taken_without_lost_owners_that_may_come_back() {
+    for replicas in [1, 4] {
+        let lost = [NodeId(2), NodeId(3)];
+        let recovered = recover(&stepping(replicas), &lost, &[]).expect("others own something");
+        let stuck = course(recovered).pop().expect("some");
+        for (vnode, taken) in stuck.vnodes.all().zip(&stuck.rescaling().expect("it waits").taken) {
+            let has_lost = lost.iter().any(|node| stuck.has_seat(*node, vnode));
+            assert_eq!(*taken == 0, has_lost);
+        }
+        let last = course(after(&stuck, &Change::Cancel)).pop().expect("some");
+        assert_eq!(last.tables[0].placement(), Placement::new(replicas));
+    }
+}
+
+#[test]
+fn a_change_of_members_is_cancelled_before_a_change_of_n() {
+    let staged = after(&stepping(4), &Change::Stage(vec![join(6, 1)]));
+    let once = after(&staged, &Change::Cancel);
+    assert!(layout(&once).staged.is_empty() && !layout(&once).rescalings[0].is_cancelled);
+    assert!(layout(&after(&once, &Change::Cancel)).rescalings[0].is_cancelled);
+}
+
 #[test]
 fn impossible_changes_of_n_are_refused_with_their_cause() {
     let check = |record: &ClusterRecord, replicas: Replicas, cause: &str| {

@@ -243,6 +243,18 @@ fn an_older_copy_of_a_disk_is_relabelled_before_it_is_refilled() {
 }
 
 #[test]
+fn no_keys_are_rewritten_while_a_disk_is_nearly_full() {
+    let (mut world, table) = World::with_table(1, 4, options(ConflictPolicy::Latest));
+    world.core_mut(node(2)).set_free_disk(Some(50));
+    start(&mut world, table, 4);
+    world.run_ms(5_000);
+    assert_eq!(stage(&world, node(1)), Some(Stage::Announcing));
+    assert!(world.core(node(2)).plan_waits().iter().any(|wait| wait.contains("free")));
+    world.core_mut(node(2)).set_free_disk(Some(500));
+    wait_for_end(&mut world);
+}
+
+#[test]
 fn a_cancelled_change_is_taken_back() {
     let mut world = World::sized(5, 5, 4, often);
     world.form();
