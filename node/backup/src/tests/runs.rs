@@ -1,6 +1,6 @@
 //! Seeded runs: writes, backups, faults of the bucket, crashes, wiped disks, and changes of members and tables, in any order.
 //!
-//! `QUOIT_BACKUP_SEEDS=1000 cargo test -p quoit-backup runs` plays more seeds.
+//! `QUOIT_BACKUP_SEEDS=1000 cargo test -p quoit-backup runs` plays more seeds. `QUOIT_BACKUP_FROM` is the first one.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use quoit_ring::layout::{Change, Staged, apply, plan};
 use quoit_ring::{Level, NodeId};
 
 use super::world::{KEEP_SECONDS, Random, World, member};
+use crate::series::Folder;
 use crate::verify;
 
 const SEEDS: u64 = 8;
@@ -23,10 +24,11 @@ struct Run {
 
 #[test]
 fn complete_backups_can_be_restored_and_stay_until_they_expire() {
-    let seeds =
-        std::env::var("QUOIT_BACKUP_SEEDS").map_or(SEEDS, |it| it.parse().expect("a number"));
+    let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().expect(name));
+    let seeds = number("QUOIT_BACKUP_SEEDS", SEEDS);
+    let first = number("QUOIT_BACKUP_FROM", 0);
     let (mut completed, mut departed) = (0, 0);
-    for seed in 0..seeds {
+    for seed in first..first + seeds {
         eprintln!("seed {seed}");
         let mut run =
             Run { world: World::new(seed, seed % 4 == 3), promised: BTreeSet::new(), last_id: 6 };
@@ -102,13 +104,23 @@ impl Run {
         let world = &mut self.world;
         // An old deletion of a mark could remove the new one. The damage is then unknown again, until the next verification.
         world.bucket.deliver_all();
-        let Some(path) = world.random.pick(&world.bucket.paths("/")) else { return };
+        // A verification reads only the files that a manifest names. Others may belong to a part that is being uploaded.
+        let (series, mut paths) = (world.series(), world.bucket.paths("/manifests/"));
+        for node in series.nodes().expect("no faults") {
+            let times = series.times(node).expect("no faults").into_iter();
+            for part in times.filter_map(|time| series.get_part(node, time).ok()) {
+                paths.extend(part.objects().map(|(it, _)| series.path(node, Folder::Files, &it)));
+            }
+        }
+        let present = world.bucket.paths("/");
+        paths.retain(|path| present.contains(path));
+        let Some(path) = world.random.pick(&paths) else { return };
         if world.random.below(2) == 0 {
             world.bucket.damage(&path)
         } else {
             world.bucket.remove(&path)
         }
-        verify(&world.series(), None, &mut |_| Ok(())).expect("no faults");
+        verify(&series, None, &mut |_| Ok(())).expect("no faults");
         self.promised = world.check().into_iter().collect();
     }
 
