@@ -49,7 +49,8 @@ class Faults:
         self.written.append((time.time(), lines))
 
     def schedule(self, every: str, keep: str) -> None:
-        self.cluster.run(f"backup schedule --every {every} --keep {keep} --to {URL}")
+        line = f"backup schedule --every {every} --keep {keep} --to {URL}"
+        self.cluster.run(f"{line} --yes")
 
     def back_up(self) -> list[str]:
         """Makes a backup with new writes, and returns the nodes of its parts."""

@@ -5,6 +5,8 @@
 
 pub(crate) mod bucket;
 mod cluster;
+mod keeping;
+pub(crate) mod latest;
 mod schedule;
 mod show;
 
@@ -17,7 +19,7 @@ use quoit_client::Client;
 use quoit_protocol::backup::{Inspection, Inventory};
 use quoit_ring::backup::{BackupPolicy, BackupTime};
 
-use bucket::{BucketOptions, blocking, failure, parse_destination};
+use bucket::{BucketOptions, blocking, failure, parse_destination, patient};
 use cluster::{Answers, inspect_through_any};
 
 /// Schedule, list and verify backups to object storage (S3).
@@ -70,6 +72,9 @@ struct ScheduleArguments {
     // A text, because clap would repeat a wrong value, which may contain credentials.
     #[arg(long, value_name = "s3://BUCKET/PREFIX")]
     to: String,
+    /// Do not ask before --keep is shortened, or before earlier backups are deleted.
+    #[arg(long)]
+    yes: bool,
 }
 
 /// Where `list` and `verify` look.
@@ -109,12 +114,13 @@ pub fn run(arguments: &BackupArguments, options: &ConnectionOptions) -> ExitCode
 async fn execute(action: &Action, options: &ConnectionOptions) -> Result<(), CommandError> {
     let output = Output::new(options.json);
     match action {
-        Action::Schedule(ScheduleArguments { every, keep, to }) => {
+        Action::Schedule(ScheduleArguments { every, keep, to, yes }) => {
             let destination = parse_destination(to)?;
             let policy =
                 BackupPolicy { destination, interval_seconds: every.0, keep_seconds: keep.0 };
             policy.check().map_err(|error| CommandError::BadInput(error.to_string()))?;
-            with_client(options, async |client| schedule::set(client, policy, output).await).await
+            with_client(options, async |client| schedule::set(client, policy, *yes, output).await)
+                .await
         }
         Action::Show => with_client(options, async |it| schedule::show(it, output).await).await,
         Action::Stop => with_client(options, async |it| schedule::stop(it, output).await).await,
@@ -156,10 +162,7 @@ async fn inspect(
     let Some(url) = &place.url else {
         const ADVICE: &str =
             "without a cluster, name the bucket: s3://BUCKET/PREFIX --key-file FILE";
-        if place.bucket.names_series() {
-            let text = "--series needs the bucket too: s3://BUCKET/PREFIX";
-            return Err(CommandError::BadInput(text.to_owned()));
-        }
+        place.bucket.refuse_typed()?;
         let client = options.connect().await.map_err(|error| error.advised(ADVICE))?;
         let found = match Answers::ask(&client).await {
             Ok(answers) => inspect_through_any(&client, &answers, &inspection).await,
@@ -181,7 +184,7 @@ async fn inspect(
                 progress.set(total, 0);
                 Ok(())
             };
-            let found = all.iter().map(|series| verify(series, only, &mut meter)).collect();
+            let found = all.into_iter().map(|it| verify(&patient(it), only, &mut meter)).collect();
             progress.finish();
             Result::map_err(found, failure)
         }
@@ -191,7 +194,7 @@ async fn inspect(
 }
 
 fn newest_complete(found: &[Inventory]) -> Result<BackupTime, CommandError> {
-    let complete = found.iter().flat_map(|it| &it.backups).filter(|it| it.shortage.is_none());
+    let complete = latest::complete(found.iter().flat_map(|it| &it.backups), latest::host_time());
     let none =
         || CommandError::NotDone("no backup is complete: see `quoit backup list`".to_owned());
     complete.map(|backup| backup.time).max().ok_or_else(none)

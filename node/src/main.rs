@@ -369,6 +369,10 @@ fn check(options: &ServeArguments) -> Result<(), Failure> {
     };
     for config in &configs {
         check_node(config)?;
+        // A node starts and reloads without these files, and then reports that its backups fail.
+        if !options.begin_reload {
+            config.backup.check_files().map_err(bad_input)?;
+        }
     }
     if !options.quiet {
         if configs.len() > 1 {

@@ -103,7 +103,7 @@ pub fn check_files(config: &Config) -> Result<(), ServeError> {
     Authentication::open(&config.http.gateway(), &rules, config.cluster.id, &tls, None)
         .map_err(HttpError::Authentication)?;
     token_secret(config)?;
-    config.backup.check_files().map_err(ServeError::Backup)
+    Ok(())
 }
 
 async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> {

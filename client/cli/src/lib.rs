@@ -82,7 +82,7 @@ pub use members::{
     PlanArguments, RecoverArguments, RemoveArguments, ReplaceArguments, ResizeArguments,
 };
 pub use order::Order;
-pub use output::{Output, note, say, say_words, write_out};
+pub use output::{Output, confirm, note, say, say_words, write_out};
 pub use progress::{Progress, rate};
 pub use render::{Grid, NodeRow, node_rows, render_nodes_table};
 pub use repair::RepairArguments;

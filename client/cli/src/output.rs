@@ -97,7 +97,7 @@ pub fn note(text: &str) {
 
 /// Asks the user to type `expected`, and returns whether that was typed. Returns `None` without asking if standard
 /// input is not a terminal.
-pub(crate) fn confirm(question: &str, expected: &str) -> Option<bool> {
+pub fn confirm(question: &str, expected: &str) -> Option<bool> {
     if !io::stdin().is_terminal() {
         return None;
     }

@@ -30,6 +30,9 @@ pub(crate) trait Spool {
     /// The manifest and the folder of a pending part.
     fn open(&self, time: BackupTime) -> Result<(Part, PathBuf), BackupError>;
 
+    /// Whether a pending part is all that keeps a table file on the disk.
+    fn takes_space(&self, time: BackupTime) -> bool;
+
     /// Deletes a pending part.
     fn discard(&self, time: BackupTime) -> Result<(), BackupError>;
 
@@ -119,7 +122,8 @@ impl Agent {
             folder.collect_garbage(&named, &stock, &held)?;
             has_repaired |= folder.repair(&named, &stock, &held, meter)?;
         }
-        self.settled = (!has_repaired).then_some((listing, now));
+        let is_final = !has_repaired && !step.series.has_undelivered();
+        self.settled = is_final.then_some((listing, now));
         Ok(())
     }
 
@@ -130,6 +134,19 @@ impl Agent {
         let is_former = record.layout.as_ref().is_some_and(|it| it.former.contains(&node));
         node == self.node || (is_former && first.is_some_and(|first| first.id == self.node))
     }
+}
+
+/// Gives up pending parts to free the disk, and returns their times. The newest one stays as long as it takes no space.
+pub(crate) fn make_room(spool: &dyn Spool) -> Result<Vec<BackupTime>, BackupError> {
+    let (pending, mut given_up) = (spool.pending()?, Vec::new());
+    for time in &pending {
+        // Parts share files, so only the last one that is left shows what it takes.
+        if Some(time) != pending.last() || spool.takes_space(*time) {
+            spool.discard(*time)?;
+            given_up.push(*time);
+        }
+    }
+    Ok(given_up)
 }
 
 /// Uploads the files that the bucket lacks, and then the manifest.

@@ -12,6 +12,7 @@ use quoit_ring::backup::BackupTime;
 use crate::error::BackupError;
 use crate::name::name_of;
 use crate::part::Part;
+use crate::rules::has_come;
 use crate::series::Series;
 use crate::survey::{Backup, Listing, Survey};
 
@@ -36,17 +37,31 @@ pub struct Downloaded {
     pub folders: Vec<PathBuf>,
 }
 
-/// Finds the wanted backup. Also returns the times of the later backups in the series.
+/// Finds the wanted backup. Also returns the times of the later backups in the series. A backup from after `now` is found
+/// only by its time.
 ///
 /// # Errors
 /// [`BackupError::NoBackup`] if there is no such backup, or if it is not complete; or the bucket cannot be read.
-pub fn find(series: &Series, wanted: Wanted) -> Result<(Backup, Vec<BackupTime>), BackupError> {
+pub fn find(
+    series: &Series,
+    wanted: Wanted,
+    now: BackupTime,
+) -> Result<(Backup, Vec<BackupTime>), BackupError> {
     let listing = Listing::of(series)?;
     let (times, mut survey) = (listing.times(), Survey::new(series, &listing));
-    let complete = if wanted.time.is_none() { survey.newest_complete(|_| true)? } else { None };
-    let backup = match (complete, wanted.time.or(times.last().copied())) {
+    let counts = |time| has_come(time, now);
+    let complete = if wanted.time.is_none() { survey.newest_complete(counts)? } else { None };
+    let newest = times.iter().copied().rfind(|time| counts(*time));
+    let backup = match (complete, wanted.time.or(newest)) {
         (Some(backup), _) => backup,
         (None, Some(time)) if times.contains(&time) => survey.backup(time)?,
+        (None, None) if !times.is_empty() => {
+            return Err(BackupError::NoBackup(format!(
+                "all backups are from the future, because this host's clock says {}: correct the clock, or name one of \
+                 `quoit backup list` with --backup",
+                name_of(now)
+            )));
+        }
         (None, _) => {
             let text = "there is no such backup: see `quoit backup list`";
             return Err(BackupError::NoBackup(text.to_owned()));

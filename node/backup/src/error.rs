@@ -44,6 +44,14 @@ pub enum BackupError {
         /// The kind of damage.
         reason: &'static str,
     },
+    /// The server keeps failing to deliver an object, although it answers other requests.
+    #[error("the server does not deliver the object {object}: {reason}")]
+    Undelivered {
+        /// The object's path below the destination.
+        object: String,
+        /// The cause of the last failure.
+        reason: String,
+    },
     /// A newer program has written an object.
     #[error("the object {0} has a format that this program does not know: use a newer program")]
     Newer(String),
@@ -73,13 +81,20 @@ impl BackupError {
     pub fn is_bad_input(&self) -> bool {
         !matches!(
             self,
-            Self::Unavailable { .. } | Self::Io { .. } | Self::Snapshot(_) | Self::Abandoned
+            Self::Unavailable { .. }
+                | Self::Undelivered { .. }
+                | Self::Io { .. }
+                | Self::Snapshot(_)
+                | Self::Abandoned
         )
     }
 
     /// Whether the error concerns one object, so that others may still be good.
     pub(crate) fn is_of_object(&self) -> bool {
-        matches!(self, Self::Missing(_) | Self::Damaged { .. } | Self::Newer(_))
+        matches!(
+            self,
+            Self::Missing(_) | Self::Damaged { .. } | Self::Undelivered { .. } | Self::Newer(_)
+        )
     }
 
     pub(crate) fn io(action: &'static str, path: &Path) -> impl Fn(io::Error) -> Self + use<> {

@@ -12,7 +12,7 @@
 //! | `agent` | what a node does in the bucket: uploads, repairs and deletions |
 //! | `verification`, `download` | what operators do: `quoit backup verify` and `quoit restore` |
 //! | `service`, `spool` | the threads of a node, and its snapshots that wait for their upload |
-//! | `bucket`, `settings` | the object store, and how it is reached |
+//! | `bucket`, `settings`, `patience` | the object store, how it is reached, and how failed reads are repeated |
 //!
 //! Invariant: a complete backup stays complete until it has expired and a later one is complete, unless the bucket loses or
 //! damages an object. That holds although requests fail, take effect late or twice, and nodes crash or lose their disks.
@@ -28,6 +28,7 @@ mod key;
 mod log_target;
 mod name;
 mod part;
+mod patience;
 mod period;
 mod rules;
 mod sealing;
@@ -44,6 +45,7 @@ pub use download::{Downloaded, Wanted, download, find};
 pub use error::BackupError;
 pub use name::{ParseNameError, name_of, parse_name};
 pub use period::{ParsePeriodError, Period};
+pub use rules::has_come;
 pub use series::Series;
 pub use service::{BackupService, Host};
 pub use settings::{BackupSettings, Endpoint, EndpointError, MIB_PER_SECOND};

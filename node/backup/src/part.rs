@@ -72,6 +72,10 @@ impl PartFile {
         }
     }
 
+    pub(crate) fn is_table(&self) -> bool {
+        self.name.starts_with(TABLES)
+    }
+
     fn is_valid(&self) -> bool {
         let name = self.name.strip_prefix(TABLES).unwrap_or(&self.name);
         name.starts_with(|c: char| c.is_ascii_alphanumeric())

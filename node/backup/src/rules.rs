@@ -145,7 +145,7 @@ impl Retention {
 
 /// Whether a backup's time has come, as far as clocks agree. A backup from the future was made under a wrong clock, and must
 /// not pass for the newest one.
-pub(crate) fn has_come(time: BackupTime, now: BackupTime) -> bool {
+pub fn has_come(time: BackupTime, now: BackupTime) -> bool {
     time.since(now) <= LATE_SECONDS_MAX
 }
 

@@ -11,17 +11,19 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quoit_admin::names_text;
 use quoit_ring::backup::{BackupTime, Destination};
 use quoit_ring::{ClusterRecord, NodeId};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::bucket::Bucket;
+use crate::bucket::{Bucket, Entries};
 use crate::error::BackupError;
 use crate::key::{PLAIN, Protection, label_in};
 use crate::name::{name_of, parse_name};
 use crate::part::{Part, PartFile, checksum_text};
+use crate::patience::Patience;
 use crate::sealing::{self, FRAME_BYTES, Opener, Sealer, Sink};
 use crate::settings::BackupSettings;
 
@@ -44,6 +46,7 @@ pub struct Series {
     bucket: Arc<dyn Bucket>,
     protection: Protection,
     name: String,
+    patience: Patience,
 }
 
 impl Series {
@@ -53,7 +56,24 @@ impl Series {
         protection: Protection,
         record: &ClusterRecord,
     ) -> Self {
-        Self { bucket, name: protection.series_of(record), protection }
+        Self {
+            bucket,
+            name: protection.series_of(record),
+            protection,
+            patience: Patience::default(),
+        }
+    }
+
+    /// Repeats each read for about a minute while the server fails, so that a short outage does not end a long operation.
+    /// `wait` is told a note for people and the length of a pause, and must return after this pause.
+    #[must_use]
+    pub fn patient(self, wait: impl Fn(&str, Duration) + Send + Sync + 'static) -> Self {
+        Self { patience: Patience::new(Box::new(wait)), ..self }
+    }
+
+    /// Whether the server has failed to deliver an object. Unlike other damage, that may pass by itself.
+    pub(crate) fn has_undelivered(&self) -> bool {
+        self.patience.has_undelivered()
     }
 
     /// The series at a destination that have backups and fit the key in the settings; at least one. With `wanted`, only the
@@ -82,7 +102,8 @@ impl Series {
     ) -> Result<Vec<Self>, BackupError> {
         let mut all = Vec::new();
         for name in bucket.list("")?.folders.into_iter().filter(|name| label_in(name).is_some()) {
-            let series = Self { bucket: Arc::clone(bucket), protection: protection.clone(), name };
+            let (bucket, protection) = (Arc::clone(bucket), protection.clone());
+            let series = Self { bucket, protection, name, patience: Patience::default() };
             if series.has_parts()? {
                 all.push(series);
             }
@@ -131,7 +152,7 @@ impl Series {
 
     /// The present and former members that have a folder.
     pub(crate) fn nodes(&self) -> Result<Vec<NodeId>, BackupError> {
-        let folders = self.bucket.list(&self.name)?.folders;
+        let folders = self.entries(&self.name)?.folders;
         Ok(folders.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
@@ -148,7 +169,11 @@ impl Series {
         node: NodeId,
         folder: Folder,
     ) -> Result<BTreeMap<String, u64>, BackupError> {
-        Ok(self.bucket.list(&self.folder(node, folder))?.objects)
+        Ok(self.entries(&self.folder(node, folder))?.objects)
+    }
+
+    fn entries(&self, folder: &str) -> Result<Entries, BackupError> {
+        self.patience.repeat(folder, || self.bucket.list(folder))
     }
 
     pub(crate) fn path(&self, node: NodeId, folder: Folder, name: &str) -> String {
@@ -184,7 +209,7 @@ impl Series {
         self.nodes()?;
         let path = format!("{}/probe-{node}", self.name);
         self.put(&path, &[])?;
-        self.get(&path, &mut |_| Ok(()))?;
+        self.get_once(&path, &mut |_| Ok(()))?;
         self.bucket.delete(&path)
     }
 
@@ -265,7 +290,25 @@ impl Series {
         self.bucket.put(path, &mut || Ok(object.take())).map(|()| bytes)
     }
 
+    /// The sink gets each byte once, however many attempts there are.
     fn get(&self, path: &str, sink: Sink<'_>) -> Result<(), BackupError> {
+        let mut passed: u64 = 0;
+        let attempt = || {
+            let mut read = 0;
+            // All attempts give the same pieces, because these are the object's frames.
+            self.get_once(path, &mut |piece| {
+                read += piece.len() as u64;
+                if read <= passed {
+                    return Ok(());
+                }
+                passed = read;
+                sink(piece)
+            })
+        };
+        self.patience.read(path, attempt, || self.bucket.list(&self.name).map(drop))
+    }
+
+    fn get_once(&self, path: &str, sink: Sink<'_>) -> Result<(), BackupError> {
         let mut opener = Opener::new(&self.protection, path);
         self.bucket.get(path, &mut |piece| opener.push(piece, sink))?;
         opener.finish(sink)

@@ -90,6 +90,7 @@ struct State {
     newest_complete: Option<Option<BackupTime>>,
     key_id: Option<u32>,
     failures: u64,
+    is_disk_nearly_full: bool,
     inspections: Inspections,
 }
 
@@ -133,6 +134,16 @@ impl BackupService {
         } else if former.is_some_and(|it| it.backup_schedule() != record.backup_schedule()) {
             self.0.change(|_| {});
         }
+    }
+
+    /// Says whether the disk has less free space than the node needs. If so, parts whose upload fails are given up.
+    pub fn set_disk_nearly_full(&self, is_nearly_full: bool) {
+        self.0.state().is_disk_nearly_full = is_nearly_full;
+    }
+
+    /// Whether parts wait for their upload.
+    pub fn has_pending(&self) -> bool {
+        !self.0.state().pending.is_empty()
     }
 
     /// Adds the state of the backups to the node's status.

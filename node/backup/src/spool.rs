@@ -2,6 +2,7 @@
 //! restart, so the upload continues with the files that the bucket still lacks.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -100,6 +101,13 @@ impl Spool for SnapshotSpool {
             files: files.collect(),
         };
         Ok((part, folder))
+    }
+
+    fn takes_space(&self, time: BackupTime) -> bool {
+        // A part that cannot be read will never be uploaded.
+        let Ok((part, folder)) = self.open(time) else { return true };
+        let mut tables = part.files.iter().filter(|file| file.is_table());
+        tables.any(|file| fs::metadata(folder.join(&file.name)).is_ok_and(|it| it.nlink() == 1))
     }
 
     fn discard(&self, time: BackupTime) -> Result<(), BackupError> {

@@ -173,6 +173,16 @@ impl<'a> Survey<'a> {
     }
 }
 
+/// The backups of a series with only their times. Reads no manifest.
+pub(crate) fn outline(series: &Series) -> Result<Inventory, BackupError> {
+    let unexamined = |time| {
+        let choice = Choice { nodes: Vec::new(), shortage: Some("it was not examined".to_owned()) };
+        Backup { time, parts: Vec::new(), unusable: Vec::new(), choice }.listed()
+    };
+    let backups = Listing::of(series)?.times().into_iter().map(unexamined).collect();
+    Ok(Inventory { series: series.name().to_owned(), backups, ..Inventory::default() })
+}
+
 /// Lists the backups of a series.
 ///
 /// # Errors

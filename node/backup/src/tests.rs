@@ -1,10 +1,12 @@
-//! Nodes that back up to a bucket in memory: scripted cases here, and seeded runs with random faults in `runs`.
+//! Nodes that back up to a bucket in memory: scripted cases here and in `outages`, and seeded runs with random faults in `runs`.
 
 mod bucket;
+mod outages;
 mod runs;
 mod world;
 
 use quoit_ring::NodeId;
+use quoit_ring::backup::BackupTime;
 
 use crate::key::Protection;
 use crate::series::Series;
@@ -81,7 +83,7 @@ fn a_restore_leaves_out_a_damaged_part_and_refuses_too_many() {
     let restore = || {
         let (series, wanted) = (world.series(), Wanted { time: None, allows_missing: false });
         let directory = tempfile::tempdir().expect("a directory");
-        download(&series, find(&series, wanted)?.0, wanted, directory.path(), &|_| {})
+        download(&series, find(&series, wanted, world.now)?.0, wanted, directory.path(), &|_| {})
     };
     let files = world.bucket.paths("/files/1-");
     world.bucket.damage(&files[0]);
@@ -152,4 +154,25 @@ fn a_file_that_is_damaged_on_the_node_is_not_uploaded() {
     world.work_until_idle();
     assert_eq!(world.bucket.paths("/n1/files/1-"), Vec::<String>::new());
     assert_eq!(world.bucket.paths("/manifests/").len(), 2);
+}
+
+#[test]
+fn a_backup_from_the_future_is_not_the_latest() {
+    let mut world = backed_up();
+    let (present, series) = (world.now, world.series());
+    // The first backup must not expire meanwhile.
+    world.now.0 += 1_000;
+    let future = world.make_parts();
+    world.bucket.script([("DELETE", "/", Fault::Lost)]);
+    world.work_until_idle();
+    assert_eq!(world.complete(), [present, future]);
+    for allows_missing in [false, true] {
+        let found = |time, now| {
+            let found = find(&series, Wanted { time, allows_missing }, now);
+            found.map(|(backup, later)| (backup.time, later)).map_err(|error| error.to_string())
+        };
+        assert_eq!(found(None, present), Ok((present, vec![future])));
+        assert_eq!(found(Some(future), present), Ok((future, vec![])));
+        assert!(found(None, BackupTime(0)).is_err_and(|it| it.contains("from the future")));
+    }
 }

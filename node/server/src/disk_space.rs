@@ -27,15 +27,21 @@ fn usable(blocks: u64, free: u64, available: u64, block_bytes: u64) -> Option<Di
     Some(DiskSpace { free_bytes: available * block_bytes, size_bytes })
 }
 
-/// Why an operator must act, if the disk is nearly full or will be. Compactions may need half of `table_bytes`, the size
-/// of the table files. `snapshot_bytes` tells how much deleting the snapshots would free.
+/// The free space that a node needs. Compactions may need half of `table_bytes`, the size of the table files.
+pub(crate) fn needed_bytes(table_bytes: u64) -> u64 {
+    FREE_BYTES_MIN.max(table_bytes / 2)
+}
+
+/// Why an operator must act, if the disk is nearly full or will be. `snapshot_bytes` tells how much deleting the snapshots
+/// would free.
 pub(crate) fn problem(
     space: DiskSpace,
     table_bytes: u64,
     full_in_hours: Option<u64>,
+    has_pending_backups: bool,
     snapshot_bytes: impl FnOnce() -> u64,
 ) -> Option<String> {
-    let needed = FREE_BYTES_MIN.max(table_bytes / 2);
+    let needed = needed_bytes(table_bytes);
     let (free, size) = (bytes_text(space.free_bytes), bytes_text(space.size_bytes));
     let what = match full_in_hours {
         _ if space.free_bytes < needed => format!(
@@ -51,7 +57,11 @@ pub(crate) fn problem(
         0 => String::new(),
         bytes => format!("delete snapshots, which frees at least {}, ", bytes_text(bytes)),
     };
-    Some(format!("{what}; {snapshots}enlarge the disk, or add nodes"))
+    let backups = match has_pending_backups {
+        true => "see in `quoit backup show` why parts of backups wait on this disk, ",
+        false => "",
+    };
+    Some(format!("{what}; {snapshots}{backups}enlarge the disk, or add nodes"))
 }
 
 #[cfg(test)]
@@ -73,11 +83,13 @@ mod tests {
     fn too_little_space_for_compactions_is_a_problem_and_so_is_a_disk_that_fills_up() {
         let problem = |free_mib: u64, table_mib: u64, hours| {
             let space = DiskSpace { free_bytes: free_mib << 20, size_bytes: 100 << 30 };
-            problem(space, table_mib << 20, hours, || 3 << 30).unwrap_or_default()
+            problem(space, table_mib << 20, hours, hours.is_some(), || 3 << 30).unwrap_or_default()
         };
         assert_eq!([problem(1_024, 0, None), problem(4_096, 8_192, None)], ["", ""]);
         assert!(problem(1_023, 0, None).contains("frees at least 3.0 GiB"));
         assert!(problem(4_095, 8_192, Some(9)).contains("needs 4.0 GiB"));
         assert!(problem(4_096, 0, Some(9)).contains("full in about 9 h"));
+        assert!(problem(4_096, 0, Some(9)).contains("parts of backups wait"));
+        assert!(!problem(1_023, 0, None).contains("backups"));
     }
 }

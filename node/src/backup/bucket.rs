@@ -3,9 +3,10 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use quoit_backup::{BackupError, BackupSettings, Series, inventory, name_of};
-use quoit_cli::CommandError;
+use quoit_cli::{CommandError, note};
 use quoit_ring::backup::Destination;
 use quoit_ring::with_sources;
 
@@ -13,6 +14,9 @@ use quoit_ring::with_sources;
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "With s3://BUCKET/PREFIX")]
 pub(crate) struct BucketOptions {
+    // This comes first, because the other fields take their values out of the matches.
+    #[command(flatten)]
+    typed: Typed,
     /// The file with the backup key.
     #[arg(long, value_name = "FILE", env = "QUOIT_BACKUP_KEY_FILE")]
     key_file: Option<PathBuf>,
@@ -36,9 +40,45 @@ pub(crate) struct BucketOptions {
     series: Option<String>,
 }
 
+/// The [`BucketOptions`] that are on the command line, and not only in variables.
+#[derive(Debug, Clone)]
+struct Typed(Vec<String>);
+
+impl FromArgMatches for Typed {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let options = BucketOptions::augment_args(Command::new("bucket"));
+        let typed = options.get_arguments().filter(|option| {
+            matches.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine)
+        });
+        Ok(Self(typed.filter_map(|option| Some(format!("--{}", option.get_long()?))).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|typed| *self = typed)
+    }
+}
+
+impl Args for Typed {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
+}
+
 impl BucketOptions {
-    pub(crate) fn names_series(&self) -> bool {
-        self.series.is_some()
+    /// For a command without a bucket: refuses the options that would have no effect. Variables are no mistake, because
+    /// they may be meant for a node on this host.
+    pub(crate) fn refuse_typed(&self) -> Result<(), CommandError> {
+        if self.typed.0.is_empty() {
+            return Ok(());
+        }
+        Err(CommandError::BadInput(format!(
+            "{} would have no effect without a bucket: name it as s3://BUCKET/PREFIX",
+            self.typed.0.join(" and ")
+        )))
     }
 
     /// The series at a destination that fit the key and `--series`; at least one. Blocks.
@@ -78,6 +118,14 @@ impl BucketOptions {
             described.join(", ")
         )))
     }
+}
+
+/// Lets a long operation wait for a server that fails, with a note before each pause.
+pub(crate) fn patient(series: Series) -> Series {
+    series.patient(|why, pause| {
+        note(why);
+        std::thread::sleep(pause);
+    })
 }
 
 pub(crate) fn parse_destination(text: &str) -> Result<Destination, CommandError> {

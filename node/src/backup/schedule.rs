@@ -1,7 +1,7 @@
 //! `quoit backup schedule`, `show`, `now` and `stop`.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use quoit_admin::{BackupState, ClusterView, list_text};
@@ -13,7 +13,7 @@ use quoit_ring::backup::{BackupChange, BackupPolicy, BackupTime, LATE_SECONDS_MA
 use serde_json::{Value, json};
 
 use super::cluster::{Answers, Pauses, inspect, inspect_through_any};
-use super::show;
+use super::{keeping, latest, show};
 
 /// Number of kept backups from which a schedule gets a warning. After each backup, a node reads all its manifests.
 const KEPT_USUAL_MAX: u64 = 1_000;
@@ -21,10 +21,18 @@ const KEPT_USUAL_MAX: u64 = 1_000;
 pub(super) async fn set(
     client: &Client,
     policy: BackupPolicy,
+    is_confirmed: bool,
     output: Output,
 ) -> Result<(), CommandError> {
     let answers = Answers::ask(client).await?;
-    probe(client, &answers, &policy).await.map_err(|error| error.advised("nothing was changed"))?;
+    let probed = probe(client, &answers, &policy).await;
+    let times = probed.map_err(|error| error.advised("nothing was changed"))?;
+    let present = answers.schedule().map(|schedule| &schedule.policy);
+    if !is_confirmed
+        && let Some(loss) = keeping::loss(present, &policy, &times, latest::host_time())
+    {
+        keeping::confirm_loss(&loss)?;
+    }
     let kept = policy.keep_seconds / policy.interval_seconds;
     let schedule = answers.change(client, BackupChange::Schedule(policy)).await?;
     if !answers.silent.is_empty() {
@@ -51,18 +59,23 @@ pub(super) async fn set(
     Ok(())
 }
 
-/// Checks that each member which answers can use the destination, and that all have the same key.
+/// Checks that each member which answers can use the destination, and that all have the same key. Returns the times of
+/// the backups there, ascending.
 async fn probe(
     client: &Client,
     answers: &Answers,
     policy: &BackupPolicy,
-) -> Result<(), CommandError> {
+) -> Result<Vec<BackupTime>, CommandError> {
     let probe = Inspection::Probe(Box::new(policy.destination.clone()));
     let results = join_all(answers.nodes().map(|node| inspect(client, node, probe.clone()))).await;
     let (mut series, mut failures) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut times = Vec::new();
     for (node, result) in answers.nodes().zip(results) {
         match result? {
-            Ok(found) => series.entry(found.series).or_default().push(node),
+            Ok(found) => {
+                times = found.backups.iter().map(|backup| backup.time).collect();
+                series.entry(found.series).or_default().push(node);
+            }
             Err(why) => failures.entry(why).or_default().push(node),
         }
     }
@@ -76,7 +89,7 @@ async fn probe(
             lists.join(" | ")
         )));
     }
-    Ok(())
+    Ok(times)
 }
 
 pub(super) async fn stop(client: &Client, output: Output) -> Result<(), CommandError> {
@@ -159,8 +172,9 @@ pub(super) async fn now(client: &Client, waits: bool, output: Output) -> Result<
     let listed =
         inspect_through_any(client, &after, &Inspection::List).await.map_err(goes_on)?.backups;
     // A later backup has all writes from before this command too.
-    let mut later = listed.iter().filter(|backup| backup.time >= time);
-    let Some(backup) = later.find(|backup| backup.shortage.is_none()) else {
+    let cluster_time = BackupTime(time.0 + began.elapsed().as_secs());
+    let Some(backup) = latest::complete(listed.iter(), cluster_time).find(|it| it.time >= time)
+    else {
         let own = listed.iter().find(|backup| backup.time == time);
         let shortage = own.and_then(|it| it.shortage.as_deref()).unwrap_or("no part has arrived");
         let text = format!("the backup {name} is not complete: {shortage}");
@@ -252,6 +266,5 @@ fn schedule_json(schedule: &Schedule) -> Value {
 
 /// The name of the next scheduled backup, by this host's clock.
 fn next_name(schedule: &Schedule) -> String {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    name_of(schedule.next_slot(BackupTime(now.as_secs())))
+    name_of(schedule.next_slot(latest::host_time()))
 }

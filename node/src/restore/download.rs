@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
-use quoit_backup::{Wanted, download, find, name_of};
+use quoit_backup::{Wanted, download, find, has_come, name_of};
 use quoit_cli::{CommandError, Progress, bytes_text, note};
 use quoit_ring::backup::Destination;
 
 use crate::backup::Which;
-use crate::backup::bucket::{BucketOptions, failure, parse_destination};
+use crate::backup::bucket::{BucketOptions, failure, parse_destination, patient};
+use crate::backup::latest::{host_time, note_future};
 
 /// Which backup is restored from a bucket, and how the bucket is reached.
 #[derive(Debug, Clone, Args)]
@@ -36,10 +37,10 @@ impl DownloadOptions {
         match urls.find(|text| text.contains("://")) {
             Some(_) if named.len() > 1 => wrong("name either one bucket, or folders"),
             Some(url) => parse_destination(url).map(Some),
-            None if self.backup.is_some() || self.bucket.names_series() => {
-                wrong("--backup and --series are for backups in a bucket: s3://BUCKET/PREFIX")
+            None if self.backup.is_some() => {
+                wrong("--backup is for backups in a bucket: s3://BUCKET/PREFIX")
             }
-            None => Ok(None),
+            None => self.bucket.refuse_typed().map(|()| None),
         }
     }
 
@@ -52,10 +53,13 @@ impl DownloadOptions {
     ) -> Result<Vec<PathBuf>, CommandError> {
         let time = if let Some(Which::At(time)) = self.backup { Some(time) } else { None };
         let (series, wanted) =
-            (self.bucket.one_series(destination)?, Wanted { time, allows_missing });
-        let (backup, later) = find(&series, wanted).map_err(failure)?;
+            (patient(self.bucket.one_series(destination)?), Wanted { time, allows_missing });
+        let now = host_time();
+        let (backup, later) = find(&series, wanted, now).map_err(failure)?;
+        let skipped = if time.is_none() { later } else { Vec::new() };
+        note_future(skipped.iter().copied(), now);
         let listed = backup.listed();
-        if let Some(last) = later.last().filter(|_| time.is_none()) {
+        if let Some(last) = skipped.iter().rfind(|time| has_come(**time, now)) {
             note(&format!(
                 "there are later backups, up to {}, but none is complete",
                 name_of(*last)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quoit_backup::{BackupService, Host};
 use quoit_protocol::backup::{BackupAnswer, BackupQuestion};
 use quoit_protocol::status::NodeStatus;
-use quoit_ring::{ClusterRecord, WallTime};
+use quoit_ring::{ClusterRecord, WallTime, with_sources};
 use quoit_server::clock::Clock;
 use quoit_server::event_loop::Backups;
 use quoit_server::snapshots::SnapshotService;
@@ -19,6 +19,10 @@ const FOLDER: &str = "backups";
 
 /// The backups of the node with this configuration.
 pub(super) fn service(config: &Config, snapshots: SnapshotService, clock: Clock) -> BackupService {
+    // The node serves nevertheless. Each step of the backups reads the files again, and reports its failure.
+    if let Err(error) = config.backup.check_files() {
+        tracing::warn!(reason = with_sources(&error), "backups will fail until this is corrected");
+    }
     let (directory, host) = (config.node.data_directory.join(FOLDER), Server { snapshots, clock });
     BackupService::new(config.node.id, &directory, config.backup.clone(), Arc::new(host))
 }
@@ -59,6 +63,14 @@ impl Backups for ServedBackups {
 
     fn report(&self, status: &mut NodeStatus) {
         self.0.report(status);
+    }
+
+    fn has_pending(&self) -> bool {
+        self.0.has_pending()
+    }
+
+    fn set_disk_nearly_full(&self, is_nearly_full: bool) {
+        self.0.set_disk_nearly_full(is_nearly_full);
     }
 
     fn answer(

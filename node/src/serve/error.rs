@@ -62,9 +62,6 @@ pub enum ServeError {
     /// The cluster secret cannot be used.
     #[error(transparent)]
     Secret(#[from] SecretError),
-    /// A file that `[backup]` names cannot be used.
-    #[error(transparent)]
-    Backup(quoit_backup::BackupError),
     /// The file with the offset of a test clock cannot be used.
     #[error("cannot read clock.offset_file, {}: leave this setting out, it is only for tests", path.display())]
     ClockFile {

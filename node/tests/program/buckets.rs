@@ -22,7 +22,8 @@ fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
     let file = |name: &str| scratch.path().join(name).to_str().expect("text").to_owned();
     fs::write(file("key"), format!("{KEY}\r\n")).expect("written");
     fs::write(file("other-key"), KEY.replace('0', "1")).expect("written");
-    let up = Up::start(&scratch.path().join("cluster"), free_base_port());
+    let base_port = free_base_port();
+    let up = Up::start(&scratch.path().join("cluster"), base_port);
     let connected = client(&up);
     fill(&up, &connected);
     up.run(&["access", "grant", "shop", "--role", "read-only"]);
@@ -34,6 +35,16 @@ fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
     assert!(up.run(&["backup"]).contains(URL));
     assert_eq!(up.json(&["status"])["backups"]["interval_seconds"], 300 * 86_400);
     assert!(server.objects().values().all(|object| !contains(object, "value 1")));
+    let mut shorter = vec!["backup", "schedule", "--every", "300d", "--keep", "3m", "--to", URL];
+    up.fails(&shorter, 2, "is shorter than the present 400d");
+    assert!(up.run(&["backup"]).contains("kept for 400d"));
+    shorter[5] = "399d";
+    shorter.push("--yes");
+    assert!(up.run(&shorter).contains("kept for 399d"));
+    for command in [["backup", "verify"], ["backup", "list"], ["restore", "folder"]] {
+        let line = [&command[..], &["--key-file", "wrong"]].concat();
+        up.fails(&line, 2, "--key-file would have no effect without a bucket");
+    }
     up.run(&["backup", "stop"]);
     up.fails(&["backup", "now"], 2, "no backups are scheduled");
     drop(connected);
@@ -42,6 +53,7 @@ fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
     let logs = texts_below(&directory);
     assert!(contains(&logs, "change_backups") && contains(&logs, "part of a backup uploaded"));
     assert!([KEY, SECRET, TOKEN].iter().all(|secret| !contains(&logs, secret)));
+    start_without_credentials(&directory, base_port, &scratch.path().join("credentials"));
     fs::remove_dir_all(directory).expect("removed");
 
     let new = Up::start_sized(&scratch.path().join("new"), free_base_port(), 1, &[]);
@@ -102,6 +114,17 @@ fn schedule(up: &Up, server: &Server, scratch: &Path) {
     write_credentials(ACCESS_KEY);
     up.fails(&to("s3://other/quoit"), 3, "does not exist");
     assert!(up.run(&to(URL)).contains("every 300d, and are kept for 400d"));
+}
+
+/// Only `--check` refuses an empty file with credentials.
+fn start_without_credentials(directory: &Path, base_port: u16, credentials: &Path) {
+    let content = fs::read(credentials).expect("read");
+    fs::write(credentials, "").expect("written");
+    let up = Up::start(directory, base_port);
+    let config = directory.join("n1").join("quoit.toml");
+    up.fails(&["serve", "--check", "--config", config.to_str().expect("text")], 2, "credentials");
+    up.stop();
+    fs::write(credentials, content).expect("written");
 }
 
 fn damage(server: &Server, name: &str) {

@@ -24,8 +24,8 @@ const PART_BYTES: usize = 8 << 20;
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// How long an idle connection is kept. Servers close theirs after about 20 s.
 const IDLE_MAX: Duration = Duration::from_secs(15);
-/// Limits for the repetitions of one request. They are low, because a node repeats the whole step anyway, and an operator
-/// should soon see the cause.
+/// Limits for the repetitions of one request. They are low, because a node repeats the whole step anyway, restores and
+/// verifications have a patience of their own, and an operator should soon see the cause.
 const RETRIES_MAX: usize = 5;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(20);
 /// Maximum length of a text from the server in an error, in characters.
@@ -72,18 +72,17 @@ impl S3Bucket {
         self.runtime.block_on(request).map_err(|error| explain(&error, &self.place, path))
     }
 
-    /// Uploads `part`, and the rest of the source in further parts.
+    /// Uploads `part`, and the further parts.
     fn put_parts(
         &self,
         path: &str,
         upload: &mut dyn MultipartUpload,
         mut part: Vec<u8>,
-        source: Source<'_>,
+        parts: &mut Parts<'_>,
     ) -> Result<(), BackupError> {
         while !part.is_empty() {
-            let is_last = part.len() < PART_BYTES;
             self.run(path, async { upload.put_part(part.into()).await })?;
-            part = if is_last { Vec::new() } else { next_part(source)? };
+            part = parts.cut()?;
         }
         self.run(path, upload.complete()).map(drop)
     }
@@ -108,12 +107,13 @@ impl Bucket for S3Bucket {
     }
 
     fn put(&self, path: &str, source: Source<'_>) -> Result<(), BackupError> {
-        let (location, first) = (self.location(path), next_part(source)?);
+        let mut parts = Parts::new(source);
+        let (location, first) = (self.location(path), parts.cut()?);
         if first.len() < PART_BYTES {
             return self.run(path, self.store.put(&location, first.into())).map(drop);
         }
         let mut upload = self.run(path, self.store.put_multipart(&location))?;
-        let uploaded = self.put_parts(path, &mut *upload, first, source);
+        let uploaded = self.put_parts(path, &mut *upload, first, &mut parts);
         if uploaded.is_err() {
             // If this fails too, the parts stay until a lifecycle rule of the bucket removes them.
             let _ = self.run(path, upload.abort());
@@ -167,19 +167,38 @@ fn builder(connection: &Connection) -> Result<AmazonS3Builder, BackupError> {
     Ok(builder.with_client_options(options).with_retry(retry))
 }
 
-/// Collects the next [`PART_BYTES`] or a few more; fewer only at the end of the source.
-fn next_part(source: Source<'_>) -> Result<Vec<u8>, BackupError> {
-    let mut part = Vec::new();
-    while part.len() < PART_BYTES
-        && let Some(piece) = source()?
-    {
-        // Doubling would take twice the memory for the last piece.
-        if part.len() + piece.len() > PART_BYTES {
-            part.reserve_exact(piece.len());
-        }
-        part.extend_from_slice(&piece);
+/// Cuts a source into parts of exactly [`PART_BYTES`]. Some servers allow another length only for the last part.
+struct Parts<'a> {
+    /// `None` after its end.
+    source: Option<Source<'a>>,
+    /// What is left of the last piece.
+    rest: Vec<u8>,
+}
+
+impl<'a> Parts<'a> {
+    fn new(source: Source<'a>) -> Self {
+        Self { source: Some(source), rest: Vec::new() }
     }
-    Ok(part)
+
+    /// The next part; empty after the last one.
+    fn cut(&mut self) -> Result<Vec<u8>, BackupError> {
+        let mut part = std::mem::take(&mut self.rest);
+        while part.len() < PART_BYTES
+            && let Some(source) = &mut self.source
+        {
+            let Some(piece) = source()? else {
+                self.source = None;
+                break;
+            };
+            // Doubling would take twice the memory for the last piece.
+            if part.len() + piece.len() > PART_BYTES {
+                part.reserve_exact(piece.len());
+            }
+            part.extend_from_slice(&piece);
+        }
+        self.rest = part.split_off(part.len().min(PART_BYTES));
+        Ok(part)
+    }
 }
 
 /// Translates an error of the library. Its text is never passed on: it has the server's answer, in which S3 repeats the
@@ -235,6 +254,23 @@ mod tests {
         );
         let error = object_store::Error::Generic { store: "S3", source: text.into() };
         quoit_ring::with_sources(&explain(&error, "s3://b", "p"))
+    }
+
+    #[test]
+    fn all_parts_but_the_last_have_the_same_length() {
+        for pieces in
+            [&[40, PART_BYTES, PART_BYTES][..], &[PART_BYTES - 1, 1], &[2 * PART_BYTES + 1]]
+        {
+            let pieces: Vec<Vec<u8>> =
+                pieces.iter().zip(1..).map(|(n, byte)| vec![byte; *n]).collect();
+            let (whole, mut pieces) = (pieces.concat(), pieces.into_iter());
+            let mut source = || Ok(pieces.next());
+            let mut parts = Parts::new(&mut source);
+            for expected in whole.chunks(PART_BYTES).chain([&[][..]]) {
+                let part = parts.cut().expect("no faults");
+                assert!(part == expected, "{} bytes instead of {}", part.len(), expected.len());
+            }
+        }
     }
 
     #[test]

@@ -10,7 +10,8 @@ use quoit_ring::{ClusterRecord, with_sources};
 use super::{RateLimit, Shared, lower_priority, spawn};
 use crate::error::BackupError;
 use crate::series::Series;
-use crate::{inventory, verify};
+use crate::survey::outline;
+use crate::{inventory, log_target, verify};
 
 /// Maximum number of inspections that run at the same time.
 const RUNNING_MAX: usize = 4;
@@ -97,9 +98,16 @@ fn inspect(
         Inspection::List => inventory(&series),
         Inspection::Probe(_) => {
             series.probe(shared.node)?;
-            Ok(Inventory { series: series.name().to_owned(), ..Inventory::default() })
+            // The operator is told which backups the new schedule would delete.
+            outline(&series)
         }
         Inspection::Verify(only) => {
+            // The operator should soon learn of a server that is down from the beginning.
+            series.nodes()?;
+            let series = series.patient(|reason, pause| {
+                tracing::warn!(target: log_target::BACKUPS, reason, "a verification waits for the bucket");
+                std::thread::sleep(pause);
+            });
             let mut limit = RateLimit::new(settings.bytes_per_second);
             verify(&series, *only, &mut |bytes| {
                 limit.wait_for(bytes);

@@ -7,7 +7,7 @@ use quoit_ring::backup::{BackupTime, Destination, Schedule};
 use quoit_ring::{ClusterRecord, WallTime, with_sources};
 
 use super::{RateLimit, Shared, State, lower_priority};
-use crate::agent::{Agent, Spool, Step};
+use crate::agent::{Agent, Spool, Step, make_room};
 use crate::error::BackupError;
 use crate::log_target;
 use crate::name::name_of;
@@ -123,7 +123,27 @@ impl Uploader<'_> {
         let result = self.work(record, schedule, settings);
         // Also after a failure: a node that cannot reach the bucket knows of no backup, and must raise the alert.
         self.shared.state().newest_complete = Some(self.agent.newest_complete);
+        // While uploads work, the parts go anyway, and a node with a full disk needs its backups more than ever.
+        let is_nearly_full = self.shared.state().is_disk_nearly_full;
+        if let Err(cause) = &result
+            && is_nearly_full
+        {
+            self.make_room(cause)?;
+        }
         result
+    }
+
+    fn make_room(&self, cause: &BackupError) -> Result<(), BackupError> {
+        let names = Vec::from_iter(make_room(&self.shared.spool)?.into_iter().map(name_of));
+        if !names.is_empty() {
+            let problem = format!(
+                "the disk is nearly full, so the parts of {} are given up; their upload fails: {}",
+                names.join(", "),
+                with_sources(cause)
+            );
+            note(&mut self.shared.state(), Some(problem), |state| &mut state.part_problem);
+        }
+        Ok(())
     }
 
     fn work(

@@ -19,6 +19,10 @@ pub(super) enum Fault {
     Late,
     /// It succeeds, and takes effect again later.
     Repeated,
+    /// The server refuses it.
+    Denied,
+    /// All of the object but its last byte arrives.
+    Cut,
 }
 
 /// A path with its new content; `None` for a deletion.
@@ -136,6 +140,9 @@ impl Inner {
 fn outcome(fault: Option<Fault>) -> Result<(), BackupError> {
     match fault {
         None | Some(Fault::Repeated) => Ok(()),
+        Some(Fault::Denied) => {
+            Err(BackupError::Denied { place: "memory".to_owned(), answer: "403".to_owned() })
+        }
         Some(fault) => Err(BackupError::Unavailable {
             place: "memory".to_owned(),
             reason: format!("{fault:?}"),
@@ -160,9 +167,13 @@ impl Bucket for MemoryBucket {
     }
 
     fn get(&self, path: &str, sink: Sink<'_>) -> Result<(), BackupError> {
-        outcome(self.lock().fault("GET", path))?;
+        let fault = self.lock().fault("GET", path);
+        let is_cut = fault == Some(Fault::Cut);
+        outcome(fault.filter(|_| !is_cut))?;
         let object = self.lock().objects.get(path).cloned();
-        object.ok_or_else(|| BackupError::Missing(path.to_owned()))?.chunks(37).try_for_each(sink)
+        let object = object.ok_or_else(|| BackupError::Missing(path.to_owned()))?;
+        object[..object.len() - usize::from(is_cut)].chunks(37).try_for_each(sink)?;
+        outcome(fault)
     }
 
     fn put(&self, path: &str, source: Source<'_>) -> Result<(), BackupError> {

@@ -105,6 +105,11 @@ impl Spool for Node {
         Ok(self.pending.borrow()[&time].clone())
     }
 
+    fn takes_space(&self, time: BackupTime) -> bool {
+        let is_live = |file: &PartFile| self.files.iter().any(|(live, _)| live == file);
+        self.pending.borrow()[&time].0.files.iter().any(|file| file.is_table() && !is_live(file))
+    }
+
     fn discard(&self, time: BackupTime) -> Result<(), BackupError> {
         self.pending.borrow_mut().remove(&time);
         Ok(())
@@ -338,7 +343,7 @@ impl World {
     /// Requires that the listed parts can be downloaded, and have each write that was acknowledged before the backup.
     pub(super) fn restore(&self, time: BackupTime) {
         let (series, wanted) = (self.series(), Wanted { time: Some(time), allows_missing: false });
-        let (listed, _) = find(&series, wanted).expect("it is complete");
+        let (listed, _) = find(&series, wanted, self.now).expect("it is complete");
         let directory = tempfile::tempdir_in(self.disk.path()).expect("a directory");
         let got = download(&series, listed.clone(), wanted, directory.path(), &|_| {});
         let got = got.expect("a complete backup can be restored");

@@ -62,8 +62,9 @@ impl EventLoop {
             false => self.forecast.note(now.instant.0 / 1_000, space.free_bytes),
         }
         let snapshot_bytes = || self.snapshots.freeable_bytes(&self.data_directory);
-        let problem =
-            disk_space::problem(space, table_bytes, self.forecast.full_in_hours(), snapshot_bytes);
+        let (hours, has_pending) = (self.forecast.full_in_hours(), self.backups.has_pending());
+        let problem = disk_space::problem(space, table_bytes, hours, has_pending, snapshot_bytes);
+        self.backups.set_disk_nearly_full(space.free_bytes < disk_space::needed_bytes(table_bytes));
         self.core.set_disk_space(Some(space), problem);
         self.metrics.set_disk_space(space);
     }

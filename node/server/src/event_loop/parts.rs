@@ -131,6 +131,12 @@ pub trait Backups: Send + Sync {
     /// Adds the state of the backups to the node's status.
     fn report(&self, status: &mut NodeStatus);
 
+    /// Whether parts of backups wait on the disk for their upload.
+    fn has_pending(&self) -> bool;
+
+    /// Takes the result of each measurement of the free space.
+    fn set_disk_nearly_full(&self, is_nearly_full: bool);
+
     /// Completes the core's answer to an operator.
     fn answer(
         &self,
