@@ -92,12 +92,12 @@ services:
     volumes: [credentials:/etc/quoit:ro, data-3:/var/lib/quoit]
     ports: [127.0.0.1:7203:7201]
 
-  # Creates the cluster. If any node has a cluster already, it does nothing.
+  # Creates the cluster, at the first `up` only: nodes that have all lost their data must not become an empty cluster.
   init:
     <<: *container
-    command: [init, --nodes, "3"]
+    command: [init, --nodes, "3", --once, /etc/quoit/cluster-exists]
     environment: *administrator
-    volumes: [credentials:/etc/quoit:ro]
+    volumes: [credentials:/etc/quoit]
     depends_on: [node-1, node-2, node-3]
 
 volumes:

@@ -21,6 +21,8 @@ datacenter: local
 
 # When a Job creates the cluster if all nodes are empty: at `install`, `always` or `never`.
 init: install
+# Whether an upgrade may begin while a pod is not ready. It may then restart another one. Set this only for a repair.
+upgradeUnready: false
 # The number of virtual nodes of a new cluster, a power of two. It cannot be changed later.
 vnodes: 1024
 
@@ -39,7 +41,8 @@ http:
   data: true
   # A Secret of the type kubernetes.io/tls. Without it and certManager.https, the chart creates a certificate.
   existingSecret: ""
-  # Further host names for a certificate that the chart or cert-manager creates.
+  # Further host names for a certificate that the chart or cert-manager creates. To change those of the chart's certificate,
+  # delete its Secret first.
   extraNames: []
 
 certManager:

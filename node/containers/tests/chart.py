@@ -32,6 +32,13 @@ class Release:
         status = json.loads(self.quoit("status --json"))
         expect(len(status["nodes"]) == nodes, f"the cluster should have {nodes} members: {status}")
 
+    def expect_refusal(self, words: str, **changes: object) -> None:
+        """Tries an upgrade that the chart must refuse. It changes nothing in any case."""
+        command = ["helm", "upgrade", self.name, str(CHART), "--values=-", "--dry-run=server"]
+        values = json.dumps(self.values | changes)
+        ended = subprocess.run(command, input=values, capture_output=True, text=True, check=False)
+        expect(ended.returncode != 0 and words in ended.stderr, f"an upgrade with {changes} gives: {ended.stderr}")
+
     def wait_until_settled(self, nodes: int) -> None:
         wait_for(f"{nodes} ready nodes", lambda: self._is_settled(nodes))
 
@@ -86,6 +93,9 @@ def test_values() -> None:
     others = {"certManager": {"https": True, **ISSUER}, "podMonitor": {"enabled": True}, "ipv6": True}
     for values in ({}, others, {"http": {"data": False}, "podAntiAffinity": "hard"}):
         run("helm", "lint", "--strict", version, CHART, "--values=-", stdin=json.dumps(values))
+    for init in ("install", "never"):
+        rendered = run("helm", "template", "quoit", CHART, version, f"--set=init={init}")
+        expect(rendered.count(",pre-upgrade") == 1, "an upgrade does not replace the Job quoit-leave")
     mistakes: list[tuple[Object, str]] = [
         ({"replica": 5}, "replica"),
         ({"replicas": 0}, "minimum"),
@@ -104,6 +114,7 @@ def test_life(kubelet: Kubelet) -> None:
     release = Release(kubelet, "quoit", {"vnodes": VNODES})
     release.helm("install", 3)
     say("chart: three nodes are ready")
+    release.expect_refusal("delete the Secret quoit-https", http={"extraNames": ["db.example.com"]})
     shop = release.application()
 
     before = release.pods()
@@ -133,6 +144,11 @@ def test_life(kubelet: Kubelet) -> None:
     shop.check_all_data()
     budget = kubelet.api.call("GET", f"/apis/policy/v1/namespaces/{NAMESPACE}/poddisruptionbudgets/quoit")["status"]
     expect((budget["expectedPods"], budget["desiredHealthy"]) == (5, 4), f"the disruption budget is {budget}")
+
+    # The kubelet reports only changes, so the pod stays unready for Helm.
+    unready = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
+    kubelet.api.call("PATCH", f"{CORE}/pods/quoit-1/status", unready)
+    release.expect_refusal("not ready: quoit-1;")
 
     secret = kubelet.volumes.secret("quoit")
     run("helm", "uninstall", "quoit")

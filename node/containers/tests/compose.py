@@ -93,6 +93,7 @@ def test(image: Image, network: Network) -> None:
     project.up()
     project.wait_until_healthy()
     say("Compose: three nodes are healthy")
+    expect((project.volumes["credentials"] / "cluster-exists").exists(), "each `up` may create a cluster")
     first, _ = project.containers["node-1"]
     expect("memory_mib = 768" in image.quoit(first, "serve --check"), "the limit of memory gives no default")
 

@@ -3,6 +3,11 @@
 {{- $commands := .commands -}}
 {{- with .root -}}
 backoffLimit: 6
+{{- /* With this code, `resize` yields to somebody else's plan. Another pod would cancel that plan. */}}
+podFailurePolicy:
+  rules:
+    - action: FailJob
+      onExitCodes: { operator: In, values: [1] }
 template:
   metadata:
     labels:

@@ -107,3 +107,22 @@ csi:
 {{- end -}}
 {{- end -}}
 {{- end -}}
+
+{{/* Fails if a pod of this rack that exists before and after the upgrade is not ready. `root` is the chart's context. */}}
+{{- define "quoit.requireReady" -}}
+{{- $namespace := .root.Release.Namespace -}}
+{{- $name := .rack.statefulSet -}}
+{{- $present := lookup "apps/v1" "StatefulSet" $namespace $name | dig "spec" "replicas" 0 -}}
+{{- $unready := list -}}
+{{- range until (min $present .rack.replicas | int) -}}
+{{- $pod := lookup "v1" "Pod" $namespace (printf "%s-%d" $name .) -}}
+{{- $isReady := false -}}
+{{- range dig "status" "conditions" list $pod -}}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $isReady = not $pod.metadata.deletionTimestamp }}{{ end -}}
+{{- end -}}
+{{- if not $isReady }}{{ $unready = append $unready (printf "%s-%d" $name .) }}{{ end -}}
+{{- end -}}
+{{- with $unready -}}
+{{- fail (printf "not ready: %s; an upgrade could restart another pod meanwhile, and keys would lose their quorum: wait, or set upgradeUnready=true if this upgrade is the repair" (join ", " .)) -}}
+{{- end -}}
+{{- end -}}

@@ -38,7 +38,14 @@ spec:
     kind: {{ quote .Values.certManager.issuerRef.kind }}
     group: {{ quote .Values.certManager.issuerRef.group }}
 {{- else }}
-{{- $files := (lookup "v1" "Secret" .Release.Namespace (printf "%s-https" $name)).data }}
+{{- $present := lookup "v1" "Secret" .Release.Namespace (printf "%s-https" $name) }}
+{{- $wanted := uniq $names | sortAlpha | join " " }}
+{{- $issued := dig "metadata" "annotations" "quoit/names" $wanted $present }}
+{{- /* The authority's key is not kept, so another certificate has another authority. Applications would refuse it. */}}
+{{- if ne $issued $wanted }}
+{{- fail (printf "the certificate for HTTPS has the names %q, and not %q: restore http.extraNames; or delete the Secret %s-https, repeat the upgrade, and let applications trust the new authority" $issued $wanted $name) }}
+{{- end }}
+{{- $files := $present.data }}
 {{- if not $files }}
 {{- $authority := genCAWithKey "quoit authority for HTTPS" 3650 (genPrivateKey "ecdsa") }}
 {{- $server := genSignedCertWithKey $name nil $names 3650 $authority (genPrivateKey "ecdsa") }}
@@ -51,6 +58,8 @@ metadata:
   name: {{ $name }}-https
   namespace: {{ .Release.Namespace }}
   labels: {{- include "quoit.labels" . | nindent 4 }}
+  annotations:
+    quoit/names: {{ quote $wanted }}
 type: kubernetes.io/tls
 data: {{- toYaml $files | nindent 2 }}
 ---

@@ -14,6 +14,8 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "quoit.labels" . | nindent 4 }}
 spec: {{- nindent 2 $spec }}
+{{- $mayShrink := include "quoit.mayShrink" . }}
+{{- $leave := include "quoit.job" (dict "root" . "commands" (list (concat (list "resize" "--leave-only" "--members") $members))) }}
 ---
 # Moves the data away from the nodes that are to go, while their pods still run.
 apiVersion: batch/v1
@@ -23,7 +25,23 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "quoit.labels" . | nindent 4 }}
   annotations:
-    # Other upgrades must not depend on a working cluster, because they may be meant to repair it.
-    helm.sh/hook: pre-rollback{{ if include "quoit.mayShrink" . }},pre-upgrade{{ end }}
+    helm.sh/hook: pre-rollback{{ if $mayShrink }},pre-upgrade{{ end }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-spec: {{- include "quoit.job" (dict "root" . "commands" (list (concat (list "resize" "--leave-only" "--members") $members))) | nindent 2 }}
+spec: {{- nindent 2 $leave }}
+{{- if not $mayShrink }}
+---
+# A Job that has outlasted Helm's timeout would still remove members that are wanted again. This one takes its place, and starts
+# no pod: other upgrades must not depend on a working cluster, because they may be meant to repair it.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "quoit.fullname" . }}-leave
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "quoit.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  completions: 0
+  {{- nindent 2 $leave }}
+{{- end }}

@@ -1,4 +1,8 @@
 {{- $racks := include "quoit.racks" . | fromJsonArray }}
+{{- /* With `Parallel`, a rolling update begins with the last pod, whatever the state of the others. */}}
+{{- if and .Release.IsUpgrade (eq (len $racks) 1) (not .Values.upgradeUnready) }}
+{{- include "quoit.requireReady" (dict "root" . "rack" (first $racks)) }}
+{{- end }}
 {{- range $rack := $racks }}
 {{- with $ }}
 ---
