@@ -295,7 +295,8 @@ fn ready(options: ReadyArguments, json: bool) -> Result<(), Failure> {
     let listen = source.load(&environment()).map_err(bad_input)?.http.written_listen();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(not_done)?;
-    let listen = runtime.block_on(NameResolver::default().resolve(&listen)).map_err(not_done)?[0];
+    let resolver = NameResolver::default();
+    let listen = runtime.block_on(resolver.resolve_once(&listen)).map_err(not_done)?[0];
     let checked = runtime.block_on(quoit_node::ready::check(listen, options.full));
     let reasons = match &checked {
         Ok(()) => Vec::new(),
@@ -376,8 +377,7 @@ fn check(options: &ServeArguments) -> Result<(), Failure> {
     }
     if !options.quiet {
         if configs.len() > 1 {
-            let nodes: Vec<String> =
-                configs.iter().map(|config| config.node.id.to_string()).collect();
+            let nodes: Vec<String> = configs.iter().map(|config| config.node.label()).collect();
             let (all, first) = (nodes.join(", "), &nodes[0]);
             note(&format!("{all}: the configuration is right; these are the settings of {first}"));
         }

@@ -223,13 +223,16 @@ impl Reloader {
             ..new
         };
         let watch = CredentialWatch::new(&new);
+        // Not in `apply`: a missing file of the backups must not keep the node from renewing its certificate.
+        new.backup.check_files()?;
         self.apply(new)?;
+        self.backups.set_settings(self.running.backup.clone());
         self.watch = watch;
         Ok(waiting)
     }
 
-    /// Checks all files, and then applies their settings. After the first change, nothing can refuse the files any
-    /// more.
+    /// Checks all files except those of `[backup]`, and then applies their settings. After the first change, nothing can
+    /// refuse the files any more.
     fn apply(&mut self, new: Config) -> Result<(), ReloadError> {
         let cluster = new.cluster.id;
         credentials::check(&new, SystemTime::now())?;
@@ -240,7 +243,6 @@ impl Reloader {
         if self.running.http.data && !listen.ip().is_loopback() && !new.http.is_guarded() {
             return Err(ReloadError::Unguarded(listen));
         }
-        new.backup.check_files()?;
         let secret = token_secret(&new)?;
         let authentication =
             Authentication::open(&new.http.gateway(), &rules, cluster, &material, secret.clone())?;
@@ -257,30 +259,34 @@ impl Reloader {
         self.authentication.send_replace(Arc::new(authentication));
         self.file_rules.send_replace(Arc::new(file_rules));
         self.metrics.set_certificates(expiry_times(&new, &material));
-        self.backups.set_settings(new.backup);
-        self.running.access = new.access;
-        self.running.http.tls = new.http.tls;
-        self.running.http.token_file = new.http.token_file;
-        self.running.http.require_token = new.http.require_token;
         // This cannot fail for a wrong level: the level was checked with the configuration.
         if let Some(log_level) = &self.log_level
             && let Err(error) = log_level.set(&new.log.level)
         {
             tracing::warn!(%error, "cannot change the log level");
         }
-        self.running.tls = new.tls;
-        self.running.log.level = new.log.level;
-        let limits = &mut self.running.limits;
-        limits.data.key_bytes_max = new.limits.data.key_bytes_max;
-        limits.data.value_bytes_max =
-            new.limits.data.value_bytes_max.min(limits.data.set_bytes_max);
-        limits.in_flight_max = new.limits.in_flight_max;
-        limits.in_flight_per_client_max = new.limits.in_flight_per_client_max;
-        limits.accept = new.limits.accept;
-        self.transport.set_accept_limits(limits.accept);
-        self.limits.send_replace(limits.of_requests());
+        adopt(&mut self.running, new);
+        self.transport.set_accept_limits(self.running.limits.accept);
+        self.limits.send_replace(self.running.limits.of_requests());
         Ok(())
     }
+}
+
+/// Stores the [`RELOADED`] settings. The next reload of the credentials starts from them, and would undo a missing one.
+fn adopt(running: &mut Config, new: Config) {
+    running.tls = new.tls;
+    running.access = new.access;
+    running.http.tls = new.http.tls;
+    running.http.token_file = new.http.token_file;
+    running.http.require_token = new.http.require_token;
+    running.log.level = new.log.level;
+    running.backup = new.backup;
+    let limits = &mut running.limits;
+    limits.data.key_bytes_max = new.limits.data.key_bytes_max;
+    limits.data.value_bytes_max = new.limits.data.value_bytes_max.min(limits.data.set_bytes_max);
+    limits.in_flight_max = new.limits.in_flight_max;
+    limits.in_flight_per_client_max = new.limits.in_flight_per_client_max;
+    limits.accept = new.limits.accept;
 }
 
 /// Refuses a reload before the node serves: the parts that it would change do not exist yet.
@@ -370,25 +376,26 @@ mod tests {
         assert_eq!(needing_restart(&config(initial), &changed), Vec::<String>::new());
     }
 
+    /// The configuration of the package, with these variables.
+    fn config(changes: &[(&str, &str)]) -> Config {
+        let text = include_str!("../systemd/quoit.toml");
+        let mut environment: BTreeMap<_, _> = [
+            ("QUOIT_NODE_ID", "n1"),
+            ("QUOIT_NODE_DATA_DIRECTORY", "data"),
+            ("QUOIT_TLS_AUTHORITY", "a"),
+            ("QUOIT_TLS_CERTIFICATE", "b"),
+            ("QUOIT_TLS_KEY", "c"),
+            ("QUOIT_CLUSTER_ID", "00112233445566778899aabbccddeeff"),
+        ]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into();
+        environment
+            .extend(changes.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        Config::parse(text, Path::new("/etc/quoit"), &environment).unwrap()
+    }
+
     #[test]
     fn only_settings_that_need_a_restart_are_named() {
-        let config = |changes: &[(&str, &str)]| {
-            let text = include_str!("../systemd/quoit.toml");
-            let mut environment: BTreeMap<_, _> = [
-                ("QUOIT_NODE_ID", "n1"),
-                ("QUOIT_NODE_DATA_DIRECTORY", "data"),
-                ("QUOIT_TLS_AUTHORITY", "a"),
-                ("QUOIT_TLS_CERTIFICATE", "b"),
-                ("QUOIT_TLS_KEY", "c"),
-                ("QUOIT_CLUSTER_ID", "00112233445566778899aabbccddeeff"),
-            ]
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .into();
-            environment.extend(
-                changes.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())),
-            );
-            Config::parse(text, Path::new("/etc/quoit"), &environment).unwrap()
-        };
         let running = config(&[]);
         assert!(needing_restart(&running, &running).is_empty());
         let taken = [("QUOIT_LOG_LEVEL", "debug"), ("QUOIT_LIMITS_IN_FLIGHT_MAX", "7")];
@@ -412,6 +419,36 @@ mod tests {
             let (section, key) = name.split_once('.').unzip();
             let values = &settings(&all)[section.unwrap_or(name)];
             assert!(key.is_none_or(|key| values.get(key).is_some()), "{name} is no setting");
+        }
+    }
+
+    #[test]
+    fn every_reloaded_setting_is_stored_for_the_next_reload_of_the_credentials() {
+        let mut running = config(&[]);
+        let new = config(&[
+            ("QUOIT_TLS_REVOKED", "r"),
+            ("QUOIT_ACCESS_DEFAULT_ROLE", "none"),
+            ("QUOIT_HTTP_DATA", "true"),
+            ("QUOIT_HTTP_CERTIFICATE", "c"),
+            ("QUOIT_HTTP_KEY", "k"),
+            ("QUOIT_HTTP_TOKEN_FILE", "t"),
+            ("QUOIT_HTTP_REQUIRE_TOKEN", "true"),
+            ("QUOIT_LOG_LEVEL", "debug"),
+            ("QUOIT_BACKUP_KEY_FILE", "k"),
+            ("QUOIT_LIMITS_KEY_BYTES_MAX", "99"),
+            ("QUOIT_LIMITS_VALUE_BYTES_MAX", "9999"),
+            ("QUOIT_LIMITS_IN_FLIGHT_MAX", "7"),
+            ("QUOIT_LIMITS_IN_FLIGHT_PER_CLIENT_MAX", "6"),
+            ("QUOIT_LIMITS_HANDSHAKES_PER_SECOND", "55"),
+        ]);
+        adopt(&mut running, new.clone());
+        let (running, new) = (settings(&running), settings(&new));
+        for name in RELOADED {
+            let value = |all: &Table| match name.split_once('.') {
+                Some((section, key)) => all[section].get(key).cloned(),
+                None => all.get(name).cloned(),
+            };
+            assert_eq!(value(&running), value(&new), "{name}");
         }
     }
 }

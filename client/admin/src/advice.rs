@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use quoit_ring::NodeId;
+use quoit_ring::{ClusterRecord, NodeId};
 
 use crate::command;
 use crate::text::names_text;
@@ -28,12 +28,20 @@ pub fn certificate_advice() -> String {
     )
 }
 
-/// Returns advice on how to start these nodes again. `are_maybe_invited` says whether members have changed, so that
-/// `quoit ca invite` may have created the files of these nodes.
-pub(crate) fn start_advice(nodes: &[NodeId], are_maybe_invited: bool) -> String {
-    start_advice_in(UP_DIRECTORY.get().map(PathBuf::as_path), nodes, are_maybe_invited)
+/// Returns advice on how to start these members again.
+pub(crate) fn start_advice(nodes: &[NodeId], record: &ClusterRecord) -> String {
+    // Neither `quoit up` nor the numbered units of systemd start a node that has a name.
+    if nodes.iter().any(|node| record.names().name_of(*node).is_some()) {
+        let label = |node: &NodeId| {
+            record.names().name_of(*node).map_or_else(|| node.to_string(), ToString::to_string)
+        };
+        let labels = names_text(&nodes.iter().map(label).collect::<Vec<_>>());
+        return advice_with(nodes, &format!(" (the container or the service of {labels})"));
+    }
+    start_advice_in(UP_DIRECTORY.get().map(PathBuf::as_path), nodes, record.layout.is_some())
 }
 
+/// `are_maybe_invited` says whether members have changed, so that `quoit ca invite` may have created the files of these nodes.
 fn start_advice_in(
     up_directory: Option<&Path>,
     nodes: &[NodeId],
@@ -46,6 +54,10 @@ fn start_advice_in(
         }
         None => with_systemd_or_by_hand(nodes, are_maybe_invited),
     };
+    advice_with(nodes, &how)
+}
+
+fn advice_with(nodes: &[NodeId], how: &str) -> String {
     match nodes.len() {
         1 => format!(
             "if it has stopped, its log says why; start it again{how}; it then receives what it missed; if it runs, check \
@@ -127,5 +139,14 @@ mod tests {
             "{by_systemd}"
         );
         assert!(by_systemd.contains("or with the command that started it;"), "{by_systemd}");
+    }
+
+    #[test]
+    fn advice_for_a_node_with_a_name_has_the_name_and_no_unit() {
+        let mut record = crate::sample::record();
+        let naming = quoit_ring::Naming { name: "q-1".parse().ok(), host: None };
+        record.names_mut().set(NodeId(2), naming);
+        let advice = start_advice(&[NodeId(2)], &record);
+        assert!(advice.contains("of q-1)") && !advice.contains("systemctl"), "{advice}");
     }
 }

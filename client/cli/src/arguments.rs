@@ -81,13 +81,7 @@ impl ConnectionOptions {
     /// # Errors
     /// [`CommandError`], if the cluster cannot be reached or refuses this client.
     pub async fn connect(&self) -> Result<Client, CommandError> {
-        let client = self.builder()?.connect().await.map_err(|error| match error {
-            // The usual advice is about `quoit up` and client.toml.
-            ConnectError::Unreachable(_) if self.uses_secret() => {
-                CommandError::NotDone(one_line(&error))
-            }
-            error => error.into(),
-        })?;
+        let client = self.builder()?.connect().await.map_err(|error| self.explained(error))?;
         let datacenter = self.datacenter.as_deref().filter(|name| !name.is_empty());
         let record = client.record();
         let present = record.datacenters();
@@ -97,6 +91,17 @@ impl ConnectionOptions {
             ));
         }
         Ok(client)
+    }
+
+    /// The error of a failed connection, with the advice that fits these options.
+    pub(crate) fn explained(&self, error: ConnectError) -> CommandError {
+        match error {
+            // The usual advice is about `quoit up` and client.toml.
+            ConnectError::Unreachable(_) if self.uses_secret() => {
+                CommandError::NotDone(one_line(&error))
+            }
+            error => error.into(),
+        }
     }
 
     /// The settings of a client by these options.

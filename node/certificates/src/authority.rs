@@ -95,6 +95,9 @@ pub enum AuthorityError {
     /// A certificate or a key does not exist. Name another file.
     #[error("{} does not exist", .0.display())]
     NoFile(PathBuf),
+    /// A path leads to no file, and has the form of a secret. So it is not shown.
+    #[error("a secret is given in place of a path: put it into a file, and name that file")]
+    SecretAsPath,
     /// A file does not contain what its name says. Restore the file from a backup.
     #[error("{} cannot be used: {message}", path.display())]
     Unusable {
@@ -152,6 +155,7 @@ impl AuthorityError {
         match self {
             Self::Exists(_)
             | Self::Missing(_)
+            | Self::SecretAsPath
             | Self::NoFile(_)
             | Self::Unusable { .. }
             | Self::Validity(_)

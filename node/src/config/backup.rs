@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use quoit_backup::{BackupSettings, MIB_PER_SECOND};
+use quoit_certificates::authority::SharedSecret;
 
 use super::document::Section;
 use super::values::{non_empty, positive};
@@ -13,6 +14,12 @@ pub(super) fn read(section: &mut Section<'_>, directory: &Path) -> BackupSetting
             let text = section.text(key);
             non_empty(section, key, text).map(|text| directory.join(text))
         });
+    if key_file.as_deref().is_some_and(SharedSecret::is_given_as) {
+        section.wrong(
+            "key_file",
+            "has a key in place of a path: put it into a file, and name that file",
+        );
+    }
     let encrypt = section.switch("encrypt", true);
     if !encrypt && key_file.is_some() {
         section.wrong("encrypt", "is false, but there is a key_file: remove one of the two");

@@ -40,9 +40,11 @@ pub(super) fn read_node(section: &mut Section<'_>, directory: &Path) -> Option<N
     let data_directory = non_empty(section, "data_directory", data_directory);
     let listen = address_or(section, "listen", LISTEN.into());
     let advertise = address_or(section, "advertise", listen.clone().unwrap_or(LISTEN.into()));
-    // No host name leads to the default, which is on loopback.
-    let host = advertise.as_ref().and_then(Address::if_named).filter(|_| !section.has("listen"));
-    let listen = host.or(listen);
+    // Others cannot reach the default, which is on loopback. A node with an id and an IP address has had that default in
+    // earlier releases, and keeps it.
+    let is_default = |own: &Address| section.has("name") || own.as_ip().is_none();
+    let listen =
+        advertise.clone().filter(|own| !section.has("listen") && is_default(own)).or(listen);
     if advertise.as_ref().is_some_and(Address::is_unspecified) {
         section.wrong(
             "advertise",

@@ -14,7 +14,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use quoit_ring::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 
@@ -35,35 +34,35 @@ pub enum RequestError {
     /// Nothing was done. Start the node instead.
     #[error("{node} is not running: no process uses {}", directory.display())]
     NotRunning {
-        /// The node.
-        node: NodeId,
+        /// The node's name, or else its id.
+        node: String,
         /// The data directory of the node.
         directory: PathBuf,
     },
     /// Nothing was done: this user may not search for the process, or may not send it a signal.
     #[error("{node} cannot be told to reload; run this as root, or as the user that runs the node")]
     NotTold {
-        /// The node.
-        node: NodeId,
+        /// The node's name, or else its id.
+        node: String,
         /// The system's error.
         source: io::Error,
     },
     /// Nothing has changed. Correct what the reason names, and reload again.
     #[error("{node} has not reloaded, and continues with what it has: {reason}")]
     Refused {
-        /// The node.
-        node: NodeId,
+        /// The node's name, or else its id.
+        node: String,
         /// The node's reason.
         reason: String,
     },
     /// The process ended before it wrote an outcome. The node's log says why.
     #[error("{0} has stopped and not reloaded: see its log")]
-    Stopped(NodeId),
+    Stopped(String),
     /// The node got the signal, but its outcome was not found. The node's log says whether it has reloaded.
     #[error("{node} was told to reload, but it is unknown whether it has: {reason}; see its log")]
     Unknown {
-        /// The node.
-        node: NodeId,
+        /// The node's name, or else its id.
+        node: String,
         /// Why the outcome is unknown.
         reason: String,
     },
@@ -75,8 +74,8 @@ pub enum RequestError {
 /// # Errors
 /// See [`RequestError`].
 pub fn reload(config: &Config) -> Result<Option<String>, RequestError> {
-    let (node, directory) = (config.node.id, &config.node.data_directory);
-    let not_told = |source| RequestError::NotTold { node, source };
+    let (node, directory) = (config.node.label(), &config.node.data_directory);
+    let not_told = |source| RequestError::NotTold { node: node.clone(), source };
     let Some(process) = process_of(directory).map_err(not_told)? else {
         return Err(RequestError::NotRunning { node, directory: directory.clone() });
     };
@@ -84,7 +83,7 @@ pub fn reload(config: &Config) -> Result<Option<String>, RequestError> {
     let log = AuditTail::open(&config.audit.file);
     let id = Pid::from_raw(process).expect("the id of a process is not 0");
     kill_process(id, Signal::HUP).map_err(|error| not_told(error.into()))?;
-    let unknown = |reason: String| RequestError::Unknown { node, reason };
+    let unknown = |reason: String| RequestError::Unknown { node: node.clone(), reason };
     if !config.audit.enabled {
         return Err(unknown("[audit] enabled is false".to_owned()));
     }

@@ -34,6 +34,7 @@ impl Hosts {
         let hosts = Self { directory, runtime, ports: Arc::default(), running: BTreeMap::new() };
         hosts.renumber();
         hosts.run("ca secret secret");
+        hosts.run("ca secret backup-key");
         hosts.run("ca issue --node-name q-2 --out issued");
         hosts.run("ca issue --for-client shop --role read-write --out shop");
         hosts
@@ -67,6 +68,7 @@ impl Hosts {
         command.env("QUOIT_NODE_NAME", NAMES[at]).env("QUOIT_NODE_DATA_DIRECTORY", NAMES[at]);
         command.env("QUOIT_NODE_ADVERTISE", format!("localhost:{}", self.port(at)));
         command.env("QUOIT_HTTP_DATA", "true").env("QUOIT_STORAGE_SEGMENT_MIB", "4");
+        command.envs((at == 0).then_some(("QUOIT_BACKUP_KEY_FILE", "backup-key")));
         match at {
             2 => command
                 .env("QUOIT_TLS_AUTHORITY", "issued/authority.pem")
@@ -187,6 +189,8 @@ fn nodes_with_one_secret_become_a_cluster_move_are_wiped_join_and_leave() {
     hosts.read_all(&client);
     hosts.wait_for(2, "/v1/tables/t/keys/k", "value");
 
+    // A missing file of the backups does not keep q-0 from reloading its credentials.
+    fs::remove_file(hosts.path("backup-key")).expect("ours");
     // Nodes look at their files only every 10 s, so the other steps are taken meanwhile.
     let secrets =
         ["secret", "other"].map(|name| fs::read_to_string(hosts.path(name)).expect("ours"));
@@ -235,12 +239,22 @@ fn create(hosts: &mut Hosts) {
     assert_fails(&hosts.output("init --nodes 3 --secret-file other"), 2, "or the secret");
     assert_fails(&hosts.output("init --nodes 3 --client shop"), 5, "admin is needed");
     assert_fails(&hosts.output("init --nodes 4 --timeout-ms 1"), 3, "the contacts lead to 3");
+    let foreign = hosts.output("resize --members q-0 --secret-file other");
+    assert_fails(&foreign, 3, "or the secret");
+    assert!(!describe(&foreign).contains("client.toml"), "{}", describe(&foreign));
+    assert_eq!(
+        hosts.json("resize --leave-only --members q-0 q-1")["members"],
+        serde_json::json!([])
+    );
+    fs::write(hosts.path("made-before"), "").expect("ours");
+    assert_eq!(hosts.json("init --nodes 3 --once made-before")["created"], false);
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| hosts.json("init --nodes 3 --vnodes 16"));
         }
     });
-    assert_eq!(hosts.json("init --nodes 5")["created"], false);
+    assert_eq!(hosts.json("init --nodes 5 --once made")["created"], false);
+    assert!(hosts.path("made").exists());
     (0..3).for_each(|at| hosts.wait_for(at, "/readyz", "ready"));
     hosts.run("tables create t");
     hosts.run("put t k value --level all");

@@ -1,8 +1,11 @@
 //! `quoit init`: creates a cluster from empty nodes. [`quoit_protocol::founding`] has the decisions.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
+use std::io;
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use futures_util::future::{join_all, try_join_all};
@@ -36,6 +39,10 @@ pub struct InitArguments {
     /// Q, the number of virtual nodes: a power of two [default: 1024].
     #[arg(long, value_name = "COUNT", value_parser = parse_vnodes)]
     vnodes: Option<VnodeCount>,
+    /// Do nothing if this file exists, and create it once the cluster does. For scripts that run at every start: they would
+    /// otherwise create a second cluster after all nodes have lost their data.
+    #[arg(long, value_name = "FILE")]
+    once: Option<PathBuf>,
 }
 
 fn parse_vnodes(text: &str) -> Result<VnodeCount, String> {
@@ -43,7 +50,7 @@ fn parse_vnodes(text: &str) -> Result<VnodeCount, String> {
     VnodeCount::new(count).map_err(|error: VnodeCountError| error.to_string())
 }
 
-type Findings = BTreeMap<SocketAddr, Finding>;
+pub(super) type Findings = BTreeMap<SocketAddr, Finding>;
 
 pub(crate) async fn init(
     arguments: &InitArguments,
@@ -68,19 +75,50 @@ pub(crate) async fn init(
         ring_key: RingKey(random.hash_one(0), random.hash_one(1)),
     };
     let mut patience = Patience::new(options);
-    let is_created = found(&founder, &client, &contacts, &mut patience).await?;
-    let cluster = founder.cluster;
+    let (cluster, once) = (founder.cluster, arguments.once.as_deref());
+    let marker = once.map(existing).transpose()?.flatten();
+    let is_created = marker.is_none() && found(&founder, &client, &contacts, &mut patience).await?;
+    if let Some(file) = once.filter(|_| marker.is_none()) {
+        mark(file).map_err(|error| {
+            CommandError::Unknown(format!(
+                "cluster {cluster} exists, but {} cannot be written: {error}; correct that, and repeat the command",
+                file.display()
+            ))
+        })?;
+    }
     if is_created {
         wait_until_served(options, &mut patience).await?;
     }
     if output.is_json() {
         return output.json(&json!({ "cluster": cluster.to_string(), "created": is_created }));
     }
-    note(&match is_created {
-        true => format!("made cluster {cluster} of {}", count_of(arguments.nodes.into(), "node")),
-        false => format!("cluster {cluster} exists already, and nothing was changed"),
+    note(&match marker {
+        _ if is_created => {
+            format!("made cluster {cluster} of {}", count_of(arguments.nodes.into(), "node"))
+        }
+        Some(file) => format!(
+            "{} says that cluster {cluster} was made before, and nothing was changed; if all nodes have lost their \
+             data, this command without --once makes an empty cluster",
+            file.display()
+        ),
+        None => format!("cluster {cluster} exists already, and nothing was changed"),
     });
     Ok(())
+}
+
+/// The file of `--once`, if it exists.
+fn existing(file: &Path) -> Result<Option<&Path>, CommandError> {
+    let exists = file.try_exists().map_err(|error| {
+        CommandError::BadInput(format!("{} of --once cannot be read: {error}", file.display()))
+    })?;
+    Ok(exists.then_some(file))
+}
+
+/// Creates the file of `--once`, durably.
+fn mark(file: &Path) -> io::Result<()> {
+    File::create(file)?.sync_all()?;
+    let file = std::path::absolute(file)?;
+    File::open(file.parent().unwrap_or(&file))?.sync_all()
 }
 
 /// Returns whether this command has started the cluster.
@@ -126,7 +164,7 @@ async fn found(
 }
 
 /// Asks all addresses of the contacts. Also returns the error of a name that does not resolve.
-async fn survey(
+pub(super) async fn survey(
     client: &FoundingClient,
     contacts: &[Address],
 ) -> Result<(Findings, Option<String>), CommandError> {

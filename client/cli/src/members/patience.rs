@@ -58,12 +58,22 @@ impl Patience {
         options: &ConnectionOptions,
     ) -> Result<Client, CommandError> {
         loop {
-            match options.builder()?.connect().await {
-                Err(error @ ConnectError::Unreachable(_)) if !error.is_refusal() => {
-                    self.wait(&one_line(&error)).await?
-                }
-                connected => return Ok(connected?),
+            if let Some(client) = self.try_connect(options).await? {
+                return Ok(client);
             }
+        }
+    }
+
+    /// Makes one attempt to connect. Pauses and returns `None` if another attempt may succeed.
+    pub(super) async fn try_connect(
+        &mut self,
+        options: &ConnectionOptions,
+    ) -> Result<Option<Client>, CommandError> {
+        match options.builder()?.connect().await {
+            Err(error @ ConnectError::Unreachable(_)) if !error.is_refusal() => {
+                self.wait(&one_line(&error)).await.map(|()| None)
+            }
+            connected => connected.map(Some).map_err(|error| options.explained(error)),
         }
     }
 }

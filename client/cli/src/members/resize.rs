@@ -1,7 +1,7 @@
 //! `quoit resize`: makes the nodes with certain names the members of the cluster.
 //!
 //! The command takes one step at a time, and computes each one from the present record. So it can be interrupted and
-//! repeated, and it continues a plan that runs.
+//! repeated, and it continues a plan that runs. If two commands want different members, the earlier one gives up.
 
 use std::collections::BTreeSet;
 
@@ -10,6 +10,7 @@ use quoit_admin::{
     Changes, ClusterView, KnownChanges, Proposal, STATUS_PATIENCE, count_text, names_text,
 };
 use quoit_client::Client;
+use quoit_protocol::founding::Finding;
 use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::{Change, Staged, apply};
 use quoit_ring::{ClusterRecord, NodeId, NodeName};
@@ -18,6 +19,7 @@ use serde_json::json;
 use super::addresses::check_addresses;
 use super::answers::Present;
 use super::apply::approve_unattended;
+use super::init::{Findings, survey};
 use super::patience::Patience;
 use crate::arguments::ConnectionOptions;
 use crate::command;
@@ -28,12 +30,14 @@ use crate::output::{Output, note};
 ///
 /// The command discards other staged changes. It waits for nodes that have not asked to join yet, and for members that are
 /// down and have to leave: it never gives up the data of a dead member. With --timeout-ms, it stops waiting after that time.
+/// If somebody else cancels or replaces its plan, it ends with exit code 1.
 #[derive(Debug, Args)]
 pub struct ResizeArguments {
     /// The names of all members. For a member without a name, write its id.
     #[arg(long, value_name = "NAME", required = true, num_args = 1.., value_delimiter = ',')]
     members: Vec<NodeName>,
-    /// Only let the other members leave. Names that are no members are ignored, and no node joins.
+    /// Only let the other members leave. Names that are no members are ignored, and no node joins. Succeeds also if the nodes
+    /// still wait for `quoit init`.
     #[arg(long)]
     leave_only: bool,
 }
@@ -42,6 +46,9 @@ pub struct ResizeArguments {
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     Done,
+    /// Wait for nodes to ask to join.
+    Miss(String),
+    /// Wait for members without data to depart.
     Wait(String),
     /// Wait for this many moves.
     Follow(usize),
@@ -51,6 +58,37 @@ enum Step {
     Start(Vec<Staged>),
 }
 
+/// How far the command has come. A step that belongs to an earlier phase shows that somebody else has changed the plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    /// A plan from before the command may be in the way.
+    Clearing,
+    Preparing,
+    /// The running plan leads to the wanted members.
+    Following,
+}
+
+impl Phase {
+    /// The phase in which a step is taken. Fails instead of going back: two commands would undo each other's plans for ever.
+    fn at(self, step: &Step) -> Result<Self, CommandError> {
+        let next = match step {
+            Step::Cancel => Self::Clearing,
+            // The members that leave are still the same.
+            Step::Start(staged) if staged.is_empty() => self,
+            Step::Miss(_) | Step::Start(_) => Self::Preparing,
+            Step::Follow(_) | Step::Wait(_) | Step::Done => Self::Following,
+        };
+        if next < self {
+            return Err(CommandError::ConditionFalse(format!(
+                "somebody else has cancelled the plan or started one for other members, so this command gives up: see \
+                 `{} plan`, and repeat the command if these members are still wanted",
+                command::client()
+            )));
+        }
+        Ok(next)
+    }
+}
+
 pub(crate) async fn resize(
     arguments: &ResizeArguments,
     options: &ConnectionOptions,
@@ -58,7 +96,18 @@ pub(crate) async fn resize(
 ) -> Result<(), CommandError> {
     let wanted: BTreeSet<&NodeName> = arguments.members.iter().collect();
     let mut patience = Patience::new(options);
-    let client = patience.connect(options).await?;
+    let client = loop {
+        if arguments.leave_only && has_no_cluster(options, wanted.len()).await? {
+            if output.is_json() {
+                return output.json(&json!({ "members": [] }));
+            }
+            note("all nodes are empty, so no member has to leave");
+            return Ok(());
+        }
+        if let Some(client) = patience.try_connect(options).await? {
+            break client;
+        }
+    };
     let resized = run(&client, &wanted, arguments.leave_only, &mut patience).await;
     client.close().await;
     let record = resized?;
@@ -74,6 +123,23 @@ pub(crate) async fn resize(
     Ok(())
 }
 
+/// Whether the nodes at the contacts still wait for `quoit init`.
+async fn has_no_cluster(options: &ConnectionOptions, wanted: usize) -> Result<bool, CommandError> {
+    let (client, contacts) = options.builder()?.for_founding()?;
+    let (findings, unresolved) = survey(&client, &contacts).await?;
+    Ok(unresolved.is_none() && are_unfounded(&findings, wanted))
+}
+
+/// Whether `quoit init` would take these nodes for a new cluster. A silent address may be a member's, a node with a genesis
+/// may be the last to start, and a few empty nodes may be the wiped ones of a cluster that is down.
+fn are_unfounded(findings: &Findings, wanted: usize) -> bool {
+    let names = findings.values().map(|finding| match finding {
+        Finding::Empty(vacancy) if vacancy.genesis.is_none() => Some(&vacancy.applicant.name),
+        _ => None,
+    });
+    names.collect::<Option<BTreeSet<_>>>().is_some_and(|names| names.len() >= wanted)
+}
+
 /// Returns the record that has the wanted members.
 async fn run(
     client: &Client,
@@ -81,6 +147,7 @@ async fn run(
     is_leave_only: bool,
     patience: &mut Patience,
 ) -> Result<ClusterRecord, CommandError> {
+    let mut phase = Phase::Clearing;
     loop {
         let present = match Present::ask_majority(client).await {
             Ok(present) => present,
@@ -90,9 +157,12 @@ async fn run(
             }
             Err(error) => return Err(error),
         };
-        let change = match next_step(&present.record, wanted, is_leave_only) {
+        let step = next_step(&present.record, wanted, is_leave_only);
+        phase = phase.at(&step)?;
+        let is_start = matches!(step, Step::Start(_));
+        let change = match step {
             Step::Done => return Ok(present.record),
-            Step::Wait(reason) => Err(reason),
+            Step::Miss(reason) | Step::Wait(reason) => Err(reason),
             Step::Follow(moves) => Err(progress(client, moves).await),
             Step::Cancel => Ok((MembersChange::Cancel, "the running plan is cancelled".to_owned())),
             Step::Start(staged) => prepare(client, &present.record, staged).await?,
@@ -106,7 +176,10 @@ async fn run(
         };
         patience.on_change();
         match present.change(client, change).await {
-            Ok(_) => note(&title),
+            Ok(_) => {
+                note(&title);
+                phase = if is_start { Phase::Following } else { Phase::Preparing };
+            }
             Err(error @ quoit_client::MembersError::Forbidden { .. }) => return Err(error.into()),
             // The change was valid for the record, so another one has come first. The next record shows what is left.
             Err(error) => patience.wait(&one_line(&error)).await?,
@@ -178,7 +251,7 @@ fn next_step(record: &ClusterRecord, wanted: &BTreeSet<&NodeName>, is_leave_only
         }
     }
     if !absent.is_empty() {
-        return Step::Wait(format!(
+        return Step::Miss(format!(
             "no node has asked to join as {}: start the node, also if it has left before, and see its /readyz",
             listed(absent)
         ));
@@ -219,6 +292,7 @@ fn label(record: &ClusterRecord, node: NodeId) -> String {
 #[cfg(test)]
 mod tests {
     use quoit_admin::sample;
+    use quoit_protocol::founding::Vacancy;
     use quoit_ring::{Applicant, Naming};
 
     use super::*;
@@ -264,7 +338,7 @@ mod tests {
     fn nothing_leaves_while_a_name_is_unknown() {
         for names in ["a b typo", "a n2 n3"] {
             assert!(
-                matches!(step(&record(), names), Step::Wait(text) if text.contains("asked to join"))
+                matches!(step(&record(), names), Step::Miss(text) if text.contains("asked to join"))
             );
         }
     }
@@ -275,5 +349,45 @@ mod tests {
         let running = Proposal::of(&staged.expect("possible")).expect("possible").started;
         assert!(matches!(step(&running, "a n3 d e"), Step::Follow(1..)));
         assert_eq!(step(&running, "a b n3"), Step::Cancel);
+    }
+
+    #[test]
+    fn the_earlier_of_two_commands_gives_up_and_the_later_one_goes_on() {
+        let started = |change| {
+            let staged = apply(&record(), &Change::Stage(vec![change])).expect("possible");
+            Proposal::of(&staged).expect("possible").started
+        };
+        let cancelled = |record| apply(record, &Change::Cancel).expect("a plan runs");
+        let ends_well = |names, records: &[&ClusterRecord]| {
+            records.iter().try_fold(Phase::Clearing, |phase, it| phase.at(&step(it, names))).is_ok()
+        };
+        let (before, leaving) = (record(), started(Staged::Leave(NodeId(2))));
+        assert!(ends_well("a n3 d e", &[&before, &leaving, &leaving]));
+        assert!(!ends_well("a n3 d e", &[&before, &leaving, &cancelled(&leaving)]));
+        assert!(ends_well("a b n3", &[&leaving, &leaving, &cancelled(&leaving)]));
+        // This command has been waiting for a node, and the plan is newer.
+        assert!(!ends_well("a b n3 later", &[&before, &leaving]));
+    }
+
+    #[test]
+    fn only_enough_empty_nodes_and_no_others_show_that_there_is_no_cluster() {
+        let empty = |text, genesis| {
+            let (address, zone) = (([10, 0, 0, 1], 1).into(), record().members[0].zone.clone());
+            let applicant = Applicant { name: name(text), host: None, address, zone, capacity: 1 };
+            Finding::Empty(Box::new(Vacancy { applicant, genesis }))
+        };
+        let beside_two = |third, wanted| {
+            let addresses = (1..).map(|port| ([10, 0, 0, 1], port).into());
+            are_unfounded(
+                &addresses.zip([empty("a", None), empty("b", None), third]).collect(),
+                wanted,
+            )
+        };
+        assert!(beside_two(empty("c", None), 2) && beside_two(empty("c", None), 3));
+        assert!(!beside_two(empty("c", None), 4) && !beside_two(empty("a", None), 3));
+        let (silent, foreign) = (Finding::Silent(String::new()), Finding::Foreign(String::new()));
+        for third in [silent, foreign, Finding::Member(NodeId(3)), empty("c", Some(record()))] {
+            assert!(!beside_two(third, 2));
+        }
     }
 }

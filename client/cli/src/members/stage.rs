@@ -206,6 +206,11 @@ fn check_joining(record: &ClusterRecord, node: NodeId) -> Result<(), CommandErro
              leave with `{quoit} leave`",
             quoit = command::client()
         )
+    } else if record.members.iter().all(|member| record.names().name_of(member.id).is_some()) {
+        format!(
+            "no node has asked to join as {node}: start a node with a new name, and `{quoit} plan` shows its id",
+            quoit = command::client()
+        )
     } else if record.layout.as_ref().is_some_and(|layout| layout.former.contains(&node)) {
         format!(
             "{node} has left the cluster, and its id is not used again: create a node with another id with \

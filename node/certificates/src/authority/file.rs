@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
-use super::AuthorityError;
+use super::{AuthorityError, SharedSecret};
 
 /// Mode of new directories. Everybody may read certificates; the files of keys have stricter modes.
 const DIRECTORY_MODE: u32 = 0o755;
@@ -23,6 +23,7 @@ pub(crate) fn read(path: &Path) -> Result<String, AuthorityError> {
 
 pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, AuthorityError> {
     let failed = |source: io::Error| match source.kind() {
+        _ if SharedSecret::is_given_as(path) => AuthorityError::SecretAsPath,
         io::ErrorKind::NotFound => AuthorityError::NoFile(path.to_owned()),
         _ => AuthorityError::File { action: "read", path: path.to_owned(), source },
     };

@@ -79,6 +79,14 @@ impl SharedSecret {
         })
     }
 
+    /// Whether a path leads to no file, and is a secret itself. No message may show such a path.
+    pub fn is_given_as(path: &Path) -> bool {
+        // A directory may have been put before the secret, and base64 has slashes of its own.
+        let text = path.to_string_lossy();
+        let mut ends = text.match_indices('/').map(|(at, _)| &text[at + 1..]).chain([&*text]);
+        ends.any(|end| end.is_ascii() && Self::parse(end.as_bytes()).is_ok()) && !path.exists()
+    }
+
     /// Reads the content of a file.
     ///
     /// # Errors
@@ -186,8 +194,11 @@ fn parse_line(line: &str) -> Result<Secret, String> {
         Some(digits) => {
             return Err(format!("it has a line of {} hexadecimal digits", digits.len()));
         }
-        // Generators of passwords give letters and digits.
-        None if line.len() == SECRET_BYTES => line.as_bytes().to_vec(),
+        None if line.len() == SECRET_BYTES => {
+            return Err(format!(
+                "it has a line of {SECRET_BYTES} characters, and so short a text is not random enough"
+            ));
+        }
         None => {
             let standard = line.trim_end_matches('=').replace('-', "+").replace('_', "/");
             let decoded = STANDARD_NO_PAD.decode(standard);

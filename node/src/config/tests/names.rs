@@ -46,6 +46,38 @@ fn a_node_needs_only_a_name_an_address_a_secret_and_a_contact() {
 }
 
 #[test]
+fn a_node_with_a_name_listens_on_the_ip_address_that_it_advertises() {
+    let directory = tempfile::tempdir().unwrap();
+    SharedSecret::create(&directory.path().join("secret")).unwrap();
+    let listen = |changes: &[(&str, &str)]| {
+        let changes = [&[("NODE_ADVERTISE", "192.0.2.4:7104")], changes].concat();
+        container(directory.path(), &changes).unwrap().node.listen.to_string()
+    };
+    assert_eq!(listen(&[]), "192.0.2.4:7104");
+    assert_eq!(listen(&[("NODE_LISTEN", "0.0.0.0:7101")]), "0.0.0.0:7101");
+    assert_eq!(listen(&[("NODE_NAME", ""), ("NODE_ID", "n4")]), "127.0.0.1:7101");
+}
+
+#[test]
+fn a_secret_in_place_of_its_path_is_not_repeated() {
+    let directory = tempfile::tempdir().unwrap();
+    SharedSecret::create(&directory.path().join("secret")).unwrap();
+    let secret = "0123456789abcdef".repeat(4);
+    for setting in ["TLS_SECRET_FILE", "BACKUP_KEY_FILE"] {
+        let problems = container(directory.path(), &[(setting, &secret)]).unwrap_err();
+        assert!(problems.contains("in place of") && !problems.contains("0123"), "{problems}");
+    }
+}
+
+#[test]
+fn a_request_to_reload_calls_the_node_by_its_name() {
+    let directory = tempfile::tempdir().unwrap();
+    SharedSecret::create(&directory.path().join("secret")).unwrap();
+    let error = crate::reload::request::reload(&container(directory.path(), &[]).unwrap());
+    assert!(error.unwrap_err().to_string().starts_with("quoit-0 is not running"));
+}
+
+#[test]
 fn each_mistake_with_a_name_or_a_secret_is_reported_once() {
     let directory = tempfile::tempdir().unwrap();
     SharedSecret::create(&directory.path().join("secret")).unwrap();

@@ -49,6 +49,8 @@ fn a_secret_of_the_wrong_length_is_refused_without_being_shown() {
         (&OLD.as_bytes()[..32], "32 hexadecimal digits"),
         (&OLD.as_bytes()[..63], "63 hexadecimal digits"),
         (b"correct-horse-battery-staple-xy\n", "it has a line"),
+        (b"changeme-changeme-changeme-12345", "not random enough"),
+        (b"AAECAwQFBgcICQoLDA0ODxAREhMUFQ==\n", "not random enough"),
         (b"c2hvcnQ=", "base64 of 5 bytes"),
         (&[0x80; 31], "31 bytes"),
         (&[0; 32], "all its bytes are the same"),
@@ -60,6 +62,22 @@ fn a_secret_of_the_wrong_length_is_refused_without_being_shown() {
             "{error}"
         );
     }
+}
+
+#[test]
+fn a_secret_in_place_of_a_path_is_not_shown() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let with_slashes = STANDARD.encode([[0xff, 0xf0]; 16].concat());
+    for text in [OLD, &with_slashes, &with_slashes.replacen('/', "A", 1)] {
+        for path in [text.into(), directory.path().join(text)] {
+            assert!(matches!(SharedSecret::read(&path), Err(AuthorityError::SecretAsPath)));
+        }
+    }
+    let missing = SharedSecret::read(&directory.path().join("secret"));
+    assert!(matches!(missing, Err(AuthorityError::NoFile(_))));
+    let named_by_digest = directory.path().join(NEW);
+    SharedSecret::create(&named_by_digest).expect("ours");
+    assert!(!SharedSecret::is_given_as(&named_by_digest));
 }
 
 #[test]
