@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use quoit_backup::{BackupError, BackupService};
+use quoit_backup::BackupService;
 use quoit_certificates::credentials::CheckError;
 use quoit_certificates::material::TlsError;
 use quoit_client::with_sources;
@@ -96,9 +96,6 @@ pub(crate) enum ReloadError {
     /// A start would refuse the cluster secret.
     #[error(transparent)]
     Secret(#[from] SecretError),
-    /// A start would refuse a file that `[backup]` names.
-    #[error(transparent)]
-    Backup(#[from] BackupError),
     /// Other hosts reach the HTTP server, and the new settings would serve data without authentication.
     #[error(
         "until the node is restarted, it listens for HTTP on {0}, which other hosts reach: this needs \
@@ -223,9 +220,12 @@ impl Reloader {
             ..new
         };
         let watch = CredentialWatch::new(&new);
-        // Not in `apply`: a missing file of the backups must not keep the node from renewing its certificate.
-        new.backup.check_files()?;
         self.apply(new)?;
+        // As at a start, a missing file of the backups must not keep the node from getting its certificate.
+        if let Err(error) = self.running.backup.check_files() {
+            let reason = with_sources(&error);
+            tracing::warn!(reason, "backups will fail until this is corrected");
+        }
         self.backups.set_settings(self.running.backup.clone());
         self.watch = watch;
         Ok(waiting)
