@@ -168,6 +168,12 @@ impl ClusterRecord {
         self.layout.as_ref()?.rescaling()
     }
 
+    /// The placements of the tables whose N has ever changed. Their keys may have other labels.
+    pub fn rescaled_placements(&self) -> Vec<(TableId, Placement)> {
+        let rescaled = self.tables.iter().filter(|table| table.is_rescaled);
+        rescaled.map(|table| (table.id, table.placement())).collect()
+    }
+
     /// The present placement of the rescaled table and its next one, while the next one is announced.
     pub fn announced_placement(&self) -> Option<(Placement, Placement)> {
         let rescaling = self.rescaling()?;

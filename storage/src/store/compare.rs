@@ -5,7 +5,7 @@
 //! limited size and needs no state of earlier steps, so a peer may stop at any point.
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, Placement, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, TableId, VnodeIndex};
 
 use super::reader::READ_ATTEMPTS_MAX;
 use super::scan::after_damage;
@@ -49,6 +49,9 @@ pub struct Range {
     pub vnode: VnodeIndex,
     /// Only tables with this placement belong to the range.
     pub placement: Placement,
+    /// Tables whose keys have these placements, whatever their labels say. Damage may have hidden a key while the others were
+    /// relabelled. If it were left out, the peer would take it for deleted.
+    pub rescaled: Vec<(TableId, Placement)>,
     /// Pairs that may be garbage-collected under this floor are ignored.
     pub floor: HybridTime,
     /// The first key's bytes (included).
@@ -405,7 +408,8 @@ impl Entry {
         let Some((Stored { standing, set: encoded }, set)) = opened else {
             return Some(Self { key, held: None });
         };
-        if standing.placement != range.placement {
+        let rescaled = range.rescaled.iter().find(|(table, _)| *table == key.table());
+        if rescaled.map_or(standing.placement, |(_, placement)| *placement) != range.placement {
             return None;
         }
         let mark = if standing.incomplete { mark_digest(&key) } else { 0 };

@@ -2,8 +2,8 @@
 //! key. When a table gets another placement, because its N changes, its keys are **relabelled**.
 //!
 //! Only [`Change::Relabel`](super::Change::Relabel) changes a label. Other mutations keep it, so each of them changes the
-//! digests of one placement only. Comparisons of replicas find keys by their labels, so the caller must allow none while keys
-//! are mislabelled.
+//! digests of one placement only. Comparisons of replicas begin with these digests, so the caller must allow none while it
+//! relabels keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

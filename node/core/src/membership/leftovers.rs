@@ -256,7 +256,8 @@ impl Leftovers {
         let Some(&placement) = look.left.last() else { return };
         let (first, to) = vnode_range(record.vnodes, look.vnode);
         let from = look.from.clone().unwrap_or(first);
-        let range = Range { vnode: look.vnode, placement, floor: HybridTime::ZERO, from, to };
+        let (rescaled, floor) = (record.rescaled_placements(), HybridTime::ZERO);
+        let range = Range { vnode: look.vnode, placement, rescaled, floor, from, to };
         let number = transfers.number(turn);
         let request = StorageRequest::Survey { range, items_max: 1 };
         turn.outbox.ask_storage(

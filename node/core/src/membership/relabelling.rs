@@ -1,8 +1,8 @@
 //! This node's part in the stages of a [rescaling](Rescaling) in which the table's placement changes: it relabels its keys
 //! (`quoit_storage::store::labels`), deletes those of which it is no replica any more, and reports when it is ready.
 //!
-//! **A pass** searches virtual nodes for mislabelled keys, one after the other. Comparisons find keys by their labels, so they
-//! would take a mislabelled key for an absent one. Therefore the node takes part in no exchange and no transfer during a pass
+//! **A pass** searches virtual nodes for mislabelled keys, one after the other. Comparisons begin with the digests of a label,
+//! so they could overlook a mislabelled key. Therefore the node takes part in no exchange and no transfer during a pass
 //! ([`Cluster::is_relabelling`](crate::cluster::Cluster::is_relabelling)). Requests of clients and hints do not depend on labels.
 //!
 //! **After a loss**, a disk may hold keys with former labels again: it may be an older copy, or a removed block may have hidden

@@ -63,7 +63,7 @@ mod round;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::layout::RunningMove;
+use quoit_ring::layout::{Rescaling, RunningMove};
 use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, Table, VnodeIndex, WallTime};
 use quoit_storage::store::Distrust;
 use quoit_storage::version::BUCKET_MS_BITS;
@@ -316,7 +316,8 @@ impl Settling {
         // A round that does not follow the record in force yet may not know all tables.
         let Some(round) = self.round.as_mut().filter(|it| it.epoch == record.epoch) else { return };
         let (epoch, until, settled) = (round.epoch, round.until, round.take_settled());
-        if settled.is_empty() {
+        // Equal digests prove nothing about keys that still have a former label.
+        if settled.is_empty() || record.rescaling().is_some_and(Rescaling::is_relabelling) {
             return;
         }
         let most = record.replication_max().unwrap_or(1);

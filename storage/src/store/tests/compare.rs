@@ -15,7 +15,14 @@ fn near(number: u64) -> StoredKey {
 
 fn whole_vnode(vnode: u32) -> Range {
     let (from, to) = vnode_range(options().vnodes, VnodeIndex(vnode));
-    Range { vnode: VnodeIndex(vnode), placement: N, floor: HybridTime::ZERO, from, to }
+    Range {
+        vnode: VnodeIndex(vnode),
+        placement: N,
+        rescaled: Vec::new(),
+        floor: HybridTime::ZERO,
+        from,
+        to,
+    }
 }
 
 fn items_of(survey: &Survey) -> Vec<u64> {

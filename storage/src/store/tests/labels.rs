@@ -36,3 +36,18 @@ fn a_relabelled_key_changes_its_digests_once_whenever_the_process_ends() {
         }
     }
 }
+
+#[test]
+fn a_comparison_finds_a_key_with_a_former_label_by_its_table() {
+    let mut rig = Rig::new(1);
+    let (key, former) = (key(0), Placement::new(2));
+    rig.apply(Mutation { placement: former, ..write(&key, 1, "value") });
+    let listed = |listed: Placement| {
+        let (vnode, floor) = (options().vnodes.vnode_of(key.token()), HybridTime::ZERO);
+        let rescaled = vec![(key.table(), placement(&key))];
+        let range =
+            Range { vnode, placement: listed, rescaled, floor, from: Bytes::new(), to: None };
+        rig.reader.survey(&range, 9).items.len()
+    };
+    assert_eq!((listed(placement(&key)), listed(former)), (1, 0));
+}

@@ -249,7 +249,7 @@ impl Job {
                 _ => self.ranges.push_back((from, to)),
             }
         }
-        self.survey()
+        self.survey(record)
     }
 
     fn level(&self, depth: u8) -> TreeLevel {

@@ -202,6 +202,7 @@ impl ExchangeRequest {
                     range: Range {
                         vnode: message.vnode,
                         placement: head.placement,
+                        rescaled: record.rescaled_placements(),
                         floor: message.floor,
                         from: message.from,
                         to,

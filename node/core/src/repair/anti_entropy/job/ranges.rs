@@ -42,7 +42,7 @@ pub(super) struct Merging {
 
 impl Job {
     /// Reads the digests of the next part of the ranges. After the last one the job is done.
-    pub(super) fn survey(&mut self) -> Step {
+    pub(super) fn survey(&mut self, record: &ClusterRecord) -> Step {
         let Some((from, to)) = self.ranges.front().cloned() else {
             let is_gathered = self.result.is_gathered && !self.has_met_damage;
             let lacks_only_damaged = self.result.is_gathered && self.has_met_damage;
@@ -50,7 +50,8 @@ impl Job {
         };
         self.state = State::Surveying;
         let (vnode, placement, floor) = (self.vnode, self.placement, self.floor);
-        let range = Range { vnode, placement, floor, from, to };
+        let range =
+            Range { vnode, placement, rescaled: record.rescaled_placements(), floor, from, to };
         Step::Storage(StorageRequest::Survey { range, items_max: ITEMS_MAX })
     }
 
@@ -62,7 +63,7 @@ impl Job {
         if self.role == Role::FormerOwner && survey.items.is_empty() {
             // There is nothing to send. The peer would answer with everything that it holds here.
             self.advance_to(survey.until);
-            return self.survey();
+            return self.survey(context.record);
         }
         let to = survey.until.or(end);
         // Damaged keys of a former owner cannot be sent, now or later, so they do not keep it from giving up its data.
@@ -262,7 +263,7 @@ impl Job {
         };
         let left: VecDeque<StoredKey> = left.into_iter().filter(is_sent).collect();
         if left.is_empty() {
-            return self.survey();
+            return self.survey(context.record);
         }
         let keys = left.iter().take(ROWS_MAX).cloned().collect();
         self.state = State::Gathering(left);
