@@ -82,11 +82,16 @@ fn could_acknowledge(
     some: &[NodeId],
 ) -> bool {
     let level = counted_level(&table.options, table.options.write_level);
+    // The replicas may be those of an earlier N.
+    let placement = match u8::try_from(replicas.len()) {
+        Ok(count) if table.is_rescaled && !record.is_separate() => Placement::new(count),
+        Ok(_) | Err(_) => table.placement(),
+    };
     // A local level counts the datacenter of the coordinator, which may be any of them.
     let datacenters: BTreeSet<&str> =
         some.iter().filter_map(|node| record.datacenter(*node)).collect();
     datacenters.into_iter().any(|near| {
-        let quorum = record.quorum(level, table.placement(), replicas, near);
+        let quorum = record.quorum(level, placement, replicas, near);
         quorum.unwrap_or_else(|_| Quorum::of_count(1)).is_met(some.iter().copied())
     })
 }
