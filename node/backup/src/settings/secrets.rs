@@ -24,6 +24,9 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, BackupError> {
     match read {
         Ok(length) if length as u64 <= FILE_BYTES_MAX => Ok(bytes),
         Ok(_) => Err(wrong(format!("has more than {FILE_BYTES_MAX} bytes: name the right file"))),
+        Err(_) if SharedSecret::is_given_as(path) => Err(BackupError::Settings(
+            "a key is given in place of a path: put it into a file, and name that file".to_owned(),
+        )),
         Err(error) => Err(wrong(format!("cannot be read: {error}"))),
     }
 }
