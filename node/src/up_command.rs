@@ -1,0 +1,204 @@
+//! The command `quoit up`: its arguments, and what it prints. This is a module of the program; `quoit_node::up` has the cluster.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use quoit_cli::{
+    CommandError, command, count_of, node_rows, note, render_nodes_table, say, say_words,
+};
+use quoit_client::{ClientBuilder, with_sources};
+use quoit_node::config::HttpSettings;
+use quoit_node::stop::{StopReason, StopSignals};
+use quoit_node::up::{
+    Cluster, Notice, PreparedNode, READY_TIMEOUT, UpError, UpOptions, parse_distance, prepare,
+};
+use quoit_ring::{VnodeCount, VnodeCountError};
+
+use crate::{Failure, UP_DIRECTORY, bad_input, ca_failure, not_done};
+
+/// Start a cluster on this machine, until Ctrl-C.
+///
+/// The data is kept: the next start with the same directory continues with it.
+/// SIGHUP makes all nodes read their configurations and certificates again.
+/// A node that you start by hand with `quoit serve` belongs to the cluster too, and continues after Ctrl-C.
+#[derive(Debug, Args)]
+pub(crate) struct UpArguments {
+    /// The directory for data, configuration and certificates.
+    #[arg(long, value_name = "DIR", default_value = UP_DIRECTORY)]
+    dir: PathBuf,
+    /// The number of nodes [default: 3]. In an existing directory, nodes join or leave until there are this many.
+    #[arg(long, value_name = "COUNT")]
+    nodes: Option<u16>,
+    /// N, the number of replicas of each key in each datacenter [default: 3, or the number of nodes if that is less].
+    #[arg(long, value_name = "COUNT")]
+    rf: Option<u8>,
+    /// The UDP port of the first node; the others follow, and HTTP is 100 above [default: 7101].
+    #[arg(long, visible_alias = "port", value_name = "PORT")]
+    base_port: Option<u16>,
+    /// Q, the number of virtual nodes: a power of two [default: 1024].
+    #[arg(long, value_name = "COUNT", value_parser = parse_vnodes)]
+    vnodes: Option<VnodeCount>,
+    /// The number of datacenters, dc1, dc2 and so on, over which the nodes are divided evenly [default: 1].
+    #[arg(long, value_name = "COUNT")]
+    datacenters: Option<u16>,
+    /// Delay packets between datacenters, so that their round trip takes this much longer, such as 40ms. It may differ
+    /// at each start [default: no delay].
+    #[arg(long, value_name = "TIME", value_parser = parse_distance)]
+    distance: Option<Duration>,
+}
+
+fn parse_vnodes(text: &str) -> Result<VnodeCount, String> {
+    let count: u32 = text.parse().map_err(|error| format!("{error}"))?;
+    VnodeCount::new(count).map_err(|error: VnodeCountError| error.to_string())
+}
+
+pub(crate) fn up(arguments: UpArguments) -> Result<(), Failure> {
+    let options = UpOptions {
+        directory: arguments.dir,
+        nodes: arguments.nodes,
+        replication: arguments.rf,
+        base_port: arguments.base_port,
+        vnodes: arguments.vnodes,
+        datacenters: arguments.datacenters,
+        distance: arguments.distance,
+    };
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(not_done)?;
+    runtime.block_on(run_cluster(&options))
+}
+
+async fn run_cluster(options: &UpOptions) -> Result<(), Failure> {
+    let prepared = prepare(options).map_err(up_failure)?;
+    // Without --client, a command uses QUOIT_CLIENT. Another terminal may not have the same value.
+    let is_default = options.directory == Path::new(UP_DIRECTORY);
+    if !is_default || std::env::var_os("QUOIT_CLIENT").is_some() {
+        command::suggest_client(command::client_in(&prepared.client_directory));
+    }
+    let program = std::env::current_exe().map_err(not_done)?;
+    let mut signals = StopSignals::listen(false).map_err(not_done)?;
+    if prepared.is_new {
+        note(&format!("made cluster {} in {}", prepared.cluster, options.directory.display()));
+    }
+    let mut cluster = Cluster::start(prepared, &program).await.map_err(up_failure)?;
+    let report = |notice| note(&format!("{notice}"));
+    cluster.manual_nodes().cloned().map(Notice::StartedByHand).for_each(report);
+    let started = cluster.nodes().len() - cluster.manual_nodes().count();
+    if started > 0 {
+        note(&format!("starting {} ...", count_of(started as u64, "node")));
+    }
+    let ready = tokio::select! {
+        ready = async {
+            cluster.wait_ready(READY_TIMEOUT).await?;
+            cluster.resize().await
+        } => ready,
+        reason = wait_for_stop(&mut signals, || {}) => {
+            note(&format!("{reason}"));
+            cluster.stop(report).await;
+            return Ok(());
+        }
+    };
+    let result = match ready {
+        Ok(()) => {
+            print_cluster(&cluster).await;
+            cluster.left_nodes().map(Notice::Left).for_each(report);
+            let reloader = cluster.reloader();
+            tokio::select! {
+                error = cluster.watch(report) => Err(up_failure(error)),
+                reason = wait_for_stop(&mut signals, || reloader.reload()) => {
+                    note(&format!("{reason}"));
+                    Ok(())
+                }
+            }
+        }
+        Err(error) => Err(up_failure(error)),
+    };
+    cluster.stop(report).await;
+    result
+}
+
+/// Returns when the cluster is to stop. Calls `reload` for each SIGHUP that comes while the terminal is open. Without
+/// a terminal, SIGHUP means that the session that started the cluster has ended; it then stops, unless `nohup` was used.
+async fn wait_for_stop(signals: &mut StopSignals, reload: impl Fn()) -> StopReason {
+    loop {
+        let reason = signals.next().await;
+        if reason != StopReason::Hangup || !signals.outlives_hangup() {
+            return reason;
+        }
+        reload();
+    }
+}
+
+/// Prints the nodes, as a client sees them, and commands to try.
+async fn print_cluster(cluster: &Cluster) {
+    let builder = ClientBuilder::from_directory(cluster.client_directory());
+    let connected = match builder {
+        Ok(builder) => builder.connect().await,
+        Err(error) => Err(error),
+    };
+    match connected {
+        Ok(client) => {
+            let record = client.record();
+            let mut rows = node_rows(&record, |_| "serving".to_owned());
+            rows.retain(|row| cluster.stays(row.id));
+            say(render_nodes_table(&rows).trim_end());
+            client.close().await;
+            let processes = cluster.process_ids();
+            let processes: Vec<String> =
+                processes.map(|(id, process)| format!("{id} is process {process}")).collect();
+            say_words(&processes.join(", "));
+            // `cluster.nodes()` also contains nodes that leave or have just left.
+            let is_member = |node: &&PreparedNode| {
+                let id = node.config.node.id;
+                cluster.stays(id) && record.member(id).is_some()
+            };
+            let serving = cluster.nodes().iter().filter(is_member).map(|node| &node.config.http);
+            let serving: Vec<_> = serving.filter(|http| http.data).collect();
+            if let Some(first) = serving.first() {
+                let addresses: Vec<_> = serving.iter().map(|http| http.url("/v1/tables")).collect();
+                say_words(&format!("data by HTTP: {}", addresses.join(", ")));
+                say(&format!("DynamoDB endpoint: {}", first.url("")));
+            }
+            if let Some(node) = cluster.nodes().iter().find(|node| node.config.http.page) {
+                say(&format!("web page: {}", node.config.http.url("/")));
+            }
+        }
+        Err(error) => {
+            note(&format!("the nodes serve, but no client can connect: {}", with_sources(&error)))
+        }
+    }
+    let program = command::client();
+    // With a certificate of its own or with tokens, a request needs more than the address.
+    let is_open =
+        |http: &HttpSettings| http.data && http.tls.is_none() && http.token_file.is_none();
+    let first = cluster.nodes().first().filter(|node| is_open(&node.config.http));
+    let by_http = first.map_or_else(String::new, |node| {
+        format!("  curl {}\n", node.config.http.url("/v1/tables/carts/keys/alice"))
+    });
+    say(&format!(
+        "\nTry in another terminal:\n  {program} tables create carts --policy siblings\n  {program} put \
+         carts alice '3 apples'\n  {program} get carts alice\n{by_http}\nCtrl-C stops all nodes; the data \
+         is kept."
+    ));
+}
+
+fn up_failure(error: UpError) -> Failure {
+    match error {
+        UpError::Option(_)
+        | UpError::Contradiction { .. }
+        | UpError::NotOurs { .. }
+        | UpError::Manifest { .. }
+        | UpError::Config(_) => bad_input(error),
+        UpError::Authority(error) => ca_failure(error.into()),
+        UpError::Members(CommandError::BadInput(_)) => bad_input(error),
+        UpError::Busy(_)
+        | UpError::PortInUse { .. }
+        | UpError::Listen { .. }
+        | UpError::File { .. }
+        | UpError::Start { .. }
+        | UpError::Died { .. }
+        | UpError::NotReady { .. }
+        | UpError::Members(_)
+        | UpError::AllDied(_) => not_done(error),
+    }
+}
