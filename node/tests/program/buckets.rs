@@ -30,17 +30,18 @@ fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
     let expected = ["names", "carts"].map(|table| held(&connected, table));
 
     schedule(&up, &server, scratch.path());
-    let name = up.json(&["backup", "now"])["name"].as_str().expect("a name").to_owned();
-    assert!(up.run(&["backup", "list"]).contains(&format!("{name}  complete")));
-    assert!(up.run(&["backup"]).contains(URL));
-    assert_eq!(up.json(&["status"])["backups"]["interval_seconds"], 300 * 86_400);
-    assert!(server.objects().values().all(|object| !contains(object, "value 1")));
     let mut shorter = vec!["backup", "schedule", "--every", "300d", "--keep", "3m", "--to", URL];
     up.fails(&shorter, 2, "is shorter than the present 400d");
     assert!(up.run(&["backup"]).contains("kept for 400d"));
     shorter[5] = "399d";
     shorter.push("--yes");
     assert!(up.run(&shorter).contains("kept for 399d"));
+    // Each change of the schedule makes a backup too. This one is the latest.
+    let name = up.json(&["backup", "now"])["name"].as_str().expect("a name").to_owned();
+    assert!(up.run(&["backup", "list"]).contains(&format!("{name}  complete")));
+    assert!(up.run(&["backup"]).contains(URL));
+    assert_eq!(up.json(&["status"])["backups"]["interval_seconds"], 300 * 86_400);
+    assert!(server.objects().values().all(|object| !contains(object, "value 1")));
     for command in [["backup", "verify"], ["backup", "list"], ["restore", "folder"]] {
         let line = [&command[..], &["--key-file", "wrong"]].concat();
         up.fails(&line, 2, "--key-file would have no effect without a bucket");

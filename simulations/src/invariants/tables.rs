@@ -56,7 +56,8 @@ impl Tables {
         for (id, before) in std::mem::replace(&mut self.current, now) {
             let name = &before.name;
             if let Some(now) = self.current.get(&id) {
-                let replication = if now.is_rescaled { now } else { &before }.options.replication;
+                let TableOptions { replication, .. } =
+                    if now.is_rescaled { now } else { &before }.options;
                 let allowed = TableOptions { replication, ..before.options.clone() };
                 let is_kept = now.name == *name && TableAlteration::reaches(&allowed, &now.options);
                 self.verdict.expect(is_kept, || format!("{before:?} has become {now:?}"));
