@@ -72,7 +72,10 @@ impl ReplicaPlan {
             let (name, effect) = (&table.name, self.effect(table, to));
             let bytes = |copies: usize| match sizes.get(table.id) {
                 Some(size) => {
-                    format!(", about {}", bytes_text(size.bytes.saturating_mul(copies as u64)))
+                    format!(
+                        ", about {} in all",
+                        bytes_text(size.bytes.saturating_mul(copies as u64))
+                    )
                 }
                 None => String::new(),
             };
