@@ -42,6 +42,13 @@ impl Replicas {
 }
 
 impl Table {
+    /// The table as it would be with these numbers, to check its levels. Its placement means nothing.
+    pub fn with_replicas(&self, replicas: &Replicas) -> Self {
+        let mut table = self.clone();
+        table.set_replicas(replicas.clone(), Placement::NONE);
+        table
+    }
+
     /// Gives the table these numbers. `placement` names them if there is one for each datacenter.
     pub(crate) fn set_replicas(&mut self, replicas: Replicas, placement: Placement) {
         let is_plain = replicas.datacenters.is_empty();

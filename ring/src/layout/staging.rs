@@ -152,7 +152,15 @@ impl Draft {
                 return Err(Rejected::DatacenterTooSmall { datacenter, staying, needed });
             }
         }
-        self.record.tables.iter().try_for_each(|table| check_levels(table, datacenters))
+        self.record.tables.iter().try_for_each(|table| check_levels(table, datacenters))?;
+        // A table whose N changes ends with one of two sets of numbers, and neither is its present one.
+        for rescaling in self.layout.applied_rescalings() {
+            let Some(table) = self.record.table_by_id(rescaling.table) else { continue };
+            for replicas in [&rescaling.from, &rescaling.to] {
+                check_levels(&table.with_replicas(replicas), datacenters)?;
+            }
+        }
+        Ok(())
     }
 }
 

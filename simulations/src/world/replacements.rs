@@ -40,9 +40,13 @@ impl World {
                     capacity: 1,
                 });
             }
-            if let Some(table) =
-                record.tables.iter().find(|table| self.needs_lost_replicas(&record, table))
-            {
+            // A table whose N changes ends with one of two sets of numbers.
+            let later = layout.applied_rescalings().flat_map(|it| {
+                let table = record.table_by_id(it.table);
+                [&it.from, &it.to].map(|numbers| Some(table?.with_replicas(numbers)))
+            });
+            let mut tables = record.tables.iter().cloned().chain(later.flatten());
+            if let Some(table) = tables.find(|table| self.needs_lost_replicas(&record, table)) {
                 self.lower_levels(cluster, table.id, table.name.clone());
                 return None;
             }

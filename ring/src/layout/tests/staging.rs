@@ -68,6 +68,20 @@ fn replicas_that_change_without_the_configuration_number_are_noticed() {
 }
 
 #[test]
+fn a_datacenter_cannot_go_if_a_level_needs_its_replicas_after_a_change_of_n() {
+    let record = three_and_two(Some((3, 2)), Level::Two);
+    let (table, mut datacenters) = (record.tables[0].id, record.tables[0].datacenters.clone());
+    datacenters[1].1 = 1;
+    let replicas = crate::Replicas { most: 3, datacenters };
+    let going = Change::Stage([1, 2, 3].map(remove).to_vec());
+    after(&record, &going);
+    let staged = after(&record, &Change::StageReplicas(table, replicas.clone()));
+    let running = after(&staged, &Change::Rescale(vec![(table, replicas)]));
+    let unmet = UnmetLevel { table: "t1".to_owned(), level: Level::Two, replicas: 1 };
+    refused(&running, &going, &Rejected::UnmetLevel(unmet));
+}
+
+#[test]
 fn a_datacenter_cannot_go_if_a_level_needs_its_replicas() {
     let unmet = UnmetLevel { table: "t1".to_owned(), level: Level::Three, replicas: 2 };
     let unmet = Rejected::UnmetLevel(unmet);
