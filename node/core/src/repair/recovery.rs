@@ -278,12 +278,12 @@ impl Recovery {
         }
     }
 
-    /// Whether this node is being refilled for a placement, or has not stored the end of that yet.
+    /// Whether this node is being refilled for a placement, or has not stored the end of that yet. Virtual nodes without a seat
+    /// are never refilled, and need not be: a learner distrusts all that it copies.
     pub(crate) fn is_refilling(&self, placement: Placement) -> bool {
         let is_owned = |vnode| self.seats.as_ref().is_none_or(|it| it.owned.contains(&vnode));
         self.distrusted().any(|(vnode, it)| {
-            it.concerns(placement)
-                && (is_owned(vnode) || it != Distrust::All || self.is_trusting(vnode))
+            it.concerns(placement) && (is_owned(vnode) || self.is_trusting(vnode))
         })
     }
 

@@ -361,6 +361,17 @@ fn while_members_change_only_owners_are_refilled() {
 }
 
 #[test]
+fn a_placement_is_being_refilled_only_where_the_node_has_a_seat() {
+    let (record, placement) = (with_layout(record(5, &[(3, Level::Quorum)])), Placement::new(3));
+    for vnode in record.vnodes.all() {
+        let mut recovery = Recovery::default();
+        recovery.on_owners(&record, OWN);
+        recovery.add(&[vnode], Some(placement));
+        assert_eq!(recovery.is_refilling(placement), record.has_seat(OWN, vnode));
+    }
+}
+
+#[test]
 fn merges_from_before_a_change_of_owners_do_not_count() {
     let mut record = with_layout(record(3, &[(3, Level::Quorum)]));
     let (mut recovery, vnode) = (recovery(), VnodeIndex(1));
