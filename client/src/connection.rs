@@ -56,7 +56,7 @@ pub(crate) enum LinkEvent {
         link: LinkId,
         failure: LinkFailure,
     },
-    /// The contact points have these addresses now.
+    /// The host names of the contact points have resolved to these addresses.
     Resolved {
         addresses: Vec<SocketAddr>,
     },

@@ -89,7 +89,7 @@ pub enum Event {
         /// The message.
         response: ClientResponse,
     },
-    /// The names of the contact points stand for these addresses now. The driver resolves the names again and again while
+    /// The host names of the contact points have resolved to these addresses. The driver keeps resolving them while
     /// [`Session::is_cut_off`].
     Resolved {
         /// The addresses of all contact points.

@@ -84,7 +84,7 @@ pub(super) async fn restart_elsewhere(
     Ok(description)
 }
 
-/// The places after the nodes `moving` have taken each other's, or places that no node has had until now.
+/// Draws new places for the nodes in `moving`. With `is_swap` they exchange their places; otherwise they get unused ones.
 fn draw_places(before: &[u8], moving: &[usize], is_swap: bool, random: &mut Rng) -> Vec<u8> {
     let mut taken: Vec<u8>;
     if is_swap {

@@ -2,7 +2,7 @@
 //!
 //! When a backup is due, each node makes a snapshot, its **part**. It uploads the files that the bucket lacks, and then the
 //! part's manifest. Nodes exchange no messages about backups: the schedule is in the cluster record, and everything else is
-//! in the bucket. So whoever has the bucket and the key can tell which backups are complete, also when no node is left.
+//! in the bucket. So the bucket and the key are enough to tell which backups are complete, even if no node is left.
 //!
 //! | module | contents |
 //! |---|---|

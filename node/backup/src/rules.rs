@@ -29,7 +29,7 @@ impl Timetable {
         Self { started, slot: None, requested: None }
     }
 
-    /// The backup whose part the node must make now, if any. Ask again afterwards, because two may be due.
+    /// The backup for which the node has to make its part, if any. Call this again afterwards, because two may be due.
     pub(crate) fn due(&mut self, schedule: &Schedule, now: BackupTime) -> Option<BackupTime> {
         let started = self.started;
         let is_timely = |time| time >= started && now.since(time) <= LATE_SECONDS_MAX;
@@ -152,7 +152,7 @@ pub fn has_come(time: BackupTime, now: BackupTime) -> bool {
 /// Whether a node may delete the object of a file.
 ///
 /// A file that the node still has may be part of its next backup. A deletion that has timed out may take effect at any later
-/// time, and would then hit that backup. A file that the node no longer has never comes back.
+/// time, and would then hit that backup. A file that the node has deleted is safe, because no later backup can use it.
 pub(crate) fn is_garbage(is_named_by_manifest: bool, is_on_node: bool) -> bool {
     !is_named_by_manifest && !is_on_node
 }

@@ -84,7 +84,7 @@ struct State {
     part_problem: Option<String>,
     /// Why the last step in the bucket has failed.
     bucket_problem: Option<String>,
-    /// Whether a part was made after this failure. Whoever waits for this part needs the result of the next attempt.
+    /// Whether a part was made after this failure. Then the failure is outdated, and a command waits for the next attempt.
     is_retrying: bool,
     /// The time of the newest complete backup, if any; `None` until the node has tried to find it.
     newest_complete: Option<Option<BackupTime>>,

@@ -151,7 +151,7 @@ impl<'a> Survey<'a> {
         Ok(Backup { time, choice: rules::choose(&parts), parts, unusable })
     }
 
-    /// The newest complete backup among those whose times `counts` accepts.
+    /// The newest complete backup. Backups are skipped if `counts` returns `false` for their time.
     pub(crate) fn newest_complete(
         &mut self,
         counts: impl Fn(BackupTime) -> bool,

@@ -72,7 +72,7 @@ pub(super) fn start(
             .is_ok_and(|found| found.backups.iter().any(|backup| !backup.unusable.is_empty()));
         inspector.state().inspections.end(number, result.map_err(|error| with_sources(&error)));
         if has_damage {
-            // The agent may be able to repair it, and the status must not name a backup that is no longer complete.
+            // Wakes the agent: it may be able to repair the damage, and must find out again which backup is complete.
             inspector.change(|_| {});
         }
     })?;

@@ -4,7 +4,7 @@
 //! access tokens. Ed25519 signatures need no random numbers, so all hosts compute the same certificates. The derivations
 //! must never change.
 //!
-//! Whoever has the secret is the authority. While it is replaced, the file has two secrets: nodes trust the authorities of
+//! The secret is enough to issue any certificate. While it is replaced, the file has two secrets: nodes trust the authorities of
 //! both, and issue with the first.
 
 use std::fmt;

@@ -21,7 +21,7 @@ impl NodeCore {
         self.on_record_events(events, now, effects);
     }
 
-    /// Why the claim of a name must not be proposed now. `None` for other changes.
+    /// The reason to refuse the claim of a name. `None` if the claim may be proposed, or if the change is no claim.
     pub(super) fn claim_refusal(&self, change: &MembersChange) -> Option<Failure> {
         let MembersChange::Claim(applicant) = change else { return None };
         let is_running =

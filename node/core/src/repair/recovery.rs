@@ -133,8 +133,8 @@ impl Seats {
         self.learned.get(&vnode).is_some_and(|it| distrust == Distrust::Of((*it).into()))
     }
 
-    /// Adds the placements that a rescaling keeps distrusted to those that are `left` after a refill. `None` if the
-    /// distrust stays as it is then.
+    /// The placements that stay distrusted after a refill: those in `left`, and those that a rescaling keeps distrusted.
+    /// `None` if the store need not change its distrust, or cannot store that many placements.
     fn with_rescaled(
         &self,
         vnode: VnodeIndex,
