@@ -44,7 +44,7 @@ use quoit_ring::{HybridTime, NodeId};
 use quoit_storage::codec;
 use quoit_storage::version::{Content, OutOfLineValue, SiblingSet, Version};
 
-use self::operation::{Progress, not_done};
+use self::operation::{Progress, Routing, not_done};
 use self::quorum::Tally;
 use crate::cluster::Cluster;
 pub use crate::messages::parts::SET_BYTES_MAX;
@@ -78,10 +78,17 @@ impl Repetition {
     }
 }
 
-/// Whether an operation that lacks answers may still succeed under another cluster record: its deadline has not
-/// passed, and members have changed at least once. Until their first change, the owners of keys stay the same.
-fn may_try_again(deadline: Instant, turn: &Turn<'_>) -> bool {
-    turn.cluster.may_owners_change() && turn.instant() < deadline
+/// Whether a replica that has refused may serve the request once both nodes follow the same cluster record.
+fn is_of_other_record(refusal: &Refusal, routing: Routing, turn: &Turn<'_>) -> bool {
+    match refusal {
+        // Until members change for the first time, the owners of keys stay the same.
+        Refusal::WrongConfiguration => turn.cluster.may_owners_change(),
+        // The client may have been told of a new table before this replica has saved the record.
+        Refusal::UnknownTable => {
+            turn.cluster.record().is_ok_and(|it| !it.is_dropped(routing.table))
+        }
+        _ => false,
+    }
 }
 
 /// The primaries in the order in which they are read: the most responsive first. In a joint configuration the

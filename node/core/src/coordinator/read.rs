@@ -57,7 +57,7 @@ use super::floors::{Floors, understands_floors};
 use super::operation::{OperationId, Origin, Progress, Routing};
 use super::portion::{SplitMerge, gives_parts};
 use super::quorum::Tally;
-use super::{Repetition, describe_refusal, reading_order, too_few_answers};
+use super::{Repetition, describe_refusal, is_of_other_record, reading_order, too_few_answers};
 use crate::messages::peer::{PeerRead, Refusal, WireSet};
 use crate::replica::{ReplicaAnswer, ReplicaRequest};
 use crate::shard::hedge_delay::HedgeDelays;
@@ -371,7 +371,7 @@ impl ReadOperation {
                 _ => self.conclude(turn, floors),
             };
         }
-        self.is_other_record |= *refusal == Refusal::WrongConfiguration;
+        self.is_other_record |= is_of_other_record(refusal, self.routing, turn);
         if *refusal == Refusal::Unreadable && !self.to_rebuild.contains(&node) {
             self.to_rebuild.push(node);
         }

@@ -38,7 +38,8 @@ use super::floors::{Floors, understands_floors};
 use super::operation::{OperationId, Origin, Progress, Routing};
 use super::quorum::Tally;
 use super::{
-    Repetition, describe_refusal, expiry, live_siblings, portion, reading_order, too_few_answers,
+    Repetition, describe_refusal, expiry, is_of_other_record, live_siblings, portion,
+    reading_order, too_few_answers,
 };
 use crate::messages::peer::{PeerPage, Refusal, WireRow};
 use crate::replica::{PAGE_ROWS_MAX, ReplicaAnswer, ReplicaRequest};
@@ -241,7 +242,7 @@ impl ScanOperation {
                 }
             }
             Err(refusal) => {
-                self.is_other_record |= refusal == Refusal::WrongConfiguration;
+                self.is_other_record |= is_of_other_record(&refusal, self.parts.routing, turn);
                 self.trouble = Some(describe_refusal(node, &refusal));
                 self.parts.tally.refuse(node);
                 self.ask_next(turn);

@@ -34,7 +34,7 @@ use super::expiry::ValueExpiry;
 use super::operation::{OperationId, Origin, Progress, Routing, not_done};
 use super::quorum::Tally;
 use super::unacknowledged::UnacknowledgedWrite;
-use super::{SET_BYTES_MAX, describe_refusal, shortage_of};
+use super::{SET_BYTES_MAX, describe_refusal, is_of_other_record, shortage_of};
 use crate::messages::peer::Refusal;
 use crate::repair::hints::Hints;
 use crate::replica::{self, ReplicaAnswer};
@@ -373,7 +373,7 @@ impl WriteOperation {
                 if refusal == Refusal::Unreadable && !self.tally.is_learner(from) {
                     turn.outbox.request_rebuild(self.routing, self.key.clone(), from);
                 }
-                if refusal == Refusal::WrongConfiguration {
+                if is_of_other_record(&refusal, self.routing, turn) {
                     self.other_record.push(from);
                 }
                 self.trouble = Some(describe_refusal(from, &refusal));

@@ -175,6 +175,45 @@ fn a_node_with_an_older_record_refuses_requests_and_then_gets_the_newer_one() {
 }
 
 #[test]
+fn requests_wait_for_a_replica_that_has_not_saved_the_record_with_their_new_table() {
+    for (kind, policy) in (0..3)
+        .flat_map(|kind| [ConflictPolicy::Latest, ConflictPolicy::Siblings].map(|it| (kind, it)))
+    {
+        let (mut world, _) = World::with_table(8, 3, options(ConflictPolicy::Latest));
+        world.machine_mut(node(3)).layout.sync_us = 100_000;
+        let change =
+            quoit_protocol::TableChange::Create { name: "u".to_owned(), options: options(policy) };
+        let request =
+            world.send(node(1), quoit_protocol::ChangeTables { change, deadline_ms: 5_000 });
+        assert!(matches!(world.wait(request), ClientResponse::Record(_)));
+        assert_eq!(world.record(node(3)).table("u"), None);
+        let table = world.record(node(1)).table("u").expect("just made").id;
+        let head =
+            quoit_protocol::Head { level: Some(Level::All), ..world.head(node(1), table, b"k") };
+        let message: quoit_protocol::ClientRequest = match kind {
+            0 => {
+                quoit_protocol::Write { head, ..world.write(node(1), table, put("k", "v")) }.into()
+            }
+            1 => Get { head, key: key("k"), at_least: Seen::default() }.into(),
+            _ => quoit_protocol::Scan {
+                head,
+                partition: "k".into(),
+                from: "".into(),
+                to: None,
+                limit: 1,
+            }
+            .into(),
+        };
+        let request = world.send(node(1), message);
+        let response = world.wait(request);
+        assert!(
+            !matches!(response, ClientResponse::Failure(_)),
+            "{policy}, request {kind}: {response:?}"
+        );
+    }
+}
+
+#[test]
 fn an_answer_for_the_previous_process_is_ignored_after_a_restart() {
     let (mut world, table) = World::with_table(9, 3, options(ConflictPolicy::Latest));
     world.machine_mut(node(2)).layout.sync_us = 1_000_000;

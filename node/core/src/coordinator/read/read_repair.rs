@@ -8,6 +8,7 @@ use quoit_storage::codec;
 use super::super::describe_refusal;
 use super::super::floors::is_refused_by_floor;
 use super::{FETCH_SLOT, FETCHES_MAX, Phase, ReadOperation};
+use crate::coordinator::is_of_other_record;
 use crate::coordinator::operation::Progress;
 use crate::messages::peer::Refusal;
 use crate::shard::raised_floors::RaisedFloors;
@@ -139,7 +140,7 @@ impl ReadOperation {
                 }
             }
             Err(refusal) => {
-                self.is_other_record |= refusal == Refusal::WrongConfiguration;
+                self.is_other_record |= is_of_other_record(&refusal, self.routing, turn);
                 self.trouble = Some(describe_refusal(node, &refusal));
                 // The replica has left `asked`, so `write_back_to_others` would choose it again if it stayed in the
                 // order.

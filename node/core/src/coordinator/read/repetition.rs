@@ -6,7 +6,6 @@ use quoit_protocol::Failure;
 use super::super::{OTHER_RECORD_MS, Repetition};
 use super::{Phase, ReadOperation, ReadParts};
 use crate::admission;
-use crate::coordinator::may_try_again;
 use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
 use crate::turn::Turn;
 
@@ -67,7 +66,7 @@ impl ReadOperation {
     /// follow the same one. Then it waits, and begins again after [`OTHER_RECORD_MS`]. Returns whether it does.
     pub(super) fn waits_for_record(&mut self, turn: &Turn<'_>) -> bool {
         let waits = self.is_other_record
-            && may_try_again(self.deadline, turn)
+            && turn.instant() < self.deadline
             && !self.is_rebuild()
             && !matches!(self.phase, Phase::Answered { .. });
         if waits {

@@ -9,6 +9,7 @@ use super::super::describe_refusal;
 use super::super::floors::is_refused_by_floor;
 use super::{ScanOperation, WRITE_BACK_SLOT};
 use crate::coordinator::floors::under_floor;
+use crate::coordinator::is_of_other_record;
 use crate::coordinator::operation::Progress;
 use crate::messages::peer::{PeerMerge, Refusal, wire_values};
 use crate::replica::ReplicaRequest;
@@ -121,7 +122,7 @@ impl ScanOperation {
                 return self.begin_round_with(node, turn);
             }
             Err(refusal) => {
-                self.is_other_record |= *refusal == Refusal::WrongConfiguration;
+                self.is_other_record |= is_of_other_record(refusal, self.parts.routing, turn);
                 self.trouble = Some(describe_refusal(node, refusal));
                 self.write_back_elsewhere(row, turn);
             }

@@ -6,7 +6,6 @@ use quoit_protocol::Failure;
 use super::super::{OTHER_RECORD_MS, Repetition};
 use super::{ScanOperation, ScanParts};
 use crate::admission;
-use crate::coordinator::may_try_again;
 use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
 use crate::turn::Turn;
 
@@ -48,7 +47,7 @@ impl ScanOperation {
     /// - for the end of the move, if only the new list of a joint configuration lacks answers. The next configuration
     ///   ends the pause.
     pub(super) fn waits_for_record(&mut self, turn: &Turn<'_>) -> bool {
-        if !may_try_again(self.parts.deadline, turn) {
+        if turn.instant() >= self.parts.deadline {
             return false;
         }
         let tally = &self.parts.tally;

@@ -9,7 +9,6 @@ use quoit_ring::NodeId;
 use super::super::OTHER_RECORD_MS;
 use super::WriteOperation;
 use crate::admission;
-use crate::coordinator::may_try_again;
 use crate::coordinator::operation::{Progress, Routing};
 use crate::coordinator::quorum::Tally;
 use crate::turn::Turn;
@@ -74,7 +73,7 @@ impl WriteOperation {
         }
         let is_possible = !self.other_record.is_empty()
             && self.sent_set.is_some()
-            && may_try_again(self.deadline, turn);
+            && turn.instant() < self.deadline;
         if !is_possible {
             return false;
         }
