@@ -33,6 +33,7 @@ mod size_text;
 mod spelling;
 mod table;
 mod token;
+pub mod tracking;
 mod unmet;
 
 use std::fmt;

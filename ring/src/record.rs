@@ -56,7 +56,7 @@ pub struct ClusterRecord {
     pub owners: Vec<Vec<u16>>,
     /// For each virtual node its configuration number, which changes with its owners.
     pub configurations: Vec<ConfigurationNumber>,
-    /// The tables, ascending by id.
+    /// The tables, ascending by id. In a node's record, hidden tables are among them.
     pub tables: Vec<Table>,
     /// The id that the next table gets.
     pub table_id_next: TableId,
@@ -131,7 +131,7 @@ impl ClusterRecord {
         let replicas_max = self.members.len() + separate.map_or(0, |layout| layout.former.len());
         self.check_with(|table| {
             table.is_well_formed()
-                && table.check(replicas_max).is_ok()
+                && (table.is_hidden() || table.check(replicas_max).is_ok())
                 && table.check_schema().is_ok()
         })
     }
@@ -170,6 +170,10 @@ impl ClusterRecord {
         let names: BTreeSet<&str> = self.tables.iter().map(|table| table.name.as_str()).collect();
         if names.len() != self.tables.len() {
             return wrong("two of its tables have one name");
+        }
+        // The record that clients get has neither an extension nor hidden tables.
+        if self.extension.is_some() {
+            self.check_hidden_tables()?;
         }
         if self.voters.is_empty()
             || self.voters.len() > VOTERS_MAX
@@ -445,9 +449,9 @@ impl ClusterRecord {
         Some(&self.members[at])
     }
 
-    /// The table with this name.
+    /// The table with this name. Hidden tables are not found.
     pub fn table(&self, name: &str) -> Option<&Table> {
-        self.tables.iter().find(|table| table.name == name)
+        self.visible_tables().find(|table| table.name == name)
     }
 
     /// The table with this id.

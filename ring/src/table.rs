@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::placement::PLACEMENT_MIN;
+use crate::tracking::Tracking;
 use crate::{Level, LevelError, Placement, Replicas};
 
 pub use schema::{SchemaError, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
@@ -155,7 +156,7 @@ pub(crate) fn is_table_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_name_character)
 }
 
-fn is_name_character(character: char) -> bool {
+pub(crate) fn is_name_character(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '_' | '-' | '.')
 }
 
@@ -231,6 +232,10 @@ pub struct Table {
     /// The placement of the table while its N changes ([`Rescaling`](crate::layout::Rescaling)). Then `options` and
     /// `datacenters` have the greater of the former and the future numbers. Clients never see such a placement.
     pub temporary_placement: Option<Placement>,
+    /// The feeds and indexes, if the table has ever had one.
+    pub tracking: Option<Arc<Tracking>>,
+    /// For a hidden table: the table whose events or index entries it keeps. Clients never see such a table.
+    pub owner: Option<TableId>,
 }
 
 impl Table {
@@ -246,6 +251,8 @@ impl Table {
             schema: None,
             is_rescaled: false,
             temporary_placement: None,
+            tracking: None,
+            owner: None,
         }
     }
 

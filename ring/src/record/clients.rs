@@ -9,13 +9,14 @@ use crate::layout::Rescaling;
 use crate::{Level, Table};
 
 impl ClusterRecord {
-    /// The record without its access rules, and without its layout, which clients of the first release refuse. If
+    /// The record without its access rules and hidden tables, and without its layout, which clients of the first release refuse. If
     /// datacenters count separately, each table says so by its number of replicas in each of them.
     ///
     /// A single datacenter is shown as one that does not count separately wherever that names the same replicas. So
     /// clients of all releases use local levels there without naming it.
     pub fn for_clients(&self) -> Self {
         let mut shown = Self { layout: None, extension: None, ..self.clone() };
+        shown.tables.retain(|table| !table.is_hidden());
         shown.show_least_replicas(self.rescaling());
         if self.layout.is_none() || !self.is_separate() {
             return shown;

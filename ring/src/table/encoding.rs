@@ -10,7 +10,8 @@
 //! A table with numbers of replicas for datacenters is encoded with the greatest of them as its N, which older clients
 //! accept. The name of its placement is an additional field.
 //!
-//! A schema is an additional field too. Older clients skip it, and see a `register` table. So are the marks of a rescaling.
+//! A schema is an additional field too. Older clients skip it, and see a `register` table. So are the marks of a rescaling,
+//! feeds and indexes.
 
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{ConflictPolicy, Table, TableId, TableOptions, TableSchema};
 use crate::Placement;
+use crate::tracking::Tracking;
 
 /// A table as it is decoded.
 #[derive(Deserialize)]
@@ -41,6 +43,10 @@ pub(super) struct EncodedTable {
     is_rescaled: bool,
     #[serde(default)]
     temporary_placement: Option<Placement>,
+    #[serde(default)]
+    tracking: Option<Tracking>,
+    #[serde(default)]
+    owner: Option<TableId>,
 }
 
 impl From<EncodedTable> for Table {
@@ -56,6 +62,8 @@ impl From<EncodedTable> for Table {
             schema,
             is_rescaled,
             temporary_placement,
+            tracking,
+            owner,
         } = table;
         if is_register {
             options.policy = ConflictPolicy::Register;
@@ -73,6 +81,8 @@ impl From<EncodedTable> for Table {
             schema,
             is_rescaled,
             temporary_placement,
+            tracking: tracking.map(Arc::new),
+            owner,
         }
     }
 }
@@ -88,10 +98,13 @@ impl Serialize for Table {
             schema,
             is_rescaled,
             temporary_placement,
+            tracking,
+            owner,
         } = self;
         let is_register = options.policy == ConflictPolicy::Register;
         let has_datacenters = !datacenters.is_empty();
-        if !is_altered && !is_register && !has_datacenters && schema.is_none() && !is_rescaled {
+        let has_later_parts = schema.is_some() || *is_rescaled || tracking.is_some();
+        if !is_altered && !is_register && !has_datacenters && !has_later_parts {
             let mut fields = serializer.serialize_struct("Table", 3)?;
             fields.serialize_field("id", id)?;
             fields.serialize_field("name", name)?;
@@ -108,6 +121,8 @@ impl Serialize for Table {
             schema.is_some(),
             *is_rescaled,
             temporary_placement.is_some(),
+            tracking.is_some(),
+            owner.is_some(),
         ];
         let further = further.into_iter().filter(|is_present| *is_present).count();
         let mut fields = serializer.serialize_map(Some(4 + further))?;
@@ -132,6 +147,12 @@ impl Serialize for Table {
         }
         if let Some(placement) = temporary_placement {
             fields.serialize_entry("temporary_placement", placement)?;
+        }
+        if let Some(tracking) = tracking {
+            fields.serialize_entry("tracking", &**tracking)?;
+        }
+        if let Some(owner) = owner {
+            fields.serialize_entry("owner", owner)?;
         }
         fields.end()
     }

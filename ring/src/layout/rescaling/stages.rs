@@ -247,6 +247,7 @@ impl Draft {
             // A fixed number was a majority of the former N.
             (table.options.read_level, table.options.write_level) = (Level::Quorum, Level::Quorum);
         }
+        self.record.renew_hidden_tables();
         self.begin_stage(Stage::Announcing, Some(temporary))
     }
 
@@ -260,6 +261,7 @@ impl Draft {
         let table = &mut record.tables[at];
         table.set_replicas(from.combined(&to, u8::max), temporary);
         table.temporary_placement = Some(temporary);
+        record.renew_hidden_tables();
         // A plan may still add the members that are missing.
         let Ok(widened) = widen_beside(&record, &before, temporary) else { return Ok(false) };
         (self.record.tables, self.record.owners) = (widened.tables, widened.owners);
@@ -301,6 +303,7 @@ impl Draft {
         table.set_replicas(rescaling.target().clone(), placement);
         table.temporary_placement = None;
         rescaling.taken.clear();
+        self.record.renew_hidden_tables();
         self.advance_all()?;
         Ok(self.begin_stage(Stage::Merging, None))
     }

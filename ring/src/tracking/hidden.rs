@@ -1,0 +1,73 @@
+//! Hidden tables: the log of a tracked table, and its global indexes.
+//!
+//! They are `register` tables of the cluster record like any other, so repair and moves need not know of them. Only nodes read
+//! and write them, and the record that clients get lacks them.
+//!
+//! Invariant: a hidden table has the placement of its **owner**, and exists exactly as long as the owner names it.
+
+use super::Index;
+use crate::{ClusterRecord, ConflictPolicy, RecordError, Table, TableId, TableOptions};
+
+impl Table {
+    /// Whether only nodes use this table, for the feed or an index of another one.
+    pub fn is_hidden(&self) -> bool {
+        self.owner.is_some()
+    }
+
+    /// The ids of the table's hidden tables.
+    pub fn hidden_tables(&self) -> impl Iterator<Item = TableId> {
+        let is_global = |index: &&Index| !index.definition.is_local();
+        let log = self.tracking.as_ref().map(|tracking| tracking.log);
+        log.into_iter().chain(self.indexes().iter().filter(is_global).map(|index| index.id))
+    }
+
+    /// The hidden table of this one with an id. No user's table can have its name, which contains a slash.
+    fn hidden_table(&self, id: TableId) -> Self {
+        let index = self.indexes().iter().find(|index| index.id == id);
+        let name = match index {
+            Some(index) => format!("{}/index/{}", self.name, index.definition.name),
+            None => format!("{}/log", self.name),
+        };
+        let (replication, policy) = (self.options.replication, ConflictPolicy::Register);
+        Self {
+            owner: Some(self.id),
+            datacenters: self.datacenters.clone(),
+            is_rescaled: self.is_rescaled,
+            temporary_placement: self.temporary_placement,
+            ..Self::new(id, name, TableOptions { replication, policy, ..TableOptions::default() })
+        }
+    }
+}
+
+impl ClusterRecord {
+    /// The tables that users have created, ascending by id.
+    pub fn visible_tables(&self) -> impl Iterator<Item = &Table> {
+        self.tables.iter().filter(|table| !table.is_hidden())
+    }
+
+    /// Derives the hidden tables anew from their owners. Call it after each change of a table's feeds, indexes or replicas, and
+    /// after a drop.
+    pub fn renew_hidden_tables(&mut self) {
+        let hidden = self.wanted_hidden_tables();
+        self.tables.retain(|table| !table.is_hidden());
+        self.tables.extend(hidden);
+        self.tables.sort_by_key(|table| table.id);
+    }
+
+    /// Checks the invariant of this module.
+    pub(crate) fn check_hidden_tables(&self) -> Result<(), RecordError> {
+        let hidden = self.tables.iter().filter(|table| table.is_hidden());
+        match hidden.eq(&self.wanted_hidden_tables()) {
+            true => Ok(()),
+            false => Err(RecordError("its hidden tables are not those of its feeds and indexes")),
+        }
+    }
+
+    fn wanted_hidden_tables(&self) -> Vec<Table> {
+        let owners = self.visible_tables();
+        let mut hidden: Vec<Table> =
+            owners.flat_map(|it| it.hidden_tables().map(|id| it.hidden_table(id))).collect();
+        hidden.sort_by_key(|table| table.id);
+        hidden
+    }
+}
