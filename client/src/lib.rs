@@ -102,6 +102,7 @@ mod sizes;
 mod table;
 mod tables;
 mod tls;
+pub mod tracking;
 mod typed;
 mod update;
 mod vocabulary;

@@ -68,7 +68,13 @@ impl Client {
         schema.check(&name).map_err(TableChangeError::Schema)?;
         schema.changed_by = random_id();
         let schema = Box::new(schema);
-        let change = TableChange::SetSchema { name: name.clone(), table, schema, since };
+        let change = TableChange::SetSchema {
+            name: name.clone(),
+            table,
+            schema,
+            tracking: Vec::new(),
+            since,
+        };
         self.change_tables(&name, change).await
     }
 
@@ -92,6 +98,7 @@ impl Client {
             options,
             datacenters,
             schema,
+            tracking: Vec::new(),
             since,
         };
         self.change_tables(&name, change).await

@@ -9,13 +9,18 @@
 //! u64 the vector's base                      in formats 3 and 4
 //! u16 number of vector entries, then for each, ascending: u64 actor, u64 time
 //! u16 number of versions, then for each, ascending by dot:
-//!     u64 time, u64 actor, u8 flags (1: has a value, 2: expires, 4: has an out-of-line value)
+//!     u64 time, u64 actor, u8 flags (1: has a value, 2: expires, 4: has an out-of-line value, 8: has an extension)
 //!     u64 expiry             where flag 2 is set
 //!     u64 checksum, u32 length               where flag 1 or 4 is set
 //!     the value                              where flag 1 is set
+//!     the extension          where flag 8 is set (see `extension`)
 //! ```
 //!
 //! A value is out-of-line if and only if it is longer than [`INLINE_BYTES_MAX`].
+
+mod extension;
+
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::HybridTime;
@@ -31,6 +36,7 @@ const FORMAT_BASE_OUT_OF_LINE: u8 = 4;
 const HAS_VALUE: u8 = 1;
 const EXPIRES: u8 = 2;
 const OUT_OF_LINE: u8 = 4;
+const EXTENDED: u8 = 8;
 /// Maximum number of actors in a vector, and of versions in a set.
 pub const ENTRIES_MAX: usize = u16::MAX as usize;
 
@@ -49,6 +55,7 @@ pub enum CodecError {
 pub fn encoded_bytes(set: &SiblingSet) -> usize {
     let version_bytes = |version: &Version| {
         17 + if version.expires.is_some() { 8 } else { 0 }
+            + version.extension.as_deref().map_or(0, extension::encoded_bytes)
             + match &version.content {
                 Content::Value { bytes, .. } => 12 + bytes.len(),
                 Content::OutOfLine { .. } => 12,
@@ -130,7 +137,8 @@ pub fn encode_into(set: &SiblingSet, out: &mut BytesMut) {
             Content::OutOfLine { .. } => OUT_OF_LINE,
             Content::Tombstone => 0,
         };
-        out.put_u8(value_flag | if version.expires.is_some() { EXPIRES } else { 0 });
+        let extended = if version.extension.is_some() { EXTENDED } else { 0 };
+        out.put_u8(value_flag | extended | if version.expires.is_some() { EXPIRES } else { 0 });
         if let Some(expires) = version.expires {
             out.put_u64_le(expires.0);
         }
@@ -146,6 +154,9 @@ pub fn encode_into(set: &SiblingSet, out: &mut BytesMut) {
                 out.put_u32_le(*length);
             }
             Content::Tombstone => {}
+        }
+        if let Some(extension) = &version.extension {
+            extension::encode_into(extension, out);
         }
     }
 }
@@ -217,7 +228,7 @@ fn decode_version(input: &mut Bytes) -> Option<Version> {
     let time = HybridTime(input.try_get_u64_le().ok()?);
     let actor = Actor(input.try_get_u64_le().ok()?);
     let flags = input.try_get_u8().ok()?;
-    if flags & !(HAS_VALUE | EXPIRES | OUT_OF_LINE) != 0 {
+    if flags & !(HAS_VALUE | EXPIRES | OUT_OF_LINE | EXTENDED) != 0 {
         return None;
     }
     let expires =
@@ -242,7 +253,9 @@ fn decode_version(input: &mut Bytes) -> Option<Version> {
         }
         _ => return None,
     };
-    Some(Version { dot: Dot { time, actor }, content, expires })
+    let extension =
+        if flags & EXTENDED != 0 { Some(Arc::new(extension::decode(input)?)) } else { None };
+    Some(Version { dot: Dot { time, actor }, content, expires, extension })
 }
 
 #[cfg(test)]
@@ -256,6 +269,7 @@ mod tests {
             1u64..5,
             prop::option::of(prop::collection::vec(any::<u8>(), 0..40)),
             prop::option::of(any::<u64>()),
+            prop::option::weighted(0.3, extension::tests::any_extension().prop_map(Arc::new)),
         );
         (
             prop::collection::btree_map(1u64..8, 50u64..90, 0..6),
@@ -267,7 +281,7 @@ mod tests {
                     vector.into_iter().map(|(actor, time)| (Actor(actor), HybridTime(time))),
                 );
                 let mut distinct = std::collections::BTreeMap::new();
-                for (time, actor, value, expires) in versions {
+                for (time, actor, value, expires, extension) in versions {
                     let dot = Dot { time: HybridTime(time), actor: Actor(actor) };
                     vector.add(dot);
                     let content = match value {
@@ -277,8 +291,8 @@ mod tests {
                         Some(bytes) => Content::Value { bytes: bytes.into(), checksum: 7 },
                         None => Content::Tombstone,
                     };
-                    distinct
-                        .insert(dot, Version { dot, content, expires: expires.map(HybridTime) });
+                    let expires = expires.map(HybridTime);
+                    distinct.insert(dot, Version { dot, content, expires, extension });
                 }
                 vector.raise_base(HybridTime(base));
                 SiblingSet::new(vector, distinct.into_values().collect()).expect("made to fit")
@@ -289,7 +303,7 @@ mod tests {
     fn the_encoding_is_golden() {
         let dot = Dot { time: HybridTime(0x0102), actor: Actor(0x0a) };
         let content = Content::Value { bytes: Bytes::from_static(b"v"), checksum: 0x0b };
-        let set = SiblingSet::of(Version { dot, content, expires: Some(HybridTime(0x0c)) });
+        let set = SiblingSet::of(Version::new(dot, content, Some(HybridTime(0x0c))));
         #[rustfmt::skip]
         let golden = [
             1, 1, 0,
@@ -309,7 +323,7 @@ mod tests {
     #[test]
     fn a_base_of_zero_or_not_below_all_entries_is_refused() {
         let dot = Dot { time: HybridTime(9), actor: Actor(1) };
-        let set = SiblingSet::of(Version { dot, content: Content::Tombstone, expires: None });
+        let set = SiblingSet::of(Version::new(dot, Content::Tombstone, None));
         let mut vector = set.vector().clone();
         vector.raise_base(HybridTime(8));
         let bytes = encode(&SiblingSet::new(vector, set.versions().to_vec()).expect("claimed"));

@@ -108,7 +108,7 @@ mod tests {
         let standing = Standing { incomplete: true, placement: Placement::new(3), era: Era(7) };
         let dot = Dot { time: HybridTime(1), actor: Actor(2) };
         let content = Content::Value { bytes: Bytes::from_static(b"a value"), checksum: 3 };
-        let set = SiblingSet::of(Version { dot, content, expires: None });
+        let set = SiblingSet::of(Version::new(dot, content, None));
         let mut out = BytesMut::new();
         standing.seal_into(b"key", &set, &mut out);
         (Stored { standing, set: codec::encode(&set) }, out.freeze())

@@ -173,7 +173,7 @@ mod tests {
         let key = StoredKey::new(Token(token), TableId(1), b"p", b"").expect("short");
         let dot = Dot { time: HybridTime(1), actor: Actor(1) };
         let content = Content::Value { bytes: bytes::Bytes::new(), checksum: 0 };
-        let set = SiblingSet::of(Version { dot, content, expires: None });
+        let set = SiblingSet::of(Version::new(dot, content, None));
         digests.apply(&key, Placement::new(3), &delta(&key, &SiblingSet::default(), &set));
     }
 

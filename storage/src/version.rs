@@ -16,6 +16,8 @@
 //!
 //! In a `latest` table a set has one pair, the one with the greatest dot, and a vector with only this dot.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, HybridTime, Token, WallTime};
 use smallvec::SmallVec;
@@ -194,21 +196,31 @@ pub struct Version {
     pub content: Content,
     /// From this time on readers do not see the value; `None` if it does not expire.
     pub expires: Option<HybridTime>,
+    /// Only the states of tracked `register` tables and of lanes have one.
+    pub extension: Option<Arc<Extension>>,
 }
 
 impl Version {
+    /// A pair without an extension.
+    pub fn new(dot: Dot, content: Content, expires: Option<HybridTime>) -> Self {
+        Self { dot, content, expires, extension: None }
+    }
+
     /// Whether a reader sees a value at this time.
     pub fn is_live(&self, at: HybridTime) -> bool {
         self.content != Content::Tombstone && self.expires.is_none_or(|end| at < end)
     }
 
     /// The time from which on the pair may be garbage-collected, once the floor has reached it. `None` for a value
-    /// that does not expire.
+    /// that does not expire, and for a state with a due time.
     ///
     /// The time depends on the pair alone, so all replicas agree. It is rounded up to the end of a bucket, so that
     /// the digests need few buckets. A bucket has 2^20 ms (17 minutes) for a tombstone, and about a sixteenth of the
     /// time to live for a value, if that is more.
     pub fn collectible_from(&self) -> Option<HybridTime> {
+        if self.due().is_some() {
+            return None;
+        }
         let written = self.dot.time;
         let (last, lives_ms) = match (&self.content, self.expires) {
             (Content::Tombstone, _) => (written, 0),
@@ -442,9 +454,11 @@ impl SiblingSet {
     }
 }
 
+mod extension;
 mod floor;
 mod register;
 
+pub use extension::{EventCause, EventId, Extension, IndexRow, OldValue, OutboxEvent, Stamp};
 pub use floor::may_be_floor;
 pub use register::{CHANGES_MAX, ChangeFate, ChangeName};
 

@@ -58,7 +58,7 @@ pub struct Key {
 
 impl Key {
     /// Length of the partition key and the sort key together.
-    pub(crate) fn size_bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         self.partition.len() + self.sort.len()
     }
 }

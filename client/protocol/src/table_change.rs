@@ -1,11 +1,13 @@
 //! Changes of the cluster's tables.
 
+use quoit_ring::tracking::TrackingChange;
 use quoit_ring::{ConflictPolicy, Epoch, TableAlteration, TableId, TableOptions, TableSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::change::CHANGES_SINCE;
 use crate::edit::EDITS_SINCE;
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
+use crate::feed::TRACKING_SINCE;
 use crate::rights::Need;
 use crate::version::PROTOCOL_VERSION_MIN;
 
@@ -53,6 +55,8 @@ pub enum TableChange {
         datacenters: Vec<(String, u8)>,
         /// The schema.
         schema: Box<TableSchema>,
+        /// The feed and the indexes that the table has from the start.
+        tracking: Vec<TrackingChange>,
         /// The client's version of the cluster record. A node with an older one leaves the change to others: it may still
         /// have a table that the client has dropped.
         since: Epoch,
@@ -66,6 +70,28 @@ pub enum TableChange {
         table: TableId,
         /// The new schema, with the version that it replaces.
         schema: Box<TableSchema>,
+        /// Changes of the feed and the indexes that take effect together with the schema.
+        tracking: Vec<TrackingChange>,
+        /// As in [`TableChange::CreateWithSchema`].
+        since: Epoch,
+    },
+    /// The same as `CreatePlaced`, with a feed or indexes that are active from the start. A table that exists must have them.
+    CreateTracked {
+        /// Name of the table.
+        name: String,
+        /// Options of the table.
+        options: TableOptions,
+        /// Number of replicas in each datacenter; empty if `options` have it.
+        datacenters: Vec<(String, u8)>,
+        /// The feed and the indexes.
+        tracking: Vec<TrackingChange>,
+    },
+    /// Change the feed or the indexes of a table. All changes take effect, or none.
+    Track {
+        /// Name of the table.
+        name: String,
+        /// The changes.
+        tracking: Vec<TrackingChange>,
         /// As in [`TableChange::CreateWithSchema`].
         since: Epoch,
     },
@@ -80,7 +106,9 @@ impl TableChange {
             | Self::Alter { name, .. }
             | Self::CreatePlaced { name, .. }
             | Self::CreateWithSchema { name, .. }
-            | Self::SetSchema { name, .. } => name,
+            | Self::SetSchema { name, .. }
+            | Self::CreateTracked { name, .. }
+            | Self::Track { name, .. } => name,
         }
     }
 
@@ -94,6 +122,7 @@ impl TableChange {
             Self::Create { .. } | Self::Drop { .. } => PROTOCOL_VERSION_MIN,
             Self::Alter { .. } | Self::CreatePlaced { .. } => 6,
             Self::CreateWithSchema { .. } | Self::SetSchema { .. } => EDITS_SINCE,
+            Self::CreateTracked { .. } | Self::Track { .. } => TRACKING_SINCE,
         }
     }
 }
@@ -114,11 +143,12 @@ impl Describe for ChangeTables {
         let (action, repeat) = match self.change {
             TableChange::Create { .. }
             | TableChange::CreatePlaced { .. }
+            | TableChange::CreateTracked { .. }
             | TableChange::CreateWithSchema { .. } => ("create_table", Repeat::InSequence),
             TableChange::SetSchema { .. } => ("alter_table", Repeat::InSequence),
             // A repetition could hit a newer table of the same name, or undo another client's change.
             TableChange::Drop { .. } => ("drop_table", Repeat::Never),
-            TableChange::Alter { .. } => ("alter_table", Repeat::Never),
+            TableChange::Alter { .. } | TableChange::Track { .. } => ("alter_table", Repeat::Never),
         };
         Facts {
             version_min: self.change.version_min(),

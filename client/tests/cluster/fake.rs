@@ -436,6 +436,9 @@ impl State {
                     TableChange::CreateWithSchema { .. } | TableChange::SetSchema { .. } => {
                         return failure(FailureCode::Invalid, false, "it has no schemas").into();
                     }
+                    TableChange::CreateTracked { .. } | TableChange::Track { .. } => {
+                        return failure(FailureCode::Invalid, false, "it has no feeds").into();
+                    }
                     TableChange::Drop { name } => record.tables.retain(|table| table.name != name),
                     TableChange::Alter { name, alteration } => {
                         let mut tables = record.tables.iter_mut();

@@ -1,11 +1,12 @@
 //! The checks of clients' requests, before an operation begins. `values` has those of a written value and its context,
-//! `registers` those that only `register` tables need, `items` those of tables with a schema.
+//! `registers` those that only `register` tables need, `items` those of tables with a schema, `tasks` those of background jobs.
 //! `replicas` finds the replicas that a request may ask, and how many
 //! of them its level needs.
 
 mod items;
 mod registers;
 mod replicas;
+mod tasks;
 mod values;
 
 use std::sync::Arc;
@@ -15,7 +16,9 @@ use quoit_protocol::{
     ClientResponse, Export, Failure, FailureCode, Get, Head, Hello, Key, PROTOCOL_VERSION,
     PROTOCOL_VERSION_MIN, RecordAnswer, Scan, Seen, Welcome, Write,
 };
-use quoit_ring::{ClusterRecord, HybridTime, Level, Quorum, TableOptions, TableSchema};
+use quoit_ring::{
+    ClusterRecord, HybridTime, Level, Quorum, Table, TableId, TableOptions, TableSchema,
+};
 use quoit_storage::engine::Direction;
 use quoit_storage::layout::{StoredKey, after_prefix, partition_prefix, vnode_range};
 
@@ -136,7 +139,7 @@ fn stored_key_of(routing: Routing, key: &Key, cluster: &Cluster) -> Result<Store
     if key.partition.is_empty() {
         return Err(not_done(FailureCode::Invalid, "the partition key is empty"));
     }
-    if length > limit {
+    if length > limit && !is_hidden(routing.table, cluster) {
         return Err(not_done(
             FailureCode::Invalid,
             format!(
@@ -154,6 +157,12 @@ fn stored_key_of(routing: Routing, key: &Key, cluster: &Cluster) -> Result<Store
     }
     StoredKey::new(token, routing.table, &key.partition, &key.sort)
         .map_err(|error| not_done(FailureCode::Invalid, error.to_string()))
+}
+
+/// Whether only nodes use a table. Its keys and values obey the limits of the store, and not those for clients.
+pub(crate) fn is_hidden(table: TableId, cluster: &Cluster) -> bool {
+    let table = cluster.consensus.current().and_then(|record| record.table_by_id(table));
+    table.is_some_and(Table::is_hidden)
 }
 
 /// Checks a read.
@@ -276,7 +285,9 @@ pub(crate) fn admit_scan(
     let tally = strict_tally(routing, &options, level, turn.cluster)?;
     let longest = scan.from.len().max(scan.to.as_ref().map_or(0, |to| to.len()));
     // One byte more than a sort key may have: "after this key" is the key and a zero byte.
-    if longest > turn.cluster.limits().key_bytes_max as usize + 1 {
+    if longest > turn.cluster.limits().key_bytes_max as usize + 1
+        && !is_hidden(routing.table, turn.cluster)
+    {
         return Err(not_done(
             FailureCode::Invalid,
             "the range begins or ends with a longer key than is allowed",

@@ -136,7 +136,7 @@ fn sibling(
         }
         Content::Tombstone => return Ok(None),
     };
-    Ok(Some(Sibling { value, checksum, expires: version.expires, written: version.dot.time }))
+    Ok(Some(Sibling { value, checksum, expires: version.expires, written: version.written() }))
 }
 
 /// Encodes a merged set without its out-of-line values, if the result fits into one message.

@@ -100,6 +100,7 @@ mod cluster;
 mod config;
 pub mod coordinator;
 pub mod event;
+pub mod feed;
 mod membership;
 mod messages;
 mod node;
@@ -118,7 +119,7 @@ pub use coordinator::{operation, quorum};
 pub use event::{
     ConnectionId, Effect, Effects, Event, HintChanges, StorageAnswer, StorageRequest, Tag,
 };
-pub use messages::{context, decoding, handshake, peer};
+pub use messages::{context, decoding, handshake, peer, tasks};
 pub use node::{NodeCore, Recovered};
 pub use observer::counters::{Counters, HintCounters};
 pub use observer::trace::{FinishedTrace, Spent, TracedOperation, TracedRequest};

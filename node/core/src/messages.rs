@@ -9,3 +9,4 @@ pub(crate) mod document;
 pub mod handshake;
 pub(crate) mod parts;
 pub mod peer;
+pub mod tasks;

@@ -3,7 +3,7 @@
 //! This file has the constructor and [`NodeCore::handle`]. The handlers are in files of their own, by the source of the
 //! event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data, `membership` those
 //! of changes of members, `configurations` what these mean for operations, `registers` the requests for `register`
-//! tables, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
+//! tables, `jobs` those of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
 //! and `status` what the core tells about itself.
 
 mod access;
@@ -13,6 +13,7 @@ mod configurations;
 mod continuity;
 mod damage;
 mod deadlines;
+mod jobs;
 mod membership;
 mod names;
 mod peers;
@@ -262,6 +263,7 @@ impl NodeCore {
             self.shard.key_queues.next_deadline(),
             self.shard.unacknowledged_writes.next_deadline(),
             self.shard.pending.relays.next_deadline(),
+            self.shard.publishers.next_deadline(),
         ];
         let wakes = [consensus, continuity, Some(self.cluster.process.next_ping)]
             .into_iter()

@@ -44,6 +44,7 @@ use self::raised_floors::RaisedFloors;
 use self::register_keys::RegisterKeys;
 use crate::config::CoreConfig;
 use crate::coordinator::unacknowledged::UnacknowledgedWrites;
+use crate::feed::publisher::Publishers;
 use crate::membership::Membership;
 use crate::node::Recovered;
 use crate::random::Random;
@@ -91,6 +92,9 @@ pub(crate) struct Shard {
     /// The latest failure of the storage, as text for people; `None` once a write has succeeded again.
     pub(crate) storage_problem: Option<String>,
 
+    // Feeds and indexes.
+    pub(crate) publishers: Publishers,
+
     // Repair and moves.
     pub(crate) anti_entropy: AntiEntropy,
     pub(crate) settling: Settling,
@@ -126,6 +130,7 @@ impl Shard {
             settling: Settling::new(Random::new(repair.draw()), now),
             handoff: Handoff::new(config, repair.draw(), now),
             hints: Hints::new(recovered.hints, repair.draw()),
+            publishers: Publishers::new(Random::new(repair.draw())),
 
             clock: HybridClock::recover(recovered.lease),
             pending: Pending::default(),

@@ -12,6 +12,7 @@ pub(crate) mod disk_watch;
 pub(crate) mod in_flight;
 pub(crate) mod outbox;
 pub(crate) mod overload_backoff;
+pub(crate) mod own_requests;
 pub(crate) mod rebuilds;
 pub(crate) mod relays;
 pub(crate) mod silences;
@@ -22,11 +23,12 @@ use quoit_ring::{HybridTime, NodeId};
 
 use self::disk_watch::DISK_HANGS;
 use self::outbox::Outbox;
+use self::own_requests::{OwnAnswer, OwnMessage};
 use crate::cluster::Cluster;
 use crate::coordinator::expiry;
-use crate::coordinator::operation::Origin;
+use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Effect, StorageRequest, Tag};
-use crate::messages::peer::{ChangeForwarded, EditForwarded, Forwarded, Refusal};
+use crate::messages::peer::{ChangeForwarded, EditForwarded, Forwarded, Refusal, TaskDone};
 use crate::observer::Observer;
 use crate::repair::hints::Hints;
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
@@ -203,7 +205,34 @@ impl Turn<'_> {
             Origin::Scan { request } => {
                 self.outbox.pending.scan_answers.push_back((request, response))
             }
+            Origin::Own { job, request } => {
+                self.outbox.tell_own(OwnMessage::Answer(
+                    job,
+                    request,
+                    OwnAnswer::Response(response),
+                ));
+            }
             Origin::Nobody => {}
+        }
+    }
+
+    /// Answers the task of a background job, of this node or of a peer.
+    pub(crate) fn report(&mut self, origin: Origin, done: Box<TaskDone>) {
+        match origin {
+            Origin::Own { job, request } => {
+                self.outbox.tell_own(OwnMessage::Answer(job, request, OwnAnswer::Task(done)));
+            }
+            Origin::Peer { node, request } => {
+                self.outbox.push(Effect::ToPeer { to: node, request, message: done.into() });
+            }
+            // Only a faulty peer answers another request like a task.
+            Origin::Client { .. } | Origin::Scan { .. } | Origin::Nobody => {
+                let reason = "the coordinator has answered another request";
+                self.refuse(
+                    origin,
+                    Failure { unknown: true, ..not_done(FailureCode::Unavailable, reason) },
+                );
+            }
         }
     }
 
@@ -238,7 +267,7 @@ impl Turn<'_> {
             Origin::Peer { node, request } => {
                 self.outbox.push(Effect::ToPeer { to: node, request, message: report.into() });
             }
-            Origin::Scan { .. } | Origin::Nobody => {}
+            Origin::Scan { .. } | Origin::Own { .. } | Origin::Nobody => {}
         }
     }
 

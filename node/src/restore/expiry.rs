@@ -96,7 +96,7 @@ mod tests {
         let restored = |was: Table, attribute, expires| {
             let (content, _) = Content::of_value(bytes.clone().into(), 0);
             let dot = Dot { time: at(1), actor: Actor(1) };
-            let version = Version { dot, content, expires: Some(at(expires)) };
+            let version = Version::new(dot, content, Some(at(expires)));
             let expiries = Expiries::new(at(100), [(&was, &table(attribute, false))]);
             let expiry = expiries.of(was.id, &version, &bytes, at(200));
             expiry.filter(|_| expiries.may_be_live(was.id, &version, at(200)))

@@ -140,7 +140,7 @@ mod tests {
 
     fn version(ms: u64) -> Version {
         let dot = Dot { time: at(ms), actor: Actor(1) };
-        Version { dot, content: Content::Tombstone, expires: None }
+        Version::new(dot, Content::Tombstone, None)
     }
 
     /// A call that begins in time, is made, and is repeated a second later. The states follow as `later` makes them.

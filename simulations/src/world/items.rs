@@ -109,6 +109,7 @@ impl World {
             options,
             datacenters: numbers.filter(|it| record.datacenters().contains(&&*it.0)).collect(),
             schema: Box::new(items::schema()),
+            tracking: Vec::new(),
             since: record.epoch,
         };
         for _ in 0..CREATIONS_MAX {

@@ -146,7 +146,7 @@ fn mutation(item: u64, time: u64) -> Mutation {
     let checksum = xxh3_64_with_seed(&bytes, key.token().0);
     let dot = Dot { time: HybridTime(time), actor: Actor(1) };
     let content = Content::Value { bytes, checksum };
-    let set = SiblingSet::of(Version { dot, content, expires: None });
+    let set = SiblingSet::of(Version::new(dot, content, None));
     let change = Change::Merge { set, rebuild: false, authority: None };
     Mutation {
         key,

@@ -17,7 +17,7 @@ fn main() {
         let key = StoredKey::new(Token(leaf << 48), TableId(1), b"p", b"").expect("short");
         let dot = Dot { time: HybridTime(1), actor: Actor(1) };
         let content = Content::Value { bytes: Bytes::new(), checksum: 0 };
-        let set = SiblingSet::of(Version { dot, content, expires: None });
+        let set = SiblingSet::of(Version::new(dot, content, None));
         digests.apply(&key, Placement::new(3), &delta(&key, &SiblingSet::default(), &set));
     }
     for how in ["every tree built", "nothing changed"] {

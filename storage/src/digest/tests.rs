@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 fn pair(time: u64, content: Content, expires: Option<u64>) -> Version {
     let dot = Dot { time: HybridTime(time), actor: Actor(1) };
-    Version { dot, content, expires: expires.map(HybridTime) }
+    Version::new(dot, content, expires.map(HybridTime))
 }
 
 fn value() -> Content {

@@ -4,7 +4,7 @@
 //! needs no read of the tables.
 //!
 //! A head is the state of its key after the last commit. Keys that are incomplete, damaged or empty, or that have
-//! out-of-line values, have no head. Rebuilds and garbage collection never use heads, because they must find out what
+//! out-of-line values, a due time or rows of local indexes, have no head. Rebuilds and garbage collection never use heads, because they must find out what
 //! the disk holds.
 //!
 //! The sets of `register` tables have long vectors, which list changes. The next state replaces them anyway, so the head
@@ -153,8 +153,13 @@ impl Head {
     /// The head of a set; `None` if the set has out-of-line values. In a head, these would be hard to tell from the
     /// others.
     pub(super) fn new(set: &SiblingSet, era: Era, label: Placement) -> Option<Self> {
+        // The next state must remove the entries that were derived from this one.
+        let mut extensions = set.versions().iter().filter_map(|it| it.extension.as_ref());
+        if extensions.any(|extension| extension.has_derived_entries()) {
+            return None;
+        }
         let pairs = match set.versions() {
-            [Version { dot, content: Content::Value { bytes, .. }, expires: None }]
+            [Version { dot, content: Content::Value { bytes, .. }, expires: None, .. }]
                 if has_only(set, *dot) =>
             {
                 Pairs::One { dot: *dot, length: length_of(bytes) }
@@ -173,9 +178,7 @@ impl Head {
     /// The set, in which all values look out-of-line. They have their length, but no checksum.
     pub(super) fn set(&self) -> SiblingSet {
         match &self.pairs {
-            Pairs::One { dot, length } => {
-                SiblingSet::of(Version { dot: *dot, content: hollow(*length), expires: None })
-            }
+            Pairs::One { dot, length } => SiblingSet::of(Version::new(*dot, hollow(*length), None)),
             Pairs::Any(set) => SiblingSet::clone(set),
         }
     }
@@ -194,7 +197,7 @@ fn without_values(set: &SiblingSet) -> Option<SiblingSet> {
             Content::OutOfLine { .. } => return None,
             Content::Tombstone => Content::Tombstone,
         };
-        Some(Version { dot: version.dot, content, expires: version.expires })
+        Some(Version::new(version.dot, content, version.expires))
     };
     // `collect` would not know the length, and reserve room for four pairs at least.
     let mut versions = Vec::with_capacity(set.versions().len());
@@ -232,7 +235,7 @@ mod tests {
             None => Content::Tombstone,
         };
         let dot = Dot { time: HybridTime(time), actor: Actor(1) };
-        Version { dot, content, expires: expires.map(HybridTime) }
+        Version::new(dot, content, expires.map(HybridTime))
     }
 
     fn head(time: u64) -> Head {

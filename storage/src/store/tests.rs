@@ -75,11 +75,11 @@ fn without_heads() -> StoreOptions {
 fn version(key: &StoredKey, time: u64, actor: u64, value: &str) -> Version {
     let bytes = Bytes::copy_from_slice(value.as_bytes());
     let checksum = xxh3_64_with_seed(&bytes, key.token().0);
-    Version {
-        dot: Dot { time: HybridTime(time), actor: Actor(actor) },
-        content: Content::Value { bytes, checksum },
-        expires: None,
-    }
+    Version::new(
+        Dot { time: HybridTime(time), actor: Actor(actor) },
+        Content::Value { bytes, checksum },
+        None,
+    )
 }
 
 fn set(key: &StoredKey, time: u64, value: &str) -> SiblingSet {

@@ -34,7 +34,7 @@ const CHANGE_MS_MAX: u64 = 60_000;
 
 /// The name under which a state lists a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ChangeName(u64);
+pub struct ChangeName(pub(crate) u64);
 
 impl ChangeName {
     /// The name of the change with this id, which has 128 random bits.
@@ -123,9 +123,14 @@ impl SiblingSet {
         self.greatest_dot()
     }
 
+    /// The dot that contexts name ([`Version::stamp`]); `None` if the key is absent.
+    pub fn stamp_dot(&self) -> Option<Dot> {
+        self.versions.last()?.stamp()
+    }
+
     /// The vector from which clients get the context of this state: it names the present version alone.
     pub fn stamp(&self) -> VersionVector {
-        VersionVector::new(self.ballot().map(|dot| (dot.actor, dot.time)))
+        VersionVector::new(self.stamp_dot().map(|dot| (dot.actor, dot.time)))
     }
 
     /// What this state says about a change. All ballots under which the change was tried are later than `begun`.
@@ -175,7 +180,7 @@ mod tests {
 
     fn version(time: u64, actor: u64) -> Version {
         let dot = Dot { time: HybridTime(time), actor: Actor(actor) };
-        Version { dot, content: Content::Tombstone, expires: None }
+        Version::new(dot, Content::Tombstone, None)
     }
 
     fn name(number: u64) -> ChangeName {

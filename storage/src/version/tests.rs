@@ -29,7 +29,7 @@ fn version(time: u64, actor: u64, delete: bool) -> Version {
         let checksum = xxh3_64_with_seed(&bytes, 0);
         Content::Value { bytes, checksum }
     };
-    Version { dot: Dot { time: HybridTime(time), actor: Actor(actor) }, content, expires: None }
+    Version::new(Dot { time: HybridTime(time), actor: Actor(actor) }, content, None)
 }
 
 /// Applies a history. Returns the sets, and as a model every dot with the dots that its write replaced.

@@ -19,8 +19,13 @@ fn samples() -> [(ClientRequest, &'static [u8]); 2] {
     let key = Key { partition: "k".into(), sort: Bytes::new() };
     let keys = SchemaKeys { partition: SchemaKey::new("id", SchemaKeyType::Number), sort: None };
     let schema = Box::new(TableSchema::new("t", keys));
-    let change =
-        TableChange::SetSchema { name: "t".to_owned(), table: TableId(4), schema, since: Epoch(6) };
+    let change = TableChange::SetSchema {
+        name: "t".to_owned(),
+        table: TableId(4),
+        schema,
+        tracking: Vec::new(),
+        since: Epoch(6),
+    };
     [
         (
             EditKey::new(TableId(4), key, edit, Some(chosen)).into(),
@@ -28,7 +33,7 @@ fn samples() -> [(ClientRequest, &'static [u8]); 2] {
         ),
         (
             ChangeTables { change, deadline_ms: 5 }.into(),
-            b"\x92\x81\xa9SetSchema\x94\xa1t\x04\x9a\xa1t\x92\x92\xa2id\xa6Number\xc0\x90\xc0\xc2\x00\xa0\x00\x92\x00\x00\x92\x00\x00\x06\x05",
+            b"\x92\x81\xa9SetSchema\x95\xa1t\x04\x9a\xa1t\x92\x92\xa2id\xa6Number\xc0\x90\xc0\xc2\x00\xa0\x00\x92\x00\x00\x92\x00\x00\x90\x06\x05",
         ),
     ]
 }

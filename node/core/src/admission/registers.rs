@@ -10,6 +10,7 @@ use quoit_storage::version::ChangeName;
 
 use super::items::{check_task, edit_task};
 use super::replicas::present_routing;
+use super::tasks::admit_task;
 use super::values::{adopt_context_time, content_of, open_context};
 use super::{RoutedWrite, adopt_client_time, rebuild_head, route_write};
 use crate::cluster::Cluster;
@@ -17,7 +18,7 @@ use crate::coordinator::expiry::{ValueExpiry, corrected_time};
 use crate::coordinator::operation::{Origin, Routing, not_done};
 use crate::coordinator::register::{Action, Condition, NewValue, RegisterRequest, RegisterTask};
 use crate::messages::handshake::{EXTENSION_SINCE, LAYOUT_SINCE};
-use crate::messages::peer::{Forward, ForwardChange, ForwardEdit, PeerMessage};
+use crate::messages::peer::{Forward, ForwardChange, ForwardEdit, PeerMessage, PeerTask};
 use crate::shard::known_writes;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -27,12 +28,13 @@ use crate::turn::rebuilds::Rebuild;
 /// [`KeyAction::AddExpiring`].
 const EXPIRING_SINCE: u16 = 7;
 
-/// A client's request to write, change or edit one key. Only `register` tables have changes and edits.
+/// A client's request to write, change or edit one key, or the task of a background job. Only `register` tables have changes and edits.
 #[derive(Debug)]
 pub(crate) enum KeyMessage {
     Write(Write),
     Change(ChangeKey),
     Edit(Box<EditKey>),
+    Task(Box<PeerTask>),
 }
 
 impl KeyMessage {
@@ -41,6 +43,7 @@ impl KeyMessage {
             Self::Write(write) => &write.head,
             Self::Change(change) => &change.head,
             Self::Edit(edit) => &edit.head,
+            Self::Task(task) => &task.head,
         }
     }
 
@@ -49,13 +52,14 @@ impl KeyMessage {
             Self::Write(write) => &write.key,
             Self::Change(change) => &change.key,
             Self::Edit(edit) => &edit.key,
+            Self::Task(task) => &task.key,
         }
     }
 
     /// Whether the client has sent the change or the edit before, so that it may be done.
     pub(crate) fn is_repeated(&self) -> bool {
         match self {
-            Self::Write(_) => false,
+            Self::Write(_) | Self::Task(_) => false,
             Self::Change(change) => change.is_repeated,
             Self::Edit(edit) => edit.is_repeated,
         }
@@ -69,6 +73,7 @@ impl KeyMessage {
             Self::Change(change) => change.id.write,
             Self::Edit(edit) if edit.edit.action == EditAction::RenewExpiry => return None,
             Self::Edit(edit) => edit.id.write,
+            Self::Task(_) => return None,
         };
         Some(ChangeName::of_id((high, low)))
     }
@@ -80,7 +85,7 @@ impl KeyMessage {
                 action: KeyAction::PutExpiring { .. } | KeyAction::AddExpiring { .. },
                 ..
             }) => EXPIRING_SINCE,
-            Self::Edit(_) => EXTENSION_SINCE,
+            Self::Edit(_) | Self::Task(_) => EXTENSION_SINCE,
             Self::Write(_) | Self::Change(_) => LAYOUT_SINCE,
         }
     }
@@ -97,6 +102,7 @@ impl KeyMessage {
                 Box::new(ForwardChange { change: ChangeKey { head, ..change } }).into()
             }
             Self::Edit(edit) => Box::new(ForwardEdit { edit: EditKey { head, ..*edit } }).into(),
+            Self::Task(task) => Box::new(PeerTask { head, ..*task }).into(),
         }
     }
 }
@@ -206,6 +212,7 @@ pub(crate) fn admit_register(
             adopt_begin(edit.id.begun, edit.is_repeated, turn)?;
             (name.map(|_| edit.id.begun), edit.is_repeated, edit_task(*edit, routed, turn)?)
         }
+        KeyMessage::Task(task) => return admit_task(origin, task.task, routed, turn),
     };
     if let Some((schema, key)) = schema {
         check_task(&task, &key, schema, turn)?;

@@ -27,6 +27,7 @@ mod proposer;
 mod recovered;
 mod schemas;
 mod tables;
+mod tracking;
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -67,7 +67,7 @@ mod tests {
 
     fn state(time: HybridTime, content: Content) -> SiblingSet {
         let dot = Dot { time, actor: Actor(7) };
-        SiblingSet::blind(Version { dot, content, expires: None }, &[])
+        SiblingSet::blind(Version::new(dot, content, None), &[])
     }
 
     fn value(milliseconds: u64) -> SiblingSet {

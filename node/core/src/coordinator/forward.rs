@@ -9,6 +9,7 @@ use quoit_protocol::{ClientResponse, Failure, FailureCode, Got};
 use quoit_ring::NodeId;
 
 use crate::coordinator::operation::{Origin, Progress, not_done};
+use crate::messages::tasks::TaskDone;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -47,6 +48,20 @@ impl ForwardOperation {
             }
             Err(failure) => turn.refuse(self.origin, failure),
         }
+        Progress::Done
+    }
+
+    /// A node has carried out a forwarded task.
+    pub(crate) fn on_task_done(
+        &mut self,
+        from: NodeId,
+        done: Box<TaskDone>,
+        turn: &mut Turn<'_>,
+    ) -> Progress {
+        if from != self.to {
+            return Progress::Continue;
+        }
+        turn.report(self.origin, done);
         Progress::Done
     }
 

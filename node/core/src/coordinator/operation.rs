@@ -32,8 +32,22 @@ pub enum Origin {
         /// The scan's id for the request.
         request: u64,
     },
+    /// A background job of this node.
+    Own {
+        /// The job.
+        job: Job,
+        /// The job's id for the request.
+        request: u64,
+    },
     /// None: the node itself reads a key, to rebuild it at a replica.
     Nobody,
+}
+
+/// The background jobs that make requests for keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Job {
+    /// The publishers of lanes.
+    Publisher,
 }
 
 /// Whether an operation goes on after an event.

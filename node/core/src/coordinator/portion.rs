@@ -158,7 +158,7 @@ mod tests {
 
     fn long(time: u64, actor: u64) -> Version {
         let content = Content::OutOfLine { length: LONG, checksum: 7 };
-        Version { dot: dot(time, actor), content, expires: None }
+        Version::new(dot(time, actor), content, None)
     }
 
     fn set(base: u64, entries: &[(u64, u64)], versions: Vec<Version>) -> SiblingSet {

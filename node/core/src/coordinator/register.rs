@@ -13,6 +13,7 @@
 //! | `blind` | skips the first step for plain writes and plain edits |
 //! | `reserving` | skips the first step for reserved keys |
 //! | `acceptance` | the second step: sends the new state to the replicas, and answers the requests |
+//! | `reporting` | answers background jobs, and offers the events of tracked tables to their publishers |
 //!
 //! **Ballots.** Each attempt has a ballot, which is a dot, and is greater than all that this node has seen. Each request
 //! has a dot of its own; the last dot of the attempt is the ballot.
@@ -39,6 +40,7 @@ mod attempt;
 mod blind;
 mod compute;
 mod promises;
+mod reporting;
 mod request;
 mod reserving;
 
@@ -52,13 +54,14 @@ pub(crate) use self::blind::BlindWindow;
 use self::compute::Outcome;
 pub(crate) use self::compute::has_expired;
 pub(crate) use self::request::{
-    Action, Condition, EditTask, NewValue, RegisterRequest, RegisterTask,
+    Action, Condition, EditTask, NewValue, RegisterRequest, RegisterTask, Upkeep,
 };
 use super::describe_refusal;
 use super::operation::{OperationId, Progress, Routing};
 use super::quorum::Tally;
 use crate::event::Fence;
 use crate::messages::peer::Refusal;
+use crate::messages::tasks::LaneEvent;
 use crate::replica::ReplicaAnswer;
 use crate::shard::register_keys::LentToRound;
 use crate::shard::reserved_keys::Reserved;
@@ -108,6 +111,8 @@ pub(crate) struct RegisterOperation {
     attempt_began: Instant,
     /// Version of the cluster record under which the attempt began.
     epoch: Epoch,
+    /// Whether the table has a feed or an index in that version. Then every request needs the latest state and its value.
+    is_tracked: bool,
     /// The ballot of the attempt.
     ballot: Dot,
     /// The answers to the present step.
@@ -131,6 +136,8 @@ pub(crate) struct RegisterOperation {
     promises: Vec<(NodeId, HybridTime, SiblingSet)>,
     /// Out-of-line values that came with the promises.
     values: Vec<OutOfLineValue>,
+    /// The outbox of the state from which the outcomes follow.
+    events: Vec<LaneEvent>,
     /// Whether all replicas are asked for out-of-line values, and not this node's own one alone.
     wants_values: bool,
     /// Replicas that have lost the key or a part of it.
@@ -221,6 +228,7 @@ impl RegisterOperation {
             attempt: 0,
             attempt_began: turn.instant(),
             epoch: Epoch(0),
+            is_tracked: false,
             ballot: Dot { time: HybridTime::ZERO, actor: Actor(0) },
             tally: Tally::strict(std::iter::empty(), 0_u8),
             has_all_replicas: true,
@@ -232,6 +240,7 @@ impl RegisterOperation {
             pause_ms_max: PAUSE_MS_FIRST,
             promises: Vec::new(),
             values: Vec::new(),
+            events: Vec::new(),
             wants_values: false,
             incomplete: Vec::new(),
             is_list_lost: false,

@@ -19,6 +19,7 @@ pub use crate::messages::handshake::{PeerHello, PeerWelcome};
 pub use crate::messages::parts::{
     Refusal, WireRow, WireSet, WireValue, out_of_line_values, wire_values,
 };
+pub use crate::messages::tasks::{Offer, PeerTask, TaskDone};
 pub use crate::repair::messages::{
     AskPromise, CompareNodes, CompareRoots, DifferingRoots, HandOver, NodesCompared, Promised,
     Push, Pushed, RangeDifferences, Reconcile, Reconciled, RepairHead, RepairRow, RootsCompared,
@@ -357,6 +358,9 @@ quoit_protocol::messages! {
         ForwardEdit(Box<ForwardEdit>) = 168,
         EditForwarded(Box<EditForwarded>) = 169,
         PageDescending(PeerPageDescending) = 170,
+        Task(Box<PeerTask>) = 171,
+        TaskDone(Box<TaskDone>) = 172,
+        Offer(Box<Offer>) = 173,
     }
 }
 
@@ -394,6 +398,9 @@ impl PeerMessage {
             | Self::ChangeForwarded(_)
             | Self::ForwardEdit(_)
             | Self::EditForwarded(_)
+            | Self::Task(_)
+            | Self::TaskDone(_)
+            | Self::Offer(_)
             | Self::Relay(_)
             | Self::Relayed(_) => Class::Foreground,
             Self::Hello(_)
@@ -458,6 +465,7 @@ impl PeerMessage {
                 | Self::TookOver(_)
                 | Self::ChangeForwarded(_)
                 | Self::EditForwarded(_)
+                | Self::TaskDone(_)
         )
     }
 }

@@ -3,7 +3,7 @@
 use quoit_protocol::{
     ClientRequest, Failure, FailureCode, Get, RecordAnswer, Scan, StageKind, Write,
 };
-use quoit_ring::NodeId;
+use quoit_ring::{NodeId, TableId};
 use quoit_storage::engine::Direction;
 
 use super::{NodeCore, turn};
@@ -38,10 +38,11 @@ impl NodeCore {
             self.observer.traces.begin(origin, Some(traced), now.instant);
         }
         // Only operations on keys have a head. Their number is limited; the other requests are answered at once.
-        if message.head().is_some() {
+        if let Some(head) = message.head() {
             // A refused request counts too: background work must yield most when clients overload the node.
             self.shard.pacing.foreground.note(now.instant);
             let refused = self.node_refusal(now).or_else(|| self.connection_refusal(connection));
+            let refused = refused.or_else(|| self.table_refusal(head.table));
             if let Some(failure) = refused {
                 return turn!(self, now, effects).refuse(origin, failure);
             }
@@ -130,7 +131,7 @@ impl NodeCore {
         }
     }
 
-    fn on_scan(
+    pub(super) fn on_scan(
         &mut self,
         origin: Origin,
         scan: Scan,
@@ -200,12 +201,24 @@ impl NodeCore {
         })
     }
 
-    fn on_get(&mut self, origin: Origin, get: Get, now: Now, effects: &mut Effects) {
+    /// The failure for a client that names a hidden table. To clients, such a table does not exist.
+    fn table_refusal(&self, table: TableId) -> Option<Failure> {
+        admission::is_hidden(table, &self.cluster).then(|| {
+            not_done(
+                FailureCode::UnknownTable,
+                format!("there is no table with the id {}", table.0),
+            )
+        })
+    }
+
+    pub(super) fn on_get(&mut self, origin: Origin, get: Get, now: Now, effects: &mut Effects) {
         let id = self.new_id(origin);
         let mut turn = turn!(self, now, effects);
         match admission::admit_get(id, origin, get, &mut turn) {
             Ok(parts) => {
-                turn.observer.count_request(&parts.stored_key, false, now.instant);
+                if let Origin::Client { .. } = origin {
+                    turn.observer.count_request(&parts.stored_key, false, now.instant);
+                }
                 self.begin_read(parts, now, effects);
             }
             Err(failure) => turn.refuse(origin, failure),
@@ -234,7 +247,9 @@ impl NodeCore {
         let mut turn = turn!(self, now, effects);
         match parts {
             Ok(parts) => {
-                if let Some(record) = turn.cluster.consensus.current() {
+                if let (Origin::Client { .. }, Some(record)) =
+                    (origin, turn.cluster.consensus.current())
+                {
                     let token = record.vnodes.first_token(parts.routing.vnode);
                     turn.observer.load.note(parts.routing.table, token, false);
                 }

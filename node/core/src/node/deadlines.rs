@@ -30,6 +30,7 @@ impl NodeCore {
         let unanswered = self.shard.pending.relays.on_deadline(now.instant);
         let mut turn = turn!(self, now, effects);
         relays::ask_unanswered(unanswered, &mut turn);
+        self.shard.publishers.on_deadline(&mut turn);
         let mut events = Vec::new();
         self.cluster.consensus.on_deadline(now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);
@@ -134,6 +135,7 @@ impl NodeCore {
         }
         // A refusal may queue a rebuild, and this replica may refuse requests of a rebuild. The loop ends, because the
         // read or the round that rebuilds a key never queues another rebuild, and a scan reads each of its keys once.
+        // A background job pauses after a failure.
         loop {
             if let Some((request, answer)) = self.shard.pending.own_refusals.pop_front() {
                 self.on_answer(self.cluster.config.node, request, answer, now, effects);
@@ -143,6 +145,8 @@ impl NodeCore {
                 self.begin_scan_read(request, get, now, effects);
             } else if let Some((request, response)) = self.shard.pending.scan_answers.pop_front() {
                 self.on_scan_read(request, response, now, effects);
+            } else if let Some(message) = self.shard.pending.own_messages.pop_front() {
+                self.on_own_message(message, now, effects);
             } else {
                 break;
             }

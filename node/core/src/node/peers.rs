@@ -99,6 +99,13 @@ impl NodeCore {
                     effects,
                 );
             }
+            PeerMessage::Task(task) => {
+                self.on_task(Origin::Peer { node: from, request }, task, now, effects)
+            }
+            PeerMessage::TaskDone(done) => self.on_task_done(from, request, done, now, effects),
+            PeerMessage::Offer(offer) => {
+                self.shard.publishers.on_offer(*offer, &mut turn!(self, now, effects))
+            }
             PeerMessage::Stages(stages) => self.observer.traces.on_stages(from, request, stages),
             PeerMessage::Forwarded(forwarded) => {
                 let result = forwarded.result.map(ClientResponse::from);
@@ -342,7 +349,7 @@ impl NodeCore {
         }
         match message {
             KeyMessage::Write(write) => self.begin_write(origin, write, now, effects),
-            KeyMessage::Change(_) | KeyMessage::Edit(_) => {
+            KeyMessage::Change(_) | KeyMessage::Edit(_) | KeyMessage::Task(_) => {
                 self.begin_change(origin, message, now, effects)
             }
         }

@@ -17,7 +17,7 @@ use crate::admission::{self, KeyMessage, RoutedWrite};
 use crate::coordinator::forward::ForwardOperation;
 use crate::coordinator::operation::{OperationId, Origin, Progress, Routing, not_done};
 use crate::coordinator::register::{
-    PerRequest, RegisterOperation, RegisterParts, RegisterRequest, RegisterTask,
+    PerRequest, RegisterOperation, RegisterParts, RegisterRequest, RegisterTask, Upkeep,
 };
 use crate::event::Effects;
 use crate::messages::handshake::LAYOUT_SINCE;
@@ -195,7 +195,7 @@ impl NodeCore {
     }
 
     /// The node that coordinates a request for a key. Another node must speak this version of the peer protocol.
-    fn coordinator_of(
+    pub(super) fn coordinator_of(
         &self,
         routing: Routing,
         key: &StoredKey,
@@ -311,7 +311,9 @@ impl NodeCore {
         // Most requests find their key idle. They need no place in its queue.
         let is_alone =
             now.instant < asked.request.deadline && self.shard.key_queues.begin_alone(&asked);
-        if !is_alone && self.shard.key_queues.is_full(&asked.stored_key) {
+        // Writes that wait for room in the outbox must not keep out the trim that makes it.
+        let is_trim = matches!(asked.request.task, RegisterTask::Upkeep(Upkeep::Trim(_)));
+        if !is_alone && !is_trim && self.shard.key_queues.is_full(&asked.stored_key) {
             let reason = "the maximum number of requests waits for this key: try again later";
             let failure = not_done(FailureCode::Overloaded, reason);
             return self.refuse_request(&asked.request, failure, now, effects);

@@ -26,10 +26,10 @@ impl NodeCore {
         }
         let deadline_ms = change.deadline_ms.clamp(1, self.cluster.config.deadline_ms_max);
         let deadline = now.instant.plus_ms(u64::from(deadline_ms));
-        let mut events = Vec::new();
+        let (mut events, time) = (Vec::new(), self.corrected_wall(now));
         self.cluster.consensus.on_change(
             origin,
-            change.change,
+            (change.change, time),
             deadline,
             now.instant,
             effects,
@@ -50,6 +50,9 @@ impl NodeCore {
             }
             TableChange::CreateWithSchema { .. } => {
                 self.extension_refusal("schemas of tables", "table with a schema")
+            }
+            TableChange::CreateTracked { .. } | TableChange::Track { .. } => {
+                self.extension_refusal("feeds and indexes", "feed or index")
             }
             _ => None,
         }

@@ -41,6 +41,10 @@ pub struct Counters {
     /// Attempts of these rounds, each under a ballot of its own. A round needs more than one if another node coordinates
     /// the same key, or if the record has changed.
     pub round_attempts: u64,
+    /// Events that this node has appended to lanes.
+    pub published_events: u64,
+    /// Times that a publisher has paused, because a step had failed or another publisher had come between.
+    pub publisher_failures: u64,
     /// Exchanges that this node began and that have ended.
     pub exchanges: u64,
     /// Exchanges that ended early.
@@ -138,12 +142,16 @@ impl Counters {
         }
     }
 
-    /// The counts with their names. Those of relayed requests are left out while they are 0, as they always are unless
-    /// datacenters count separately.
+    /// The counts with their names. Those of relayed requests and of publishers are left out while they are 0, as they always
+    /// are in most clusters.
     pub fn named(&self) -> Vec<(String, u64)> {
-        let relays =
-            [("relayed_writes", self.relayed_writes), ("repeated_relays", self.repeated_relays)];
-        let relays = relays.into_iter().filter(|(_, count)| *count > 0);
+        let rare = [
+            ("relayed_writes", self.relayed_writes),
+            ("repeated_relays", self.repeated_relays),
+            ("published_events", self.published_events),
+            ("publisher_failures", self.publisher_failures),
+        ];
+        let rare = rare.into_iter().filter(|(_, count)| *count > 0);
         let counts = [
             ("reads", self.reads),
             ("writes", self.writes),
@@ -182,6 +190,6 @@ impl Counters {
             ("hints_table_dropped", self.hints.table_dropped),
             ("hints_not_a_replica", self.hints.not_a_replica),
         ];
-        counts.into_iter().chain(relays).map(|(name, count)| (name.to_owned(), count)).collect()
+        counts.into_iter().chain(rare).map(|(name, count)| (name.to_owned(), count)).collect()
     }
 }

@@ -101,11 +101,7 @@ mod tests {
                 0 => Content::Tombstone,
                 _ => Content::Value { bytes: vec![0; 10].into(), checksum: 0 },
             };
-            Version {
-                dot: Dot { time: HybridTime(5), actor: Actor(actor) },
-                content,
-                expires: None,
-            }
+            Version::new(Dot { time: HybridTime(5), actor: Actor(actor) }, content, None)
         };
         (1..=siblings).fold(SiblingSet::of(version(0)), |set, actor| {
             set.merge(&SiblingSet::of(version(actor)), ConflictPolicy::Siblings)

@@ -11,12 +11,14 @@ use quoit_ring::{HybridClock, NodeId, VnodeIndex};
 
 use super::in_flight::InFlight;
 use super::overload_backoff::OverloadBackoff;
+use super::own_requests::{OwnMessage, OwnMessages, OwnRequest};
 use super::rebuilds::{Rebuild, Rebuilds};
 use super::relays::Relays;
 use super::silences::Silences;
 use super::storage_queue::StorageQueue;
-use crate::coordinator::operation::Routing;
+use crate::coordinator::operation::{Job, Routing};
 use crate::event::{CoreTask, Effect, Effects, StorageRequest, Tag};
+use crate::messages::tasks::Offer;
 use crate::replica::{ReplicaAnswer, ReplicaRequest};
 use crate::time::Instant;
 
@@ -52,6 +54,7 @@ pub(crate) struct Pending {
     pub(crate) scan_reads: VecDeque<(u64, Get)>,
     /// Answers of the reads that scans have begun for single keys, with the numbers of their requests.
     pub(crate) scan_answers: VecDeque<(u64, ClientResponse)>,
+    pub(crate) own_messages: OwnMessages,
 }
 
 impl<'a> Outbox<'a> {
@@ -124,6 +127,21 @@ impl<'a> Outbox<'a> {
     /// Requests the read of a single key for a scan. The read begins at the end of the event.
     pub(crate) fn read_for_scan(&mut self, request: u64, get: Get) {
         self.pending.scan_reads.push_back((request, get));
+    }
+
+    /// Makes a request of a background job. The job gets the answer under this number.
+    pub(crate) fn ask_own(&mut self, job: Job, number: u64, request: OwnRequest) {
+        self.tell_own(OwnMessage::Request(job, number, request));
+    }
+
+    /// Gives work to the publisher of a lane.
+    pub(crate) fn offer(&mut self, offer: Offer) {
+        self.tell_own(OwnMessage::Offer(offer));
+    }
+
+    /// Sends a message to this node itself. It arrives at the end of the event.
+    pub(crate) fn tell_own(&mut self, message: OwnMessage) {
+        self.pending.own_messages.push_back(message);
     }
 
     /// Whether this node's disk has completed no write for several seconds.

@@ -255,7 +255,7 @@ impl Bench {
 
     pub fn set(&self, time: HybridTime) -> SiblingSet {
         let dot = Dot { time, actor: self.actor };
-        SiblingSet::of(Version { dot, content: self.content(), expires: None })
+        SiblingSet::of(Version::new(dot, self.content(), None))
     }
 
     pub fn write(&self) -> Write {

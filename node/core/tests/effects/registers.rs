@@ -284,11 +284,7 @@ fn a_replica_refuses_ballots_that_are_far_ahead_of_its_clock() {
     for (ahead_ms, is_served) in [(60_000, true), (3_600_000, false)] {
         let (head, epoch, time) =
             (bench.peer_head(TIME), bench.core.epoch(), TIME.plus_ms(ahead_ms));
-        let version = Version {
-            dot: Dot { time, actor: Actor(5) },
-            content: Content::Tombstone,
-            expires: None,
-        };
+        let version = Version::new(Dot { time, actor: Actor(5) }, Content::Tombstone, None);
         let set = codec::encode(&SiblingSet::blind(version, &[]));
         let accept =
             PeerAccept { head, epoch, key: key(), set, values: Vec::new(), reserved_until: None };
@@ -309,7 +305,7 @@ fn a_round_replaces_a_state_that_a_peer_hands_over_and_a_promise_forbids() {
     let (table, epoch) = (bench.head().table, record.epoch);
     let key = StoredKey::new(record.token(b"k"), table, b"k", b"").expect("short");
     let dot = Dot { time: HybridTime(3), actor: Actor(5) };
-    let version = Version { dot, content: Content::Tombstone, expires: None };
+    let version = Version::new(dot, Content::Tombstone, None);
     let set = codec::encode(&SiblingSet::blind(version, &[]));
     let head = RepairHead {
         epoch,

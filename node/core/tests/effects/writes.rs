@@ -44,7 +44,7 @@ fn a_put_in_a_siblings_table_is_merged_locally_before_it_is_sent_to_the_others()
     // The key had another sibling. The replicas get both, and the context covers neither.
     let other = Dot { time: HybridTime(7), actor: Actor(7) };
     let both = set.merge(
-        &SiblingSet::of(Version { dot: other, content: Content::Tombstone, expires: None }),
+        &SiblingSet::of(Version::new(other, Content::Tombstone, None)),
         ConflictPolicy::Siblings,
     );
     let tag = Tag::Operation(bench.request(0, 1));

@@ -101,7 +101,7 @@ fn write(key: &str, time: u64, value: Option<&str>, seen: &[(u64, u64)], expires
     let expires = (expires > 0).then(|| HybridTime::at(WallTime(expires)));
     let context =
         VersionVector::new(seen.iter().map(|(actor, time)| (Actor(*actor), HybridTime(*time))));
-    let change = Change::Write { context, version: Version { dot, content, expires } };
+    let change = Change::Write { context, version: Version::new(dot, content, expires) };
     let (policy, values) = (ConflictPolicy::Siblings, Vec::new());
     Mutation { key, placement: Placement::new(2), policy, change, values }
 }

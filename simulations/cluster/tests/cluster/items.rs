@@ -42,6 +42,7 @@ fn creation(call: u64) -> TableChange {
         options,
         datacenters: Vec::new(),
         schema,
+        tracking: Vec::new(),
         since: Epoch(0),
     }
 }
@@ -125,7 +126,13 @@ impl Client {
 
     fn replacement(&self, schema: TableSchema) -> TableChange {
         let (name, schema) = ("t".to_owned(), Box::new(schema));
-        TableChange::SetSchema { name, table: self.table, schema, since: Epoch(0) }
+        TableChange::SetSchema {
+            name,
+            table: self.table,
+            schema,
+            tracking: Vec::new(),
+            since: Epoch(0),
+        }
     }
 
     fn change_schema(&mut self, change: impl FnOnce(&mut TableSchema)) -> Result<(), Failure> {

@@ -16,6 +16,7 @@ mod datacenters;
 mod distant_repair;
 mod expiry;
 mod faults;
+mod feeds;
 mod floors;
 mod former_owners;
 mod forwards;

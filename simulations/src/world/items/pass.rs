@@ -73,6 +73,7 @@ impl World {
             name: items::TABLE.to_owned(),
             table: self.item_table_id(),
             schema: Box::new(schema),
+            tracking: Vec::new(),
             since: self.record.as_ref().expect("the cluster has a record").epoch,
         }))
     }

@@ -42,7 +42,7 @@ fn set(number: u64, time: u64) -> SiblingSet {
     let bytes = Bytes::from(vec![time as u8; 500]);
     let checksum = xxh3_64_with_seed(&bytes, key(number).token().0);
     let dot = Dot { time: HybridTime(time), actor: Actor(1) };
-    SiblingSet::of(Version { dot, content: Content::Value { bytes, checksum }, expires: None })
+    SiblingSet::of(Version::new(dot, Content::Value { bytes, checksum }, None))
 }
 
 /// Writes all keys.

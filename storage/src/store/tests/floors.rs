@@ -11,7 +11,7 @@ const BUCKET: u64 = 1 << (BUCKET_MS_BITS + 16);
 
 fn tombstone(time: u64, actor: u64) -> Version {
     let dot = Dot { time: HybridTime(time), actor: Actor(actor) };
-    Version { dot, content: Content::Tombstone, expires: None }
+    Version::new(dot, Content::Tombstone, None)
 }
 
 fn vnode_of(key: &StoredKey) -> VnodeIndex {
@@ -296,7 +296,7 @@ fn an_expired_out_of_line_value_is_removed_with_its_bytes() {
     let checksum = xxh3_64_with_seed(&bytes, key.token().0);
     let (content, value) = Content::of_value(bytes, checksum);
     let dot = Dot { time: HybridTime(5), actor: Actor(1) };
-    let long = Version { dot, content, expires: Some(HybridTime(BUCKET + 1)) };
+    let long = Version::new(dot, content, Some(HybridTime(BUCKET + 1)));
     let values = vec![crate::version::OutOfLineValue { dot, bytes: value.unwrap() }];
     let change = Change::Write { context: VersionVector::default(), version: long };
     rig.apply(Mutation { values, ..mutation(&key, change) });

@@ -24,7 +24,7 @@ fn known(frozen: &Frozen, key: &StoredKey) -> Known {
 
 fn tombstone(time: u64, actor: u64) -> Version {
     let dot = Dot { time: HybridTime(time), actor: Actor(actor) };
-    Version { dot, content: Content::Tombstone, expires: None }
+    Version::new(dot, Content::Tombstone, None)
 }
 
 #[test]

@@ -12,7 +12,7 @@ pub(super) fn long(key: &StoredKey, time: u64, actor: u64) -> (Version, OutOfLin
     let dot = Dot { time: HybridTime(time), actor: Actor(actor) };
     let (content, long) = Content::of_value(bytes, checksum);
     let bytes = long.expect("the value is out-of-line");
-    (Version { dot, content, expires: None }, OutOfLineValue { dot, bytes })
+    (Version::new(dot, content, None), OutOfLineValue { dot, bytes })
 }
 
 pub(super) fn write_long(

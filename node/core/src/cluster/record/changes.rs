@@ -20,12 +20,15 @@
 
 use quoit_protocol::TableChange;
 use quoit_ring::layout::{Change, end_rescaling, narrow};
-use quoit_ring::{ClusterRecord, DatacentersError, Epoch, TableAlteration, TableId, TableSchema};
+use quoit_ring::{
+    ClusterRecord, DatacentersError, Epoch, TableAlteration, TableId, TableSchema, WallTime,
+};
 
 use super::change_result::ChangeResult;
 use super::members::{OperatorChange, RecordId};
 use super::schemas;
 use super::tables::{NewTable, altered, check_schema};
+use super::tracking::TrackingRequest;
 use super::{RecordConsensus, RecordEvent};
 use crate::event::Effects;
 use crate::time::Instant;
@@ -65,6 +68,12 @@ enum Meaning {
         table: TableId,
         name: String,
         schema: Box<TableSchema>,
+        tracking: TrackingRequest,
+    },
+    Track {
+        table: TableId,
+        name: String,
+        tracking: TrackingRequest,
     },
     Operator(OperatorChange),
     /// Follow this record of a recovered cluster, which is being saved.
@@ -90,7 +99,8 @@ impl<O> PendingChange<O> {
             Meaning::Create { .. }
             | Meaning::Drop { .. }
             | Meaning::Alter { .. }
-            | Meaning::SetSchema { .. } => RecordEvent::Change(self.origin, result),
+            | Meaning::SetSchema { .. }
+            | Meaning::Track { .. } => RecordEvent::Change(self.origin, result),
             Meaning::Operator(change) => change.end(self.origin, result),
             Meaning::Recover(_) => RecordEvent::MembersChange(self.origin, result),
         }
@@ -98,12 +108,12 @@ impl<O> PendingChange<O> {
 }
 
 impl<O: Clone> RecordConsensus<O> {
-    /// Starts a change of the tables. If the change ends at once, this call adds the result to `events`. Otherwise a later
+    /// Starts a change of the tables, which comes with the reading of the corrected clock. If the change ends at once, this call adds the result to `events`. Otherwise a later
     /// call of another function does.
     pub fn on_change(
         &mut self,
         origin: O,
-        change: TableChange,
+        (change, time): (TableChange, WallTime),
         deadline: Instant,
         now: Instant,
         effects: &mut Effects,
@@ -111,7 +121,7 @@ impl<O: Clone> RecordConsensus<O> {
     ) {
         let meaning = match self.changes.len() {
             CHANGES_MAX.. => Err(ChangeResult::Overloaded),
-            _ => self.meaning_of(change),
+            _ => self.meaning_of(change, time),
         };
         match meaning {
             Ok(meaning) => {
@@ -201,7 +211,7 @@ impl<O: Clone> RecordConsensus<O> {
     }
 
     /// Determines which table a new change refers to.
-    fn meaning_of(&self, change: TableChange) -> Result<Meaning, ChangeResult> {
+    fn meaning_of(&self, change: TableChange, time: WallTime) -> Result<Meaning, ChangeResult> {
         // A decided record counts although it is still being saved: it is final, and other nodes may already use it.
         let record = self.newest();
         let id_of = |name: &str| {
@@ -215,27 +225,54 @@ impl<O: Clone> RecordConsensus<O> {
             }
             Ok(Meaning::Create { table, unseen: record.map(|record| record.table_id_next) })
         };
+        let request = |changes| TrackingRequest { changes, time };
         match change {
-            TableChange::Create { name, options } => {
-                create(NewTable { name, options, datacenters: Vec::new(), schema: None })
+            TableChange::Create { name, options } => create(NewTable {
+                name,
+                options,
+                datacenters: Vec::new(),
+                schema: None,
+                tracking: request(Vec::new()),
+            }),
+            TableChange::CreatePlaced { name, options, datacenters } => create(NewTable {
+                name,
+                options,
+                datacenters,
+                schema: None,
+                tracking: request(Vec::new()),
+            }),
+            TableChange::CreateTracked { name, options, datacenters, tracking } => {
+                create(NewTable {
+                    name,
+                    options,
+                    datacenters,
+                    schema: None,
+                    tracking: request(tracking),
+                })
             }
-            TableChange::CreatePlaced { name, options, datacenters } => {
-                create(NewTable { name, options, datacenters, schema: None })
-            }
-            TableChange::CreateWithSchema { since, .. } | TableChange::SetSchema { since, .. }
+            TableChange::CreateWithSchema { since, .. }
+            | TableChange::SetSchema { since, .. }
+            | TableChange::Track { since, .. }
                 if record.is_none_or(|record| record.epoch < since) =>
             {
                 Err(ChangeResult::NoRecord)
             }
-            TableChange::CreateWithSchema { name, options, datacenters, schema, .. } => {
+            TableChange::CreateWithSchema {
+                name, options, datacenters, schema, tracking, ..
+            } => {
                 let schema = Some(schemas::first_version(*schema));
-                create(NewTable { name, options, datacenters, schema })
+                create(NewTable { name, options, datacenters, schema, tracking: request(tracking) })
             }
-            TableChange::SetSchema { name, table, schema, .. } => match id_of(&name)? == table {
+            TableChange::SetSchema { name, table, schema, tracking, .. } => match id_of(&name)?
+                == table
+            {
                 // The client's right was checked for the name.
-                true => Ok(Meaning::SetSchema { table, name, schema }),
+                true => Ok(Meaning::SetSchema { table, name, schema, tracking: request(tracking) }),
                 false => Err(ChangeResult::Replaced { may_be_done: false }),
             },
+            TableChange::Track { name, tracking, .. } => {
+                Ok(Meaning::Track { table: id_of(&name)?, name, tracking: request(tracking) })
+            }
             TableChange::Drop { name } => Ok(Meaning::Drop { table: id_of(&name)?, name }),
             TableChange::Alter { name, alteration } => {
                 Ok(Meaning::Alter { table: id_of(&name)?, name, alteration })
@@ -307,7 +344,10 @@ impl<O> PendingChange<O> {
         let (wanted, unseen) = match &mut self.meaning {
             Meaning::Create { table, unseen } => (table, unseen),
             // `next_record` compares these with the tables of the record.
-            Meaning::Drop { .. } | Meaning::Alter { .. } | Meaning::SetSchema { .. } => {
+            Meaning::Drop { .. }
+            | Meaning::Alter { .. }
+            | Meaning::SetSchema { .. }
+            | Meaning::Track { .. } => {
                 return None;
             }
             Meaning::Operator(change) => return change.follow(record, id),
@@ -335,6 +375,7 @@ impl<O> PendingChange<O> {
     fn is_table_changed(&self, record: &ClusterRecord, newest: Option<&ClusterRecord>) -> bool {
         let (Meaning::Create { table: NewTable { name, .. }, .. }
         | Meaning::Alter { name, .. }
+        | Meaning::Track { name, .. }
         | Meaning::SetSchema { name, .. }) = &self.meaning
         else {
             return false;
@@ -352,6 +393,7 @@ impl<O> PendingChange<O> {
             Meaning::Drop { table, .. }
             | Meaning::Alter { table, .. }
             | Meaning::SetSchema { table, .. }
+            | Meaning::Track { table, .. }
                 if *table >= record.table_id_next =>
             {
                 return Ok(None);
@@ -360,11 +402,23 @@ impl<O> PendingChange<O> {
                 let at = self.position_of(*table, name, record)?;
                 next.tables[at] = altered(record, &record.tables[at], alteration)?;
             }
-            Meaning::SetSchema { table, name, schema } => {
+            Meaning::SetSchema { table, name, schema, tracking } => {
                 let at = self.position_of(*table, name, record)?;
                 next.tables[at] = schemas::with_schema(&record.tables[at], schema)?;
                 check_schema(&next.tables[at])?;
                 schemas::admit(&mut next)?;
+                tracking.apply(&mut next, *table, false)?;
+            }
+            Meaning::Track { table, name, tracking } => {
+                let at = self.position_of(*table, name, record)?;
+                // A second drop of an index would be refused.
+                if self.is_proposed && tracking.is_met_by(&record.tables[at]) {
+                    return Err(ChangeResult::Done);
+                }
+                tracking.apply(&mut next, *table, false)?;
+                if next.tables == record.tables {
+                    return Err(ChangeResult::Done);
+                }
             }
             Meaning::Drop { table, name } => {
                 let Some(doomed) = record.table_by_id(*table) else {
@@ -376,6 +430,7 @@ impl<O> PendingChange<O> {
                     });
                 };
                 next.tables.retain(|table| table.id != doomed.id);
+                next.renew_hidden_tables();
                 next = narrow(&next, doomed);
                 next = end_rescaling(next, doomed.id)
                     .map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;

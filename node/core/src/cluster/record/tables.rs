@@ -11,6 +11,7 @@ use quoit_ring::{
 
 use super::change_result::ChangeResult;
 use super::schemas;
+use super::tracking::TrackingRequest;
 
 /// Maximum number of tables in a cluster.
 const TABLES_MAX: usize = 1_024;
@@ -30,6 +31,7 @@ pub(super) struct NewTable {
     /// The number of replicas in each datacenter; empty if `options` have it.
     pub(super) datacenters: Vec<(String, u8)>,
     pub(super) schema: Option<Arc<TableSchema>>,
+    pub(super) tracking: TrackingRequest,
 }
 
 impl NewTable {
@@ -42,7 +44,7 @@ impl NewTable {
         let table = Table { schema: self.schema.clone(), ..table };
         check_table(&table, staying_count(&record), record.is_separate())?;
         check_levels(&self.options, record.is_separate())?;
-        if record.tables.len() >= TABLES_MAX {
+        if record.visible_tables().count() >= TABLES_MAX {
             return Err(match self.schema {
                 Some(_) => schemas::refusal(SchemaRefusal::Full),
                 None => ChangeResult::Invalid(format!(
@@ -50,16 +52,17 @@ impl NewTable {
                 )),
             });
         }
-        let placement = table.placement();
+        let (id, placement) = (table.id, table.placement());
         record.table_id_next.0 += 1;
         record.tables.push(table);
         if self.schema.is_some() {
             schemas::admit(&mut record)?;
         }
         // The rows of owners may be too short for the table's replicas.
-        let record = widen(&record, placement)
+        let mut record = widen(&record, placement)
             .map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;
         check_replicas(&record, record.tables.last().expect("just added"))?;
+        self.tracking.apply(&mut record, id, true)?;
         Ok(record)
     }
 
@@ -67,6 +70,10 @@ impl NewTable {
     pub(super) fn result_beside(&self, table: &Table) -> ChangeResult {
         match &self.schema {
             Some(schema) => schemas::result_of_creation(table, schema),
+            None if !self.tracking.is_met_by(table) => ChangeResult::Invalid(format!(
+                "a table {:?} exists without this feed or these indexes: add them with `quoit tables alter` and `quoit index create`",
+                table.name
+            )),
             None => result_for(table, &self.options, &self.datacenters),
         }
     }
@@ -249,7 +256,7 @@ mod tests {
         let datacenters: Vec<(String, u8)> =
             numbers.iter().map(|(name, replicas)| ((*name).to_owned(), *replicas)).collect();
         let (name, options) = (name.to_owned(), TableOptions::default());
-        NewTable { name, options, datacenters, schema: None }
+        NewTable { name, options, datacenters, schema: None, tracking: TrackingRequest::default() }
     }
 
     #[test]

@@ -321,7 +321,14 @@ fn with_change(change: TableChange, deadline: Instant) -> (Voter, Vec<PeerMessag
     let mut voter = Voter::new(NodeId(1), genesis(), state, Random::new(1), Instant(0));
     vote_as(&mut voter, 0);
     let (mut effects, mut events) = (Effects::new(), Vec::new());
-    voter.on_change(7, change, deadline, Instant(0), &mut effects, &mut events);
+    voter.on_change(
+        7,
+        (change, quoit_ring::WallTime(0)),
+        deadline,
+        Instant(0),
+        &mut effects,
+        &mut events,
+    );
     assert_eq!(events, []);
     (voter, messages(effects))
 }
@@ -370,7 +377,14 @@ fn a_change_waits_for_the_record_of_its_table_and_leaves_a_later_table_alone() {
         deliver(&mut voter, 2, Box::new(Decided { record: with_tables(2, &[table(1, "t")]) }));
         let (mut effects, mut events) = (Effects::new(), Vec::new());
         let deadline = Instant(0).plus_ms(500);
-        voter.on_change(7, change, deadline, Instant(0), &mut effects, &mut events);
+        voter.on_change(
+            7,
+            (change, quoit_ring::WallTime(0)),
+            deadline,
+            Instant(0),
+            &mut effects,
+            &mut events,
+        );
         assert_eq!((events.len(), effects.len()), (0, 0), "the change waits");
         deliver(&mut voter, 2, Box::new(Decided { record: with_tables(3, &[table(2, "t")]) }));
         voter.on_record_saved(Ok(()), Instant(0), &mut effects, &mut events);
@@ -398,7 +412,14 @@ fn a_change_is_not_called_done_by_a_record_that_a_decided_one_undoes() {
         vote_as(&mut voter, 0);
         deliver(&mut voter, 2, Box::new(Decided { record: decided }));
         let (mut effects, mut events) = (Effects::new(), Vec::new());
-        voter.on_change(7, change, Instant(0).plus_ms(500), Instant(0), &mut effects, &mut events);
+        voter.on_change(
+            7,
+            (change, quoit_ring::WallTime(0)),
+            Instant(0).plus_ms(500),
+            Instant(0),
+            &mut effects,
+            &mut events,
+        );
         assert_eq!(events, [], "the decided record is still being saved");
         voter.on_record_saved(Ok(()), Instant(0), &mut effects, &mut events);
         let sent = messages(effects);

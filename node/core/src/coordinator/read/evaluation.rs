@@ -177,7 +177,7 @@ impl ReadOperation {
         let returned = portion::siblings_until(&set, self.last_returned);
         let seen = match self.policy {
             ConflictPolicy::Register => {
-                context::of_register(set.ballot(), self.floors.greatest(self.tally.nodes()))
+                context::of_register(set.stamp_dot(), self.floors.greatest(self.tally.nodes()))
             }
             policy => portion::context_until(&set, self.last_returned, policy),
         };

@@ -11,7 +11,7 @@ use quoit_storage::version::{Dot, SiblingSet};
 use smallvec::SmallVec;
 
 use super::super::ValueMissing;
-use super::compute::{Basis, EditReport, NextState, Outcome, Verdict};
+use super::compute::{Basis, Bookkeeping, EditReport, NextState, Outcome, Verdict};
 use super::{PerRequest, RegisterOperation, RegisterRequest, RegisterTask, Step, WaitingRequest};
 use crate::coordinator::expiry;
 use crate::coordinator::operation::{Origin, Progress, not_done};
@@ -64,6 +64,10 @@ impl RegisterOperation {
         for (waiting, outcome) in self.requests.iter_mut().zip(outcomes) {
             waiting.outcome = Some(outcome);
         }
+        if self.is_tracked {
+            let value = next.as_ref().and_then(|next| next.value.as_ref());
+            self.note_events(next.as_ref().map(|next| &next.set).or(latest), value);
+        }
         // These requests end now, whatever the replicas do with the next state.
         let forgotten = self.requests.extract_if(.., |waiting| waiting.is_forgotten()).collect();
         self.answer(forgotten, turn);
@@ -91,9 +95,8 @@ impl RegisterOperation {
     ) -> Result<(PerRequest<Outcome>, Option<NextState>), Missing> {
         let version = latest.and_then(|latest| latest.versions().last());
         let value = self.values.iter().find(|value| version.is_some_and(|it| it.dot == value.dot));
-        // A new version of the record ends the attempt, so this is the table under which the attempt began.
-        let table =
-            turn.cluster.consensus.current().and_then(|it| it.table_by_id(self.routing.table));
+        let table = self.table(turn);
+        let tracked = turn.cluster.consensus.current().zip(table);
         let basis = Basis {
             latest,
             value: value.map(|value| value.bytes.clone()),
@@ -103,6 +106,9 @@ impl RegisterOperation {
             expires: &|expiry| expiry::expires(expiry, turn),
             key: &self.key,
             rules: table.and_then(|table| table.schema.as_deref()).map(ItemRules::of),
+            bookkeeping: tracked.map_or(Bookkeeping::None, |(record, table)| {
+                Bookkeeping::of(record, table, &self.key.sort)
+            }),
             value_bytes_max: turn.cluster.limits().value_bytes_max as usize,
         };
         let mut computed = basis.compute(&self.requests)?;
@@ -215,8 +221,9 @@ impl RegisterOperation {
         if let Some(reserved) = self.reserving.take() {
             register_keys.reserved.remember(&self.stored_key, reserved);
         }
+        self.offer_events(turn);
         let requests = std::mem::take(&mut self.requests);
-        if requests.iter().any(|waiting| waiting.request.origin != Origin::Nobody) {
+        if requests.iter().any(|it| it.request.origin != Origin::Nobody && !it.request.is_task) {
             let is_write = requests.iter().any(|waiting| waiting.request.task.may_change());
             turn.observer.slow_keys.note(&self.stored_key, is_write, self.began, turn.now.instant);
         }
@@ -252,6 +259,11 @@ impl RegisterOperation {
     fn answer(&self, requests: Vec<WaitingRequest>, turn: &mut Turn<'_>) {
         for WaitingRequest { request, outcome, .. } in requests {
             let outcome = outcome.expect("each request of a round has an outcome");
+            if request.is_task && matches!(outcome.verdict, Verdict::Done | Verdict::ConditionFalse)
+            {
+                turn.report(request.origin, Box::new(self.task_done(&request, outcome)));
+                continue;
+            }
             let response = self.response(&request, outcome, turn);
             turn.reply(request.origin, response);
         }
@@ -263,7 +275,7 @@ impl RegisterOperation {
         outcome: Outcome,
         turn: &Turn<'_>,
     ) -> ClientResponse {
-        let Outcome { verdict, value, version, edit, .. } = outcome;
+        let Outcome { verdict, value, version, edit, reason, .. } = outcome;
         let is_done = match verdict {
             Verdict::Done => true,
             Verdict::ConditionFalse | Verdict::Unfit => false,
@@ -275,6 +287,19 @@ impl RegisterOperation {
             Verdict::SumTooLarge => {
                 let reason = "the sum does not fit into 64 bits, so nothing was added";
                 return not_done(FailureCode::Invalid, reason).into();
+            }
+            Verdict::Untrackable => {
+                return not_done(FailureCode::Invalid, reason.unwrap_or_default()).into();
+            }
+            Verdict::OutboxFull => {
+                let reason = "the key is written faster than its events are published: try again later, and see the lag in \
+                              `quoit status`";
+                // An earlier attempt may still make the change, because no state lists this refusal.
+                return Failure {
+                    unknown: request.may_be_done,
+                    ..not_done(FailureCode::Overloaded, reason)
+                }
+                .into();
             }
             Verdict::Forgotten => {
                 let reason = "it is unknown whether an earlier attempt has made the change: the key \
@@ -308,7 +333,7 @@ impl RegisterOperation {
                 Box::new(Changed { time, is_done, value, context, dot, acknowledged }).into()
             }
             RegisterTask::Edit(_) => unreachable!("the outcome of an edit has a report"),
-            RegisterTask::Read | RegisterTask::Rebuild => {
+            RegisterTask::Read | RegisterTask::Rebuild | RegisterTask::Upkeep(_) => {
                 let siblings = value.into_iter().collect();
                 Got { time, siblings, context, answered: acknowledged, repaired: true }.into()
             }

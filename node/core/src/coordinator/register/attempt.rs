@@ -1,7 +1,7 @@
 //! The attempts of a round: begins them, decides whether another one follows, and refuses requests if none does.
 
 use quoit_protocol::{Failure, FailureCode};
-use quoit_ring::{HybridTime, Level, NodeId};
+use quoit_ring::{HybridTime, Level, NodeId, Table};
 use smallvec::SmallVec;
 
 use super::super::OTHER_RECORD_MS;
@@ -44,6 +44,7 @@ impl RegisterOperation {
         }
         (self.routing, self.tally) = (routing, tally);
         self.epoch = turn.cluster.consensus.epoch();
+        self.is_tracked = self.table(turn).is_some_and(Table::is_tracked);
         (self.wake_at, self.patience_ends, self.is_patient) = (None, None, true);
         let reachable = || self.tally.nodes().filter(|node| turn.cluster.is_reachable(*node));
         if !self.tally.can_reach(reachable()) {
@@ -70,6 +71,7 @@ impl RegisterOperation {
         // Promises hold for one ballot. The states that came with earlier promises may have been replaced since.
         self.promises.clear();
         self.values.clear();
+        self.events.clear();
         self.incomplete.clear();
         self.older = HybridTime::ZERO;
         (self.is_other_record, self.has_lost_peer) = (false, false);
@@ -81,6 +83,11 @@ impl RegisterOperation {
             return self.carry_out(None, turn, lent);
         }
         self.ask_for_promises(turn, lent)
+    }
+
+    /// The key's table. A new version of the record ends the attempt, so this is the table under which the attempt began.
+    pub(super) fn table<'a>(&self, turn: &Turn<'a>) -> Option<&'a Table> {
+        turn.cluster.consensus.current()?.table_by_id(self.routing.table)
     }
 
     /// Whether plain writes ask for promises too, in order to continue the list of changes.
@@ -211,7 +218,7 @@ impl RegisterOperation {
         let is_needing = |waiting: &WaitingRequest| waiting.request.task.needs_value();
         let is_mixed =
             self.requests.iter().any(is_needing) && !self.requests.iter().all(is_needing);
-        if self.incomplete.is_empty() || !is_mixed {
+        if self.incomplete.is_empty() || !is_mixed || self.is_tracked {
             return self.refuse_all(&failure, turn);
         }
         for waiting in self.requests.extract_if(.., |waiting| is_needing(waiting)) {

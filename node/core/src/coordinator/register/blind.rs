@@ -37,9 +37,10 @@ impl BlindWindow {
 }
 
 impl RegisterOperation {
-    /// Whether no request needs the latest state, under the ballot of this attempt.
+    /// Whether no request needs the latest state, under the ballot of this attempt. In a tracked table, a blind write would lose the
+    /// outbox, and its event would lack the old value.
     pub(super) fn is_blind(&self) -> bool {
-        self.requests.iter().all(|waiting| waiting.is_blind(self.ballot))
+        !self.is_tracked && self.requests.iter().all(|waiting| waiting.is_blind(self.ballot))
     }
 
     /// Pauses the round while first attempts of its repeated plain edits may be blind, and returns whether it does.
@@ -72,7 +73,10 @@ impl WaitingRequest {
                     && !request.may_be_done
                     && request.tried_since.is_some_and(is_early)
             }
-            RegisterTask::Change { .. } | RegisterTask::Read | RegisterTask::Rebuild => false,
+            RegisterTask::Change { .. }
+            | RegisterTask::Read
+            | RegisterTask::Rebuild
+            | RegisterTask::Upkeep(_) => false,
         }
     }
 }

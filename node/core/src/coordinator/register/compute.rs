@@ -9,6 +9,9 @@
 //! might otherwise return the value after this one has reported it as absent.
 
 mod edits;
+mod events;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quoit_items::Item;
@@ -16,10 +19,12 @@ use quoit_protocol::schema::ItemRules;
 use quoit_protocol::{Key, Sibling, value_checksum};
 use quoit_ring::{HybridTime, Token};
 use quoit_storage::version::{
-    Actor, ChangeFate, ChangeName, Content, Dot, OutOfLineValue, SiblingSet, Version,
+    Actor, ChangeFate, ChangeName, Content, Dot, Extension, OutOfLineValue, SiblingSet, Stamp,
+    Version,
 };
 
 pub(super) use self::edits::EditReport;
+pub(super) use self::events::Bookkeeping;
 use super::super::{ValueMissing, sibling};
 use super::{Action, Condition, NewValue, PerRequest, RegisterTask, WaitingRequest};
 use crate::coordinator::expiry::ValueExpiry;
@@ -45,6 +50,8 @@ pub(super) struct Basis<'a> {
     pub(super) key: &'a Key,
     /// The rules for items, if the table has a schema. They are those of the record under which the attempt began.
     pub(super) rules: Option<ItemRules<'a>>,
+    /// What the next state has beside its value.
+    pub(super) bookkeeping: Bookkeeping<'a>,
     /// Maximum size of a value that an update computes.
     pub(super) value_bytes_max: usize,
 }
@@ -61,6 +68,8 @@ pub(super) struct Outcome {
     pub(super) made_at: Option<HybridTime>,
     /// The further contents of the answer to an edit.
     pub(super) edit: Option<Box<EditReport>>,
+    /// Why the verdict is [`Verdict::Untrackable`].
+    pub(super) reason: Option<Box<str>>,
 }
 
 /// How a request has ended.
@@ -76,6 +85,10 @@ pub(super) enum Verdict {
     SumTooLarge,
     /// The update of an edit does not fit the item, so nothing was changed.
     Unfit,
+    /// The value does not fit into an event or an index, so nothing was changed.
+    Untrackable,
+    /// The key has too many events that are not published, so nothing was changed.
+    OutboxFull,
     /// Whether an earlier attempt has made the change cannot be found out any more.
     Forgotten,
     /// The client has sent the change for the first time. But the latest state does not list its changes since then, so
@@ -86,15 +99,17 @@ pub(super) enum Verdict {
 /// What the key holds after the requests that were carried out so far, and their outcomes.
 #[derive(Debug)]
 pub(super) struct Computed {
-    /// `None` if the key is absent.
+    /// `None` if the key is absent. The dot is the stamp.
     version: Option<Version>,
+    /// `None` unless the next state has one.
+    extension: Option<Box<Extension>>,
     /// The out-of-line value of `version`, if it is known.
     value: Option<Bytes>,
     /// The item of `version`, once an edit has decoded or computed it.
     item: Option<Item>,
     /// The names of the requests that have changed the key, and of the refusals that the next state has to list.
     names: PerRequest<ChangeName>,
-    /// Whether the next state is needed even if no request changes the key: for a rebuild, or after an expiry.
+    /// Whether the next state is needed even if no request changes the key: for a rebuild or an upkeep, or after an expiry.
     is_due: bool,
     /// One for each request.
     pub(super) outcomes: PerRequest<Outcome>,
@@ -114,15 +129,22 @@ impl Basis<'_> {
     /// [`ValueMissing`] if a condition or an answer depends on an out-of-line value that is not known.
     pub(super) fn compute(&self, requests: &[WaitingRequest]) -> Result<Computed, ValueMissing> {
         let held = self.latest.and_then(|latest| latest.versions().last());
-        let expiry = held.filter(|it| has_expired(it, self.judged_at)).map(deletion_of);
+        let is_tracked = matches!(self.bookkeeping, Bookkeeping::Events { .. });
+        if is_tracked && self.value.is_none() && held.is_some_and(Version::is_out_of_line) {
+            return Err(ValueMissing);
+        }
+        let extension = self.bookkeeping.extension_of(held);
         let mut computed = Computed {
-            is_due: expiry.is_some(),
-            version: expiry.or_else(|| held.cloned()),
+            // A table that is not tracked any more must not stay on the due lists.
+            is_due: extension.is_none() && held.is_some_and(|it| it.due().is_some()),
+            version: held.and_then(stamped),
+            extension,
             value: self.value.clone(),
             item: None,
             names: PerRequest::new(),
             outcomes: PerRequest::with_capacity(requests.len()),
         };
+        computed.expire(self);
         for (place, waiting) in requests.iter().enumerate() {
             let name = waiting.request.name;
             // A client may have sent the same change twice, and both requests wait. The change is made once.
@@ -139,7 +161,11 @@ impl Basis<'_> {
                 let outcome = computed.carry_out(waiting, self)?;
                 // Another node may still have this change, and may find its condition true later. The listed refusal
                 // keeps that node from making a change that the client was told is not done.
-                let refused = name.filter(|_| may_be_done && outcome.made_at.is_none());
+                let refused = name.filter(|_| {
+                    may_be_done
+                        && outcome.made_at.is_none()
+                        && outcome.verdict != Verdict::OutboxFull
+                });
                 computed.names.extend(refused.map(|name| outcome.verdict.refusal_of(name)));
                 outcome
             };
@@ -193,10 +219,15 @@ impl Basis<'_> {
         }
         let adds =
             matches!(waiting.request.task, RegisterTask::Change { action: Action::Add { .. }, .. });
-        // The key still holds the result if the latest state was written under this ballot, and for this change alone.
-        // The state lists each change of a ballot, and the ballot itself.
+        // Without a stamp, the key still holds the result if the latest state was written under this ballot, and for this change
+        // alone. The state lists each change of a ballot, and the ballot itself.
         let changes = latest.vector().entries().iter().filter(|(_, time)| *time == made_at).count();
-        let present = latest.versions().last().filter(|it| it.dot.time == made_at && changes <= 2);
+        let is_result = |version: &&Version| match &version.extension {
+            Some(extension) => extension.stamp.map(|stamp| stamp.change) == waiting.request.name,
+            None => version.dot.time == made_at && changes <= 2,
+        };
+        let present = latest.versions().last().filter(is_result).and_then(stamped);
+        let present = present.as_ref();
         let edit = match &waiting.request.task {
             RegisterTask::Edit(task) => Some(self.recall(task, present)),
             _ => None,
@@ -215,7 +246,7 @@ impl Basis<'_> {
 
 impl Outcome {
     fn of(verdict: Verdict) -> Self {
-        Self { verdict, value: None, version: None, made_at: None, edit: None }
+        Self { verdict, value: None, version: None, made_at: None, edit: None, reason: None }
     }
 }
 
@@ -227,7 +258,8 @@ impl Computed {
         self.is_due || self.outcomes.iter().any(is_new)
     }
 
-    /// The next state. Outcomes that refer to the version that the key holds now refer to the new ballot afterwards.
+    /// The next state. Unless it has a stamp, outcomes that refer to the version that the key holds now refer to the new ballot
+    /// afterwards.
     ///
     /// # Errors
     /// [`ValueMissing`] if the state keeps an out-of-line value that is not known.
@@ -237,19 +269,22 @@ impl Computed {
             true => Some(OutOfLineValue { dot, bytes: self.value.clone().ok_or(ValueMissing)? }),
             false => None,
         };
+        let extension = self.take_extension(basis).map(Arc::new);
         let before = self.version.as_ref().map(|version| version.dot);
         // The state is stored under the ballot, not under the dot of a request. A context with the earlier dot would
         // not fit the key, although nobody has changed it.
-        for outcome in self.outcomes.iter_mut().filter(|outcome| outcome.version == before) {
+        for outcome in
+            self.outcomes.iter_mut().filter(|it| it.version == before && extension.is_none())
+        {
             outcome.version = Some(dot);
             if let Some(value) = &mut outcome.value {
                 value.written = dot.time;
             }
         }
         let version = match self.version.take() {
-            Some(version) => Version { dot, ..version },
+            Some(version) => Version { dot, extension, ..version },
             // An absent key is written as a tombstone: a state needs a pair to carry its ballot.
-            None => Version { dot, content: Content::Tombstone, expires: None },
+            None => Version { dot, content: Content::Tombstone, expires: None, extension },
         };
         // A single change needs no entry if the ballot names it. With several changes, each needs one: otherwise a later
         // search could not tell whose value the key holds.
@@ -295,6 +330,7 @@ impl Computed {
                 self.is_due = true;
                 Ok(Outcome::of(Verdict::Done))
             }
+            RegisterTask::Upkeep(upkeep) => Ok(self.keep_up(*upkeep, basis)),
         }
     }
 
@@ -314,6 +350,11 @@ impl Computed {
             Condition::Unwritten { floor } => {
                 self.version.is_none()
                     && basis.latest.is_some_and(|it| it.vector().base() <= *floor)
+            }
+            // The second comparison is for an earlier request of this round, whose dot is later than all dates of the round.
+            Condition::Before(date) => {
+                basis.latest.is_some_and(|latest| latest.vector().greatest() < *date)
+                    && self.version.as_ref().is_none_or(|version| version.dot.time < *date)
             }
             Condition::Value(expected) => match self.live(basis) {
                 Some(Version { content: Content::Value { bytes, .. }, .. }) => bytes == expected,
@@ -341,7 +382,7 @@ impl Computed {
             Some(_) => new.bytes().and_then(|value| basis.expiry_of_value(value)),
             None => (basis.expires)(new.expiry),
         };
-        let version = Version { dot: waiting.dot, content: new.content.clone(), expires };
+        let version = Version::new(waiting.dot, new.content.clone(), expires);
         self.replace(version, new.out_of_line.clone(), waiting, basis)
     }
 
@@ -366,7 +407,7 @@ impl Computed {
         let bytes = Bytes::from(sum.to_string());
         let checksum = value_checksum(basis.token, &bytes);
         let content = Content::Value { bytes: bytes.clone(), checksum };
-        let version = Version { dot: waiting.dot, content, expires };
+        let version = Version::new(waiting.dot, content, expires);
         let value = Sibling { value: bytes, checksum, expires, written: waiting.dot.time };
         Outcome { value: Some(value), ..self.replace(version, None, waiting, basis) }
     }
@@ -378,6 +419,14 @@ impl Computed {
         waiting: &WaitingRequest,
         basis: &Basis<'_>,
     ) -> Outcome {
+        if self.extension.is_some() {
+            let stamp = Stamp { dot: waiting.dot, change: waiting.name() };
+            if let Err(refusal) =
+                self.track(stamp, events::bytes_of(&version, value.as_ref()), basis)
+            {
+                return *refusal;
+            }
+        }
         self.names.push(waiting.name());
         (self.version, self.value, self.item) = (Some(version), value, None);
         let (version, made_at) = (Some(waiting.dot), Some(basis.ballot.time));
@@ -390,11 +439,9 @@ pub(crate) fn has_expired(version: &Version, judged_at: HybridTime) -> bool {
     version.expires.is_some_and(|end| end <= judged_at)
 }
 
-/// What a key holds between the expiry of a value and the next state. No node has drawn this dot, so no earlier
-/// context fits it.
-fn deletion_of(value: &Version) -> Version {
-    let dot = Dot { actor: Actor(u64::MAX), ..value.dot };
-    Version { dot, content: Content::Tombstone, expires: None }
+/// What a state's pair stands for: its value or tombstone under its stamp; `None` if the key is absent.
+fn stamped(pair: &Version) -> Option<Version> {
+    Some(Version::new(pair.stamp()?, pair.content.clone(), pair.expires))
 }
 
 /// The decimal number that a value holds as text.

@@ -50,7 +50,8 @@ impl RegisterOperation {
     /// At first only this node's replica is asked for the out-of-line value, because it usually has the latest one. If
     /// no request needs the value, no replica is asked for it: a replica whose copy is damaged would refuse to promise.
     pub(super) fn ask_unasked(&mut self, spared: &[NodeId], turn: &mut Turn<'_>) {
-        let needs_value = self.requests.iter().any(|waiting| waiting.request.task.needs_value());
+        let needs_value = self.is_tracked
+            || self.requests.iter().any(|waiting| waiting.request.task.needs_value());
         for node in self.ask_replicas(spared, turn) {
             let promise = PeerPromise {
                 head: self.head(turn),

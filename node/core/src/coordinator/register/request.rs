@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quoit_protocol::edit::ItemEdit;
 use quoit_ring::HybridTime;
-use quoit_storage::version::{ChangeName, Content, Dot};
+use quoit_storage::version::{ChangeName, Content, Dot, EventId};
 
 use super::BlindWindow;
 use crate::coordinator::expiry::ValueExpiry;
@@ -23,13 +23,23 @@ pub(crate) struct RegisterRequest {
     pub(crate) tried_since: Option<HybridTime>,
     /// Whether an earlier attempt may have made the change, or may still make it.
     pub(crate) may_be_done: bool,
+    /// Whether the request is the task of a background job, which is answered by `TaskDone`.
+    pub(crate) is_task: bool,
     pub(crate) task: RegisterTask,
 }
 
 impl RegisterRequest {
     /// A request without an id, which no attempt has sent yet.
     pub(crate) fn new(origin: Origin, deadline: Instant, task: RegisterTask) -> Self {
-        Self { origin, deadline, name: None, tried_since: None, may_be_done: false, task }
+        Self {
+            origin,
+            deadline,
+            name: None,
+            tried_since: None,
+            may_be_done: false,
+            is_task: false,
+            task,
+        }
     }
 }
 
@@ -47,6 +57,17 @@ pub(crate) enum RegisterTask {
     Read,
     /// Bring the key into one state on a majority: a replica has lost it, or could not accept it. No one waits.
     Rebuild,
+    /// Work on the extension of the state.
+    Upkeep(Upkeep),
+}
+
+/// Background work on a key of a tracked table. See [`KeyTask`](crate::messages::tasks::KeyTask).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Upkeep {
+    Collect,
+    Trim(EventId),
+    Settle(Dot),
+    Refresh,
 }
 
 /// An edit of an item, in a table with a schema.
@@ -74,6 +95,8 @@ pub(crate) enum Condition {
     Unwritten {
         floor: HybridTime,
     },
+    /// The ballot of the key, or the floor if it is absent, is earlier than this date.
+    Before(HybridTime),
 }
 
 /// What is done if the condition is true. See [`quoit_protocol::change::KeyAction`].
@@ -105,7 +128,7 @@ impl RegisterTask {
         match self {
             Self::Write(_) | Self::Edit(_) => true,
             Self::Change { action, .. } => *action != Action::Keep,
-            Self::Read | Self::Rebuild => false,
+            Self::Read | Self::Rebuild | Self::Upkeep(_) => false,
         }
     }
 
@@ -113,9 +136,12 @@ impl RegisterTask {
     pub(super) fn needs_value(&self) -> bool {
         match self {
             Self::Write(_)
-            | Self::Change { condition: Condition::Any, action: Action::Write(_) } => false,
+            | Self::Change {
+                condition: Condition::Any | Condition::Before(_),
+                action: Action::Write(_),
+            } => false,
             Self::Edit(task) => !task.edit.is_plain(),
-            Self::Change { .. } | Self::Read | Self::Rebuild => true,
+            Self::Change { .. } | Self::Read | Self::Rebuild | Self::Upkeep(_) => true,
         }
     }
 

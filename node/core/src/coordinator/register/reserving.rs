@@ -42,7 +42,7 @@ impl RegisterOperation {
     /// Decides what is reserved for this node once a majority has accepted `state`. Returns the time until which the
     /// replicas have to reserve the key with it; `None` if they have reserved it already, or if it is of no use.
     ///
-    /// Plain writes need no promises anyway, so they only keep a reservation.
+    /// Plain writes to untracked tables need no promises anyway, so they only keep a reservation.
     pub(super) fn reserve(
         &mut self,
         state: &Bytes,
@@ -53,8 +53,9 @@ impl RegisterOperation {
         let reserved = self.reserving.take().filter(|_| is_reserved);
         let may_follow = |waiting: &WaitingRequest| match &waiting.request.task {
             RegisterTask::Change { .. } => true,
-            RegisterTask::Edit(task) => !task.edit.is_plain(),
-            RegisterTask::Write(_) | RegisterTask::Read | RegisterTask::Rebuild => false,
+            RegisterTask::Edit(task) => self.is_tracked || !task.edit.is_plain(),
+            RegisterTask::Write(_) => self.is_tracked,
+            RegisterTask::Read | RegisterTask::Rebuild | RegisterTask::Upkeep(_) => false,
         };
         let mut is_worth_while = || {
             self.requests.iter().any(may_follow) && register_keys.reserved.count(&self.stored_key)

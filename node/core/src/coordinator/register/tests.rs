@@ -241,7 +241,7 @@ fn a_condition_is_not_false_while_an_earlier_attempt_may_make_the_change() {
     let mut key = Coordinator::holding(&free);
     key.send_and_refuse(replace("free", "ann"));
     let dot = key.other_ballot();
-    let ben = Version { dot, content: new_value("ben").content, expires: None };
+    let ben = Version::new(dot, new_value("ben").content, None);
     let ben = free.after(ben, &[]);
     [B, C].into_iter().for_each(|node| key.replica(node).set = ben.clone());
     key.bench.clock.observe(dot.time);

@@ -38,7 +38,7 @@ impl WriteOperation {
         // and not under the actor of the virtual node (invariant 2).
         let dot = dots.draw(self.routing.vnode, self.tally.stands_in_for(own), turn)?;
         let expires = expiry::expires(self.expiry, turn);
-        let version = Version { dot, content: self.content.clone(), expires };
+        let version = Version::new(dot, self.content.clone(), expires);
         self.was_sent = true;
         self.dot = Some(dot);
         match self.policy {

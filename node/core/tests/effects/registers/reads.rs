@@ -7,7 +7,7 @@ use super::*;
 fn forwarded_read(bench: &mut Bench) -> u64 {
     forwarded_read_of(bench, |node| {
         let dot = Dot { time: HybridTime(node), actor: Actor(node) };
-        SiblingSet::blind(Version { dot, content: Content::Tombstone, expires: None }, &[])
+        SiblingSet::blind(Version::new(dot, Content::Tombstone, None), &[])
     })
 }
 
@@ -56,7 +56,7 @@ fn a_read_that_finds_an_expired_value_is_answered_by_the_coordinator_of_its_key(
     let checksum = value_checksum(token, &VALUE);
     let dot = Dot { time: HybridTime(1), actor: Actor(1) };
     let content = Content::Value { bytes: VALUE, checksum };
-    let expired = SiblingSet::blind(Version { dot, content, expires: Some(HybridTime(2)) }, &[]);
+    let expired = SiblingSet::blind(Version::new(dot, content, Some(HybridTime(2))), &[]);
     let request = forwarded_read_of(&mut bench, |_| expired.clone());
     let answers = answers(&bench.peer(2, request, changed(None)));
     let [(9, ClientResponse::Got(got))] = &answers[..] else { panic!("{answers:?}") };

@@ -63,6 +63,7 @@ fn keys_and_limits_of_a_schema_hold_against_all_changes() {
         name: "other".to_owned(),
         table: client.table,
         schema,
+        tracking: Vec::new(),
         since: Epoch(0),
     };
     let failure = change_tables(&mut client.world, node(1), misnamed).expect_err("it is refused");

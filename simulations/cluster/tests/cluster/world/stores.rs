@@ -1,9 +1,11 @@
 //! What the stores of the nodes hold, and damage to it.
 
 use bytes::Bytes;
+use quoit_protocol::Key;
 use quoit_ring::{HybridTime, NodeId, Placement, Table, TableId, VnodeIndex};
 use quoit_simulated_cluster::Worker;
 use quoit_storage::codec;
+use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{Distrust, Found};
 use quoit_storage::version::SiblingSet;
 
@@ -23,6 +25,19 @@ impl World {
             Found::Set(set) => Some(codec::decode(&set).expect("it was checked")),
             Found::Unreadable => None,
         }
+    }
+
+    /// The state with the greatest ballot that a running node holds under a key of a `register` table.
+    pub fn latest_state(&mut self, table: TableId, key: &Key) -> SiblingSet {
+        let token = self.record(self.running()).token(&key.partition);
+        let key = StoredKey::new(token, table, &key.partition, &key.sort).expect("a short key");
+        let running: Vec<NodeId> =
+            self.ids().into_iter().filter(|id| self.is_running(*id)).collect();
+        let states = running.into_iter().filter_map(|id| match self.worker(id).reader.read(&key) {
+            Found::Set(set) => Some(codec::decode(&set).expect("it was checked")),
+            Found::Unreadable => None,
+        });
+        states.max_by_key(SiblingSet::ballot).unwrap_or_default()
     }
 
     /// Replaces the stored record of a key on a replica by that of another key.

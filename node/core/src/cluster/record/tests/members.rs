@@ -43,7 +43,14 @@ fn create(voter: &mut Voter) -> (Vec<PeerMessage>, RecordEvents) {
     let (mut effects, mut events) = (Effects::new(), Vec::new());
     let create = TableChange::Create { name: "t".to_owned(), options: TableOptions::default() };
     let deadline = Instant(0).plus_ms(500);
-    voter.on_change(7, create, deadline, Instant(0), &mut effects, &mut events);
+    voter.on_change(
+        7,
+        (create, quoit_ring::WallTime(0)),
+        deadline,
+        Instant(0),
+        &mut effects,
+        &mut events,
+    );
     (messages(effects), events)
 }
 

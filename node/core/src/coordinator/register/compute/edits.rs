@@ -153,14 +153,16 @@ impl Computed {
                 Outcome { version, ..Outcome::of(Verdict::Done) }
             }
             Proposal::Deleted => {
-                let version = Version { dot, content: Content::Tombstone, expires: None };
+                let version = Version::new(dot, Content::Tombstone, None);
                 self.replace(version, None, waiting, basis)
             }
             Proposal::Replaced { bytes, checksum, expires, item } => {
                 let (content, value) = Content::of_value(bytes, checksum);
                 let outcome =
-                    self.replace(Version { dot, content, expires }, value, waiting, basis);
-                self.item = item;
+                    self.replace(Version::new(dot, content, expires), value, waiting, basis);
+                if outcome.made_at.is_some() {
+                    self.item = item;
+                }
                 outcome
             }
         }

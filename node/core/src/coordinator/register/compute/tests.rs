@@ -22,7 +22,7 @@ fn new_value(text: &str) -> NewValue {
 }
 
 fn version(ballot: Dot, text: &str) -> Version {
-    Version { dot: ballot, content: new_value(text).content, expires: None }
+    Version::new(ballot, new_value(text).content, None)
 }
 
 /// The state after a plain write at the time 10.
@@ -31,7 +31,7 @@ fn state(text: &str) -> SiblingSet {
 }
 
 fn tombstone() -> SiblingSet {
-    let version = Version { dot: dot(10, 1), content: Content::Tombstone, expires: None };
+    let version = Version::new(dot(10, 1), Content::Tombstone, None);
     SiblingSet::blind(version, &[])
 }
 
@@ -48,6 +48,7 @@ fn basis<'a>() -> Basis<'a> {
         expires: &|_| None,
         key: &KEY,
         rules: None,
+        bookkeeping: Bookkeeping::None,
         value_bytes_max: 1 << 20,
     }
 }
@@ -299,7 +300,7 @@ fn a_repeated_change_whose_condition_was_false_is_never_made() {
     };
     let (verdict, refused) = take(&state("ben"), 20, true);
     assert_eq!(verdict, Verdict::ConditionFalse);
-    let deleted = Version { dot: dot(25, 1), content: Content::Tombstone, expires: None };
+    let deleted = Version::new(dot(25, 1), Content::Tombstone, None);
     let free = refused.after(deleted.clone(), &[name(2)]);
     // Another node still had the first attempt. The client knows that the condition was false.
     assert_eq!(take(&free, 30, false).0, Verdict::Forgotten);

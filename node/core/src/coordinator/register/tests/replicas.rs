@@ -111,7 +111,7 @@ pub(super) fn new_value(text: &str) -> NewValue {
 /// A state that another coordinator has written at this time.
 pub(super) fn state(time: u64, text: &str) -> SiblingSet {
     let dot = Dot { time: HybridTime(time), actor: Actor(7) };
-    SiblingSet::blind(Version { dot, content: new_value(text).content, expires: None }, &[])
+    SiblingSet::blind(Version::new(dot, new_value(text).content, None), &[])
 }
 
 impl Coordinator {

@@ -43,7 +43,7 @@ impl Coordinator {
     fn take_over(&mut self, text: &str) {
         let time = self.reserved_until().expect("it is reserved").plus_ms(1);
         let dot = Dot { time, actor: Actor(7) };
-        let version = Version { dot, content: new_value(text).content, expires: None };
+        let version = Version::new(dot, new_value(text).content, None);
         let state = self.replica(B).set.after(version, &[]);
         [B, C].into_iter().for_each(|node| self.replica(node).set = state.clone());
     }

@@ -1,0 +1,5 @@
+//! Secondary indexes: the entries that follow from a value.
+
+mod entry;
+
+pub use entry::{IndexEntry, IndexedValue, UnfitField};

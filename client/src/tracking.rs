@@ -1,0 +1,46 @@
+//! Change feeds and secondary indexes: their definitions, and the functions of [`Client`] that change them.
+
+use std::sync::Arc;
+
+use quoit_protocol::TableChange;
+pub use quoit_ring::tracking::{
+    Feed, FeedId, FeedOptions, Index, IndexDefinition, IndexField, IndexKind, IndexProjection,
+    Lane, LaneCount, Phase, Tracking, TrackingChange, TrackingError,
+};
+use quoit_ring::{ClusterRecord, TableOptions};
+
+use crate::{Client, TableChangeError};
+
+impl Client {
+    /// Like [`Client::create_table`], for a table whose feed and indexes are [active](Phase::Active) from the start.
+    ///
+    /// # Errors
+    /// See [`TableChangeError`]. It is [`TableChangeError::Refused`] if the table exists without them.
+    pub async fn create_tracked_table(
+        &self,
+        name: &str,
+        options: TableOptions,
+        tracking: impl IntoIterator<Item = TrackingChange>,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        options.check(name, self.record().members.len()).map_err(TableChangeError::Options)?;
+        let (datacenters, tracking) = (Vec::new(), tracking.into_iter().collect());
+        let change =
+            TableChange::CreateTracked { name: name.to_owned(), options, datacenters, tracking };
+        self.change_tables(name, change).await
+    }
+
+    /// Turns the feed of a table on or off, and creates or drops its indexes. All changes take effect, or none. A new feed or index
+    /// then goes through its [phases](Phase) while writes continue.
+    ///
+    /// # Errors
+    /// See [`TableChangeError`].
+    pub async fn change_tracking(
+        &self,
+        name: &str,
+        changes: impl IntoIterator<Item = TrackingChange>,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        let (tracking, since) = (changes.into_iter().collect(), self.record().epoch);
+        self.change_tables(name, TableChange::Track { name: name.to_owned(), tracking, since })
+            .await
+    }
+}

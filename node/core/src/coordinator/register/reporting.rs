@@ -1,0 +1,81 @@
+//! What a round tells the background jobs: the results of their tasks, and the events that its state has.
+
+use quoit_storage::version::{Actor, OutOfLineValue, SiblingSet};
+
+use super::compute::{Outcome, Verdict};
+use super::{RegisterOperation, RegisterRequest, RegisterTask, Upkeep};
+use crate::feed::outbox::{events_of, first_events};
+use crate::messages::tasks::{LaneEvent, Offer, TaskDone};
+use crate::turn::Turn;
+
+/// Maximum size of the events that a publisher gets without having asked for them. It has to read larger ones, and does that
+/// only when it has room.
+const UNASKED_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of the events that a publisher gets when it reads a key, unless the first event is larger.
+const COLLECTED_BYTES_MAX: usize = 256 << 10;
+
+impl RegisterOperation {
+    /// Notes the events of the state from which the outcomes follow. They are decided once the requests are answered.
+    pub(super) fn note_events(
+        &mut self,
+        state: Option<&SiblingSet>,
+        value: Option<&OutOfLineValue>,
+    ) {
+        let version = state.and_then(|state| state.versions().last());
+        let value = value.or_else(|| {
+            self.values.iter().find(|it| version.is_some_and(|held| held.dot == it.dot))
+        });
+        self.events = version
+            .map_or_else(Vec::new, |it| events_of(&self.key, it, value.map(|value| &value.bytes)));
+    }
+
+    /// The answer to a request of a background job.
+    pub(super) fn task_done(&self, request: &RegisterRequest, outcome: Outcome) -> TaskDone {
+        let events = match request.task {
+            RegisterTask::Upkeep(Upkeep::Collect) => {
+                let count = first_events(&self.events, COLLECTED_BYTES_MAX).len().max(1);
+                self.events.iter().take(count).cloned().collect()
+            }
+            RegisterTask::Upkeep(Upkeep::Trim(_)) => {
+                first_events(&self.events, UNASKED_BYTES_MAX).to_vec()
+            }
+            _ => Vec::new(),
+        };
+        TaskDone {
+            time: self.ballot.time,
+            is_done: outcome.verdict == Verdict::Done,
+            // The actor 0 stands for a result that was replaced.
+            stamp: outcome.version.filter(|dot| dot.actor != Actor(0)).map(Into::into),
+            value: outcome
+                .value
+                .filter(|_| matches!(request.task, RegisterTask::Read))
+                .map(|it| it.value),
+            has_more: events.len() < self.events.len(),
+            events,
+        }
+    }
+
+    /// Tells the publisher of the key's lane that the key has events, unless an answer to the publisher does.
+    pub(super) fn offer_events(&self, turn: &mut Turn<'_>) {
+        let Some(first) = self.events.first() else { return };
+        let mut tasks = self.requests.iter().map(|waiting| &waiting.request.task);
+        if tasks.any(|task| matches!(task, RegisterTask::Upkeep(Upkeep::Collect | Upkeep::Trim(_))))
+        {
+            return;
+        }
+        let Some(tracking) = self.table(turn).and_then(|table| table.tracking.as_ref()) else {
+            return;
+        };
+        // Earlier events were offered before. Their trim returns the later ones, so a busy key sends each event once.
+        let is_new = self.first_sent.is_some_and(|sent| sent <= first.made_at());
+        let fits = first_events(&self.events, UNASKED_BYTES_MAX).len() == self.events.len();
+        let events: Vec<LaneEvent> = if is_new && fits { self.events.clone() } else { Vec::new() };
+        let lane = tracking.lanes.lane_of(self.stored_key.token());
+        turn.outbox.offer(Offer {
+            table: self.routing.table,
+            lane,
+            key: Some(self.key.clone()),
+            events,
+        });
+    }
+}

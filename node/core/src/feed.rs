@@ -1,0 +1,14 @@
+//! Change feeds, and the background work that global indexes share with them (section 20 of the design).
+//!
+//! A round stores an event together with its write, in the key's **outbox** (`coordinator::register`). The **publisher** of the
+//! key's lane numbers the event, stores it in the feed, updates the global indexes, and then has it trimmed from the outbox.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`outbox`] | reads the events of a state |
+//! | [`lane`] | the formats of a lane's state and of its stored batches |
+//! | [`publisher`] | publishes lanes |
+
+pub mod lane;
+pub mod outbox;
+pub(crate) mod publisher;

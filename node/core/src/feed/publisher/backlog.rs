@@ -1,0 +1,193 @@
+//! The keys of a lane that wait for a batch, and what the publisher knows of their outboxes.
+//!
+//! Invariant: the events that [`Backlog::take_batch`] returns for a key are its oldest ones that no batch has had, as long as the
+//! lane's state is the one that the publisher knows. There are two ways to be sure of that:
+//!
+//! - The publisher has **read** the outbox after the trims of all batches with this key.
+//! - A coordinator has **offered** the outbox, perhaps long ago, but none of its events can have been in a batch: each was made
+//!   after the **horizon**, and the publisher remembers all later events that it has appended. This spares most keys the read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quoit_protocol::Key;
+use quoit_ring::tracking::Tracking;
+use quoit_ring::{Epoch, HybridTime};
+
+use super::batch::Room;
+use crate::feed::lane::LaneState;
+use crate::messages::tasks::{LaneEvent, TaskDone, WireEventId};
+
+/// Maximum number of appended events that are remembered. An offer that is older than all of them needs a read.
+const RECENT_MAX: usize = 2_048;
+/// The memory that a key takes beside its bytes.
+const KEY_OVERHEAD_BYTES: usize = 256;
+
+/// See the module's docs.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// The keys whose events are not known.
+    unread: Queue<()>,
+    /// The keys with their first events.
+    ready: Queue<Known>,
+    event_bytes: usize,
+    horizon: HybridTime,
+    /// The appended events that were made after the horizon.
+    recent: BTreeSet<WireEventId>,
+}
+
+/// The first events of a key; at least one.
+#[derive(Debug)]
+struct Known {
+    events: Vec<LaneEvent>,
+    is_read: bool,
+}
+
+impl Backlog {
+    /// The memory that the keys and events take.
+    pub(super) fn bytes(&self) -> usize {
+        self.unread.bytes + self.ready.bytes + self.event_bytes
+    }
+
+    /// The size of the known events.
+    pub(super) fn event_bytes(&self) -> usize {
+        self.event_bytes
+    }
+
+    pub(super) fn has_unread(&self) -> bool {
+        !self.unread.places.is_empty()
+    }
+
+    /// A key has events: these, if there are any.
+    pub(super) fn on_offer(&mut self, key: Key, events: Vec<LaneEvent>) {
+        // The trim of the events that are known returns all later ones. If they are in a batch already, the key is read.
+        if self.ready.places.contains_key(&key) {
+            return;
+        }
+        match events.is_empty() {
+            true => self.unread.push(key, ()),
+            false => self.set(key, Known { events, is_read: false }),
+        }
+    }
+
+    /// The outbox of a key was read, after the trims of all batches with this key.
+    pub(super) fn on_read(&mut self, key: Key, done: TaskDone) {
+        match done.events.is_empty() {
+            true if done.has_more => self.on_offer(key, Vec::new()),
+            true => {}
+            false => self.set(key, Known { events: done.events, is_read: true }),
+        }
+    }
+
+    /// This publisher has appended a batch.
+    pub(super) fn on_appended(&mut self, state: &LaneState) {
+        self.recent.extend(state.events.iter().map(|(event, _)| event.id));
+        while self.recent.len() > RECENT_MAX
+            && let Some(oldest) = self.recent.pop_first()
+        {
+            self.horizon = self.horizon.max(oldest.0.0);
+        }
+    }
+
+    /// The lane has batches that this publisher does not know. None of their events was made after `made_until`.
+    pub(super) fn on_other_batch(&mut self, made_until: HybridTime) {
+        self.horizon = made_until;
+        self.recent.clear();
+        self.ready.entries.values_mut().for_each(|(_, known)| known.is_read = false);
+    }
+
+    /// Forgets the offered events that a batch may have had, so that their keys are read. Returns the number of keys to read.
+    pub(super) fn sort_out(&mut self) -> usize {
+        let doubtful = self.ready.entries.values().filter(|(_, known)| !self.is_sure(known));
+        for key in doubtful.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.remove(&key);
+            self.unread.push(key, ());
+        }
+        self.unread.places.len()
+    }
+
+    pub(super) fn take_unread(&mut self) -> Option<Key> {
+        let (key, ()) = self.unread.entries.first_key_value()?.1.clone();
+        self.unread.remove(&key);
+        Some(key)
+    }
+
+    /// Takes the events of the batch after `state`, from the keys that have waited longest. It has none that are later than
+    /// `epoch`: this node would not know all feeds and indexes that they belong to.
+    pub(super) fn take_batch(
+        &mut self,
+        state: &LaneState,
+        tracking: &Tracking,
+        epoch: Epoch,
+    ) -> Vec<LaneEvent> {
+        self.sort_out();
+        let (mut batch, mut room) = (Vec::new(), Room::after(state, tracking));
+        let mut keys = Vec::new();
+        for (key, known) in self.ready.entries.values() {
+            let fits = |event: &&LaneEvent| event.epoch <= epoch && room.take(event);
+            let before = batch.len();
+            batch.extend(known.events.iter().take_while(fits).cloned());
+            keys.extend((batch.len() > before).then(|| key.clone()));
+            if room.is_full() {
+                break;
+            }
+        }
+        // The trim of a key returns the events that were left out.
+        keys.iter().for_each(|key| self.remove(key));
+        batch
+    }
+
+    fn is_sure(&self, known: &Known) -> bool {
+        let is_new =
+            |event: &LaneEvent| event.made_at() > self.horizon && !self.recent.contains(&event.id);
+        known.is_read || known.events.iter().all(is_new)
+    }
+
+    fn set(&mut self, key: Key, known: Known) {
+        self.remove(&key);
+        self.unread.remove(&key);
+        self.event_bytes += known.bytes();
+        self.ready.push(key, known);
+    }
+
+    fn remove(&mut self, key: &Key) {
+        self.event_bytes -= self.ready.remove(key).map_or(0, |known| known.bytes());
+    }
+}
+
+impl Known {
+    fn bytes(&self) -> usize {
+        self.events.iter().map(|it| it.event.size_bytes()).sum()
+    }
+}
+
+/// Keys in the order of their arrival, each once and with a value.
+#[derive(Debug)]
+struct Queue<T> {
+    entries: BTreeMap<u64, (Key, T)>,
+    places: BTreeMap<Key, u64>,
+    bytes: usize,
+}
+
+impl<T> Default for Queue<T> {
+    fn default() -> Self {
+        Self { entries: BTreeMap::new(), places: BTreeMap::new(), bytes: 0 }
+    }
+}
+
+impl<T> Queue<T> {
+    /// Adds a key at the end, unless the queue has it.
+    fn push(&mut self, key: Key, value: T) {
+        if !self.places.contains_key(&key) {
+            let place = self.entries.last_key_value().map_or(0, |(last, _)| last + 1);
+            self.bytes += KEY_OVERHEAD_BYTES + key.size_bytes();
+            self.places.insert(key.clone(), place);
+            self.entries.insert(place, (key, value));
+        }
+    }
+
+    fn remove(&mut self, key: &Key) -> Option<T> {
+        let place = self.places.remove(key)?;
+        self.bytes -= KEY_OVERHEAD_BYTES + key.size_bytes();
+        self.entries.remove(&place).map(|(_, value)| value)
+    }
+}

@@ -1,0 +1,156 @@
+//! What must be done with a batch before the next one replaces it: store it, write its entries in the global indexes, and trim
+//! its events from their outboxes. Every publisher derives the same chores from a batch, and each may be done many times.
+//!
+//! The trims begin after the last entry is written. So the indexes have caught up with a key whose outbox is empty.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quoit_protocol::index::IndexedValue;
+use quoit_protocol::{Key, Sibling};
+use quoit_ring::tracking::{FeedId, Index};
+use quoit_ring::{HybridTime, RingKey, Table, TableId};
+
+use crate::feed::lane::{LaneId, LaneState};
+use crate::messages::tasks::{KeyTask, LaneEvent, PutCondition, WireEventId};
+
+/// A piece of the work on a batch.
+#[derive(Debug, Clone)]
+pub(super) enum Chore {
+    /// Store the events that have numbers.
+    Store { feed: FeedId, last: u64, value: Bytes, expires: HybridTime },
+    /// Write an entry of the index with this id or, without a value, delete it.
+    Entry(TableId, Key, Option<Bytes>),
+    /// Remove the events of a key up to this one.
+    Trim(Key, WireEventId),
+}
+
+/// The chores of a batch that are not done.
+#[derive(Debug)]
+pub(super) struct Chores {
+    /// The chores that have not begun. The next one is the last.
+    waiting: Vec<Chore>,
+    /// The chores that wait for the next takeover.
+    failed: Vec<Chore>,
+    /// Number of entries that are not written, whether they wait, run or have failed.
+    entries: usize,
+}
+
+impl Chore {
+    /// The table, the key and the task. `date` is the time of the stamp of the lane's state.
+    pub(super) fn task(
+        &self,
+        lane: LaneId,
+        log: TableId,
+        date: HybridTime,
+    ) -> (TableId, Key, KeyTask) {
+        match self.clone() {
+            // Repetitions write the same bytes with the same expiry, so they need no condition.
+            Self::Store { feed, last, value, expires } => {
+                let task = KeyTask::Put {
+                    value: Some(value),
+                    expires: Some(expires),
+                    condition: PutCondition::Any,
+                };
+                (log, lane.batch_key(feed, last), task)
+            }
+            Self::Entry(index, key, value) => (
+                index,
+                key,
+                KeyTask::Put { value, expires: None, condition: PutCondition::Before(date) },
+            ),
+            Self::Trim(key, last) => (lane.table, key, KeyTask::Trim(last)),
+        }
+    }
+
+    fn is_entry(&self) -> bool {
+        matches!(self, Self::Entry(..))
+    }
+}
+
+impl Chores {
+    /// The chores of the batch in a lane's state.
+    pub(super) fn of(state: &LaneState, table: &Table, ring_key: RingKey) -> Self {
+        let (mut trims, mut entries) = (BTreeMap::new(), BTreeMap::new());
+        for (event, _) in &state.events {
+            trims.insert(event.event.key.clone(), event.id);
+            note_entries(event, table, ring_key, &mut entries);
+        }
+        let store = state.numbered().map(|(feed, batch)| Chore::Store {
+            feed,
+            last: batch.last(),
+            value: batch.encode(),
+            expires: state.expires,
+        });
+        let trims = trims.into_iter().map(|(key, last)| Chore::Trim(key, last));
+        let count = entries.len();
+        let entries =
+            entries.into_iter().map(|((index, key), value)| Chore::Entry(index, key, value));
+        Self {
+            waiting: trims.chain(entries).chain(store).collect(),
+            failed: Vec::new(),
+            entries: count,
+        }
+    }
+
+    /// Whether entries of an index are left.
+    pub(super) fn has_entries(&self) -> bool {
+        self.entries > 0
+    }
+
+    /// Begins the work, or begins it again with the chores that have failed. None is running. The entries of an index that
+    /// `table` has dropped count as written.
+    pub(super) fn begin(&mut self, table: &Table) {
+        self.waiting.append(&mut self.failed);
+        self.waiting.retain(|chore| match chore {
+            Chore::Entry(id, ..) => table.indexes().iter().any(|index| index.id == *id),
+            Chore::Store { .. } | Chore::Trim(..) => true,
+        });
+        self.waiting.sort_by_key(|chore| !matches!(chore, Chore::Trim(..)));
+        self.entries = self.waiting.iter().filter(|chore| chore.is_entry()).count();
+    }
+
+    /// The next chore that may begin now.
+    pub(super) fn next(&mut self) -> Option<Chore> {
+        let has_entries = self.has_entries();
+        self.waiting.pop_if(|chore| !(has_entries && matches!(chore, Chore::Trim(..))))
+    }
+
+    pub(super) fn on_answer(&mut self, chore: &Chore, is_done: bool) {
+        match is_done {
+            true => self.entries -= usize::from(chore.is_entry()),
+            false => self.failed.push(chore.clone()),
+        }
+    }
+
+    /// Whether no chore waits or has failed.
+    pub(super) fn is_finished(&self) -> bool {
+        self.waiting.is_empty() && self.failed.is_empty()
+    }
+}
+
+/// Notes what an event does to the global indexes. Of the writes to one entry, only the last one stays.
+fn note_entries(
+    event: &LaneEvent,
+    table: &Table,
+    ring_key: RingKey,
+    entries: &mut BTreeMap<(TableId, Key), Option<Bytes>>,
+) {
+    let follows = |index: &&Index| !index.definition.is_local() && index.applies_to(event.epoch);
+    let indexes = table.indexes().iter().filter(follows);
+    if indexes.clone().next().is_none() {
+        return;
+    }
+    let values = [(event.event.old.as_ref(), false), (event.event.new.first(), true)];
+    for (sibling, is_new) in values {
+        let Some(Sibling { value, .. }) = sibling else { continue };
+        let value = IndexedValue::new(&event.event.key, value, table.schema.is_some(), ring_key);
+        for index in indexes.clone() {
+            // A value that is older than the index may have fields that are too long. It has no entry.
+            if let Ok(Some(entry)) = value.entry(&index.definition) {
+                let written = is_new.then(|| value.entry_value(&index.definition));
+                entries.insert((index.id, entry.key), written);
+            }
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! The messages with which nodes do the background work for feeds and indexes. Since peer protocol 7.
+
+use bytes::Bytes;
+use quoit_protocol::feed::FeedEvent;
+use quoit_protocol::{Head, Key};
+use quoit_ring::tracking::Lane;
+use quoit_ring::{Epoch, HybridTime, TableId};
+use quoit_storage::version::{Actor, Dot, EventId};
+use serde::{Deserialize, Serialize};
+
+/// A dot as messages carry it: its time, then its actor. The order is that of dots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WireDot(pub HybridTime, pub u64);
+
+/// An [`EventId`] as messages carry it, with the same order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WireEventId(pub WireDot, pub u16);
+
+/// A task for the coordinator of a key. Answered by [`TaskDone`], or by [`Forwarded`](super::peer::Forwarded) if it has failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerTask {
+    /// Common fields. The deadline is the time that is left.
+    pub head: Head,
+    /// The key.
+    pub key: Key,
+    /// The task.
+    pub task: KeyTask,
+}
+
+/// What a node wants done with a key. All tasks may be repeated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyTask {
+    /// Return the value and the stamp of a key in a hidden table.
+    Read,
+    /// Write or delete a key of a hidden table.
+    Put {
+        /// The value; `None` deletes the key.
+        value: Option<Bytes>,
+        /// When the value expires.
+        expires: Option<HybridTime>,
+        /// What the key must hold.
+        condition: PutCondition,
+    },
+    /// Return the first events of the key's outbox.
+    Collect,
+    /// Remove the events up to this one from the outbox, and return the next ones.
+    Trim(WireEventId),
+    /// A replica holds a state with this ballot. Decide that state, or replace it at all replicas.
+    Settle(WireDot),
+    /// Write the state again under a ballot after this time, with its due time and its rows of local indexes, and with an event
+    /// for the global ones.
+    Refresh(HybridTime),
+}
+
+/// The condition of a [`KeyTask::Put`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PutCondition {
+    /// None.
+    Any,
+    /// The key has this stamp; with `None`, it was never written.
+    Stamp(Option<WireDot>),
+    /// A **dated write**: the ballot of the latest state, or the floor of an absent key, is earlier than this date. The new ballot
+    /// is later. So a delayed write never replaces one with a later date.
+    Before(HybridTime),
+}
+
+/// The result of a [`KeyTask`]. A majority holds the state that it describes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TaskDone {
+    /// A time at or after the ballot of the key's state.
+    pub time: HybridTime,
+    /// Whether the condition was true.
+    pub is_done: bool,
+    /// The stamp that the task has read or written; `None` if the key is absent, or if the task's write was replaced since.
+    pub stamp: Option<WireDot>,
+    /// For [`KeyTask::Read`]: the value.
+    pub value: Option<Bytes>,
+    /// For [`KeyTask::Collect`] and [`KeyTask::Trim`]: the first events of the outbox.
+    pub events: Vec<LaneEvent>,
+    /// Whether the outbox has further events.
+    pub has_more: bool,
+}
+
+/// Tells the publisher of a lane that it has work. It gets no answer: due lists replace a message that is lost.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    /// The tracked table.
+    pub table: TableId,
+    /// The lane.
+    pub lane: Lane,
+    /// A key with events; `None` if the lane's own state is overdue.
+    pub key: Option<Key>,
+    /// The whole outbox of a decided state of the key. If it is empty, the publisher reads the key.
+    pub events: Vec<LaneEvent>,
+}
+
+/// An event on its way from an outbox to the feed and the indexes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LaneEvent {
+    /// The id.
+    pub id: WireEventId,
+    /// The epoch in which the event was made.
+    pub epoch: Epoch,
+    /// Whether the event only writes index entries. Then it gets no number.
+    pub is_refresh: bool,
+    /// What readers get.
+    pub event: FeedEvent,
+}
+
+impl LaneEvent {
+    /// When the event was made, in hybrid time.
+    pub fn made_at(&self) -> HybridTime {
+        self.id.0.0
+    }
+}
+
+impl From<Dot> for WireDot {
+    fn from(dot: Dot) -> Self {
+        Self(dot.time, dot.actor.0)
+    }
+}
+
+impl From<WireDot> for Dot {
+    fn from(WireDot(time, actor): WireDot) -> Self {
+        Self { time, actor: Actor(actor) }
+    }
+}
+
+impl From<EventId> for WireEventId {
+    fn from(id: EventId) -> Self {
+        Self(id.ballot.into(), id.position)
+    }
+}
+
+impl From<WireEventId> for EventId {
+    fn from(WireEventId(ballot, position): WireEventId) -> Self {
+        Self { ballot: ballot.into(), position }
+    }
+}

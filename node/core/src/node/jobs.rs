@@ -1,0 +1,143 @@
+//! Handlers for what the background jobs of feeds and indexes ask of this node and of its peers.
+
+use quoit_protocol::{Failure, FailureCode, Get, Head, Key, Scan, Seen};
+use quoit_ring::{NodeId, TableId};
+use quoit_storage::layout::StoredKey;
+
+use super::clients::overloaded;
+use super::{NodeCore, turn};
+use crate::admission::{self, KeyMessage};
+use crate::coordinator::operation::{Job, OperationId, Origin, Progress, Routing, not_done};
+use crate::event::{Effect, Effects};
+use crate::feed::lane::LaneId;
+use crate::messages::handshake::EXTENSION_SINCE;
+use crate::messages::tasks::{Offer, PeerTask, TaskDone};
+use crate::shard::operations::Operation;
+use crate::time::Now;
+use crate::turn::own_requests::{OwnAction, OwnMessage, OwnRequest};
+
+impl NodeCore {
+    /// Delivers a message of this node to itself.
+    pub(super) fn on_own_message(&mut self, message: OwnMessage, now: Now, effects: &mut Effects) {
+        match message {
+            OwnMessage::Request(job, request, asked) => {
+                self.begin_own_request(Origin::Own { job, request }, asked, now, effects);
+            }
+            OwnMessage::Answer(job, request, answer) => {
+                let mut turn = turn!(self, now, effects);
+                match job {
+                    Job::Publisher => self.shard.publishers.on_answer(request, answer, &mut turn),
+                }
+            }
+            OwnMessage::Offer(offer) => self.pass_offer(offer, now, effects),
+            OwnMessage::Appended(_lane, _state) => {}
+        }
+    }
+
+    fn begin_own_request(
+        &mut self,
+        origin: Origin,
+        asked: OwnRequest,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let OwnRequest { table, key, deadline, action } = asked;
+        let routing = self.routing_of(table, &key).map(|(routing, _)| routing);
+        let mut turn = turn!(self, now, effects);
+        let head = match routing {
+            Ok(routing) => admission::forwarded_head(routing, deadline, None, &turn),
+            Err(failure) => return turn.refuse(origin, failure),
+        };
+        if let Some(failure) = self.job_refusal(now) {
+            return turn!(self, now, effects).refuse(origin, failure);
+        }
+        match action {
+            OwnAction::Task(task) => {
+                self.begin_task(origin, Box::new(PeerTask { head, key, task }), now, effects)
+            }
+            OwnAction::Get(level) => {
+                let get = Get { head: Head { level, ..head }, key, at_least: Seen::default() };
+                self.on_get(origin, get, now, effects);
+            }
+            OwnAction::Scan { to, limit, direction } => {
+                let scan = Scan { head, partition: key.partition, from: key.sort, to, limit };
+                self.on_scan(origin, scan, direction, now, effects);
+            }
+        }
+    }
+
+    /// A peer has forwarded a task of one of its jobs.
+    pub(super) fn on_task(
+        &mut self,
+        origin: Origin,
+        task: Box<PeerTask>,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        match self.job_refusal(now) {
+            Some(failure) => turn!(self, now, effects).refuse(origin, failure),
+            None => self.begin_task(origin, task, now, effects),
+        }
+    }
+
+    fn begin_task(&mut self, origin: Origin, task: Box<PeerTask>, now: Now, effects: &mut Effects) {
+        self.begin_change(origin, KeyMessage::Task(task), now, effects);
+    }
+
+    /// The coordinator of a key has carried out a task that this node has forwarded.
+    pub(super) fn on_task_done(
+        &mut self,
+        from: NodeId,
+        request: u64,
+        done: Box<TaskDone>,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let (id, _) = OperationId::of_request(request);
+        self.with_operation(id, now, effects, |operation, turn, _| match operation {
+            Operation::Forward(forward) => forward.on_task_done(from, done, turn),
+            _ => Progress::Continue,
+        });
+    }
+
+    /// Why this node begins no request of a job. Jobs have as much room again as clients: if clients could crowd them out, the lag
+    /// would grow without a bound.
+    fn job_refusal(&mut self, now: Now) -> Option<Failure> {
+        if self.cluster.process.draining || self.shard.membership.is_departing() {
+            return self.node_refusal(now);
+        }
+        (self.operation_count() >= 2 * self.cluster.config.operations_max).then(overloaded)
+    }
+
+    /// Gives work to the publisher of a lane: the coordinator of the lane's state.
+    fn pass_offer(&mut self, offer: Offer, now: Now, effects: &mut Effects) {
+        let lane = LaneId { table: offer.table, lane: offer.lane };
+        match self.publisher_of(lane, now) {
+            Some(node) if node == self.cluster.config.node => {
+                self.shard.publishers.on_offer(offer, &mut turn!(self, now, effects));
+            }
+            Some(to) => {
+                effects.push(Effect::ToPeer { to, request: 0, message: Box::new(offer).into() })
+            }
+            // The key stays due, and is offered again.
+            None => {}
+        }
+    }
+
+    /// The node that publishes a lane, as this node sees the cluster.
+    pub(super) fn publisher_of(&self, lane: LaneId, now: Now) -> Option<NodeId> {
+        let log = self.record()?.table_by_id(lane.table)?.tracking.as_ref()?.log;
+        let (routing, key) = self.routing_of(log, &lane.state_key()).ok()?;
+        self.coordinator_of(routing, &key, Origin::Nobody, EXTENSION_SINCE, now).ok()
+    }
+
+    fn routing_of(&self, table: TableId, key: &Key) -> Result<(Routing, StoredKey), Failure> {
+        let record = self.cluster.record()?;
+        let dropped = || not_done(FailureCode::UnknownTable, "the table was dropped meanwhile");
+        let (table, token) =
+            (record.table_by_id(table).ok_or_else(dropped)?, record.token(&key.partition));
+        let stored_key = StoredKey::new(token, table.id, &key.partition, &key.sort)
+            .map_err(|error| not_done(FailureCode::Invalid, error.to_string()))?;
+        Ok((Routing::new(record, table, record.vnodes.vnode_of(token)), stored_key))
+    }
+}

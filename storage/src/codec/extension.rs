@@ -1,0 +1,255 @@
+//! The encoding of a pair's extension. All numbers are little-endian, and `optional x` is a byte 0, or a byte 1 and x.
+//!
+//! ```text
+//! extension: optional (dot, u64 change) | optional u64 due time | rows | u16 number of events, then each, ascending by id
+//! event:     dot of the ballot | u16 position | u64 epoch | u64 time | u8 cause (0: put, 1: delete, 2: expire, 3: refresh)
+//!            | dot of the stamp | optional old value
+//! old value: optional bytes | u64 checksum | u64 written | optional u64 expiry | rows
+//! rows:      u8 number, then for each: u32 index | bytes
+//! dot:       u64 time | u64 actor
+//! bytes:     u32 length | the bytes
+//! ```
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quoit_ring::{Epoch, HybridTime, TableId, WallTime};
+
+use crate::version::{
+    Actor, ChangeName, Dot, EventCause, EventId, Extension, IndexRow, OldValue, OutboxEvent, Stamp,
+};
+
+/// The causes of events, in the order of their numbers.
+const CAUSES: [EventCause; 4] =
+    [EventCause::Put, EventCause::Delete, EventCause::Expire, EventCause::Refresh];
+
+/// Where an encoding goes: into a buffer, or into a count of its bytes.
+trait Sink: Sized {
+    fn put(&mut self, bytes: &[u8]);
+
+    fn number(&mut self, number: u64) {
+        self.put(&number.to_le_bytes());
+    }
+
+    fn dot(&mut self, dot: Dot) {
+        self.number(dot.time.0);
+        self.number(dot.actor.0);
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) {
+        self.put(&u32::try_from(bytes.len()).expect("values are bounded far below").to_le_bytes());
+        self.put(bytes);
+    }
+
+    fn optional<T>(&mut self, value: Option<T>, put: impl FnOnce(&mut Self, T)) {
+        self.put(&[u8::from(value.is_some())]);
+        if let Some(value) = value {
+            put(self, value);
+        }
+    }
+
+    fn rows(&mut self, rows: &[IndexRow]) {
+        self.put(&[u8::try_from(rows.len()).expect("a table has few local indexes")]);
+        for row in rows {
+            self.put(&row.index.0.to_le_bytes());
+            self.bytes(&row.sort);
+        }
+    }
+
+    fn event(&mut self, event: &OutboxEvent) {
+        self.dot(event.id.ballot);
+        self.put(&event.id.position.to_le_bytes());
+        self.number(event.epoch.0);
+        self.number(event.time.0);
+        self.put(&[event.cause as u8]);
+        self.dot(event.stamp);
+        self.optional(event.old.as_ref(), |out, old| {
+            out.optional(old.bytes.as_deref(), Self::bytes);
+            out.number(old.checksum);
+            out.number(old.written.0);
+            out.optional(old.expires.map(|time| time.0), Self::number);
+            out.rows(&old.rows);
+        });
+    }
+
+    fn extension(&mut self, extension: &Extension) {
+        self.optional(extension.stamp, |out, stamp| {
+            out.dot(stamp.dot);
+            out.number(stamp.change.0);
+        });
+        self.optional(extension.due.map(|time| time.0), Self::number);
+        self.rows(&extension.rows);
+        let count = u16::try_from(extension.outbox.len()).expect("outboxes are bounded far below");
+        self.put(&count.to_le_bytes());
+        extension.outbox.iter().for_each(|event| self.event(event));
+    }
+}
+
+impl Sink for BytesMut {
+    fn put(&mut self, bytes: &[u8]) {
+        self.put_slice(bytes);
+    }
+}
+
+impl Sink for usize {
+    fn put(&mut self, bytes: &[u8]) {
+        *self += bytes.len();
+    }
+}
+
+pub(super) fn encoded_bytes(extension: &Extension) -> usize {
+    let mut count = 0_usize;
+    count.extension(extension);
+    count
+}
+
+pub(super) fn encode_into(extension: &Extension, out: &mut BytesMut) {
+    out.extension(extension);
+}
+
+pub(super) fn decode(input: &mut Bytes) -> Option<Extension> {
+    let stamp =
+        optional(input, |it| Some(Stamp { dot: dot(it)?, change: ChangeName(number(it)?) }))?;
+    let (due, rows) = (optional(input, time)?, rows(input)?);
+    let count = input.try_get_u16_le().ok()?;
+    let outbox: Vec<OutboxEvent> = (0..count).map(|_| event(input)).collect::<Option<_>>()?;
+    outbox.is_sorted_by(|a, b| a.id < b.id).then_some(Extension { stamp, due, rows, outbox })
+}
+
+fn event(input: &mut Bytes) -> Option<OutboxEvent> {
+    Some(OutboxEvent {
+        id: EventId { ballot: dot(input)?, position: input.try_get_u16_le().ok()? },
+        epoch: Epoch(number(input)?),
+        time: WallTime(number(input)?),
+        cause: *CAUSES.get(usize::from(input.try_get_u8().ok()?))?,
+        stamp: dot(input)?,
+        old: optional(input, old_value)?,
+    })
+}
+
+fn old_value(input: &mut Bytes) -> Option<OldValue> {
+    Some(OldValue {
+        bytes: optional(input, bytes)?,
+        checksum: number(input)?,
+        written: time(input)?,
+        expires: optional(input, time)?,
+        rows: rows(input)?,
+    })
+}
+
+fn rows(input: &mut Bytes) -> Option<Vec<IndexRow>> {
+    let count = input.try_get_u8().ok()?;
+    let mut row =
+        || Some(IndexRow { index: TableId(input.try_get_u32_le().ok()?), sort: bytes(input)? });
+    (0..count).map(|_| row()).collect()
+}
+
+/// The outer `None` means damage.
+fn optional<T>(input: &mut Bytes, read: impl FnOnce(&mut Bytes) -> Option<T>) -> Option<Option<T>> {
+    match input.try_get_u8().ok()? {
+        0 => Some(None),
+        1 => read(input).map(Some),
+        _ => None,
+    }
+}
+
+fn bytes(input: &mut Bytes) -> Option<Bytes> {
+    let length = input.try_get_u32_le().ok()? as usize;
+    (length <= input.len()).then(|| input.split_to(length))
+}
+
+fn dot(input: &mut Bytes) -> Option<Dot> {
+    Some(Dot { time: time(input)?, actor: Actor(number(input)?) })
+}
+
+fn time(input: &mut Bytes) -> Option<HybridTime> {
+    number(input).map(HybridTime)
+}
+
+fn number(input: &mut Bytes) -> Option<u64> {
+    input.try_get_u64_le().ok()
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn any_dot() -> impl Strategy<Value = Dot> {
+        any::<(u64, u64)>()
+            .prop_map(|(time, actor)| Dot { time: HybridTime(time), actor: Actor(actor) })
+    }
+
+    fn any_bytes() -> impl Strategy<Value = Bytes> {
+        prop::collection::vec(any::<u8>(), 0..8).prop_map(Bytes::from)
+    }
+
+    fn any_rows() -> impl Strategy<Value = Vec<IndexRow>> {
+        let row = (any::<u32>(), any_bytes())
+            .prop_map(|(id, sort)| IndexRow { index: TableId(id), sort });
+        prop::collection::vec(row, 0..3)
+    }
+
+    fn any_event() -> impl Strategy<Value = OutboxEvent> {
+        let old = (prop::option::of(any_bytes()), any::<(u64, u64, Option<u64>)>(), any_rows());
+        let old = old.prop_map(|(bytes, (checksum, written, expires), rows)| {
+            let (written, expires) = (HybridTime(written), expires.map(HybridTime));
+            OldValue { bytes, checksum, written, expires, rows }
+        });
+        let parts = (
+            any_dot(),
+            any::<(u16, u64, u64)>(),
+            0..CAUSES.len(),
+            any_dot(),
+            prop::option::of(old),
+        );
+        parts.prop_map(|(ballot, (position, epoch, time), cause, stamp, old)| {
+            let (id, epoch, time) = (EventId { ballot, position }, Epoch(epoch), WallTime(time));
+            OutboxEvent { id, epoch, time, cause: CAUSES[cause], stamp, old }
+        })
+    }
+
+    pub(in crate::codec) fn any_extension() -> impl Strategy<Value = Extension> {
+        let stamp = (any_dot(), any::<u64>())
+            .prop_map(|(dot, name)| Stamp { dot, change: ChangeName(name) });
+        let events = prop::collection::vec(any_event(), 0..3);
+        let parts = (prop::option::of(stamp), any::<Option<u64>>(), any_rows(), events);
+        parts.prop_map(|(stamp, due, rows, mut outbox)| {
+            outbox.sort_by_key(|event| event.id);
+            Extension { stamp, due: due.map(HybridTime), rows, outbox }
+        })
+    }
+
+    #[test]
+    fn the_encoding_is_golden() {
+        let dot = Dot { time: HybridTime(1), actor: Actor(2) };
+        let rows = vec![IndexRow { index: TableId(5), sort: "r".into() }];
+        let old = OldValue {
+            bytes: Some("v".into()),
+            checksum: 9,
+            written: HybridTime(10),
+            expires: None,
+            rows,
+        };
+        let event = OutboxEvent {
+            id: EventId { ballot: dot, position: 6 },
+            epoch: Epoch(7),
+            time: WallTime(8),
+            cause: EventCause::Expire,
+            stamp: dot,
+            old: Some(old),
+        };
+        let stamp = Some(Stamp { dot, change: ChangeName(3) });
+        let extension =
+            Extension { stamp, due: Some(HybridTime(4)), rows: Vec::new(), outbox: vec![event] };
+        let n = |number: u64| number.to_le_bytes();
+        #[rustfmt::skip]
+        let golden = [
+            &[1][..], &n(1), &n(2), &n(3), &[1], &n(4), &[0], &[1, 0],
+            &n(1), &n(2), &[6, 0], &n(7), &n(8), &[2], &n(1), &n(2),
+            &[1, 1, 1, 0, 0, 0, b'v'], &n(9), &n(10), &[0], &[1, 5, 0, 0, 0, 1, 0, 0, 0, b'r'],
+        ];
+        let mut encoded = BytesMut::new();
+        encode_into(&extension, &mut encoded);
+        assert_eq!(encoded, golden.concat());
+    }
+}
