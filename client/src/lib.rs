@@ -145,8 +145,7 @@ pub use vocabulary::{
     Activity, AskRepair, CallAttempt, ChangeId, ChangeIdError, ClusterId, ClusterRecord,
     ConflictPolicy, DatacenterError, DatacentersError, DefaultTtl, Expiry, FailureCode, HybridTime,
     ItemRules, Key, KeyAction, KeyCondition, Level, LevelError, Limits, NodeId, NodeSnapshots,
-    NodeStatus, OperationError, SchemaError, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys,
-    SnapshotAction, Stage, StageKind, TableAlteration, TableId, TableOptions, TableOptionsError,
-    TableSchema, TraceId, TraceIdError, Trail, TrailEntry, VnodeIndex, WallTime, key_schema,
-    schema_keys,
+    NodeStatus, OperationError, SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, SnapshotAction,
+    Stage, StageKind, TableAlteration, TableId, TableOptions, TableOptionsError, TableSchema,
+    TraceId, TraceIdError, Trail, TrailEntry, VnodeIndex, WallTime, key_schema, schema_keys,
 };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quoit_protocol::TableChange;
 use quoit_ring::{ClusterRecord, ConflictPolicy, TableId, TableOptions, TableSchema};
 
+use crate::tracking::TrackingChange;
 use crate::{Client, Table, TableChangeError};
 
 /// N of a table with a schema, if the cluster has as many members.
@@ -26,11 +27,7 @@ impl Client {
         schema: TableSchema,
         replication: Option<u8>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let replication = match replication {
-            Some(replication) => replication,
-            None => self.default_replication().await,
-        };
-        self.create_with_schema(schema, replication, Vec::new()).await
+        self.create_tracked_table_with_schema(schema, replication, &[], Vec::new()).await
     }
 
     /// As [`Client::create_table_with_schema`], with a number of replicas for each datacenter, as in
@@ -40,15 +37,29 @@ impl Client {
         schema: TableSchema,
         replicas: impl IntoIterator<Item = (Name, u8)>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let record = self.record();
         let numbers = replicas.into_iter().map(|(datacenter, number)| (datacenter.into(), number));
-        let mut datacenters: Vec<(String, u8)> = numbers.collect();
-        let checked = record.check_datacenters(&datacenters);
-        let (replication, _) = checked.map_err(TableChangeError::Datacenters)?;
-        if record.datacenters().len() == 1 && !record.is_separate() {
-            datacenters.clear();
-        }
-        self.create_with_schema(schema, replication, datacenters).await
+        let datacenters: Vec<(String, u8)> = numbers.collect();
+        let (replication, datacenters) = self.placed(&datacenters)?;
+        self.create_with_schema(schema, replication, datacenters, Vec::new()).await
+    }
+
+    /// As [`Client::create_table_with_schema`], for a table whose feed and indexes are active from the start. The fields of
+    /// its indexes are [attributes](crate::tracking::IndexField::Attribute).
+    ///
+    /// `datacenters` has the number of replicas in each datacenter. Unless it is empty, `replication` is ignored.
+    pub async fn create_tracked_table_with_schema(
+        &self,
+        schema: TableSchema,
+        replication: Option<u8>,
+        datacenters: &[(String, u8)],
+        tracking: Vec<TrackingChange>,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        let (replication, datacenters) = match (replication, datacenters) {
+            (Some(replication), []) => (replication, Vec::new()),
+            (None, []) => (self.default_replication().await, Vec::new()),
+            (_, datacenters) => self.placed(datacenters)?,
+        };
+        self.create_with_schema(schema, replication, datacenters, tracking).await
     }
 
     /// Replaces the schema of a table. `schema` is a changed copy of the table's present one: its
@@ -62,20 +73,36 @@ impl Client {
     pub async fn set_schema(
         &self,
         table: TableId,
+        schema: TableSchema,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        self.set_schema_and_tracking(table, schema, Vec::new()).await
+    }
+
+    /// [`Client::set_schema`] and [`Client::change_tracking`] in one change: both take effect, or neither.
+    pub async fn set_schema_and_tracking(
+        &self,
+        table: TableId,
         mut schema: TableSchema,
+        tracking: Vec<TrackingChange>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
         let (name, since) = (TableSchema::table_name(&schema.full_name), self.record().epoch);
         schema.check(&name).map_err(TableChangeError::Schema)?;
         schema.changed_by = random_id();
         let schema = Box::new(schema);
-        let change = TableChange::SetSchema {
-            name: name.clone(),
-            table,
-            schema,
-            tracking: Vec::new(),
-            since,
-        };
+        let change = TableChange::SetSchema { name: name.clone(), table, schema, tracking, since };
         self.change_tables(&name, change).await
+    }
+
+    /// N and the numbers of the datacenters, as the nodes want them.
+    fn placed(
+        &self,
+        datacenters: &[(String, u8)],
+    ) -> Result<(u8, Vec<(String, u8)>), TableChangeError> {
+        let record = self.record();
+        let checked = record.check_datacenters(datacenters);
+        let (replication, _) = checked.map_err(TableChangeError::Datacenters)?;
+        let is_single = record.datacenters().len() == 1 && !record.is_separate();
+        Ok((replication, if is_single { Vec::new() } else { datacenters.to_vec() }))
     }
 
     async fn create_with_schema(
@@ -83,6 +110,7 @@ impl Client {
         mut schema: TableSchema,
         replication: u8,
         datacenters: Vec<(String, u8)>,
+        tracking: Vec<TrackingChange>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
         let (record, name) = (self.record(), TableSchema::table_name(&schema.full_name));
         let policy = ConflictPolicy::Register;
@@ -98,7 +126,7 @@ impl Client {
             options,
             datacenters,
             schema,
-            tracking: Vec::new(),
+            tracking,
             since,
         };
         self.change_tables(&name, change).await

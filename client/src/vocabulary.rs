@@ -331,7 +331,7 @@ pub use quoit_protocol::schema::{ItemRules, key_schema, schema_keys};
 
 #[doc(inline)]
 pub use quoit_ring::{
-    SchemaError, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableId, TableSchema, WallTime,
+    SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, TableId, TableSchema, WallTime,
 };
 
 #[doc(inline)]

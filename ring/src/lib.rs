@@ -61,9 +61,8 @@ pub use replicas::Replicas;
 pub use size_text::bytes_text;
 pub use spelling::{Misspelling, check_spelling};
 pub use table::{
-    ConflictPolicy, DefaultTtl, ParsePolicyError, SchemaError, SchemaIndex, SchemaKey,
-    SchemaKeyType, SchemaKeys, Table, TableAlteration, TableId, TableOptions, TableOptionsError,
-    TableSchema,
+    ConflictPolicy, DefaultTtl, ParsePolicyError, SchemaError, SchemaKey, SchemaKeyType,
+    SchemaKeys, Table, TableAlteration, TableId, TableOptions, TableOptionsError, TableSchema,
 };
 pub use token::{RingKey, Token, VnodeCount, VnodeCountError, VnodeIndex};
 pub use unmet::UnmetLevel;

@@ -10,7 +10,7 @@ use crate::placement::PLACEMENT_MIN;
 use crate::tracking::Tracking;
 use crate::{Level, LevelError, Placement, Replicas};
 
-pub use schema::{SchemaError, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
+pub use schema::{SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
 
 /// Maximum length of a table's name.
 const NAME_BYTES_MAX: usize = 64;

@@ -14,6 +14,7 @@ use quoit_client::items::limits::excerpt;
 use quoit_client::items::{AttributeValue, Item, KeyError, Number, ValueError};
 use quoit_client::{ItemRules, Key, SchemaKey, SchemaKeyType, TableSchema};
 use quoit_ring::Table;
+use quoit_ring::tracking::Tracking;
 use serde_json::{Map, Value as Json};
 
 use crate::json::{key_json, put_bytes, values_json};
@@ -22,7 +23,10 @@ use crate::text::{safe_json, safe_text};
 /// Converts the keys and the values of one table between their written and their stored form. The default is the notation
 /// of tables without a schema, which changes nothing.
 #[derive(Debug, Clone, Default)]
-pub struct Notation(Option<Arc<TableSchema>>);
+pub struct Notation {
+    schema: Option<Arc<TableSchema>>,
+    tracking: Option<Arc<Tracking>>,
+}
 
 /// Why a key, an item or an edit does not fit its table. Nothing was sent. The text is safe to show on a terminal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -32,12 +36,12 @@ pub struct Unfit(String);
 impl Notation {
     /// The notation of a table.
     pub fn of(table: &Table) -> Self {
-        Self(table.schema.clone())
+        Self { schema: table.schema.clone(), tracking: table.tracking.clone() }
     }
 
     /// The schema of the table, if it has one.
     pub fn schema(&self) -> Option<&TableSchema> {
-        self.0.as_deref()
+        self.schema.as_deref()
     }
 
     /// The stored form of the key of one item. An empty sort key stands for none.
@@ -97,7 +101,8 @@ impl Notation {
     pub(crate) fn item_to_write(&self, key: &Key, json: &[u8]) -> Result<Item, Unfit> {
         let schema = self.required_schema()?;
         let item = item_under(schema, key, json)?;
-        ItemRules::of(schema).check(&item).map_err(Unfit::new)?;
+        let indexes = self.tracking.as_ref().map_or(&[][..], |tracking| &tracking.indexes);
+        ItemRules::of(schema).with_indexes(indexes).check(&item).map_err(Unfit::new)?;
         Ok(item)
     }
 
@@ -173,7 +178,7 @@ impl Notation {
 
 impl From<Arc<TableSchema>> for Notation {
     fn from(schema: Arc<TableSchema>) -> Self {
-        Self(Some(schema))
+        Self { schema: Some(schema), tracking: None }
     }
 }
 

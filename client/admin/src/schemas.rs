@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quoit_client::items::limits::excerpt;
+use quoit_client::tracking::TrackingChange;
 use quoit_client::{
     Client, ClusterRecord, ConflictPolicy, SchemaError, SchemaKey, SchemaKeyType, SchemaKeys,
     TableChangeError, TableOptions, TableSchema,
@@ -55,7 +56,8 @@ pub fn schema_json(table: &Table) -> Option<Value> {
         object["sort"] = keys.sort.as_ref().map(ToString::to_string).into();
         object
     };
-    let indexes = schema.indexes.iter().map(|it| with_keys(json!({ "name": it.name }), &it.keys));
+    let indexes = table.indexes().iter().map(|index| &index.definition);
+    let indexes = indexes.map(|it| with_keys(json!({ "name": it.name }), &it.keys(&schema.keys)));
     let object = json!({
         "full_name": schema.full_name,
         "ttl_attribute": schema.expiry_attribute,
@@ -74,6 +76,8 @@ pub struct NewItemTable {
     pub replication: Option<u8>,
     /// The number of replicas in each datacenter; empty if all have the same.
     pub datacenters: Vec<(String, u8)>,
+    /// The feed and the indexes.
+    pub tracking: Vec<TrackingChange>,
 }
 
 impl NewItemTable {
@@ -81,7 +85,7 @@ impl NewItemTable {
     pub fn new(full_name: &str, keys: SchemaKeys, expiry_attribute: Option<String>) -> Self {
         let mut schema = TableSchema::new(full_name, keys);
         schema.expiry_attribute = expiry_attribute;
-        Self { schema, replication: None, datacenters: Vec::new() }
+        Self { schema, replication: None, datacenters: Vec::new(), tracking: Vec::new() }
     }
 
     /// Refuses options that a table with a schema cannot have. Only the number of replicas can be chosen.
@@ -108,11 +112,10 @@ impl NewItemTable {
     /// # Errors
     /// [`TableChangeError::Exists`] if another kind of table has the name.
     pub async fn create(&self, client: &Client) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let (schema, datacenters) = (self.schema.clone(), self.datacenters.clone());
-        let created = match datacenters.is_empty() {
-            true => client.create_table_with_schema(schema, self.replication).await,
-            false => client.create_table_with_schema_in_datacenters(schema, datacenters).await,
-        };
+        let Self { schema, replication, datacenters, tracking } = self.clone();
+        let created = client
+            .create_tracked_table_with_schema(schema, replication, &datacenters, tracking)
+            .await;
         if !matches!(created, Err(TableChangeError::Exists)) {
             return created;
         }
@@ -125,9 +128,17 @@ impl NewItemTable {
         let Some(held) = table.schema.as_deref() else { return false };
         let has_replicas = self.replication.is_none_or(|wanted| wanted == table.replicas_max())
             && (self.datacenters.is_empty() || table.has_replicas(&self.datacenters));
+        let is_met = |change: &TrackingChange| match change {
+            TrackingChange::CreateIndex(wanted) => {
+                table.indexes().iter().any(|index| index.definition == *wanted)
+            }
+            TrackingChange::EnableFeed(_) => table.feed().is_some_and(|feed| feed.last.is_none()),
+            TrackingChange::DisableFeed | TrackingChange::DropIndex(_) => true,
+        };
         (&held.full_name, &held.keys) == (&self.schema.full_name, &self.schema.keys)
             && (held.version > 0 || held.expiry_attribute == self.schema.expiry_attribute)
             && (has_replicas || table.is_rescaled)
+            && self.tracking.iter().all(is_met)
     }
 }
 

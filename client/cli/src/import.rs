@@ -66,9 +66,12 @@ pub(crate) async fn run(
     let schema =
         items::schema_for(arguments, existing.as_ref().map(Table::definition), opened.sample())?;
     let key_bytes_max = client.limits().key_bytes_max as usize;
-    let (plan, total_bytes) = Plan::new(opened, arguments, schema.as_ref(), key_bytes_max)?;
+    let (mut plan, total_bytes) = Plan::new(opened, arguments, schema.as_ref(), key_bytes_max)?;
     let (mut left_out, mut may_be_export) = (Vec::new(), false);
-    if let Plan::Records(prepared) = &plan {
+    if let Plan::Records(prepared) = &mut plan {
+        prepared
+            .reader
+            .type_index_keys(existing.as_ref().map_or(&[], |it| it.definition().indexes()));
         (left_out, may_be_export) = (prepared.left_out.clone(), prepared.reader.may_be_export());
         if !output.is_json() {
             prepared.notes.iter().for_each(|text| note(text));
@@ -139,7 +142,8 @@ async fn create_table(
 ) -> Result<Table, CommandError> {
     let name = &arguments.table;
     if let Some(schema) = schema {
-        NewItemTable { schema, replication: None, datacenters: Vec::new() }.create(client).await?;
+        let (datacenters, tracking) = (Vec::new(), Vec::new());
+        NewItemTable { schema, replication: None, datacenters, tracking }.create(client).await?;
     } else {
         let options = default_table_options(client.record().members.len());
         let policy = arguments.policy.unwrap_or(options.policy);

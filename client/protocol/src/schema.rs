@@ -1,6 +1,7 @@
 //! What follows from the schema of a table: the rules for its items, and the refusals of changes of schemas.
 
 use quoit_items::{Item, KeyAttribute, KeyBytes, KeyError, KeySchema, KeyType};
+use quoit_ring::tracking::Index;
 use quoit_ring::{SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
 
 use crate::Key;
@@ -9,6 +10,7 @@ use crate::Key;
 #[derive(Debug, Clone)]
 pub struct ItemRules<'a> {
     schema: &'a TableSchema,
+    indexes: &'a [Index],
     /// The key attributes of the table.
     pub keys: KeySchema,
 }
@@ -16,7 +18,14 @@ pub struct ItemRules<'a> {
 impl<'a> ItemRules<'a> {
     /// The rules that follow from a schema.
     pub fn of(schema: &'a TableSchema) -> Self {
-        Self { schema, keys: key_schema(&schema.keys) }
+        Self { schema, indexes: &[], keys: key_schema(&schema.keys) }
+    }
+
+    /// Adds the rules that follow from the table's indexes. An item may lack their key attributes, but must not have them
+    /// with another type.
+    #[must_use]
+    pub fn with_indexes(self, indexes: &'a [Index]) -> Self {
+        Self { indexes, ..self }
     }
 
     /// Checks an item that is to be written against the keys of the table and of its indexes, and returns its key.
@@ -31,8 +40,10 @@ impl<'a> ItemRules<'a> {
     pub fn check_index_keys(&self, item: &Item, old: Option<&Item>) -> Result<(), KeyError> {
         let is_kept =
             |key: &SchemaKey| old.is_some_and(|old| old.get(&key.name) == item.get(&key.name));
-        let mut changed = self.schema.indexes.iter().filter(|it| !it.keys.iter().all(is_kept));
-        changed.try_for_each(|index| key_schema(&index.keys).check_index_keys(&index.name, item))
+        let indexes = self.indexes.iter().map(|index| &index.definition);
+        indexes.filter(|index| !index.attributes().all(is_kept)).try_for_each(|index| {
+            key_schema(&index.keys(&self.schema.keys)).check_index_keys(&index.name, item)
+        })
     }
 
     /// Whether the table has an attribute by which its items expire.

@@ -7,7 +7,6 @@ use crate::context::ItemTable;
 use crate::model::Constraint::OneOf;
 use crate::model::structure;
 use crate::table_name::TableName;
-use crate::tables::Settings;
 
 /// Size of the items that one unit reads.
 const READ_UNIT_BYTES: usize = 4 << 10;
@@ -75,11 +74,11 @@ impl CapacityRequest {
 impl CollectionRequest {
     /// The report for the collection of an item or a key, if the request asks for one and the table has a local index.
     pub(crate) fn report(&self, table: &ItemTable, item: &Item) -> Option<ItemCollectionMetrics> {
-        let schema = table.schema();
-        if self.detail.as_deref() != Some("SIZE") || !Settings::of(schema).ok()?.has_local_index() {
+        let has_local_index = table.indexes().iter().any(|index| index.definition.is_local());
+        if self.detail.as_deref() != Some("SIZE") || !has_local_index {
             return None;
         }
-        let name = &schema.keys.partition.name;
+        let name = &table.schema().keys.partition.name;
         let key = Item::from_iter([(name, item.get(name)?.clone())]);
         // Quoit neither measures nor limits a collection, so the estimate is always AWS's lowest.
         Some(ItemCollectionMetrics { key, range_gb: [0.0, 1.0] })

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
+use quoit_client::tracking::Index;
 use quoit_client::{
-    CallAttempt, Calls, Edit, Edited, ItemRules, Key, SchemaKeys, Table, TableSchema, WallTime,
+    CallAttempt, Calls, Edit, Edited, ItemRules, Key, SchemaKey, Table, TableSchema, WallTime,
 };
 use quoit_gateway::{Gateway, Need, Requester};
 use quoit_items::Path;
@@ -125,7 +126,11 @@ impl ItemTable {
     }
 
     pub(crate) fn rules(&self) -> ItemRules<'_> {
-        ItemRules::of(self.schema())
+        ItemRules::of(self.schema()).with_indexes(self.indexes())
+    }
+
+    pub(crate) fn indexes(&self) -> &[Index] {
+        self.0.definition().indexes()
     }
 
     /// Checks that no path leads into a key attribute of the table or of an index.
@@ -135,10 +140,11 @@ impl ItemTable {
     ) -> Result<(), Error> {
         let schema = self.schema();
         for name in paths.into_iter().filter(|path| path.steps().len() > 1).map(Path::attribute) {
-            let has = |keys: &SchemaKeys| keys.iter().any(|key| key.name == name);
-            let role = if has(&schema.keys) { "Key" } else { "IndexKey" };
+            let is_named = |key: &SchemaKey| key.name == name;
+            let is_key = schema.keys.iter().any(is_named);
+            let role = if is_key { "Key" } else { "IndexKey" };
             refuse_if! {
-                has(&schema.keys) || schema.indexes.iter().any(|index| has(&index.keys)) =>
+                is_key || self.indexes().iter().any(|index| index.definition.attributes().any(is_named)) =>
                     "Key attributes must be scalars; list random access '[]' and map lookup '.' are not \
                      allowed: {role}: {name}",
             }

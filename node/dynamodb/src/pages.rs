@@ -22,7 +22,7 @@ use crate::model::structure;
 use crate::parameters::{ConditionalOperator, ReadParameters};
 use crate::reply::{JsonArray, Reply, end_object};
 use crate::table_name::TableName;
-use crate::tables::{INDEX_NAME, Settings};
+use crate::tables::INDEX_NAME;
 
 mod query;
 mod scan;
@@ -160,10 +160,11 @@ impl Selection {
     /// Refuses a request for an index: with AWS's error if AWS has one, and otherwise because indexes have no entries.
     fn refuse_index(&self, table: &ItemTable) -> Result<(), Error> {
         let Some(index) = &self.index else { return Ok(()) };
+        let known = table.0.definition().index(index);
         refuse_if! {
-            !table.schema().indexes.iter().any(|known| known.name == *index) =>
+            known.is_none() =>
                 "The table does not have the specified index: {index}",
-            self.is_consistent && !Settings::of(table.schema())?.is_local(index) =>
+            self.is_consistent && known.is_some_and(|it| !it.definition.is_local()) =>
                 "Consistent reads are not supported on global secondary indexes",
         }
         Err(Error::invalid(format!(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quoit_client::tracking::{Feed, Index, Tracking, TrackingChange};
 use quoit_client::{Client, ClusterRecord, TableChangeError, TableId, TableSchema};
 use quoit_gateway::{ActionOutcome, Need};
 use tokio::time::{Instant, sleep, timeout};
@@ -22,6 +23,7 @@ mod describe;
 mod description;
 mod service;
 mod settings;
+mod stream;
 mod tags;
 mod time_to_live;
 mod update;
@@ -31,7 +33,7 @@ pub(crate) use definitions::INDEX_NAME;
 pub(crate) use delete::{DeleteTable, Deletions};
 pub(crate) use describe::{DescribeContinuousBackups, DescribeTable, ListTables};
 pub(crate) use service::{DescribeEndpoints, DescribeLimits};
-pub(crate) use settings::Settings;
+use settings::Settings;
 pub(crate) use tags::{ListTagsOfResource, TagResource, UntagResource};
 pub(crate) use time_to_live::{DescribeTimeToLive, UpdateTimeToLive};
 pub(crate) use update::UpdateTable;
@@ -58,6 +60,8 @@ struct StoredTable {
     schema: TableSchema,
     /// The decoded `schema.settings`.
     settings: Settings,
+    /// The streams and the indexes, also those that other clients have made.
+    tracking: Option<Arc<Tracking>>,
 }
 
 impl Catalog {
@@ -81,7 +85,10 @@ impl Catalog {
         let Some(table) = self.record.table(&name.in_record()) else { return Ok(None) };
         let schema = table.schema.as_deref().filter(|schema| schema.full_name == name.name());
         let Some(schema) = schema.cloned() else { return Ok(None) };
-        Ok(Some(StoredTable { id: table.id, settings: Settings::of(&schema)?, schema }))
+        let (mut settings, tracking) = (Settings::of(&schema)?, table.tracking.clone());
+        // Other clients drop indexes without their settings.
+        settings.indexes.retain(|name, _| table.index(name).is_some());
+        Ok(Some(StoredTable { id: table.id, schema, settings, tracking }))
     }
 
     fn table(&self, context: &Context<'_>, name: &TableName) -> Result<StoredTable, Error> {
@@ -91,11 +98,12 @@ impl Catalog {
     }
 
     /// Changes the schema or the settings of a table, once for all attempts of a call, and returns the changed table.
+    /// `apply` returns the changes of the stream and the indexes, which take effect in the same step.
     async fn change(
         &mut self,
         context: &Context<'_>,
         name: &TableName,
-        apply: impl Fn(&mut StoredTable) -> Result<(), Error>,
+        apply: impl Fn(&mut StoredTable) -> Result<Vec<TrackingChange>, Error>,
     ) -> Result<StoredTable, Error> {
         let call = context.attempt.map(|attempt| attempt.call);
         for _ in 0..CHANGE_TRIES_MAX {
@@ -104,17 +112,18 @@ impl Catalog {
                 return Ok(old);
             }
             let mut new = old.clone();
-            apply(&mut new)?;
-            if new == old {
+            let tracking = apply(&mut new)?;
+            if new == old && tracking.is_empty() {
                 return Ok(old);
             }
             let calls = call.into_iter().chain(old.settings.changed_by);
             new.settings.changed_by = calls.take(CALLS_LISTED_MAX).collect();
             new.schema.settings = new.settings.encode();
-            match self.client.set_schema(new.id, new.schema.clone()).await {
+            match self.client.set_schema_and_tracking(new.id, new.schema.clone(), tracking).await {
                 Ok(record) => {
                     self.adopt(record).await;
-                    return Ok(new);
+                    let changed = self.find(name)?.filter(|table| table.id == new.id);
+                    return Ok(changed.unwrap_or(new));
                 }
                 Err(TableChangeError::SchemaChanged) => {
                     self.record = self.client.refresh_record().await?;
@@ -136,6 +145,21 @@ impl Catalog {
         // The change is done in any case. A member that is slow or away gets the record later.
         let _ = timeout(SPREAD_TIMEOUT, join_all(waits)).await;
         self.record = record;
+    }
+}
+
+impl StoredTable {
+    fn indexes(&self) -> &[Index] {
+        self.tracking.as_ref().map_or(&[], |tracking| &tracking.indexes)
+    }
+
+    fn feeds(&self) -> &[Feed] {
+        self.tracking.as_ref().map_or(&[], |tracking| &tracking.feeds)
+    }
+
+    /// The feed that has not ended, if there is one.
+    fn feed(&self) -> Option<&Feed> {
+        self.tracking.as_ref()?.feed()
     }
 }
 

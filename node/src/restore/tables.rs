@@ -3,6 +3,7 @@
 use quoit_admin::{NewItemTable, keys_text, stored_name};
 use quoit_cli::{CommandError, note};
 use quoit_client::{Client, ConflictPolicy, Level, TableError};
+use quoit_ring::tracking::TrackingChange;
 use quoit_ring::{ClusterRecord, Table, TableOptions, TableSchema};
 
 /// The table with this name, if it exists and can take the rows of the old table; `None` if it must be created.
@@ -95,7 +96,9 @@ pub(super) async fn create(
         // This is another creation than that of the old table, so it gets an id of its own.
         (schema.full_name, schema.created_by) = (name.to_owned(), (0, 0));
         let replication = datacenters.is_empty().then_some(replication);
-        NewItemTable { schema, replication, datacenters }.create(client).await?;
+        let indexes = was.indexes().iter().map(|index| index.definition.clone());
+        let tracking = indexes.map(TrackingChange::CreateIndex).collect();
+        NewItemTable { schema, replication, datacenters, tracking }.create(client).await?;
     } else if datacenters.is_empty() {
         client.create_table(name, options).await?;
     } else {

@@ -1,6 +1,7 @@
 //! The schema of a table whose values are items with typed attributes, as in Amazon DynamoDB.
 //!
-//! The cluster record only carries the schema. `quoit-protocol` derives the rules for items from it.
+//! The cluster record only carries the schema. `quoit-protocol` derives the rules for items from it. The indexes of such
+//! a table are no part of its schema: they are [those of the table](crate::Table::indexes), with attributes as fields.
 
 use std::fmt;
 use std::hash::Hasher;
@@ -10,12 +11,10 @@ use siphasher::sip::SipHasher13;
 
 use super::{NAME_BYTES_MAX, is_name_character};
 
-/// Maximum length of the full name of a table, and of the names of attributes and indexes in a schema.
+/// Maximum length of the full name of a table, and of the names of attributes in a schema.
 const FULL_NAME_BYTES_MAX: usize = 255;
 /// Number of hexadecimal digits in the hash at the end of a shortened name.
 const HASH_DIGITS: usize = 16;
-/// Maximum number of indexes: DynamoDB's 20 global and 5 local ones.
-const INDEXES_MAX: usize = 25;
 
 /// What the items of a `register` table must look like, and when they expire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,8 +24,6 @@ pub struct TableSchema {
     pub full_name: String,
     /// The attributes that are the key of an item. They never change.
     pub keys: SchemaKeys,
-    /// The indexes. An item may lack their key attributes, but must not have them with another type.
-    pub indexes: Vec<SchemaIndex>,
     /// The attribute with the time at which an item expires, in seconds since 1970; `None` if items never expire.
     pub expiry_attribute: Option<String>,
     /// Whether items may still have an expiry that follows from an earlier `expiry_attribute`.
@@ -72,15 +69,6 @@ pub enum SchemaKeyType {
     Binary,
 }
 
-/// The name and the keys of an index.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SchemaIndex {
-    /// The name, which no other index of the table has.
-    pub name: String,
-    /// The key attributes.
-    pub keys: SchemaKeys,
-}
-
 /// Why a table cannot have a schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -88,17 +76,14 @@ pub enum SchemaError {
     /// The full name is malformed, or is not that of the table.
     #[error("a schema has the name of its table: 1 to 255 letters, digits, '_', '-' or '.'")]
     Name,
-    /// The name of an attribute or an index is empty or too long.
-    #[error("the names of attributes and indexes in a schema have 1 to 255 bytes")]
+    /// The name of an attribute is empty or too long.
+    #[error("the names of attributes in a schema have 1 to 255 bytes")]
     AttributeName,
     /// The partition key and the sort key are the same attribute.
     #[error("the partition key and the sort key must be different attributes")]
     SameKeys,
-    /// There are too many indexes, or two have one name.
-    #[error("a table may have {INDEXES_MAX} indexes, each with another name")]
-    Indexes,
     /// The schema is larger than [`TableSchema::BYTES_MAX`].
-    #[error("a schema may have 64 KiB: use fewer tags or indexes")]
+    #[error("a schema may have 64 KiB: use fewer tags")]
     TooLarge,
     /// The table has another policy than `register`.
     #[error("only register tables can have a schema")]
@@ -116,12 +101,11 @@ impl TableSchema {
     /// Maximum size of all schemas of a cluster together. Each version of the cluster record is sent whole.
     pub const ALL_BYTES_MAX: usize = 4 << 20;
 
-    /// A schema without indexes, whose items never expire.
+    /// A schema whose items never expire.
     pub fn new(full_name: impl Into<String>, keys: SchemaKeys) -> Self {
         Self {
             full_name: full_name.into(),
             keys,
-            indexes: Vec::new(),
             expiry_attribute: None,
             is_expiry_pending: false,
             expiry_version: 0,
@@ -148,11 +132,10 @@ impl TableSchema {
 
     /// An upper bound of the bytes that the schema takes in the cluster record.
     pub fn size_bytes(&self) -> usize {
-        let of_index = |index: &SchemaIndex| 8 + index.name.len() + index.keys.size_bytes();
         let texts = self.full_name.len()
             + self.expiry_attribute.as_ref().map_or(0, String::len)
             + self.settings.len();
-        90 + texts + self.keys.size_bytes() + self.indexes.iter().map(of_index).sum::<usize>()
+        90 + texts + self.keys.size_bytes()
     }
 
     /// Checks the schema for the table with this name.
@@ -162,20 +145,11 @@ impl TableSchema {
         if !is_name || Self::table_name(&self.full_name) != table {
             return Err(SchemaError::Name);
         }
-        let indexes = &self.indexes;
-        let is_repeated = |at: usize| indexes[..at].iter().any(|it| it.name == indexes[at].name);
-        if indexes.len() > INDEXES_MAX || (0..indexes.len()).any(is_repeated) {
-            return Err(SchemaError::Indexes);
-        }
-        let all_keys = || indexes.iter().map(|index| &index.keys).chain([&self.keys]);
-        let mut names = (all_keys().flat_map(SchemaKeys::iter).map(|key| &key.name))
-            .chain(indexes.iter().map(|index| &index.name))
-            .chain(&self.expiry_attribute);
+        let mut names = self.keys.iter().map(|key| &key.name).chain(&self.expiry_attribute);
         if !names.all(|name| fits(name)) {
             return Err(SchemaError::AttributeName);
         }
-        if all_keys().any(|it| it.sort.as_ref().is_some_and(|sort| sort.name == it.partition.name))
-        {
+        if self.keys.sort.as_ref().is_some_and(|sort| sort.name == self.keys.partition.name) {
             return Err(SchemaError::SameKeys);
         }
         if self.size_bytes() > Self::BYTES_MAX {
@@ -226,10 +200,6 @@ mod tests {
         SchemaKeys { partition: key(partition), sort: sort.map(key) }
     }
 
-    fn index(name: &str) -> SchemaIndex {
-        SchemaIndex { name: name.to_owned(), keys: keys("a", Some("b")) }
-    }
-
     fn table_with(schema: TableSchema) -> Table {
         let options = TableOptions { policy: ConflictPolicy::Register, ..TableOptions::default() };
         Table { schema: Some(Arc::new(schema)), ..Table::new(TableId(1), "orders", options) }
@@ -247,14 +217,11 @@ mod tests {
     #[test]
     fn each_fault_of_a_schema_is_named() {
         type Fault = fn(&mut TableSchema);
-        let cases: [(Fault, SchemaError); 8] = [
+        let cases: [(Fault, SchemaError); 5] = [
             (|it| it.full_name = "other".into(), SchemaError::Name),
             (|it| it.keys = keys("", None), SchemaError::AttributeName),
             (|it| it.expiry_attribute = Some("t".repeat(256)), SchemaError::AttributeName),
-            (|it| it.indexes = vec![index("")], SchemaError::AttributeName),
             (|it| it.keys = keys("id", Some("id")), SchemaError::SameKeys),
-            (|it| it.indexes = vec![index("a"), index("a")], SchemaError::Indexes),
-            (|it| it.indexes.extend((0..26).map(|n| index(&n.to_string()))), SchemaError::Indexes),
             (|it| it.settings = "x".repeat(64 << 10), SchemaError::TooLarge),
         ];
         for (fault, expected) in cases {
@@ -282,7 +249,7 @@ mod tests {
             is_register: bool,
         }
         let mut schema = TableSchema::new("orders", keys("id", Some("day")));
-        (schema.indexes, schema.expiry_attribute) = (vec![index("by-a")], Some("ttl".into()));
+        schema.expiry_attribute = Some("ttl".into());
         (schema.created_by, schema.changed_by) = ((u64::MAX, u64::MAX), (u64::MAX, u64::MAX));
         assert!(rmp_serde::to_vec(&schema).unwrap().len() <= schema.size_bytes());
         let table = table_with(schema);

@@ -13,6 +13,8 @@ const GLOBAL_MAX: usize = 20;
 const LOCAL_MAX: usize = 5;
 /// Maximum number of hidden tables in a cluster.
 const HIDDEN_TABLES_MAX: usize = 8_192;
+/// Maximum size of the definitions of all indexes in a cluster. Each version of the cluster record is sent whole.
+const DEFINITIONS_BYTES_MAX: usize = 2 << 20;
 /// Maximum number of feeds of a table that have ended and can still be read.
 const ENDED_FEEDS_MAX: usize = 8;
 /// Maximum length of [`Feed::label`].
@@ -82,6 +84,10 @@ pub enum TrackingError {
         "the table has no schema, so the fields of its indexes are JSON pointers, such as /user"
     )]
     NeedsPointers,
+    #[error("the partition key and the sort key of an index must be different attributes")]
+    SameAttributes,
+    #[error("the table or another index has the key {0:?}: give the attribute the same type")]
+    AttributeType(String),
     #[error("a projection names 1 to 100 fields")]
     Projection,
     #[error("an index {0:?} exists with another definition: drop it first, or choose another name")]
@@ -90,7 +96,9 @@ pub enum TrackingError {
     UnknownIndex(String),
     #[error("a table may have {GLOBAL_MAX} global and {LOCAL_MAX} local indexes: drop one first")]
     TooManyIndexes,
-    #[error("a cluster may have {HIDDEN_TABLES_MAX} feeds and global indexes: drop one first")]
+    #[error(
+        "a cluster may have {HIDDEN_TABLES_MAX} feeds and global indexes, and 2 MiB of definitions of indexes: drop one first"
+    )]
     Full,
 }
 
@@ -116,8 +124,10 @@ impl ClusterRecord {
             self.extension.get_or_insert_default();
         }
         self.renew_hidden_tables();
-        match self.tables.len() - self.visible_tables().count() {
-            0..=HIDDEN_TABLES_MAX => Ok(()),
+        let indexes = self.tables.iter().flat_map(Table::indexes);
+        let size_bytes: usize = indexes.map(|index| index.definition.size_bytes()).sum();
+        match (self.tables.len() - self.visible_tables().count(), size_bytes) {
+            (0..=HIDDEN_TABLES_MAX, 0..=DEFINITIONS_BYTES_MAX) => Ok(()),
             _ => Err(TrackingError::Full),
         }
     }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Phase, TrackingError};
 use crate::table::is_name_character;
-use crate::{Epoch, SchemaKey, Table, TableId};
+use crate::{Epoch, SchemaKey, SchemaKeys, Table, TableId};
 
 /// Maximum length of the name of an index, of a field and of a projected field.
 const TEXT_BYTES_MAX: usize = 255;
@@ -95,6 +95,37 @@ impl IndexDefinition {
         }
     }
 
+    /// The fields that are attributes: all fields in a table with a schema, and otherwise none.
+    pub fn attributes(&self) -> impl Iterator<Item = &SchemaKey> {
+        self.partition().into_iter().chain(&self.sort).filter_map(|field| match field {
+            IndexField::Attribute(key) => Some(key),
+            IndexField::Pointer(_) => None,
+        })
+    }
+
+    /// The key attributes of the index in a table with a schema, whose own keys are `table`.
+    pub fn keys(&self, table: &SchemaKeys) -> SchemaKeys {
+        let mut own = self.attributes();
+        let partition = if self.is_local() { None } else { own.next() };
+        let partition = partition.unwrap_or(&table.partition).clone();
+        SchemaKeys { partition, sort: own.next().cloned() }
+    }
+
+    /// An upper bound of the bytes that the index takes in the cluster record, without its hidden table.
+    pub(super) fn size_bytes(&self) -> usize {
+        let field = |field: &IndexField| match field {
+            IndexField::Pointer(name) | IndexField::Attribute(SchemaKey { name, .. }) => {
+                24 + name.len()
+            }
+        };
+        let projected = match &self.projection {
+            IndexProjection::Fields(fields) => fields.iter().map(|field| 2 + field.len()).sum(),
+            IndexProjection::All | IndexProjection::Keys => 0,
+        };
+        let fields: usize = self.partition().into_iter().chain(&self.sort).map(field).sum();
+        50 + self.name.len() + fields + projected
+    }
+
     /// Checks that `table` can have this index.
     pub fn check(&self, table: &Table) -> Result<(), TrackingError> {
         if !fits(&self.name) || !self.name.chars().all(is_name_character) {
@@ -112,12 +143,28 @@ impl IndexDefinition {
                 IndexField::Attribute(_) => return Err(TrackingError::NeedsPointers),
             }
         }
+        self.check_attributes(table)?;
         let IndexProjection::Fields(fields) = &self.projection else { return Ok(()) };
         if !(1..=PROJECTED_MAX).contains(&fields.len()) {
             return Err(TrackingError::Projection);
         }
         let check = if has_schema { check_attribute } else { check_pointer };
         fields.iter().try_for_each(|field| check(field))
+    }
+
+    /// Checks that an attribute has one type in all keys of a table with a schema. Otherwise no item could have the attribute.
+    fn check_attributes(&self, table: &Table) -> Result<(), TrackingError> {
+        let Some(schema) = &table.schema else { return Ok(()) };
+        let SchemaKeys { partition, sort } = self.keys(&schema.keys);
+        if sort.is_some_and(|sort| sort.name == partition.name) {
+            return Err(TrackingError::SameAttributes);
+        }
+        let others = table.indexes().iter().filter(|index| index.definition.name != self.name);
+        let mut known = schema.keys.iter().chain(others.flat_map(|it| it.definition.attributes()));
+        match known.find(|old| self.attributes().any(|new| new.name == old.name && new != *old)) {
+            Some(old) => Err(TrackingError::AttributeType(old.to_string())),
+            None => Ok(()),
+        }
     }
 }
 

@@ -126,6 +126,11 @@ impl Reader {
         Self { items, ..self }
     }
 
+    /// If the rows become items: gives the columns that are keys of these indexes their types.
+    pub(crate) fn type_index_keys(&mut self, indexes: &[quoit_client::tracking::Index]) {
+        self.items.iter_mut().for_each(|items| items.type_index_keys(indexes));
+    }
+
     /// Whether the lines are exported items, or may be.
     pub(crate) fn may_be_export(&self) -> bool {
         self.content != Content::Values

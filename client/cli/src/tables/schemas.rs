@@ -27,14 +27,16 @@ pub(super) fn schema_text(schema: &TableSchema) -> String {
 
 /// The schemas of tables as a table of their own, after an empty line; empty if no table has one.
 pub(super) fn render(tables: &[Table]) -> String {
-    let schemas: Vec<_> = tables.iter().filter_map(|table| table.schema.as_deref()).collect();
+    let schemas: Vec<_> =
+        tables.iter().filter_map(|it| Some((it.schema.as_deref()?, it.indexes()))).collect();
     if schemas.is_empty() {
         return String::new();
     }
     let mut grid = Grid::new(&["TABLE", "KEY", "SORT KEY", "TTL ATTRIBUTE", "INDEXES"], &[]);
-    for schema in schemas {
+    for (schema, indexes) in schemas {
         let pending = if schema.is_expiry_pending { " (pending)" } else { "" };
-        let indexes: Vec<&str> = schema.indexes.iter().map(|index| index.name.as_str()).collect();
+        let indexes: Vec<&str> =
+            indexes.iter().map(|index| index.definition.name.as_str()).collect();
         let cells = [
             schema.full_name.clone(),
             schema.keys.partition.to_string(),

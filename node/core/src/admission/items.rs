@@ -4,7 +4,7 @@ use quoit_items::Item;
 use quoit_protocol::edit::{EditAction, EditKey};
 use quoit_protocol::schema::ItemRules;
 use quoit_protocol::{Failure, FailureCode, Key};
-use quoit_ring::{HybridTime, TableSchema, WallTime};
+use quoit_ring::{HybridTime, Table, TableSchema, WallTime};
 
 use super::RoutedWrite;
 use super::values::check_value;
@@ -21,7 +21,8 @@ pub(super) fn edit_task(
 ) -> Result<RegisterTask, Failure> {
     let EditKey { key, edit, is_repeated, may_be_made_again, .. } = request;
     let schema = routed.schema.as_deref().ok_or_else(has_no_schema)?;
-    let rules = ItemRules::of(schema);
+    let table = turn.cluster.record()?.table_by_id(routed.stored_key.table());
+    let rules = ItemRules::of(schema).with_indexes(table.map_or(&[], Table::indexes));
     let mut item_bytes = 0;
     if let EditAction::Put { item, checksum } = &edit.action {
         check_value(&routed.stored_key, item, *checksum, turn.cluster)?;

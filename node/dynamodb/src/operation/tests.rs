@@ -296,7 +296,10 @@ fn a_new_table_has_consistent_keys_indexes_and_billing() {
             "Some AttributeDefinitions are not used",
         ),
         (json!({ "Tags": [tag, tag] }), "Duplicate Tag Key found a"),
-        (json!({ "StreamSpecification": { "StreamEnabled": true } }), "does not support streams"),
+        (
+            json!({ "StreamSpecification": { "StreamEnabled": true } }),
+            "StreamViewType must be specified",
+        ),
         (json!({ "SSESpecification": { "Enabled": true } }), "encrypt the disks"),
         (
             json!({ "StreamSpecification": { "StreamEnabled": false }, "SSESpecification": {} }),

@@ -1,5 +1,6 @@
-//! CreateTable. The table is `ACTIVE` at once. Its indexes are only definitions, against which writes are checked.
+//! CreateTable. The table, its indexes and its stream are active at once.
 
+use quoit_client::tracking::{self, TrackingChange};
 use quoit_client::{TableChangeError, TableSchema};
 use serde_json::json;
 
@@ -9,6 +10,7 @@ use super::definitions::{
     check_indexes, list,
 };
 use super::description::{describe, key_attributes};
+use super::stream::StreamSpecification;
 use super::tags::{self, Tag};
 use super::{Catalog, Settings, audited};
 use crate::context::Context;
@@ -52,6 +54,8 @@ pub(crate) struct Creation {
     name: TableName,
     schema: TableSchema,
     settings: Settings,
+    indexes: Vec<tracking::IndexDefinition>,
+    stream: Option<StreamSpecification>,
 }
 
 impl Request for CreateTable {
@@ -70,16 +74,18 @@ impl Request for CreateTable {
                  is PROVISIONED",
         }
         options.throughput.check()?;
+        options.stream.as_ref().map(StreamSpecification::check).transpose()?;
         refuse_if! {
             keys.len() > attributes.0.len() =>
                 "Invalid KeySchema: Some index key attribute have no definition",
         }
         let schema = TableSchema::new(name.name(), attributes.keys(&keys)?);
-        let mut creation = Creation { name, schema, settings: Settings::default() };
+        let (settings, indexes) = (Settings::default(), Vec::new());
+        let mut creation = Creation { name, schema, settings, indexes, stream: None };
         options.apply(&mut creation.settings, 0);
         self.local.map(|local| creation.add_local(local, &attributes)).transpose()?;
         self.global.map(|global| creation.add_global(global, &attributes)).transpose()?;
-        check_indexes(&creation.settings)?;
+        check_indexes(&creation.indexes, &creation.settings)?;
         attributes.check_distinct()?;
         refuse_if! {
             !has_indexes && keys.len() != attributes.0.len() =>
@@ -94,7 +100,7 @@ impl Request for CreateTable {
             self.policy.is_some() =>
                 "Quoit does not support policies: leave out ResourcePolicy, and use `quoit access grant`",
         }
-        Ok(creation)
+        Ok(Creation { stream: options.stream, ..creation })
     }
 }
 
@@ -136,19 +142,19 @@ impl Creation {
         Ok(())
     }
 
-    fn add(&mut self, Index { schema, settings }: Index) -> Result<(), Error> {
-        let name = &schema.name;
+    fn add(&mut self, Index { definition, throughput }: Index) -> Result<(), Error> {
+        let name = &definition.name;
         refuse_if! {
-            self.settings.indexes.contains_key(name) => "{INVALID}Duplicate index name: {name}",
+            self.indexes.iter().any(|known| known.name == *name) => "{INVALID}Duplicate index name: {name}",
         }
-        self.settings.indexes.insert(name.clone(), settings);
-        self.schema.indexes.push(schema);
+        self.settings.indexes.extend(throughput.map(|it| (name.clone(), it)));
+        self.indexes.push(definition);
         Ok(())
     }
 
     /// Keeps the order of the definitions, each of which some key must use.
     fn define(&mut self, attributes: &Attributes) -> Result<(), Error> {
-        let used = key_attributes(&self.schema);
+        let used = key_attributes(&self.schema, &self.indexes);
         if used.len() < attributes.0.len() {
             return Err(Error::invalid(format!(
                 "{INVALID}Some AttributeDefinitions are not used. AttributeDefinitions: {}, keys used: {}",
@@ -163,15 +169,20 @@ impl Creation {
 
 impl Operation for Creation {
     async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
-        let Self { name, mut schema, mut settings } = self;
+        let Self { name, mut schema, mut settings, indexes, stream } = self;
         let mut catalog = Catalog::for_changing(context, &name).await?;
         settings.created_ms = context.now().0;
         settings.on_demand_since_ms = settings.is_on_demand().then_some(settings.created_ms);
         schema.settings = settings.encode();
         // The nodes accept a repeated creation if the table has the id of its call.
         schema.created_by = context.attempt.map_or((0, 0), |attempt| attempt.call);
+        // The stream comes first, because the first change fixes the number of shards.
+        let stream = stream.and_then(|stream| stream.for_new_table(settings.write_units()));
+        let tracking =
+            stream.into_iter().chain(indexes.into_iter().map(TrackingChange::CreateIndex));
+        let (client, tracking) = (&catalog.client, tracking.collect());
         let create = async {
-            match catalog.client.create_table_with_schema(schema, None).await {
+            match client.create_tracked_table_with_schema(schema, None, &[], tracking).await {
                 Ok(record) => Ok(record),
                 Err(TableChangeError::Exists) => Err(exists(&catalog, &name)),
                 Err(error) => Err(error.into()),

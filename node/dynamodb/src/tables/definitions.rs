@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use quoit_client::{SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys};
+use quoit_client::tracking::{self, IndexField, IndexKind, IndexProjection};
+use quoit_client::{SchemaKey, SchemaKeyType, SchemaKeys};
 use quoit_items::limits::excerpt;
 
-use super::settings::{IndexSettings, Settings, Throughput, Units};
+use super::settings::{Settings, Throughput, Units};
+use super::stream::StreamSpecification;
 use crate::error::{Error, INVALID, refuse_if};
 use crate::model::Constraint::{
     self, AtLeast, Elements, LengthAtLeast, LengthAtMost, NamePattern, OneOf, Required,
@@ -101,14 +103,6 @@ structure! {
 }
 
 structure! {
-    pub(crate) struct StreamSpecification {
-        "StreamEnabled" is_enabled: bool = [Required],
-        "StreamViewType" view: String =
-            [OneOf(&["OLD_IMAGE", "KEYS_ONLY", "NEW_AND_OLD_IMAGES", "NEW_IMAGE"])],
-    }
-}
-
-structure! {
     pub(crate) struct SSESpecification {
         "Enabled" is_enabled: bool,
     }
@@ -128,8 +122,9 @@ pub(super) struct Attributes(pub(super) Vec<SchemaKey>);
 /// A valid definition of an index.
 #[derive(Debug)]
 pub(super) struct Index {
-    pub(super) schema: SchemaIndex,
-    pub(super) settings: IndexSettings,
+    pub(super) definition: tracking::IndexDefinition,
+    /// `None` for a local index.
+    pub(super) throughput: Option<Throughput>,
 }
 
 impl Attributes {
@@ -200,17 +195,17 @@ impl IndexDefinition {
         attributes: &Attributes,
         table: &SchemaKeys,
     ) -> Result<Index, Error> {
-        let schema = self.schema(attributes)?;
+        let keys = attributes.keys(present(self.keys.as_deref()))?;
         let (name, own, wanted) =
-            (&schema.name, &schema.keys.partition.name, &table.partition.name);
+            (present(self.name.as_deref()), &keys.partition.name, &table.partition.name);
         refuse_if! {
-            schema.keys.sort.is_none() =>
+            keys.sort.is_none() =>
                 "{INVALID}Index KeySchema does not have a range key for index: {name}",
             own != wanted =>
                 "{INVALID}Index KeySchema does not have the same leading hash key as table KeySchema \
                  for index: {name}. index hash key: {own}, table hash key: {wanted}",
         }
-        Ok(Index { schema, settings: IndexSettings { is_local: true, ..self.settings()? } })
+        Ok(Index { definition: self.native(IndexKind::Local, keys.sort)?, throughput: None })
     }
 
     pub(super) fn into_global(
@@ -218,19 +213,21 @@ impl IndexDefinition {
         attributes: &Attributes,
         throughput: &ThroughputParameters,
     ) -> Result<Index, Error> {
-        let (schema, settings) = (self.schema(attributes)?, self.settings()?);
-        throughput.check()?;
-        let mut index = Index { schema, settings };
-        throughput.apply(&mut index.settings.throughput, 0);
-        Ok(index)
-    }
-
-    fn schema(&self, attributes: &Attributes) -> Result<SchemaIndex, Error> {
         let keys = attributes.keys(present(self.keys.as_deref()))?;
-        Ok(SchemaIndex { name: present(self.name.clone()), keys })
+        let kind = IndexKind::Global(IndexField::Attribute(keys.partition));
+        let definition = self.native(kind, keys.sort)?;
+        throughput.check()?;
+        let mut stored = Throughput::default();
+        throughput.apply(&mut stored, 0);
+        Ok(Index { definition, throughput: Some(stored) })
     }
 
-    fn settings(self) -> Result<IndexSettings, Error> {
+    /// Checks the projection, and returns the definition as the cluster record has it.
+    fn native(
+        self,
+        kind: IndexKind,
+        sort: Option<SchemaKey>,
+    ) -> Result<tracking::IndexDefinition, Error> {
         let Projection { projection_type, included } = present(self.projection);
         let name = projection_type.as_deref().unwrap_or("null");
         refuse_if! {
@@ -245,19 +242,33 @@ impl IndexDefinition {
                 "{INVALID}Duplicate element in NonKeyAttributes: {name}"
             )));
         }
-        Ok(IndexSettings { projection: projection_type, included, ..IndexSettings::default() })
+        let sort = sort.map(IndexField::Attribute);
+        let mut definition = tracking::IndexDefinition::new(present(self.name), kind, sort);
+        definition.projection = match included {
+            Some(names) => IndexProjection::Fields(names),
+            None if name == "KEYS_ONLY" => IndexProjection::Keys,
+            None => IndexProjection::All,
+        };
+        Ok(definition)
     }
 }
 
 /// Checks the indexes of a table against its billing mode and the limits of the whole table.
-pub(super) fn check_indexes(settings: &Settings) -> Result<(), Error> {
-    let global = || settings.indexes.iter().filter(|(_, index)| !index.is_local);
-    let unfit =
-        global().filter(|(_, it)| it.throughput.provisioned.is_some() == settings.is_on_demand());
+pub(super) fn check_indexes(
+    indexes: &[tracking::IndexDefinition],
+    settings: &Settings,
+) -> Result<(), Error> {
+    let global = indexes.iter().filter(|index| !index.is_local()).count();
+    let throughputs = settings.indexes.iter();
+    let unfit = throughputs.filter(|(_, it)| it.provisioned.is_some() == settings.is_on_demand());
     let unfit = unfit.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(",");
-    let included: usize = settings.indexes.values().flat_map(|it| &it.included).map(Vec::len).sum();
+    let included_of = |index: &tracking::IndexDefinition| match &index.projection {
+        IndexProjection::Fields(names) => names.len(),
+        IndexProjection::All | IndexProjection::Keys => 0,
+    };
+    let included: usize = indexes.iter().map(included_of).sum();
     refuse_if! {
-        global().count() > GLOBAL_INDEXES_MAX =>
+        global > GLOBAL_INDEXES_MAX =>
             "{INVALID}GlobalSecondaryIndex count exceeds the per-table limit of {GLOBAL_INDEXES_MAX}",
         !unfit.is_empty() && settings.is_on_demand() =>
             "{INVALID}ProvisionedThroughput should not be specified for index: {unfit} when BillingMode is \
@@ -312,8 +323,6 @@ impl TableParameters {
     /// Refuses the features that a program would rely on in vain if Quoit only stored them.
     pub(super) fn check_supported(&self) -> Result<(), Error> {
         refuse_if! {
-            self.stream.as_ref().is_some_and(|stream| stream.is_enabled == Some(true)) =>
-                "Quoit does not support streams yet: leave out StreamSpecification",
             self.encryption.as_ref().is_some_and(|encryption| encryption.is_enabled == Some(true)) =>
                 "Quoit does not support keys of AWS KMS: leave out SSESpecification, and encrypt the disks \
                  of the nodes",

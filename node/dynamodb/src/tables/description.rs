@@ -1,12 +1,12 @@
 //! AWS's `TableDescription` of a table.
 
-use quoit_client::{
-    ClusterId, SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema, TableSize,
-};
+use quoit_client::tracking::{Index, IndexDefinition, IndexProjection, Phase};
+use quoit_client::{ClusterId, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema, TableSize};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::settings::{IndexSettings, Throughput, Units};
+use super::settings::{Throughput, Units};
+use super::stream::{View, stream_arn, stream_label};
 use super::{Catalog, StoredTable};
 use crate::context::Context;
 use crate::table_name::arn;
@@ -46,13 +46,12 @@ impl Catalog {
 pub(super) fn describe(table: &StoredTable, place: &Place<'_>) -> Value {
     let StoredTable { schema, settings, .. } = table;
     let arn = arn(place.region, place.cluster, &schema.full_name);
-    let mut attributes = key_attributes(schema);
+    let mut attributes = key_attributes(schema, table.indexes().iter().map(|it| &it.definition));
     let position = |name: &String| settings.attributes.iter().position(|known| known == name);
     attributes.sort_by_key(|key| position(&key.name).unwrap_or(usize::MAX));
     let indexes = |is_local: bool| {
-        let chosen = schema.indexes.iter().filter(|it| settings.is_local(&it.name) == is_local);
-        let described: Vec<_> =
-            chosen.map(|it| index(it, settings.indexes.get(&it.name), &arn)).collect();
+        let chosen = table.indexes().iter().filter(|it| it.definition.is_local() == is_local);
+        let described: Vec<_> = chosen.map(|it| index(it, table, &arn)).collect();
         Some(described).filter(|described| !described.is_empty())
     };
     let billing = (settings.is_on_demand() || settings.on_demand_since_ms.is_some()).then(|| {
@@ -61,16 +60,23 @@ pub(super) fn describe(table: &StoredTable, place: &Place<'_>) -> Value {
             "LastUpdateToPayPerRequestDateTime": settings.on_demand_since_ms.map(seconds),
         })
     });
+    let latest = table.feeds().last();
+    let stream = latest.filter(|feed| feed.last.is_none());
+    let stream =
+        stream.map(|it| json!({ "StreamEnabled": true, "StreamViewType": View::of(it).name }));
     let mut description = json!({
         "TableName": schema.full_name,
         "TableArn": arn,
         "TableId": uuid(table, place),
-        "TableStatus": "ACTIVE",
+        "TableStatus": if is_updating(table) { "UPDATING" } else { "ACTIVE" },
         "CreationDateTime": seconds(settings.created_ms),
         "AttributeDefinitions": attributes.into_iter().map(attribute).collect::<Vec<_>>(),
         "KeySchema": keys(&schema.keys),
         "LocalSecondaryIndexes": indexes(true),
         "GlobalSecondaryIndexes": indexes(false),
+        "StreamSpecification": stream,
+        "LatestStreamArn": latest.map(|feed| stream_arn(&arn, feed)),
+        "LatestStreamLabel": latest.map(stream_label),
         "BillingModeSummary": billing,
         "TableClassSummary": settings.class.as_ref().map(|class| json!({ "TableClass": class })),
         "DeletionProtectionEnabled": settings.is_protected,
@@ -80,6 +86,17 @@ pub(super) fn describe(table: &StoredTable, place: &Place<'_>) -> Value {
     add_throughput(&mut description, &settings.throughput);
     remove_nulls(&mut description);
     description
+}
+
+/// Programs wait until their table is `ACTIVE`, and then rely on its stream and its local indexes, which have no status in the
+/// description. As in AWS, the table is `ACTIVE` again while a global index is filled.
+fn is_updating(table: &StoredTable) -> bool {
+    let is_awaited = |index: &Index| match index.definition.is_local() {
+        true => index.phase != Phase::Active,
+        false => index.phase == Phase::Preparing,
+    };
+    table.feed().is_some_and(|feed| feed.phase != Phase::Active)
+        || table.indexes().iter().any(is_awaited)
 }
 
 /// The description in the answer to DeleteTable, from which AWS leaves out the definitions.
@@ -100,9 +117,12 @@ pub(super) fn describe_deleted(table: &StoredTable, place: &Place<'_>) -> Value 
 }
 
 /// The key attributes of a table and its indexes, each once.
-pub(super) fn key_attributes(schema: &TableSchema) -> Vec<&SchemaKey> {
+pub(super) fn key_attributes<'a>(
+    schema: &'a TableSchema,
+    indexes: impl IntoIterator<Item = &'a IndexDefinition>,
+) -> Vec<&'a SchemaKey> {
     let mut attributes: Vec<&SchemaKey> = Vec::new();
-    for key in schema.keys.iter().chain(schema.indexes.iter().flat_map(|index| index.keys.iter())) {
+    for key in schema.keys.iter().chain(indexes.into_iter().flat_map(IndexDefinition::attributes)) {
         if !attributes.contains(&key) {
             attributes.push(key);
         }
@@ -124,23 +144,28 @@ fn keys(keys: &SchemaKeys) -> Value {
     elements.map(|(key, role)| json!({ "AttributeName": key.name, "KeyType": role })).collect()
 }
 
-fn index(index: &SchemaIndex, settings: Option<&IndexSettings>, table_arn: &str) -> Value {
-    let settings = settings.cloned().unwrap_or_default();
+fn index(index: &Index, table: &StoredTable, table_arn: &str) -> Value {
+    let definition = &index.definition;
+    let projection = match &definition.projection {
+        IndexProjection::All => json!({ "ProjectionType": "ALL" }),
+        IndexProjection::Keys => json!({ "ProjectionType": "KEYS_ONLY" }),
+        IndexProjection::Fields(names) => {
+            json!({ "ProjectionType": "INCLUDE", "NonKeyAttributes": names })
+        }
+    };
     let mut description = json!({
-        "IndexName": index.name,
-        "IndexArn": format!("{table_arn}/index/{}", index.name),
-        "KeySchema": keys(&index.keys),
-        "Projection": {
-            "ProjectionType": settings.projection.as_deref().unwrap_or("ALL"),
-            "NonKeyAttributes": settings.included,
-        },
+        "IndexName": definition.name,
+        "IndexArn": format!("{table_arn}/index/{}", definition.name),
+        "KeySchema": keys(&definition.keys(&table.schema.keys)),
+        "Projection": projection,
         "ItemCount": 0,
         "IndexSizeBytes": 0,
     });
-    if !settings.is_local {
-        // Programs wait for this status after they have created a table, also if they never read the index.
-        description["IndexStatus"] = "ACTIVE".into();
-        add_throughput(&mut description, &settings.throughput);
+    if !definition.is_local() {
+        let is_active = index.phase == Phase::Active;
+        description["IndexStatus"] = if is_active { "ACTIVE" } else { "CREATING" }.into();
+        description["Backfilling"] = (!is_active).then_some(index.phase == Phase::Filling).into();
+        add_throughput(&mut description, &table.settings.of_index(&definition.name));
     }
     description
 }

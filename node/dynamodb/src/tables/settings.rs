@@ -1,4 +1,4 @@
-//! What only this endpoint knows about a table: tags, throughput, the details of indexes and so on. The settings are JSON
+//! What only this endpoint knows about a table: tags, throughput and so on. The settings are JSON
 //! in [`TableSchema::settings`]. Tables that other clients have created have none, and get the defaults.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,8 @@ pub(crate) struct Settings {
     pub(super) throughput: Throughput,
     /// When the billing mode last became `PAY_PER_REQUEST`.
     pub(super) on_demand_since_ms: Option<u64>,
-    pub(super) indexes: BTreeMap<String, IndexSettings>,
+    /// The throughput of the global indexes that this endpoint has created or changed.
+    pub(super) indexes: BTreeMap<String, Throughput>,
     pub(super) tags: BTreeMap<String, String>,
     pub(super) class: Option<String>,
     pub(super) is_protected: bool,
@@ -27,18 +28,6 @@ pub(crate) struct Settings {
     /// The fields of later versions, which a change by this version must keep.
     #[serde(flatten)]
     pub(super) unknown: BTreeMap<String, serde_json::Value>,
-}
-
-/// The default is a global index with all attributes.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct IndexSettings {
-    pub(super) is_local: bool,
-    /// `ProjectionType`
-    pub(super) projection: Option<String>,
-    /// `NonKeyAttributes`
-    pub(super) included: Option<Vec<String>>,
-    pub(super) throughput: Throughput,
 }
 
 /// The throughput of a table or a global index. It is stored and reported, but not enforced.
@@ -76,12 +65,18 @@ impl Settings {
         serde_json::to_string(self).expect("all keys are strings")
     }
 
-    pub(crate) fn is_local(&self, index: &str) -> bool {
-        self.indexes.get(index).is_some_and(|index| index.is_local)
+    /// The throughput of a global index. An index that another client has created has the provisioned units of its table.
+    pub(super) fn of_index(&self, name: &str) -> Throughput {
+        let inherited =
+            Throughput { provisioned: self.throughput.provisioned, ..Throughput::default() };
+        self.indexes.get(name).cloned().unwrap_or(inherited)
     }
 
-    pub(crate) fn has_local_index(&self) -> bool {
-        self.indexes.values().any(|index| index.is_local)
+    /// The number of writes in a second for which the table is meant; 0 if it does not say.
+    pub(super) fn write_units(&self) -> u64 {
+        let Throughput { provisioned, warm, .. } = self.throughput;
+        let units = provisioned.and_then(|units| units.write).max(warm.write);
+        units.and_then(|units| units.try_into().ok()).unwrap_or(0)
     }
 
     pub(super) fn is_on_demand(&self) -> bool {

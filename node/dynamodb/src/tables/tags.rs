@@ -85,7 +85,7 @@ impl Operation for Tagging {
             tagged_table(&catalog, &self.table)?;
             let apply = |table: &mut StoredTable| {
                 table.settings.tags.retain(|key, _| !self.removed.contains(key));
-                add(&mut table.settings, &self.added)
+                add(&mut table.settings, &self.added).map(|()| Vec::new())
             };
             catalog.change(context, &self.table, apply).await
         };

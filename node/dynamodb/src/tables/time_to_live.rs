@@ -5,7 +5,7 @@ use quoit_client::TableSchema;
 use serde_json::json;
 
 use super::definitions::ATTRIBUTE_NAME;
-use super::{Catalog, audited};
+use super::{Catalog, StoredTable, audited};
 use crate::context::Context;
 use crate::error::{Error, refuse_if};
 use crate::model::Constraint::Required;
@@ -56,7 +56,8 @@ impl Request for UpdateTimeToLive {
 impl Operation for ExpiryChange {
     async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
         let mut catalog = Catalog::for_changing(context, &self.table).await?;
-        let change = catalog.change(context, &self.table, |table| self.apply(&mut table.schema));
+        let apply = |table: &mut StoredTable| self.apply(&mut table.schema).map(|()| Vec::new());
+        let change = catalog.change(context, &self.table, apply);
         let table = audited(context, &self.table, change).await?;
         context.shared.expiry.begin(table.id).await;
         let specification = json!({ "Enabled": self.is_enabled, "AttributeName": self.attribute });

@@ -1,7 +1,8 @@
-//! UpdateTable: billing mode, throughput, class, deletion protection, and the definitions of global indexes.
+//! UpdateTable: billing mode, throughput, class, deletion protection, the stream, and global indexes.
 
 use std::collections::BTreeSet;
 
+use quoit_client::tracking::{self, TrackingChange};
 use serde_json::json;
 
 use super::definitions::{
@@ -9,7 +10,8 @@ use super::definitions::{
     THROUGHPUT_ON_DEMAND, TableParameters, ThroughputParameters, Unsupported, check_indexes,
 };
 use super::description::key_attributes;
-use super::settings::{IndexSettings, Throughput, Units};
+use super::settings::{Throughput, Units};
+use super::stream::StreamSpecification;
 use super::{Catalog, StoredTable, audited};
 use crate::context::Context;
 use crate::error::{Error, INVALID, Kind, refuse_if};
@@ -94,6 +96,7 @@ impl Request for UpdateTable {
                 "{INVALID}ProvisionedThroughput must be specified when BillingMode is PROVISIONED",
         }
         options.throughput.check()?;
+        options.stream.as_ref().map(StreamSpecification::check).transpose()?;
         let mut seen = BTreeSet::new();
         indexes.iter().try_for_each(|update| update.check(&mut seen))?;
         let structural = indexes.iter().filter(|update| update.update.is_none());
@@ -159,7 +162,7 @@ impl Operation for Alteration {
 }
 
 impl Alteration {
-    fn apply(&self, table: &mut StoredTable, now_ms: u64) -> Result<(), Error> {
+    fn apply(&self, table: &mut StoredTable, now_ms: u64) -> Result<Vec<TrackingChange>, Error> {
         let (options, settings) = (&self.options, &mut table.settings);
         let stays_on_demand = settings.is_on_demand() && options.billing.is_none();
         refuse_if! {
@@ -172,63 +175,78 @@ impl Alteration {
         if options.is_on_demand() && !settings.is_on_demand() {
             settings.on_demand_since_ms = Some(now_ms);
             settings.throughput.provisioned = None;
-            settings.indexes.values_mut().for_each(|index| index.throughput.provisioned = None);
+            settings.indexes.values_mut().for_each(|index| index.provisioned = None);
         }
         options.apply(settings, now_ms);
-        self.indexes.iter().try_for_each(|change| change.apply(table, now_ms))?;
-        check_indexes(&table.settings)
+        let stream = options.stream.as_ref().map(|stream| stream.for_table(table)).transpose()?;
+        let mut changes = Vec::from_iter(stream);
+        let mut indexes: Vec<_> = table.indexes().iter().map(|it| it.definition.clone()).collect();
+        for change in &self.indexes {
+            changes.extend(change.apply(table, &mut indexes, now_ms)?);
+        }
+        check_indexes(&indexes, &table.settings)?;
+        Ok(changes)
     }
 }
 
 impl IndexChange {
-    fn apply(&self, table: &mut StoredTable, now_ms: u64) -> Result<(), Error> {
+    /// Changes the settings of the table and the list of its indexes, and returns the change that the nodes must make.
+    fn apply(
+        &self,
+        table: &mut StoredTable,
+        indexes: &mut Vec<tracking::IndexDefinition>,
+        now_ms: u64,
+    ) -> Result<Option<TrackingChange>, Error> {
         match self {
-            Self::Create(index) => create(table, index),
+            Self::Create(Index { definition, throughput }) => {
+                check_new(table, definition)?;
+                let name = definition.name.clone();
+                table.settings.indexes.insert(name, throughput.clone().unwrap_or_default());
+                indexes.push(definition.clone());
+                Ok(Some(TrackingChange::CreateIndex(definition.clone())))
+            }
             Self::Update(name, given) => {
-                let throughput = &mut global_index(table, name)?.throughput;
+                let throughput = global_index(table, name)?;
                 check_differs(&format!("index {name}"), throughput, given)?;
                 given.apply(throughput, now_ms);
-                Ok(())
+                Ok(None)
             }
             Self::Delete(name) => {
                 global_index(table, name)?;
                 table.settings.indexes.remove(name);
-                table.schema.indexes.retain(|index| index.name != *name);
-                Ok(())
+                indexes.retain(|index| index.name != *name);
+                Ok(Some(TrackingChange::DropIndex(name.clone())))
             }
         }
     }
 }
 
-fn create(table: &mut StoredTable, index: &Index) -> Result<(), Error> {
-    let name = &index.schema.name;
+fn check_new(table: &StoredTable, index: &tracking::IndexDefinition) -> Result<(), Error> {
+    let (name, known) = (&index.name, table.indexes().iter().map(|known| &known.definition));
     refuse_if! {
-        table.schema.indexes.iter().any(|known| known.name == *name) =>
+        known.clone().any(|known| known.name == *name) =>
             "{INVALID}Attempting to create an index which already exists: {name}",
     }
-    for old in key_attributes(&table.schema) {
-        let new = index.schema.keys.iter().find(|new| new.name == old.name).unwrap_or(old);
+    for old in key_attributes(&table.schema, known) {
+        let new = index.attributes().find(|new| new.name == old.name).unwrap_or(old);
         refuse_if! {
             new != old =>
                 "{INVALID}Attributes cannot be redefined. Please check that your attribute has the same type \
                  as previously defined. Existing schema: {old} New schema: {new}",
         }
     }
-    table.settings.indexes.insert(name.clone(), index.settings.clone());
-    table.schema.indexes.push(index.schema.clone());
     Ok(())
 }
 
-fn global_index<'a>(
-    table: &'a mut StoredTable,
-    name: &str,
-) -> Result<&'a mut IndexSettings, Error> {
-    if table.settings.is_local(name) || !table.schema.indexes.iter().any(|it| it.name == name) {
+/// The throughput of a global index.
+fn global_index<'a>(table: &'a mut StoredTable, name: &str) -> Result<&'a mut Throughput, Error> {
+    if !table.indexes().iter().any(|it| it.definition.name == name && !it.definition.is_local()) {
         let table = &table.schema.full_name;
         let message = format!("Requested resource not found: Index {name} for table {table}");
         return Err(Error::new(Kind::ResourceNotFound, message));
     }
-    Ok(table.settings.indexes.entry(name.to_owned()).or_default())
+    let throughput = table.settings.of_index(name);
+    Ok(table.settings.indexes.entry(name.to_owned()).or_insert(throughput))
 }
 
 /// AWS refuses to provision what is provisioned already.

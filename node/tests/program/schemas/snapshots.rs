@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use quoit_client::{SchemaIndex, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
+use quoit_client::tracking::{IndexDefinition, IndexField, IndexKind, TrackingChange};
+use quoit_client::{SchemaKey, SchemaKeyType, TableSchema};
 
 use super::*;
 use crate::backup::{client, held};
@@ -12,16 +13,22 @@ fn schema_of(up: &Up, name: &str) -> TableSchema {
     client.table(name).expect("it is there").inner().schema().expect("it has one").clone()
 }
 
+fn by_tag() -> IndexDefinition {
+    let tag = IndexField::Attribute(SchemaKey::new("tag", SchemaKeyType::String));
+    IndexDefinition::new("by-tag", IndexKind::Global(tag), None)
+}
+
 /// Gives `orders` settings, and an index that one of its items does not fit.
 fn add_index(up: &Up) {
     run(up, r#"put orders old {"tag":{"N":"1"}} --sort 1"#);
     let mut schema = schema_of(up, "orders");
-    let keys = SchemaKeys { partition: SchemaKey::new("tag", SchemaKeyType::String), sort: None };
-    schema.indexes.push(SchemaIndex { name: "by-tag".to_owned(), keys });
+    let tracking = vec![TrackingChange::CreateIndex(by_tag())];
     schema.settings = "kept as it is".to_owned();
     let client = client(up);
     let id = client.table("orders").expect("it is there").inner().definition().id;
-    client.wait(client.inner().set_schema(id, schema)).expect("all nodes are up");
+    client
+        .wait(client.inner().set_schema_and_tracking(id, schema, tracking))
+        .expect("all nodes are up");
 }
 
 pub(super) fn check_restore(up: &Up, scratch: &Path) {
@@ -54,9 +61,11 @@ pub(super) fn check_restore(up: &Up, scratch: &Path) {
     let said = describe(&small.command(&[]).args(words(&restore)).output().expect("it runs"));
     assert!(said.starts_with("exit status: 0") && !said.contains("roles, tokens"), "{said}");
     assert_eq!(held(&client(&small), "orders"), before);
-    let kept =
-        |it: TableSchema| (it.full_name, it.keys, it.indexes, it.expiry_attribute, it.settings);
+    let kept = |it: TableSchema| (it.full_name, it.keys, it.expiry_attribute, it.settings);
     assert_eq!(kept(schema_of(&small, "orders")), kept(schema_of(up, "orders")));
+    let restored = client(&small).table("orders").expect("it is there");
+    let indexes = restored.inner().definition().indexes();
+    assert_eq!(indexes.iter().map(|it| it.definition.clone()).collect::<Vec<_>>(), [by_tag()]);
     assert_eq!(run(&small, &format!("keys {}", long_name())), "AP8=\n");
     small.stop();
 }

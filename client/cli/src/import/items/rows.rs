@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use quoit_admin::key_value;
 use quoit_client::items::Item;
+use quoit_client::tracking::Index;
 use quoit_client::{ItemRules, Key, SchemaKey, SchemaKeyType, TableSchema};
 
 use super::unfit;
@@ -44,6 +45,14 @@ impl CsvItems {
             attributes.push((!is_key).then(|| SchemaKey::new(name, type_of(name, schema))));
         }
         Ok(Self { schema: schema.clone(), attributes, delimiter, quoting })
+    }
+
+    /// Gives the columns that are keys of these indexes their types.
+    pub(crate) fn type_index_keys(&mut self, indexes: &[Index]) {
+        for key in indexes.iter().flat_map(|index| index.definition.attributes()) {
+            let columns = self.attributes.iter_mut().flatten();
+            columns.filter(|it| it.name == key.name).for_each(|it| it.key_type = key.key_type);
+        }
     }
 
     /// Whether the partition key is a string.
@@ -87,11 +96,8 @@ impl CsvItems {
 }
 
 fn type_of(name: &str, schema: &TableSchema) -> SchemaKeyType {
-    match schema.indexes.iter().flat_map(|index| index.keys.iter()).find(|key| key.name == name) {
-        Some(key) => key.key_type,
-        None if schema.expiry_attribute.as_deref() == Some(name) => SchemaKeyType::Number,
-        None => SchemaKeyType::String,
-    }
+    let is_expiry = schema.expiry_attribute.as_deref() == Some(name);
+    if is_expiry { SchemaKeyType::Number } else { SchemaKeyType::String }
 }
 
 fn text(field: &[u8]) -> Result<&str, Malformed> {

@@ -105,7 +105,8 @@ impl RegisterOperation {
             judged_at: expiry::judging_time(ConflictPolicy::Register, turn),
             expires: &|expiry| expiry::expires(expiry, turn),
             key: &self.key,
-            rules: table.and_then(|table| table.schema.as_deref()).map(ItemRules::of),
+            rules: table
+                .and_then(|it| Some(ItemRules::of(it.schema.as_ref()?).with_indexes(it.indexes()))),
             bookkeeping: tracked.map_or(Bookkeeping::None, |(record, table)| {
                 Bookkeeping::of(record, table, &self.key.sort)
             }),

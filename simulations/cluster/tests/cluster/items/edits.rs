@@ -1,7 +1,7 @@
 //! Edits that are sent once, and other writes in tables with a schema.
 
 use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition};
-use quoit_ring::SchemaIndex;
+use quoit_ring::tracking::{IndexDefinition, IndexField, IndexKind, TrackingChange};
 
 use super::*;
 use crate::world::Put;
@@ -94,13 +94,38 @@ fn an_update_that_does_not_fit_changes_nothing() {
     assert_eq!(client.item(), Some(held));
 }
 
+type Attribute<'a> = (&'a str, SchemaKeyType);
+
+fn create_index(
+    client: &mut Client,
+    name: &str,
+    partition: Attribute<'_>,
+    sort: Option<Attribute<'_>>,
+) -> Result<(), Failure> {
+    let field =
+        |(name, key_type): Attribute<'_>| IndexField::Attribute(SchemaKey::new(name, key_type));
+    let index = IndexDefinition::new(name, IndexKind::Global(field(partition)), sort.map(field));
+    let tracking = vec![TrackingChange::CreateIndex(index)];
+    let change = TableChange::Track { name: "t".to_owned(), tracking, since: Epoch(0) };
+    change_tables(&mut client.world, node(1), change)
+}
+
+#[test]
+fn an_attribute_has_one_type_in_all_keys_of_a_table() {
+    use SchemaKeyType::{Number, String};
+    let client = &mut Client::new(1, 3);
+    create_index(client, "first", ("tag", String), Some(("id", String))).expect("the types agree");
+    check_invalid(create_index(client, "second", ("tag", Number), None), "tag:S");
+    check_invalid(create_index(client, "second", ("n", Number), Some(("id", Number))), "id:S");
+    check_invalid(create_index(client, "second", ("n", Number), Some(("n", Number))), "different");
+}
+
 #[test]
 fn only_the_index_keys_that_an_edit_changes_must_fit() {
     let mut client = Client::new(1, 3);
     let older = item(r#""tag": {"N": "1"}"#);
     client.make(put(&older));
-    let index = SchemaIndex { name: "by-tag".to_owned(), keys: keys("tag") };
-    client.change_schema(|schema| schema.indexes.push(index)).expect("all are up");
+    create_index(&mut client, "by-tag", ("tag", SchemaKeyType::String), None).expect("all are up");
     assert_eq!(client.make(add_one()).verdict, EditVerdict::Done);
     let verdict = client.make(update("SET tag = n + n", "")).verdict;
     assert!(matches!(&verdict, EditVerdict::Unfit(text) if text.contains("by-tag")), "{verdict:?}");
