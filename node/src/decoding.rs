@@ -17,13 +17,14 @@ use crate::config::{Config, Resources};
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 22] = [
+pub const TARGETS: [(&str, Target); 23] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("seen", quoit_protocol::decoding::seen),
     ("peer_messages", quoit_core::decoding::peer_messages),
     ("contexts", quoit_core::decoding::contexts),
     ("documents", quoit_core::decoding::documents),
+    ("lanes", quoit_core::decoding::lanes),
     ("gossip", quoit_gossip::decoding::messages),
     ("sets", quoit_storage::decoding::sets),
     ("stored_keys", quoit_storage::decoding::stored_keys),

@@ -117,7 +117,7 @@ impl LaneState {
 impl Batch {
     /// The number of the last event.
     pub fn last(&self) -> u64 {
-        self.first + self.events.len() as u64 - 1
+        self.first + (self.events.len() as u64 - 1)
     }
 
     /// The value of the stored batch.

@@ -10,6 +10,7 @@ use quoit_storage::layout::StoredKey;
 
 use crate::cluster::continuity::ContinuityState;
 use crate::cluster::record::RecordState;
+use crate::feed::lane::{Batch, LaneState};
 use crate::messages::context;
 use crate::messages::document::write_file;
 use crate::messages::peer::PeerMessage;
@@ -30,6 +31,31 @@ pub fn peer_messages(bytes: &[u8]) {
     );
     assert_eq!(put.kind, frame.kind, "a message keeps its kind");
     let (_, _) = (message.class(), message.is_answer());
+}
+
+/// Checks a value in the log of a tracked table: as the state of a lane and, after 8 bytes for its sort key, as a stored batch.
+pub fn lanes(bytes: &[u8]) {
+    if let Some(state) = LaneState::decode(Some(bytes)) {
+        let encoded = state.encode();
+        assert_eq!(
+            LaneState::has_events(&encoded),
+            !state.events.is_empty(),
+            "the first byte tells"
+        );
+        assert_eq!(
+            LaneState::decode(Some(&encoded)).as_ref(),
+            Some(&state),
+            "what is written reads back"
+        );
+        if let Some((feed, batch)) = state.numbered() {
+            assert_eq!(batch.last() + 1, state.next_number(feed), "numbers have no gaps");
+        }
+    }
+    let Some((sort, value)) = bytes.split_at_checked(8) else { return };
+    if let Some(batch) = Batch::decode(sort, value) {
+        assert_eq!(batch.last().to_be_bytes(), sort, "a batch is stored under its last number");
+        assert_eq!(Batch::decode(sort, &batch.encode()), Some(batch), "what is written reads back");
+    }
 }
 
 /// Checks a context from a client, as it is and with a valid hash added. A context opens only for the key for which

@@ -1,5 +1,7 @@
 //! The encoding of the messages between nodes. No bytes from a peer cause a panic.
 
+mod tasks;
+
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use quoit_core::handshake::{PeerHello, PeerWelcome};
@@ -245,6 +247,7 @@ fn samples() -> Vec<PeerMessage> {
         .into(),
     ];
     samples.extend(refusals.map(|refusal| MergeAnswer { time, merged: Err(refusal) }.into()));
+    samples.extend(tasks::samples());
     samples
 }
 
@@ -263,7 +266,7 @@ fn every_message_is_decoded_to_itself() {
         assert_eq!(PeerMessage::read(&frame), Ok(message.clone()));
         kinds.insert(message.kind());
     }
-    assert_eq!(kinds, (129..=145).chain(158..=170).collect(), "each kind has a sample here");
+    assert_eq!(kinds, (129..=145).chain(158..=173).collect(), "each kind has a sample here");
     assert!(!kinds.contains(&KIND_GOSSIP));
 }
 
