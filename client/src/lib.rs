@@ -136,7 +136,7 @@ pub use quoit_ring::{Address, ParseAddressError};
 pub use resolve::{LastWriter, Max, Resolver, Union};
 pub use service::{Service, new_trace_id};
 pub use session::Session;
-pub use sizes::{TableSize, TableSizes};
+pub use sizes::{TableSize, TableSizes, TrackingSize};
 pub use table::{Dot, Reading, Table, Value, Written};
 pub use typed::{Format, Sibling, TypedError, TypedReading, TypedTable};
 pub use update::{Change, UpdateError, Updated};

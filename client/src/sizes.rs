@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quoit_ring::{ClusterRecord, NodeId, Placement, TableId};
+use quoit_ring::{ClusterRecord, NodeId, Placement, Table, TableId};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{Client, NodeStatus, StatusError};
@@ -26,6 +26,23 @@ pub struct TableSize {
     pub tombstones: u64,
     /// Size of the keys and values before compression, with 14 bytes for the position of each key.
     pub bytes: u64,
+}
+
+/// The size of what the nodes keep for the feed and the indexes of a table, counted like a [`TableSize`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TrackingSize {
+    /// Size of the published events, until they are garbage-collected. A table without a feed has a few of them too.
+    pub feed_bytes: u64,
+    /// Size of the entries of all global indexes.
+    pub index_bytes: u64,
+}
+
+impl TrackingSize {
+    /// Both sizes together.
+    pub fn bytes(self) -> u64 {
+        self.feed_bytes.saturating_add(self.index_bytes)
+    }
 }
 
 /// The sizes of all tables at one moment: see [`Client::table_sizes`].
@@ -86,8 +103,9 @@ impl TableSizes {
     /// Computes the sizes from the status of each member that has answered.
     pub fn of(record: &ClusterRecord, answers: &BTreeMap<NodeId, NodeStatus>) -> Self {
         let mut tables = BTreeMap::<Placement, Vec<TableId>>::new();
-        for table in &record.tables {
-            tables.entry(table.placement()).or_default().push(table.id);
+        for table in record.visible_tables() {
+            let of_placement = tables.entry(table.placement()).or_default();
+            of_placement.extend(table.hidden_tables().chain([table.id]));
         }
         let mut by_table = BTreeMap::new();
         for (placement, tables) in tables {
@@ -117,9 +135,18 @@ impl TableSizes {
         Self { by_table }
     }
 
-    /// Returns the size of a table; `None` if none of its replicas has answered, or if the table was created later.
+    /// Returns the size of a table; `None` if none of its replicas has answered, or if the table was created later. With the
+    /// [id of a global index](crate::tracking::Index::id), returns the number and the size of its entries.
     pub fn get(&self, table: TableId) -> Option<TableSize> {
         self.by_table.get(&table).copied()
+    }
+
+    /// Returns the size of a table's feed and global indexes; `None` as in [`TableSizes::get`], or if it has never had any.
+    pub fn of_tracking(&self, table: &Table) -> Option<TrackingSize> {
+        let feed_bytes = self.get(table.tracking.as_ref()?.log)?.bytes;
+        let indexes = table.indexes().iter().filter_map(|index| self.get(index.id));
+        let index_bytes = indexes.map(|size| size.bytes).fold(0, u64::saturating_add);
+        Some(TrackingSize { feed_bytes, index_bytes })
     }
 }
 

@@ -81,6 +81,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot make, upload or delete its parts of backups"
           action: "quoit backup show names the cause"
+      - alert: QuoitTableLags
+        expr: max by (job, table_id) (quoit_table_lag_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the feed and the indexes of table {{ $labels.table_id }} are {{ $value | humanizeDuration }} behind its writes"
+          action: "quoit status names the table and the cause: nodes are down, or the writes are too many"
+      - alert: QuoitSweepWaits
+        expr: sum by (job, table_id) (changes(quoit_table_sweep_ratio[30m])) == 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "a change of the feed or the indexes of table {{ $labels.table_id }} makes no progress"
+          action: "quoit status says what it waits for: it needs all replicas"
       - alert: QuoitHintsWait
         expr: quoit_hints_oldest_seconds > 6 * 3600
         labels: { severity: warning }

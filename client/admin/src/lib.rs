@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`ClusterView`] | the status of each member, and each [`Problem`] with advice |
 //! | [`BackupState`] | the age of the newest complete backup, and whether backups are late |
+//! | [`TrackedTable`] | the lag of a table's feed and indexes, and the progress of their sweep |
 //! | [`ClusterOverview`] | rates, response times and hot keys of the whole cluster |
 //! | [`Load`] | sizes of the tables, and request rates by table and by part of the ring |
 //! | [`Proposal`] | a plan that was computed, and not started yet |
@@ -51,7 +52,7 @@ pub use schemas::{
 };
 pub use shares::{Share, share_json, shares};
 pub use shortage::{Shortage, shortages, shortages_of_parts, tables_at_risk};
-pub use status::{BackupState, ClusterView, STATUS_PATIENCE, tables_text};
+pub use status::{BackupState, ClusterView, STATUS_PATIENCE, TrackedTable, tables_text};
 pub use text::{
     bytes_text, count_of, count_text, list_text, names_text, safe_json, safe_text, uptime_text,
 };

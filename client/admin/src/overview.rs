@@ -4,13 +4,13 @@
 //! Rates are the sum over all nodes. Response times are those of the slowest node, because percentiles of
 //! several nodes cannot be combined, and the slowest node is the one that clients notice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quoit_client::Client;
 use quoit_protocol::activity::{Activity, OperationActivity, ShownKey, SlowKey};
-use quoit_protocol::status::{DISK_SIZE_BYTES, NodeStatus};
-use quoit_ring::{ClusterRecord, NodeId};
+use quoit_protocol::status::{DISK_SIZE_BYTES, NodeStatus, TableStatus};
+use quoit_ring::{ClusterRecord, NodeId, Table, TableId};
 use serde_json::{Map, Value, json};
 
 use crate::hints;
@@ -138,9 +138,10 @@ impl ClusterOverview {
     /// Returns the overview as JSON, for programs and for the web page.
     pub fn json(&self) -> Value {
         let record = self.record();
+        let hidden = record.tables.iter().flat_map(Table::hidden_tables).collect();
         let nodes = record.members.iter().zip(shares(record));
         let nodes: Vec<Value> =
-            nodes.map(|(member, share)| self.node_json(member, &share)).collect();
+            nodes.map(|(member, share)| self.node_json(member, &share, &hidden)).collect();
         let hot_keys = self.hot_keys.iter().map(|hot| {
             let mut row = self.key_json(&hot.key);
             row.insert("per_second".into(), hot.per_second.into());
@@ -180,14 +181,23 @@ impl ClusterOverview {
             "exchanges": self.exchanges_json(),
             "changes": self.view.changes_json(),
             "backups": self.view.backups().as_ref().map(BackupState::json),
+            "tracked_tables": self.view.tracked_tables_json(),
         })
     }
 
-    fn node_json(&self, member: &quoit_ring::Member, share: &Share) -> Value {
+    /// The bytes of the `hidden` tables count as the node's data. Their keys are no keys of users.
+    fn node_json(
+        &self,
+        member: &quoit_ring::Member,
+        share: &Share,
+        hidden: &BTreeSet<TableId>,
+    ) -> Value {
         let status = self.view.answers.get(&member.id);
         let measured = self.measured(member.id);
-        let table_sum = |of: fn(&quoit_protocol::status::TableStatus) -> u64| {
-            status.map(|status| status.tables.iter().map(of).sum::<u64>())
+        let key_sum = |of: fn(&TableStatus) -> u64| {
+            Some(
+                status?.tables.iter().filter(|it| !hidden.contains(&it.table)).map(of).sum::<u64>(),
+            )
         };
         let operations = |of_api: bool| {
             let all = measured?.operations.iter();
@@ -205,9 +215,9 @@ impl ClusterOverview {
             "epoch": status.map(|status| status.epoch.0),
             "recovering_vnodes": status.map(|status| status.recovering_vnodes),
             "scrub_permille": status.map(|status| status.scrub.permille),
-            "live_keys": table_sum(|table| table.live_keys),
-            "tombstones": table_sum(|table| table.tombstones),
-            "data_bytes": table_sum(|table| table.bytes),
+            "live_keys": key_sum(|table| table.live_keys),
+            "tombstones": key_sum(|table| table.tombstones),
+            "data_bytes": status.map(|status| status.tables.iter().map(|it| it.bytes).sum::<u64>()),
             "disk_bytes": status.map(|status| status.storage.disk_bytes),
             "disk_free_bytes": status.and_then(quoit_client::NodeStatus::disk_free_bytes),
             "disk_size_bytes": status.and_then(|status| status.counter(DISK_SIZE_BYTES)),

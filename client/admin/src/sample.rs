@@ -6,8 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use quoit_client::{Context, Reading, Service, Trail, Value};
 use quoit_protocol::activity::{Activity, HotKey, LargeSet, Measured, OperationActivity, ShownKey};
+use quoit_protocol::feed::lag_entry;
 use quoit_protocol::status::{MemberStatus, NodeStatus, StorageStatus, TableStatus};
 use quoit_ring::layout::{Change, Staged, apply};
+use quoit_ring::tracking::{FeedOptions, IndexDefinition, IndexField, IndexKind, TrackingChange};
 use quoit_ring::{
     ClusterId, ClusterRecord, ConfigurationNumber, ConflictPolicy, Epoch, HybridTime, Level,
     Member, NodeId, RingKey, Table, TableId, TableOptions, VnodeCount, VnodeIndex, WallTime, Zone,
@@ -78,6 +80,50 @@ pub fn separate_record() -> ClusterRecord {
     record.tables[1].datacenters = numbers(3, 2);
     assert_eq!(record.check(), Ok(()));
     record
+}
+
+/// Returns a node's version of [`record`] with the table `orders`, which has a feed and the global index `by-user`. With
+/// `is_filling`, the local index `by-day` is being added.
+pub fn tracked_record(is_filling: bool) -> ClusterRecord {
+    let mut record = record();
+    let policy = ConflictPolicy::Register;
+    record.tables.push(Table::new(
+        TableId(3),
+        "orders",
+        TableOptions { policy, ..TableOptions::default() },
+    ));
+    record.table_id_next = TableId(4);
+    let field = |pointer: &str| IndexField::Pointer(pointer.to_owned());
+    let by_user = IndexDefinition::new("by-user", IndexKind::Global(field("/user")), None);
+    let by_day = IndexDefinition::new("by-day", IndexKind::Local, Some(field("/day")));
+    let first =
+        [TrackingChange::EnableFeed(FeedOptions::default()), TrackingChange::CreateIndex(by_user)];
+    record.change_tracking(TableId(3), &first, true, WallTime(0)).expect("a new table");
+    if is_filling {
+        let later = [TrackingChange::CreateIndex(by_day)];
+        record.change_tracking(TableId(3), &later, false, WallTime(0)).expect("a new name");
+    }
+    record
+}
+
+/// Returns [`status`] with a lag of `orders`, and with data in its hidden tables.
+pub fn tracked_status(id: u64, down: &[u64], lag_ms: u64) -> NodeStatus {
+    let mut status = status(id, down);
+    status.counters.push((lag_entry(TableId(3)), lag_ms));
+    let record = tracked_record(false);
+    let hidden = record.tables[2].hidden_tables().zip([2_048, 1_024]);
+    status.tables.extend(hidden.map(|(table, bytes)| TableStatus {
+        table,
+        live_keys: 5,
+        tombstones: 1,
+        bytes,
+    }));
+    status
+}
+
+/// Like [`view`], for [`tracked_record`].
+pub fn tracked_view(is_filling: bool, answers: Vec<NodeStatus>, silent: &[u64]) -> ClusterView {
+    ClusterView { record: tracked_record(is_filling).for_clients().into(), ..view(answers, silent) }
 }
 
 /// Returns [`record`] with these staged changes, which must be possible.

@@ -44,7 +44,7 @@ fn shortages_among(
     is_available: impl Fn(NodeId, VnodeIndex, &Table) -> bool,
 ) -> Vec<Shortage> {
     let mut shortages = Vec::new();
-    for table in &record.tables {
+    for table in record.visible_tables() {
         let options = &table.options;
         let was_replica = |node, vnode| was_replica(node, vnode, table);
         let is_available = |node, vnode| is_available(node, vnode, table);

@@ -9,10 +9,12 @@ mod datacenters;
 mod file_rules;
 mod placement;
 mod problems;
+mod tracking;
 mod waits;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use quoit_protocol::feed::{lag_entry, sweep_entry};
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::NodeId;
 use serde_json::{Value, json};
@@ -21,11 +23,16 @@ pub use backups::BackupState;
 pub use cluster_view::{ClusterView, STATUS_PATIENCE};
 pub(crate) use placement::{rack_json, rack_text};
 pub use problems::tables_text;
+pub use tracking::TrackedTable;
 
 impl ClusterView {
     /// Returns the document of `quoit status --json`.
     pub fn json(&self) -> Value {
         let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>();
+        // These entries count nothing. `tracked_tables` has them, under the names of their tables.
+        let tracked = self.record.tables.iter().filter(|table| table.tracking.is_some());
+        let gauges: BTreeSet<String> =
+            tracked.flat_map(|table| [lag_entry(table.id), sweep_entry(table.id)]).collect();
         let nodes = self.record.members.iter().map(|member| {
             let opinion = self.opinion(member.id);
             let status = self.answers.get(&member.id);
@@ -57,7 +64,9 @@ impl ClusterView {
                 "clock_offsets_ms": status.map(|status| status.members.iter()
                     .map(|member| (member.node.to_string(), member.clock_offset_ms))
                     .collect::<BTreeMap<_, _>>()),
-                "counters": status.map(|status| status.counters.iter().cloned()
+                "counters": status.map(|status| status.counters.iter()
+                    .filter(|(name, _)| !gauges.contains(name))
+                    .cloned()
                     .collect::<BTreeMap<_, _>>()),
             })
         });
@@ -71,6 +80,7 @@ impl ClusterView {
             "changes": self.changes_json(),
             "racks": self.racks_json(),
             "backups": self.backups().as_ref().map(BackupState::json),
+            "tracked_tables": self.tracked_tables_json(),
         })
     }
 }

@@ -4,6 +4,7 @@
 //! how the other members see it. That distinguishes a node that is down from a network failure that affects
 //! only this host.
 
+mod tracking;
 mod watch;
 
 use std::time::Duration;
@@ -81,7 +82,7 @@ pub(crate) async fn show(
     if output.is_json() { output.json(&view.json()) } else { output.text(&render(&view)) }
 }
 
-/// Returns the problems, the changes of members, and the table of nodes.
+/// Returns the problems, the changes of members, the feeds and indexes, and the table of nodes.
 fn render(view: &ClusterView) -> String {
     let mut text = String::new();
     let problems = view.problems();
@@ -103,6 +104,7 @@ fn render(view: &ClusterView) -> String {
         text.push_str(&changes);
         text.push('\n');
     }
+    text.push_str(&tracking::render(view));
     let headings = [
         "NODE", "ADDRESS", "ZONE", "VNODES", "STATE", "RECORD", "UPTIME", "DISK", "MEMORY", "FREE",
         "VERSION",

@@ -112,6 +112,20 @@ impl TableChange {
         }
     }
 
+    /// The changes of the table's feed and indexes.
+    fn tracking(&self) -> &[TrackingChange] {
+        match self {
+            Self::Create { .. }
+            | Self::Drop { .. }
+            | Self::Alter { .. }
+            | Self::CreatePlaced { .. } => &[],
+            Self::CreateWithSchema { tracking, .. }
+            | Self::SetSchema { tracking, .. }
+            | Self::CreateTracked { tracking, .. }
+            | Self::Track { tracking, .. } => tracking,
+        }
+    }
+
     /// The oldest client protocol that has this change.
     pub fn version_min(&self) -> u16 {
         match self {
@@ -170,7 +184,25 @@ impl Describe for ChangeTables {
     }
 
     fn audit_target(&self) -> Option<String> {
-        Some(self.change.table().to_owned())
+        let table = self.change.table();
+        let changes: Vec<String> = self.change.tracking().iter().map(audit_text).collect();
+        Some(match changes.is_empty() {
+            true => table.to_owned(),
+            false => format!("{table}: {}", changes.join(", ")),
+        })
+    }
+}
+
+/// A change of a feed or an index, for the audit log.
+fn audit_text(change: &TrackingChange) -> String {
+    match change {
+        TrackingChange::EnableFeed(options) => match options.retention_ms {
+            Some(retention_ms) => format!("feed on with retention {} s", retention_ms / 1_000),
+            None => "feed on".to_owned(),
+        },
+        TrackingChange::DisableFeed => "feed off".to_owned(),
+        TrackingChange::CreateIndex(index) => format!("create index {}", index.name),
+        TrackingChange::DropIndex(name) => format!("drop index {name}"),
     }
 }
 

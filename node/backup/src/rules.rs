@@ -72,7 +72,7 @@ pub(crate) fn choose(parts: &[Part]) -> Choice {
         let latest = some.iter().find(|part| part.record.epoch == epoch);
         let record = &latest.expect("each epoch is that of a part").record;
         let keeps_tables = |(_, earlier): &(_, &ClusterRecord)| {
-            earlier.tables.iter().all(|table| record.table_by_id(table.id).is_some())
+            earlier.visible_tables().all(|table| record.table_by_id(table.id).is_some())
         };
         match shortage(&some, record) {
             Some(text) => last_shortage = text,

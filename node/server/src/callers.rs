@@ -13,6 +13,7 @@ use quoit_protocol::access::ACCESS_SINCE;
 use quoit_protocol::activity::{Measured, OperationActivity};
 use quoit_protocol::change::EXACT_CHANGES_SINCE;
 use quoit_protocol::facts::Label;
+use quoit_protocol::feed::TRACKING_SINCE;
 use quoit_protocol::members::RESCALINGS_SINCE;
 use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, Seen, TraceId};
@@ -107,6 +108,7 @@ impl Callers {
             ClientResponse::Changed(changed) if !changed.is_done => &mut changed.context,
             ClientResponse::Welcome(_) | ClientResponse::Members(_) => {
                 self.withhold_rescalings(connection, message);
+                self.withhold_hidden_tables(connection, message);
                 return self.withhold_rules(connection, message);
             }
             _ => return,
@@ -129,6 +131,20 @@ impl Callers {
             let accepted = members.accepted.iter_mut().map(|accepted| &mut accepted.record);
             let layouts = members.record.iter_mut().chain(accepted).flat_map(|it| &mut it.layout);
             layouts.for_each(|layout| layout.rescalings.clear());
+        }
+    }
+
+    /// Keeps the hidden tables from an older client, which would refuse their names. Its plans need none of them, because each
+    /// has the placement of its owner.
+    fn withhold_hidden_tables(&self, connection: ConnectionId, message: &mut ClientResponse) {
+        let knows_them = |caller: &Caller| caller.version >= TRACKING_SINCE;
+        if let ClientResponse::Members(members) = message
+            && !self.connected.get(&connection).is_some_and(knows_them)
+        {
+            let accepted = members.accepted.iter_mut().map(|accepted| &mut accepted.record);
+            for record in members.record.iter_mut().chain(accepted) {
+                record.tables.retain(|table| !table.is_hidden());
+            }
         }
     }
 
@@ -314,7 +330,11 @@ mod tests {
     use quoit_protocol::members::{AcceptedRecord, Members};
     use quoit_protocol::{Got, Limits, Welcome};
     use quoit_ring::access::{Grant, Role};
-    use quoit_ring::{ClusterId, HybridTime, Member, NodeId, RingKey, VnodeCount, assignment};
+    use quoit_ring::tracking::{FeedOptions, TrackingChange};
+    use quoit_ring::{
+        ClusterId, HybridTime, Member, NodeId, RingKey, Table, TableId, TableOptions, VnodeCount,
+        WallTime, assignment,
+    };
 
     use super::*;
     use crate::audit::AuditSettings;
@@ -370,15 +390,25 @@ mod tests {
         }
     }
 
-    #[test]
-    fn only_nodes_and_administrators_of_this_version_get_the_access_rules() {
-        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+    /// A record with an extension, because its table has a feed.
+    fn tracked_record(address: SocketAddr) -> ClusterRecord {
         let member = Member { id: NodeId(1), address, zone: "d/r".parse().unwrap(), capacity: 1 };
         let vnodes = VnodeCount::new(8).unwrap();
         let mut record =
             assignment::initial_record(ClusterId(7), RingKey(1, 2), vnodes, 1, vec![member])
                 .unwrap();
-        record.extension = Some(Box::default());
+        let options = TableOptions { replication: 1, ..TableOptions::default() };
+        (record.tables, record.table_id_next) =
+            (vec![Table::new(TableId(1), "t", options)], TableId(2));
+        let feed = [TrackingChange::EnableFeed(FeedOptions::default())];
+        record.change_tracking(TableId(1), &feed, true, WallTime(0)).unwrap();
+        record
+    }
+
+    #[test]
+    fn only_nodes_and_administrators_of_this_version_get_rules_and_no_older_client_hidden_tables() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let record = tracked_record(address);
         let client = |role| {
             let grants = Some(vec![Grant { role, tables: Vec::new() }]);
             Bearer::Client(NamedClient { name: "shop".to_owned(), grants })
@@ -406,6 +436,12 @@ mod tests {
                 }
                 _ => None,
             };
+            for record in records.iter().flatten() {
+                assert_eq!(
+                    (record.tables.len(), record.check()),
+                    (if version < 7 { 1 } else { 2 }, Ok(()))
+                );
+            }
             let have_rules = records.map(|records| records.map(|it| it.extension.is_some()));
             assert_eq!(have_rules, expected, "{bearer:?}, version {version}");
         }

@@ -13,6 +13,7 @@ mod recent;
 mod spans;
 mod status;
 mod tables;
+mod tracking;
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use prometheus_client::registry::Registry;
 use quoit_protocol::activity::{Activity, Measured};
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::layout::Layout;
-use quoit_ring::{ClusterRecord, NodeId};
+use quoit_ring::{ClusterRecord, NodeId, Table};
 
 use crate::transport::TransportStats;
 use apis::ApiSeries;
@@ -41,6 +42,7 @@ use recent::Recent;
 use spans::Spans;
 use status::{StatusSeries, gauge_value};
 use tables::TableSeries;
+use tracking::TrackingSeries;
 
 pub(crate) use labels::Indexed;
 pub use labels::{Direction, Operation, Party, RequestOutcome, StoragePart};
@@ -100,6 +102,7 @@ pub struct Metrics {
     disk_size_bytes: Gauge,
     status: StatusSeries,
     tables: TableSeries,
+    tracking: TrackingSeries,
     datacenters: DatacenterSeries,
     spans: Spans,
     apis: ApiSeries,
@@ -164,6 +167,7 @@ impl Metrics {
             recent: Recent::new(),
             status: StatusSeries::new(&mut registry),
             tables: TableSeries::new(&mut registry),
+            tracking: TrackingSeries::new(&mut registry),
             datacenters: DatacenterSeries::new(&mut registry),
             spans: Spans::new(&mut registry),
             apis: ApiSeries::new(&mut registry),
@@ -328,6 +332,13 @@ impl Metrics {
     /// Sets the number of reads since the start that met an incomplete key: damaged, and not rebuilt yet.
     pub fn set_unreadable(&self, total: u64) {
         self.unreadable.inc_by(total.saturating_sub(self.unreadable.get()));
+    }
+
+    /// Updates the metrics of feeds and indexes, and takes the figures of their hidden tables out of the status. Call it before
+    /// [`Metrics::set_status`], which would show them as tables.
+    pub fn take_tracking(&self, status: &mut NodeStatus, record: &ClusterRecord) {
+        self.tracking.show(status, record);
+        status.tables.retain(|held| !record.table_by_id(held.table).is_some_and(Table::is_hidden));
     }
 
     /// Updates the metrics that show the status of the node.

@@ -119,6 +119,7 @@ async fn a_browser_shows_the_ring_node_details_and_problems() {
     page.wait_for("document.querySelectorAll('#history .rate[d^=M]').length > 0").await;
     page.wait_for("document.querySelector('#verdict').textContent.endsWith('no problems')").await;
     assert_eq!(page.value("document.querySelector('#plan').hidden").await, true);
+    assert_eq!(page.value("document.querySelector('#tracking').hidden").await, true);
     page.wait_for("document.querySelector('#tables').textContent.includes('carts')").await;
     // The key and its five siblings count once, although three nodes hold them.
     let cells = "[...document.querySelectorAll('#tables td')].map((cell) => cell.textContent)";
@@ -218,8 +219,13 @@ async fn shows_thirty_nodes(page: &mut Browser) {
         texts(page, "#backup.failed dd").await,
         ["13\u{a0}h\u{a0}5\u{a0}min ago", "late; due every 6\u{a0}h"]
     );
+    let indexes = "<i>by-user, by-day (filling 42\u{a0}%)";
+    assert_eq!(
+        texts(page, "#tracked td").await[..5],
+        ["orders", "active", indexes, "2\u{a0}min\u{a0}5\u{a0}s", "3.0 KiB"]
+    );
     assert_eq!(texts(page, "#problems summary").await, ["3 more problems"]);
-    assert_eq!(texts(page, "main img, h3 b, h4 i").await, [""; 0]);
+    assert_eq!(texts(page, "main img, h3 b, h4 i, #tracked i").await, [""; 0]);
     for width in [390, 940, 1200] {
         page.resize(width, 900).await;
         assert_eq!(page.value("document.documentElement.scrollWidth").await, width);

@@ -5,6 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use quoit_admin::sample::{tracked_record, tracked_status};
+use quoit_protocol::feed::sweep_entry;
 use quoit_protocol::status::{
     HintStatus, MemberStatus, NodeStatus, ScrubStatus, StorageStatus, TableStatus,
 };
@@ -129,6 +131,7 @@ fn text() -> String {
     let mut status = status();
     let of_backups = ["age_seconds", "interval_seconds", "pending", "uploaded_bytes", "failures"];
     status.counters.extend(of_backups.map(|name| (format!("backup_{name}"), 1)));
+    metrics.take_tracking(&mut sweeping_status(), &tracked_record(true));
     metrics.set_status(&status);
     metrics.set_layout(Some(&layout()));
     for outcome in ["done", "condition_false", "refused", "overloaded", "unavailable", "unknown"] {
@@ -175,6 +178,40 @@ fn the_series_of_a_table_disappear_with_its_data() {
     let deleted = TableStatus { table: TableId(1), live_keys: 0, tombstones: 0, bytes: 0 };
     metrics.set_status(&NodeStatus { tables: vec![deleted], ..status() });
     assert!(!metrics.text().contains("table_id"), "{}", metrics.text());
+}
+
+/// The status of a node that runs the sweep of a tracked table.
+fn sweeping_status() -> NodeStatus {
+    let mut status = tracked_status(1, &[], 1_500);
+    status.counters.extend([(sweep_entry(TableId(3)), 250), ("published_events".to_owned(), 7)]);
+    status
+}
+
+#[test]
+fn feeds_and_indexes_have_series_under_the_id_of_their_table_as_long_as_it_exists() {
+    let metrics = Metrics::new();
+    let show = |mut status: NodeStatus, record: &ClusterRecord| {
+        metrics.take_tracking(&mut status, record);
+        metrics.set_status(&status);
+        metrics.text()
+    };
+    assert!(!show(status(), &record(&["near"])).contains("quoit_publish"));
+    let text = show(sweeping_status(), &tracked_record(true));
+    for line in [
+        "quoit_table_lag_seconds{table_id=\"3\"} 1.5",
+        "quoit_table_sweep_ratio{table_id=\"3\"} 0.25",
+        "quoit_table_feed_bytes{table_id=\"3\"} 2048",
+        "quoit_table_index_bytes{table_id=\"3\"} 1024",
+        "quoit_published_events_total{} 7",
+        "quoit_publisher_failures_total{} 0",
+        "quoit_keys{kind=\"live\"} 34924",
+    ] {
+        assert!(text.contains(line), "{line}\n{text}");
+    }
+    assert!(!text.contains("table_id=\"4\"") && !text.contains("table_id=\"5\""), "{text}");
+    let swept = show(tracked_status(1, &[], 0), &tracked_record(false));
+    assert!(swept.contains("quoit_table_lag") && !swept.contains("quoit_table_sweep"), "{swept}");
+    assert!(!show(status(), &record(&["near"])).contains("table_id=\"3\""));
 }
 
 #[test]

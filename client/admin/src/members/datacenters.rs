@@ -37,7 +37,7 @@ impl DatacenterChanges {
             **count == rows && before.get(*name).is_none_or(|count| *count < rows)
         });
         let removed = before.keys().filter(|name| !future.contains_key(*name));
-        let stop_meeting = present.tables.iter().filter(|table| {
+        let stop_meeting = present.visible_tables().filter(|table| {
             let options = &table.options;
             let replicas =
                 |record: &ClusterRecord| record.replica_count(VnodeIndex(0), table.placement());

@@ -70,12 +70,12 @@ impl ReplicaPlan {
         let mut text = String::new();
         for (table, to) in self.tables() {
             let (name, effect) = (&table.name, self.effect(table, to));
+            // The feed and the indexes have the replicas of their table.
+            let tracking_bytes = sizes.of_tracking(table).unwrap_or_default().bytes();
             let bytes = |copies: usize| match sizes.get(table.id) {
                 Some(size) => {
-                    format!(
-                        ", about {} in all",
-                        bytes_text(size.bytes.saturating_mul(copies as u64))
-                    )
+                    let once = size.bytes.saturating_add(tracking_bytes);
+                    format!(", about {} in all", bytes_text(once.saturating_mul(copies as u64)))
                 }
                 None => String::new(),
             };

@@ -36,7 +36,8 @@ pub fn shortages_of_parts(
         shortages_among(latest, was_replica, is_there)
     };
     let mut shortages = judged_by(latest);
-    for table in latest.tables.iter().filter(|table| has_lost_replicas(earliest, latest, table)) {
+    for table in latest.visible_tables().filter(|table| has_lost_replicas(earliest, latest, table))
+    {
         if shortages.iter().all(|it| it.table != table.name) {
             shortages.extend(judged_by(earliest).into_iter().filter(|it| it.table == table.name));
         }

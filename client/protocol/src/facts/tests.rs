@@ -2,6 +2,7 @@ use std::collections::BTreeSet;
 
 use quoit_ring::access::AccessChange;
 use quoit_ring::backup::BackupChange;
+use quoit_ring::tracking::TrackingChange;
 
 use super::*;
 use crate::access::{AccessAction, AskAccess};
@@ -42,6 +43,9 @@ fn all_requests_have_the_listed_facts() {
     let hello = Hello { version_min: 5, version_max: 7, cluster: None, client: name() };
     let scan = Scan { head: head(), partition: "k".into(), from: Bytes::new(), to: None, limit: 1 };
     let create = TableChange::Create { name: name(), options: Default::default() };
+    let tracking =
+        vec![TrackingChange::DisableFeed, TrackingChange::DropIndex("by-day".to_owned())];
+    let track = TableChange::Track { name: name(), tracking, since: Default::default() };
     let alter = TableChange::Alter { name: name(), alteration: Default::default() };
     let edit =
         ItemEdit { condition: None, action: EditAction::Delete, returned: Default::default() };
@@ -66,6 +70,10 @@ fn all_requests_have_the_listed_facts() {
             "5 change Never unknown Table drop_table t",
         ),
         (ChangeTables::new(alter).into(), "6 change Never unknown Table alter_table t"),
+        (
+            ChangeTables::new(track).into(),
+            "7 change Never unknown Table alter_table t: feed off, drop index by-day",
+        ),
         (AskStatus {}.into(), "5 Observe Never - Status -"),
         (AskRecord {}.into(), "5 Connect Hedged - - -"),
         (AcceptLoss { vnode: None }.into(), "5 Operate Never - Status accept_loss vnode all"),

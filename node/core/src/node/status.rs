@@ -14,6 +14,7 @@ use quoit_storage::layout::HintKind;
 use quoit_storage::store::StoreFigures;
 
 use super::NodeCore;
+use crate::admission::is_hidden;
 use crate::messages::handshake::Twin;
 use crate::repair::hints::HintQueue;
 use crate::time::Now;
@@ -155,7 +156,7 @@ impl NodeCore {
         };
         let lost: Vec<Placement> =
             record.placements().into_iter().filter(|it| is_lost(*it)).collect();
-        let alone = record.tables.iter().filter(|table| lost.contains(&table.placement()));
+        let alone = record.visible_tables().filter(|table| lost.contains(&table.placement()));
         alone.map(|table| table.name.as_str()).take(TABLES_NAMED_MAX).collect()
     }
 
@@ -167,11 +168,14 @@ impl NodeCore {
         if let Some(record) = self.cluster.consensus.current() {
             self.observer.load.forget_dropped(record);
         }
+        // Only requests of clients make keys hot, and a key of a hidden table has one value. But reads of jobs can be slow.
+        let mut slow_keys = self.observer.slow_keys.slowest(vnodes, now.instant);
+        slow_keys.retain(|slow| !is_hidden(slow.key.table, &self.cluster));
         Some(Activity {
             hot_keys: self.observer.hot_keys.hottest(vnodes, now.instant),
             large_sets: self.observer.large_sets.largest(vnodes, now.instant),
             exchanges,
-            slow_keys: self.observer.slow_keys.slowest(vnodes, now.instant),
+            slow_keys,
             measured: Measured::default(),
         })
     }

@@ -123,6 +123,7 @@ impl TracedRequest {
             Label::Table | Label::Status => return None,
         };
         let table = record.and_then(|record| record.table_by_id(head.table));
+        let table = table.filter(|table| !table.is_hidden());
         let usual = table.map(|table| match operation {
             TracedOperation::Put | TracedOperation::Delete => table.options.write_level,
             TracedOperation::Get | TracedOperation::Scan | TracedOperation::Export => {

@@ -7,6 +7,7 @@ import * as lookup from "./lookup.js";
 import * as nodes from "./nodes.js";
 import * as plan from "./plan.js";
 import * as ring from "./ring.js";
+import * as tracking from "./tracking.js";
 import { age, bytes, count, dot, element, grouped, key, learn, meter, sum, table, time } from "./words.js";
 
 // Times are in milliseconds.
@@ -94,6 +95,7 @@ function show(overview) {
   $("ring-words").textContent = ring.words(chosen);
   details.show(overview.nodes.find((node) => node.node === chosen));
   showTables(overview);
+  tracking.show(overview);
   lookup.offer(overview.tables);
   lookup.showOwners(found, overview.nodes);
   showKeys(overview);

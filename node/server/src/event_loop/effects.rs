@@ -47,7 +47,7 @@ impl EventLoop {
     /// Connects to the members of a new record. If they or their addresses have changed, also sends the record to all clients: an idle
     /// client might know no living member in the end.
     fn follow_record(&mut self, record: ClusterRecord) {
-        let (epoch, tables) = (record.epoch, record.tables.len());
+        let (epoch, tables) = (record.epoch, record.visible_tables().count());
         tracing::info!(target: log_target::EVENT_LOOP_EFFECTS, %epoch, tables, "cluster record");
         self.connect_members(&record.members);
         self.share_record();

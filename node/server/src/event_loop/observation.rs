@@ -40,6 +40,9 @@ impl EventLoop {
         self.report_files(&mut status);
         self.backups.report(&mut status);
         self.health.set_replica(status.node, status.recovering_vnodes);
+        if let Some(record) = self.core.record() {
+            self.metrics.take_tracking(&mut status, record);
+        }
         self.metrics.set_status(&status);
         self.metrics.set_storage_queued_bytes(self.storage.waiting_bytes());
         if let Some(activity) = self.core.activity(now) {

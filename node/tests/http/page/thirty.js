@@ -1,6 +1,6 @@
 // Makes the page's document describe 30 nodes in three datacenters, which are copies of the first real node. n7 is down, n12
 // has a nearly full disk, n13 is slow, and n30 runs an earlier release. n1 has only a host name.
-// The other names are long, and look like markup. The backup is late.
+// The other names are long, and look like markup. The backup is late, and so is a table whose second index is being filled.
 {
   window.realFetch = window.fetch;
   window.fetch = async (...request) => {
@@ -23,6 +23,11 @@
     Object.assign(overview.nodes[29], { version: "0.0.1", disk_size_bytes: null, disk_free_bytes: null });
     overview.problems = Array.from({ length: 6 }, (_, at) => ({ nodes: ["n12"], what: `problem ${at}`, remedy: null }));
     overview.backups = { interval_seconds: 6 * 3_600, age_seconds: 13 * 3_600 + 300, late: true, uploading: [] };
+    const indexes = [{ name: "<i>by-user", phase: "active" }, { name: "by-day", phase: "filling" }];
+    overview.tracked_tables = [
+      { table: "orders", lag_ms: 125_000, sweep_permille: 425, feed: { phase: "active" }, indexes, bytes_estimate: 3_072 },
+      { table: "long".repeat(16), lag_ms: null, sweep_permille: null, feed: null, indexes, bytes_estimate: null },
+    ];
     return Response.json(overview);
   };
 }

@@ -116,7 +116,7 @@ impl<O: Clone> RecordConsensus<O> {
         if record.extension.is_none()
             && self.newest().is_some_and(|newest| newest.extension.is_some())
         {
-            let reason = "the record lacks the cluster's access rules and schemas: run quoit recover with the version of the nodes";
+            let reason = "the record lacks the cluster's access rules and schemas, or its feeds and indexes: run quoit recover with the version of the nodes";
             return Err(reason.to_owned());
         }
         let last = record.layout.as_ref().and_then(|layout| layout.recovered.last());
