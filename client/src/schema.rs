@@ -94,7 +94,7 @@ impl Client {
     }
 
     /// N and the numbers of the datacenters, as the nodes want them.
-    fn placed(
+    pub(crate) fn placed(
         &self,
         datacenters: &[(String, u8)],
     ) -> Result<(u8, Vec<(String, u8)>), TableChangeError> {

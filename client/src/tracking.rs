@@ -29,6 +29,24 @@ impl Client {
         self.change_tables(name, change).await
     }
 
+    /// Like [`Client::create_tracked_table`], with a number of replicas for each datacenter, as in
+    /// [`Client::create_table_in_datacenters`].
+    pub async fn create_tracked_table_in_datacenters(
+        &self,
+        name: &str,
+        options: TableOptions,
+        datacenters: &[(String, u8)],
+        tracking: impl IntoIterator<Item = TrackingChange>,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        let (replication, datacenters) = self.placed(datacenters)?;
+        let (options, tracking) =
+            (TableOptions { replication, ..options }, tracking.into_iter().collect());
+        options.check(name, self.record().members.len()).map_err(TableChangeError::Options)?;
+        let change =
+            TableChange::CreateTracked { name: name.to_owned(), options, datacenters, tracking };
+        self.change_tables(name, change).await
+    }
+
     /// Turns the feed of a table on or off, and creates or drops its indexes. All changes take effect, or none. A new feed or index
     /// then goes through its [phases](Phase) while writes continue.
     ///

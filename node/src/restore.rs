@@ -4,6 +4,8 @@
 //! The folders of all nodes (or enough of them) are verified file by file. Then they are read side by side and merged
 //! key by key, as replicas merge. The results are written through the client library, as new writes: with their old
 //! dots, they would lose against everything that has replaced or deleted them since.
+//!
+//! Of feeds and indexes, only the definitions are restored. The new writes make new events and entries.
 
 mod download;
 mod exact;
@@ -24,7 +26,7 @@ use std::time::Duration;
 use clap::Args;
 use quoit_admin::stored_name;
 use quoit_cli::{
-    CommandError, ConnectionOptions, Output, Progress, Restoration, change_access,
+    CommandError, ConnectionOptions, Definitions, Output, Progress, Restoration, change_access,
     remove_when_interrupted, run_to_end,
 };
 use quoit_client::{Client, HybridTime, Key, with_sources};
@@ -73,6 +75,9 @@ pub struct RestoreArguments {
     /// Also restore roles, access tokens and revocations, as far as the cluster has no others for the same clients.
     #[arg(long)]
     access: bool,
+    /// Create no feeds and no indexes.
+    #[arg(long)]
+    untracked: bool,
     /// Only verify the files and show what would be restored. Needs no cluster.
     #[arg(long)]
     dry_run: bool,
@@ -104,7 +109,10 @@ async fn execute(
         .map_err(|error| CommandError::NotDone(format!("no temporary directory: {error}")))?;
     remove_when_interrupted(scratch.path());
     let (folders, client) = open(arguments, options, scratch.path()).await?;
-    let tables = selected_tables(&folders.record, arguments.table.as_deref())?;
+    let mut tables = selected_tables(&folders.record, arguments.table.as_deref())?;
+    if arguments.untracked {
+        tables.iter_mut().for_each(|table| table.tracking = None);
+    }
     folders.verify()?;
     let sources = folders.read(&scratch)?;
     folders.check_enough(&sources, arguments.allow_missing)?;
@@ -166,11 +174,11 @@ struct Contents {
 
 /// The tables to restore: all of the snapshot, or the one with this name.
 fn selected_tables(record: &ClusterRecord, name: Option<&str>) -> Result<Vec<Table>, CommandError> {
-    let Some(name) = name else { return Ok(record.tables.clone()) };
+    let Some(name) = name else { return Ok(record.visible_tables().cloned().collect()) };
     match record.table(&stored_name(name)) {
         Some(table) => Ok(vec![table.clone()]),
         None => {
-            let names: Vec<_> = record.tables.iter().map(|table| table.name.as_str()).collect();
+            let names: Vec<_> = record.visible_tables().map(|table| table.name.as_str()).collect();
             let names = if names.is_empty() { "no table".to_owned() } else { names.join(", ") };
             Err(CommandError::BadInput(format!("the snapshot has no table {name}: it has {names}")))
         }
@@ -236,6 +244,7 @@ async fn restore(
     // After an error, this ends the merge too: it can no longer send rows.
     drop(rows);
     report.tallies.extend(writer.tallies);
+    report.refusals = writer.refusals;
     report.has_inexact_expiry = targets.values().any(|target| target.restoration.is_inexact());
     report.seconds = progress.seconds();
     progress.finish();
@@ -248,6 +257,28 @@ async fn restore(
     }
     if let Some(began) = began {
         delete_others(client, contents, &cleared_last, began, report).await?;
+    }
+    // A further index could refuse the missing values when the restore is repeated.
+    if report.refusals.count == 0 {
+        complete_definitions(client, &report.tables, &targets).await?;
+    }
+    Ok(())
+}
+
+/// Gives each target the feed and the indexes of its old table, as far as it lacks them, and waits until they are active.
+async fn complete_definitions(
+    client: &Client,
+    old_tables: &[Table],
+    targets: &BTreeMap<TableId, Target>,
+) -> Result<(), CommandError> {
+    let mut names = Vec::new();
+    for was in old_tables.iter().filter(|was| was.is_tracked()) {
+        let name = targets[&was.id].restoration.table().name();
+        Definitions::of(was).complete(client, name).await?;
+        names.push(name);
+    }
+    if !names.is_empty() {
+        Definitions::wait(client, &names).await;
     }
     Ok(())
 }

@@ -5,11 +5,12 @@ use std::path::{Component, Path};
 
 use quoit_client::items::Item;
 
+use crate::definitions::Definitions;
 use crate::import::items::folder::listed_files;
 use crate::import::items::objects::{self, Dialect};
 use crate::import::items::splitter::{Content, Piece, Splitter};
 
-/// Checks the reading of a file with items, and of manifests. The pieces must be the same however the text arrives. The
+/// Checks the reading of a file with items, of manifests and of definitions. The pieces must be the same however the text arrives. The
 /// first input byte is the size of its parts; the rest is the text.
 pub fn imported_items(bytes: &[u8]) {
     let Some((&size, text)) = bytes.split_first() else { return };
@@ -23,6 +24,10 @@ pub fn imported_items(bytes: &[u8]) {
                 Content::Malformed(_) => {}
             }
         }
+    }
+    if let Ok(definitions) = Definitions::of_line(text) {
+        let again = Definitions::of_line(definitions.line().as_bytes());
+        assert_eq!(again, Ok(definitions), "what is written reads back");
     }
     // The first line stands for the summary of an export, and the rest for its list of files.
     let (summary, files) = text.split_at(memchr::memchr(b'\n', text).unwrap_or(0));

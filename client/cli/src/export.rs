@@ -13,6 +13,7 @@ use sorter::{Line, Sorter};
 
 use crate::arguments::{ConnectionOptions, ReadLevelArguments};
 use crate::command;
+use crate::definitions::Definitions;
 use crate::failure::CommandError;
 use crate::items::item_json;
 use crate::order::Order;
@@ -27,7 +28,8 @@ use writer::{ExportWriter, is_pipe_or_device, is_standard_output};
 /// by key. If the keys of the imported file ascend in that order and each occurs once, the export is the same file,
 /// byte for byte. Otherwise it has the last line of each key. Writes during an export may be in it or not.
 ///
-/// The format `jsonl` writes the keys too: `quoit import --restore` restores the items of such a file.
+/// The format `jsonl` writes the keys too: `quoit import --restore` restores the items of such a file. If the table
+/// has a feed or indexes, the first line has their definitions.
 ///
 /// The format `dynamodb-json` is that of DynamoDB's exports to S3. `quoit import` and DynamoDB's import read it.
 #[derive(Debug, Args)]
@@ -53,6 +55,9 @@ pub struct ExportArguments {
     /// End the last line without a newline.
     #[arg(long)]
     no_final_newline: bool,
+    /// Leave out the line with the definitions of the feed and the indexes.
+    #[arg(long)]
+    untracked: bool,
     /// Memory for sorting, in MiB. Larger tables are sorted with temporary files.
     #[arg(
         long,
@@ -111,6 +116,14 @@ pub(crate) async fn run(
     let (format, order) = arguments.layout(&notation)?;
     let file = arguments.file();
     let mut writer = ExportWriter::create(file, arguments.header_line.as_deref())?;
+    let definitions = Some(Definitions::of(table.definition()))
+        .filter(|it| !it.is_empty() && !arguments.untracked);
+    // Other programs read the other formats, so these have nothing but items.
+    if let (Some(definitions), ExportFormat::Jsonl) = (&definitions, format) {
+        writer
+            .write_text(definitions.line().as_bytes())
+            .map_err(|error| writer.write_error(error))?;
+    }
     let mut tally = Tally::default();
     let mut progress = Progress::new("export", None);
     let mut pages = table.export();
@@ -155,20 +168,24 @@ pub(crate) async fn run(
     progress.finish();
     let policy = table.definition().options.policy;
     let flags = match notation.schema() {
-        Some(schema) => Some(schema_flags(schema)),
+        Some(schema) => Some(schema_flags(
+            schema,
+            definitions.as_ref().filter(|_| format != ExportFormat::Jsonl),
+        )),
         None => (format == ExportFormat::Jsonl).then(|| format!("--policy {policy} --restore")),
     };
     let restore = flags.map(|flags| restore_command(&options.program(), name, &flags, file));
-    tally.report(arguments, policy, restore.as_deref(), seconds, output)?;
+    tally.report(arguments, (policy, definitions.as_ref()), restore.as_deref(), seconds, output)?;
     tally.check_complete()
 }
 
-/// The options with which an import creates a table with this schema.
-fn schema_flags(schema: &TableSchema) -> String {
+/// The options with which an import creates a table with this schema, and with the definitions that the file lacks.
+fn schema_flags(schema: &TableSchema, definitions: Option<&Definitions>) -> String {
     let flags = [
         ("--key", Some(schema.keys.partition.to_string())),
         ("--sort", schema.keys.sort.as_ref().map(ToString::to_string)),
         ("--ttl-attribute", schema.expiry_attribute.clone()),
+        ("--definitions", definitions.map(ToString::to_string)),
     ];
     let flags =
         flags.iter().filter_map(|(flag, value)| Some(command::option(flag, value.as_ref()?)));
@@ -248,7 +265,7 @@ impl Tally {
     fn report(
         &self,
         arguments: &ExportArguments,
-        policy: ConflictPolicy,
+        (policy, definitions): (ConflictPolicy, Option<&Definitions>),
         restore: Option<&str>,
         seconds: f64,
         output: Output,
@@ -257,6 +274,7 @@ impl Tally {
         if output.is_json() && arguments.file().is_some() {
             return output.json(&serde_json::json!({
                 "policy": policy.to_string(),
+                "definitions": definitions.map(Definitions::json),
                 "items": items,
                 "values": values,
                 "bytes": bytes,

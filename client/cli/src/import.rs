@@ -24,6 +24,7 @@ pub(crate) mod reader;
 pub(crate) mod records;
 mod report;
 mod source;
+mod table;
 #[cfg(test)]
 mod tests;
 mod unsupported;
@@ -32,15 +33,14 @@ mod writer;
 
 use std::time::Duration;
 
-use quoit_admin::NewItemTable;
-use quoit_client::{Client, ConflictPolicy, Table, TableError, TableOptions, TableSchema};
+use quoit_client::{Client, ConflictPolicy, Table};
 
 use crate::arguments::ConnectionOptions;
+use crate::definitions::Definitions;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
 use crate::progress::Progress;
 use crate::restoration::{COUNTERS_GO_BACK, Restoration};
-use crate::tables::{self, default_table_options, options_text};
 
 pub use arguments::{Format, ImportArguments, OnError};
 pub use columns::{Column, ColumnError};
@@ -62,9 +62,15 @@ pub(crate) async fn run(
 ) -> Result<(), CommandError> {
     // Open the file first, so that a wrong path does not leave a new table behind.
     let opened = Opened::new(arguments)?;
-    let existing = find_table(client, arguments).await?;
+    let existing = table::find(client, arguments).await?;
     let schema =
         items::schema_for(arguments, existing.as_ref().map(Table::definition), opened.sample())?;
+    let definitions = table::definitions(
+        client,
+        arguments,
+        opened.definitions(),
+        (existing.as_ref(), schema.as_ref()),
+    )?;
     let key_bytes_max = client.limits().key_bytes_max as usize;
     let (mut plan, total_bytes) = Plan::new(opened, arguments, schema.as_ref(), key_bytes_max)?;
     let (mut left_out, mut may_be_export) = (Vec::new(), false);
@@ -82,7 +88,7 @@ pub(crate) async fn run(
     }
     let table = match existing {
         Some(table) => table,
-        None => create_table(client, arguments, schema, may_be_export).await?,
+        None => table::create(client, arguments, (schema, &definitions), may_be_export).await?,
     };
     let has_items = table.schema().is_some();
     let policy = table.definition().options.policy;
@@ -106,9 +112,16 @@ pub(crate) async fn run(
     let mut writer =
         Writer::new(restoration.clone(), arguments.in_flight.into(), arguments.on_error);
     writer.prints_notes = !output.is_json();
-    let result = plan.run(&mut writer, &mut progress).await;
+    let mut result = plan.run(&mut writer, &mut progress).await;
     let seconds = progress.seconds();
     progress.finish();
+    let name = restoration.table().name();
+    if result.is_ok() && !definitions.is_empty() {
+        match definitions.complete(client, name).await {
+            Ok(()) => Definitions::wait(client, &[name]).await,
+            Err(error) => result = Err(error),
+        }
+    }
     let report = Report {
         tally: writer.tally,
         seconds,
@@ -118,43 +131,4 @@ pub(crate) async fn run(
         result,
     };
     report.show(arguments, options, output)
-}
-
-/// The table; `None` if the import is to create it.
-async fn find_table(
-    client: &Client,
-    arguments: &ImportArguments,
-) -> Result<Option<Table>, CommandError> {
-    match tables::find(client, &arguments.table).await {
-        Err(TableError::Unknown { .. }) if arguments.create => Ok(None),
-        Err(error @ TableError::Unknown { .. }) => {
-            Err(CommandError::from(error).advised("or let the import make it with --create"))
-        }
-        other => Ok(Some(other?)),
-    }
-}
-
-async fn create_table(
-    client: &Client,
-    arguments: &ImportArguments,
-    schema: Option<TableSchema>,
-    may_be_export: bool,
-) -> Result<Table, CommandError> {
-    let name = &arguments.table;
-    if let Some(schema) = schema {
-        let (datacenters, tracking) = (Vec::new(), Vec::new());
-        NewItemTable { schema, replication: None, datacenters, tracking }.create(client).await?;
-    } else {
-        let options = default_table_options(client.record().members.len());
-        let policy = arguments.policy.unwrap_or(options.policy);
-        client.create_table(name, TableOptions { policy, ..options }).await?;
-    }
-    let table = tables::find(client, name).await?;
-    if may_be_export && arguments.policy.is_none() {
-        note(&format!(
-            "the table {name} is created with {}: an export has no options, so use --policy for another policy",
-            options_text(table.definition())
-        ));
-    }
-    Ok(table)
 }

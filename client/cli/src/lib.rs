@@ -24,6 +24,7 @@ mod arguments;
 mod change;
 mod clock;
 pub mod decoding;
+mod definitions;
 mod duration;
 mod edit;
 mod export;
@@ -65,6 +66,7 @@ pub use arguments::{
     ConnectionOptions, KeyArguments, LevelArguments, ReadLevelArguments, parse_address,
 };
 pub use change::AddArguments;
+pub use definitions::Definitions;
 pub use duration::{ParseTimeToLiveError, TimeToLive};
 pub use edit::EditArguments;
 pub use export::{ExportArguments, ExportFormat};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use quoit_cli::{
-    COUNTERS_GO_BACK, CommandError, INEXACT_EXPIRY, Output, bytes_text, count_of, count_text, note,
-    rate,
+    COUNTERS_GO_BACK, CommandError, Definitions, INEXACT_EXPIRY, Output, bytes_text, count_of,
+    count_text, note, rate,
 };
 use quoit_ring::access::Access;
 use quoit_ring::{ConflictPolicy, Table, TableId};
@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::folders::Folders;
 use super::merge::MergeCounts;
-use super::write::Tally;
+use super::write::{Refusals, Tally};
 
 /// The results, which are collected during the restore and shown at its end.
 pub(super) struct Report {
@@ -24,6 +24,7 @@ pub(super) struct Report {
     into: Option<String>,
     pub(super) tallies: BTreeMap<TableId, Tally>,
     pub(super) counts: MergeCounts,
+    pub(super) refusals: Refusals,
     pub(super) deleted: u64,
     pub(super) seconds: f64,
     /// Whether the snapshot's cluster record has access rules, which a restore leaves out without `--access`.
@@ -49,6 +50,7 @@ impl Report {
             into: into.map(str::to_owned),
             tallies: BTreeMap::new(),
             counts: MergeCounts::default(),
+            refusals: Refusals::default(),
             deleted: 0,
             seconds: 0.0,
             has_access_rules: folders.record.access() != Access::NONE,
@@ -79,7 +81,7 @@ impl Report {
         output: Output,
     ) -> Result<(), CommandError> {
         if output.is_json() {
-            output.json(&self.json(result.is_ok()))?;
+            output.json(&self.json(result.is_ok() && self.refusals.count == 0))?;
         } else {
             output.text(&self.text())?;
             if self.has_inexact_expiry {
@@ -99,6 +101,13 @@ impl Report {
                 "run the same command again to continue: it skips what is restored already",
             )
         })?;
+        if let Some(first) = &self.refusals.first {
+            return Err(CommandError::BadInput(format!(
+                "{} could not be restored into a table with a feed or indexes, such as the {first}; all others are restored; \
+                 drop the index or turn the feed off, and run the same command again, which creates them after the data",
+                count_of(self.refusals.count, "key")
+            )));
+        }
         if self.counts.lost > 0 {
             return Err(CommandError::NotDone(format!(
                 "{} had a value that is damaged in every folder: it is not restored",
@@ -139,6 +148,10 @@ impl Report {
                     count_text(same)
                 ),
             });
+            let definitions = Definitions::of(table);
+            if self.is_dry && !definitions.is_empty() {
+                text.push_str(&format!("{target} would have {}\n", definitions.parts_text()));
+            }
         }
         if self.has_restored_access {
             text.push_str("roles, tokens and revocations restored\n");
@@ -181,6 +194,7 @@ impl Report {
                 "values": values,
                 "bytes": bytes,
                 "unchanged": same,
+                "definitions": Definitions::of(table).json(),
             })
         });
         json!({
@@ -196,6 +210,7 @@ impl Report {
             "keys_gone": gone,
             "keys_deleted": self.deleted,
             "keys_lost": lost,
+            "keys_refused": self.refusals.count,
             "damaged_records": damaged,
             "inexact_expiry": self.has_inexact_expiry,
             "counters_go_back": self.has_registers(),

@@ -1,9 +1,8 @@
 //! The tables into which a restore writes: checks those that exist, and creates the others like the old ones.
 
 use quoit_admin::{NewItemTable, keys_text, stored_name};
-use quoit_cli::{CommandError, note};
+use quoit_cli::{CommandError, Definitions, note};
 use quoit_client::{Client, ConflictPolicy, Level, TableError};
-use quoit_ring::tracking::TrackingChange;
 use quoit_ring::{ClusterRecord, Table, TableOptions, TableSchema};
 
 /// The table with this name, if it exists and can take the rows of the old table; `None` if it must be created.
@@ -67,7 +66,8 @@ fn mismatch(table: &Table, was: &Table) -> Option<String> {
     })
 }
 
-/// Creates a table with the options and the schema of the old one, as far as this cluster allows.
+/// Creates a table with the options, the schema and the feed of the old one, as far as this cluster allows. Its indexes
+/// follow after the data.
 pub(super) async fn create(
     client: &Client,
     name: &str,
@@ -91,18 +91,34 @@ pub(super) async fn create(
             was.replicas_text()
         ));
     }
-    if let Some(former) = was.schema.as_deref() {
-        let mut schema = former.clone();
-        // This is another creation than that of the old table, so it gets an id of its own.
-        (schema.full_name, schema.created_by) = (name.to_owned(), (0, 0));
-        let replication = datacenters.is_empty().then_some(replication);
-        let indexes = was.indexes().iter().map(|index| index.definition.clone());
-        let tracking = indexes.map(TrackingChange::CreateIndex).collect();
-        NewItemTable { schema, replication, datacenters, tracking }.create(client).await?;
-    } else if datacenters.is_empty() {
-        client.create_table(name, options).await?;
-    } else {
-        client.create_table_in_datacenters(name, options, datacenters).await?;
+    let tracking = Definitions::of(was).at_creation(client, options.policy);
+    let has_feed = !tracking.is_empty();
+    let created = match (was.schema.as_deref(), has_feed, datacenters.is_empty()) {
+        (Some(former), ..) => {
+            let mut schema = former.clone();
+            // This is another creation than that of the old table, so it gets an id of its own.
+            (schema.full_name, schema.created_by) = (name.to_owned(), (0, 0));
+            let replication = datacenters.is_empty().then_some(replication);
+            NewItemTable { schema, replication, datacenters, tracking }.create(client).await
+        }
+        // Nodes of earlier releases know only these two requests.
+        (None, false, true) => client.create_table(name, options).await,
+        (None, false, false) => {
+            client.create_table_in_datacenters(name, options, datacenters).await
+        }
+        (None, true, true) => client.create_tracked_table(name, options, tracking).await,
+        (None, true, false) => {
+            client.create_tracked_table_in_datacenters(name, options, &datacenters, tracking).await
+        }
+    };
+    created.map_err(|error| match has_feed {
+        true => CommandError::from(error).advised("--untracked leaves out feeds and indexes"),
+        false => error.into(),
+    })?;
+    if has_feed {
+        note(&format!(
+            "the table {name} has a new feed, with an event for each restored value: old cursors do not fit it"
+        ));
     }
     Ok(client.table(&stored_name(name)).await?)
 }

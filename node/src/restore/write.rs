@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quoit_admin::Notation;
 use quoit_cli::{CommandError, Progress, Restoration};
-use quoit_client::HybridTime;
+use quoit_client::{FailureCode, HybridTime, WriteError};
 use quoit_ring::{TableId, WallTime};
 use tokio::sync::mpsc;
 
@@ -39,6 +39,14 @@ pub(super) struct Tally {
     pub(super) same: u64,
 }
 
+/// The keys whose values an existing feed or index has refused. The restore goes on with the other keys.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    pub(super) count: u64,
+    /// The first of these keys, with its table and the reason.
+    pub(super) first: Option<String>,
+}
+
 impl Tally {
     pub(super) fn take(&mut self, row: &Row) {
         self.keys += 1;
@@ -57,7 +65,7 @@ impl Row {
 struct Done {
     row: Row,
     /// Whether the key was written, or skipped.
-    result: Result<bool, CommandError>,
+    result: Result<bool, WriteError>,
 }
 
 type Write = Pin<Box<dyn Future<Output = Done> + Send>>;
@@ -69,12 +77,20 @@ pub(super) struct Writer<'a> {
     in_flight: FuturesUnordered<Write>,
     bytes_in_flight: usize,
     pub(super) tallies: BTreeMap<TableId, Tally>,
+    pub(super) refusals: Refusals,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(targets: &'a BTreeMap<TableId, Target>, in_flight_max: usize) -> Self {
         let (in_flight, tallies) = (FuturesUnordered::new(), BTreeMap::new());
-        Self { targets, in_flight_max, in_flight, bytes_in_flight: 0, tallies }
+        Self {
+            targets,
+            in_flight_max,
+            in_flight,
+            bytes_in_flight: 0,
+            tallies,
+            refusals: Refusals::default(),
+        }
     }
 
     /// Writes all rows that `rows` delivers. Returns when nothing is in flight any more, also after an error.
@@ -112,7 +128,7 @@ impl<'a> Writer<'a> {
         self.in_flight.push(Box::pin(async move {
             // A table that was just created is empty. Any other is read first, so that equal values are skipped.
             let replaced = target.restoration.replace(&row.key, &row.values, !target.is_new).await;
-            Done { row, result: replaced.map_err(CommandError::from) }
+            Done { row, result: replaced }
         }));
         Ok(())
     }
@@ -120,12 +136,25 @@ impl<'a> Writer<'a> {
     async fn reap(&mut self, progress: &mut Progress) -> Result<(), CommandError> {
         let Some(Done { row, result }) = self.in_flight.next().await else { return Ok(()) };
         self.bytes_in_flight -= row.bytes();
-        let is_written = result.map_err(|error| {
-            let table = self.targets[&row.table].restoration.table().definition();
+        let table = self.targets[&row.table].restoration.table().definition();
+        let named = || {
             let key = Notation::of(table).written_key(&row.key);
             let key = String::from_utf8_lossy(&key.partition);
-            error.prefixed(&format!("key {:?}", key.chars().take(80).collect::<String>()))
-        })?;
+            format!("key {:?}", key.chars().take(80).collect::<String>())
+        };
+        let is_written = match result {
+            Ok(is_written) => is_written,
+            Err(WriteError::Refused { code: FailureCode::Invalid, message, .. })
+                if table.is_tracked() =>
+            {
+                self.refusals.count += 1;
+                self.refusals
+                    .first
+                    .get_or_insert_with(|| format!("{} of {}: {message}", named(), table.name));
+                return Ok(());
+            }
+            Err(error) => return Err(CommandError::from(error).prefixed(&named())),
+        };
         let tally = self.tallies.entry(row.table).or_default();
         tally.take(&row);
         tally.same += u64::from(!is_written);

@@ -25,4 +25,5 @@ mod reload;
 mod replicas;
 mod schemas;
 mod security;
+mod tracking;
 mod up;

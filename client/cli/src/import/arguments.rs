@@ -9,6 +9,7 @@ use quoit_client::ConflictPolicy;
 use super::columns::Column;
 use super::delimiter::Delimiter;
 use crate::arguments::LevelArguments;
+use crate::definitions::Definitions;
 
 /// Import a CSV or JSON Lines file, or an export from DynamoDB: each record becomes an item.
 ///
@@ -19,7 +20,8 @@ use crate::arguments::LevelArguments;
 /// are stored on one line each. Files that have no text, such as images, are refused unless you use --format.
 ///
 /// --restore imports the items of `quoit export --format jsonl`: keys, sort keys, siblings and times of expiry. So does
-/// --key key, if the lines have exactly the fields of such an export.
+/// --key key, if the lines have exactly the fields of such an export. With --create, the table also gets the feed and the
+/// indexes of the exported one.
 ///
 /// In a table with a schema, each record becomes an item with attributes. The input is the folder of a full export from
 /// DynamoDB, or DynamoDB JSON, such as the output of `aws dynamodb scan`. CSV needs --header, and ordinary JSON needs
@@ -84,9 +86,15 @@ pub struct ImportArguments {
     #[arg(long)]
     pub(super) create: bool,
     /// The policy of the table: latest, siblings or register. A table with another one is refused [default: latest for a
-    /// new table].
+    /// new table, or register if it gets indexes].
     #[arg(long)]
     pub(super) policy: Option<ConflictPolicy>,
+    /// The feed and the indexes for --create, as `quoit export` prints them [default: those in the file].
+    #[arg(long, value_name = "JSON", requires = "create")]
+    pub(super) definitions: Option<Definitions>,
+    /// Create no feed and no indexes, although the file has their definitions.
+    #[arg(long, conflicts_with = "definitions")]
+    pub(super) untracked: bool,
     #[command(flatten)]
     pub(super) levels: LevelArguments,
 }

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use quoit_client::{Key, WriteError};
+use quoit_client::{FailureCode, Key, WriteError};
 
 use crate::restoration::{Restoration, StoredValue};
 
@@ -33,8 +33,15 @@ impl Destination for Restoration {
         async move {
             // In a table that keeps only the latest value, a write replaces every earlier one without reading it.
             let reads_first = restoration.keeps_siblings();
-            restoration.replace(&key, &values, reads_first).await?;
-            Ok(())
+            match restoration.replace(&key, &values, reads_first).await {
+                // An earlier import may have stored the value before it created the index that refuses it now.
+                Err(WriteError::Refused { code: FailureCode::Invalid, .. })
+                    if !reads_first && restoration.table().definition().is_tracked() =>
+                {
+                    restoration.replace(&key, &values, true).await.map(drop)
+                }
+                result => result.map(drop),
+            }
         }
     }
 }

@@ -19,6 +19,8 @@ use super::records::RecordCutter;
 use super::source::{self, Input, Text};
 use super::{binary, exported};
 use crate::command;
+use crate::definitions::Definitions;
+use crate::definitions::text::{LINE_BYTES_MAX, LINE_START};
 use crate::failure::CommandError;
 
 /// Maximum length of a record, in bytes. Longer ones are malformed, whatever the limits of the cluster are.
@@ -43,7 +45,7 @@ pub(super) fn refused(text: impl std::fmt::Display) -> CommandError {
     CommandError::BadInput(format!("{text}; nothing was imported"))
 }
 
-/// Converts the file to text, and leaves out the lines of `--skip-lines`.
+/// Converts the file to text, leaves out the lines of `--skip-lines`, and takes the definitions that an export may begin with.
 pub(super) fn read_text(
     input: Input,
     is_live: bool,
@@ -61,6 +63,22 @@ pub(super) fn read_text(
         (text.input, text.skipped_bytes) =
             rest.ok_or_else(|| refused("the file has fewer lines than --skip-lines leaves out"))?;
         text.left_out.push("the lines of --skip-lines".to_owned());
+        text.skipped_lines = arguments.skip_lines;
+    }
+    let is_csv =
+        arguments.format == Some(Format::Csv) || arguments.delimiter.is_some() || arguments.header;
+    if !is_csv && text.input.sample().starts_with(LINE_START.as_bytes()) {
+        let taken = text.input.take_line(LINE_BYTES_MAX, is_live);
+        let (line, rest) = taken.map_err(|error| source::unreadable(&arguments.file, &error))?;
+        let number = text.skipped_lines.saturating_add(1);
+        let definitions = Definitions::of_line(&line).map_err(|why| {
+            refused(format_args!(
+                "{}: line {number} has no valid definitions of a feed and indexes: {why}; --skip-lines {number} leaves it out",
+                arguments.file.display()
+            ))
+        })?;
+        (text.input, text.definitions, text.skipped_lines) = (rest, Some(definitions), number);
+        text.skipped_bytes += line.len() as u64;
     }
     Ok(text)
 }
@@ -163,7 +181,7 @@ fn prepare_json(
     if arguments.header {
         return Err(refused("a file of JSON objects has no --header"));
     }
-    let Text { input, mut left_out, mut is_converted, .. } = text;
+    let Text { input, mut left_out, mut is_converted, skipped_lines, .. } = text;
     let content = match (&arguments.key, &arguments.sort) {
         (None, _) => Content::Items,
         (Some(key), sort)
@@ -190,7 +208,7 @@ fn prepare_json(
     };
     let cutter = RecordCutter::new(input, None, record_bytes_max)
         .with_line_end(line_end)
-        .after_lines(arguments.skip_lines);
+        .after_lines(skipped_lines);
     let finder = match &arguments.key {
         Some(key) => KeyFinder::json(key, arguments.sort.as_ref()),
         None => KeyFinder::Json { key: "key".to_owned(), sort: None },

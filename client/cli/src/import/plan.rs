@@ -12,6 +12,7 @@ use super::items::reader::ItemReader;
 use super::reader::FileEnd;
 use super::source::{self, Text};
 use super::writer::Writer;
+use crate::definitions::Definitions;
 use crate::failure::CommandError;
 use crate::progress::Progress;
 
@@ -43,6 +44,14 @@ impl Opened {
         let text = read_text(input, length.is_none(), arguments)?;
         let length = length.filter(|_| !text.is_converted);
         Ok(Self::File(text, length))
+    }
+
+    /// The feed and the indexes that the input names.
+    pub(super) fn definitions(&self) -> Option<Definitions> {
+        match self {
+            Self::File(text, _) => text.definitions.clone(),
+            Self::Export(_) => None,
+        }
     }
 
     /// The beginning of the text; `None` for a folder.
@@ -90,7 +99,7 @@ impl Plan {
         } else {
             Dialect::Typed
         };
-        Ok(Self::Items(ItemReader::new(schema, dialect, arguments.skip_lines), text))
+        Ok(Self::Items(ItemReader::new(schema, dialect, text.skipped_lines), text))
     }
 
     /// Refuses an input whose first item does not fit. The keys of a table cannot change, so a mistyped key must not leave

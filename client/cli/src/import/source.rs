@@ -11,6 +11,7 @@ use flate2::read::MultiGzDecoder;
 
 use super::binary::is_binary;
 use super::unsupported::{self, UnsupportedFormat};
+use crate::definitions::Definitions;
 use crate::failure::CommandError;
 
 /// Maximum number of bytes that are examined to determine the format of a file.
@@ -94,6 +95,13 @@ impl Sampled {
         }
         Ok(Some((Self::new(Box::new(rest), is_live)?, bytes)))
     }
+
+    /// Takes the first line with its line feed, or its first `bytes_max` bytes, and takes a new sample.
+    pub(crate) fn take_line(self, bytes_max: usize, is_live: bool) -> io::Result<(Vec<u8>, Self)> {
+        let (mut rest, mut line) = (BufReader::with_capacity(SAMPLE_BYTES_MAX, self), Vec::new());
+        rest.by_ref().take(bytes_max as u64).read_until(b'\n', &mut line)?;
+        Ok((line, Self::new(Box::new(rest), is_live)?))
+    }
 }
 
 impl Read for Sampled {
@@ -162,6 +170,10 @@ pub(crate) struct Text {
     pub(crate) is_binary: bool,
     /// Length of the lines that were left out before `input`, in bytes.
     pub(crate) skipped_bytes: u64,
+    /// Number of these lines.
+    pub(crate) skipped_lines: u32,
+    /// The feed and the indexes that the first line of an export has named.
+    pub(crate) definitions: Option<Definitions>,
 }
 
 /// Converts the bytes of a file to text. A byte order mark has priority over `encoding`.
@@ -197,7 +209,15 @@ pub(crate) fn text(
     if let Some(unsupported) = unsupported::of_text(input.sample()) {
         return Err(SourceError::UnsupportedFormat(unsupported));
     }
-    Ok(Text { input, left_out, is_converted, is_binary, skipped_bytes: 0 })
+    Ok(Text {
+        input,
+        left_out,
+        is_converted,
+        is_binary,
+        skipped_bytes: 0,
+        skipped_lines: 0,
+        definitions: None,
+    })
 }
 
 /// Recognises UTF-16 without a byte order mark. In such a text one byte of each ASCII character is NUL, nearly

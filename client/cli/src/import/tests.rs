@@ -393,3 +393,18 @@ fn a_wrong_column_is_refused_before_anything_is_written() {
         .and_then(|text| form::prepare(text, &arguments, None, 4_096));
     assert_eq!(prepared.expect("fine").header_bytes, 4);
 }
+
+#[test]
+fn the_definitions_in_an_export_are_no_item_and_count_as_a_line() {
+    let (first, item) =
+        (r#"{"quoit_definitions":{"feed":{}}}"#, r#"{"key":"k","value":"v","written_ms":5}"#);
+    check_keys("a.jsonl", &format!("{first}\n{item}\n"), "--restore", &["k"]);
+    check_keys("a", &format!("title\n{first}\r\n{item}"), "--key key --skip-lines 1", &["k"]);
+    check_keys("a", first, "--restore", &[]);
+    check_refused("a", format!("{first}\n{item}\n{{}}\n").as_bytes(), "--restore", "line 3: ");
+    let damaged = format!("{}\n{item}\n", first.replace("feed", "food"));
+    check_refused("a", damaged.as_bytes(), "--restore", "line 1 has no valid definitions");
+    check_keys("a", &damaged, "--restore --skip-lines 1", &["k"]);
+    let endless = format!("{}{}}}}}", &first[..first.len() - 2], " ".repeat(5 << 20));
+    check_refused("a", endless.as_bytes(), "--restore", "no complete JSON object");
+}

@@ -31,6 +31,24 @@ fn add_index(up: &Up) {
         .expect("all nodes are up");
 }
 
+/// A file in DynamoDB JSON has only items, so the command that its export prints has the index.
+fn check_export_of_the_index(up: &Up, scratch: &Path) {
+    let file = scratch.join("indexed.json").display().to_string();
+    let definitions =
+        r#"{"indexes":[{"name":"by-tag","partition":{"attribute":"tag:S"},"projection":"all"}]}"#;
+    ends(up, &format!("export orders --output {file}"), 0, "--definitions");
+    let reported = json_of(up, &format!("export orders --output {file}"));
+    assert_eq!(reported["definitions"], serde_json::from_str::<Value>(definitions).expect("JSON"));
+    run(
+        up,
+        &format!(
+            "import {file} --table indexed --create --key id:S --sort day:N --definitions {definitions}"
+        ),
+    );
+    assert_eq!(run(up, "export indexed"), run(up, "export orders"));
+    ends(up, r#"put indexed new {"tag":{"N":"1"}} --sort 1"#, 2, "by-tag");
+}
+
 pub(super) fn check_restore(up: &Up, scratch: &Path) {
     add_index(up);
     let before = held(&client(up), "orders");
@@ -56,6 +74,8 @@ pub(super) fn check_restore(up: &Up, scratch: &Path) {
     run(up, "tables create lasting --key id:S --sort day:N");
     ends(up, &format!("{restore} --table orders --into lasting"), 0, "expire by no attribute");
     assert!(json_of(up, "get lasting cy --sort 1")["siblings"][0]["expires_ms"].is_null());
+
+    check_export_of_the_index(up, scratch);
 
     let small = Up::start_sized(&scratch.join("small"), free_base_port(), 1, &[]);
     let said = describe(&small.command(&[]).args(words(&restore)).output().expect("it runs"));

@@ -1,0 +1,201 @@
+//! The definitions of a table's feed and indexes, and how `quoit restore` and `quoit import` give them to another table.
+//!
+//! A table may hold values that it would refuse now, because they are older than its feed or its indexes. So what can refuse a
+//! value is created after the data. Then no value is lost, and the same command continues after an interruption.
+
+pub(crate) mod text;
+
+use std::time::Duration;
+
+use quoit_admin::{ClusterView, KnownChanges, STATUS_PATIENCE, TrackedTable, names_text};
+use quoit_client::{Client, ConflictPolicy};
+use quoit_ring::tracking::{
+    FeedOptions, IndexDefinition, TRACKED_VALUE_BYTES_MAX, TrackingChange, TrackingError,
+};
+use quoit_ring::{ClusterRecord, Table, TableId, WallTime};
+
+use crate::command;
+use crate::failure::CommandError;
+use crate::output::note;
+use crate::progress::Lines;
+
+/// Pause between two looks at the phases.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The feed and the indexes of a table, without their contents.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Definitions {
+    feed: Option<FeedOptions>,
+    indexes: Vec<IndexDefinition>,
+}
+
+impl Definitions {
+    /// Those of a table, in any phase. A feed that was turned off is left out.
+    pub fn of(table: &Table) -> Self {
+        let feed = table.feed().filter(|feed| feed.last.is_none()).map(|feed| {
+            let mut options = FeedOptions::default();
+            options.retention_ms = Some(feed.retention_ms);
+            options.lanes = table.tracking.as_ref().map(|tracking| tracking.lanes);
+            options.label.clone_from(&feed.label);
+            options
+        });
+        Self { feed, indexes: table.indexes().iter().map(|it| it.definition.clone()).collect() }
+    }
+
+    /// Whether there is neither a feed nor an index.
+    pub fn is_empty(&self) -> bool {
+        self.feed.is_none() && self.indexes.is_empty()
+    }
+
+    /// Whether there is a feed.
+    pub fn has_feed(&self) -> bool {
+        self.feed.is_some()
+    }
+
+    /// The names of the indexes.
+    pub fn index_names(&self) -> Vec<&str> {
+        self.indexes.iter().map(|index| index.name.as_str()).collect()
+    }
+
+    /// Names the parts for a sentence: `a feed and the index by-user`.
+    pub fn parts_text(&self) -> String {
+        let indexes = match &self.index_names()[..] {
+            [] => None,
+            [name] => Some(format!("the index {name}")),
+            names => Some(format!("the indexes {}", names_text(names))),
+        };
+        let feed = self.feed.as_ref().map(|_| "a feed".to_owned());
+        names_text(&feed.into_iter().chain(indexes).collect::<Vec<_>>())
+    }
+
+    /// What a new table with this policy is created with: its feed, which then has an event for each value. But a feed limits
+    /// the size of the values in a `register` table, so it has to wait if the cluster takes larger ones.
+    pub fn at_creation(&self, client: &Client, policy: ConflictPolicy) -> Vec<TrackingChange> {
+        let takes_larger = client.limits().value_bytes_max as usize > TRACKED_VALUE_BYTES_MAX;
+        let may_refuse = takes_larger && policy == ConflictPolicy::Register;
+        self.feed.iter().filter(|_| !may_refuse).cloned().map(TrackingChange::EnableFeed).collect()
+    }
+
+    /// Checks that a new table like this one can have the feed and the indexes, by the rules of the nodes.
+    pub(crate) fn check(&self, record: &ClusterRecord, like: Table) -> Result<(), TrackingError> {
+        let table = Table { id: TableId(1), tracking: None, ..like };
+        let mut trial =
+            ClusterRecord { tables: vec![table], table_id_next: TableId(2), ..record.clone() };
+        trial.change_tracking(TableId(1), &self.changes(), true, WallTime(0))
+    }
+
+    /// The parts that a table lacks, and can get. What it has stays as it is. Also returns a sentence for each part that it
+    /// cannot get.
+    pub(crate) fn missing_in(&self, table: &Table) -> (Self, Vec<String>) {
+        let mut feed = self.feed.clone().filter(|_| table.feed().is_none());
+        if let (Some(feed), Some(_)) = (&mut feed, &table.tracking) {
+            // The lanes of a table never change.
+            feed.lanes = None;
+        }
+        let (mut indexes, mut left_out, policy) = (Vec::new(), Vec::new(), table.options.policy);
+        if self.has_feed() && table.feed().is_some_and(|feed| feed.last.is_some()) {
+            left_out.push(format!(
+                "the table {} does not get a feed: {}",
+                table.name,
+                TrackingError::Draining
+            ));
+        }
+        for wanted in &self.indexes {
+            let why = match table.index(&wanted.name) {
+                Some(held) if held.definition == *wanted => continue,
+                Some(_) => "it has another index with this name".to_owned(),
+                None if policy != ConflictPolicy::Register => {
+                    TrackingError::Policy(policy).to_string()
+                }
+                None => {
+                    indexes.push(wanted.clone());
+                    continue;
+                }
+            };
+            left_out.push(format!(
+                "the table {} does not get the index {}: {why}",
+                table.name, wanted.name
+            ));
+        }
+        (Self { feed, indexes }, left_out)
+    }
+
+    /// Gives a table that has its data the parts that it lacks. [`Definitions::wait`] waits until they are active.
+    ///
+    /// # Errors
+    /// The nodes have refused the change, or could not be reached.
+    pub async fn complete(&self, client: &Client, name: &str) -> Result<(), CommandError> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        client.refresh_record().await?;
+        let (missing, left_out) = self.missing_in(client.table(name).await?.definition());
+        left_out.iter().for_each(|sentence| note(sentence));
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let parts = missing.parts_text();
+        client.change_tracking(name, missing.changes()).await.map_err(|error| {
+            CommandError::from(error)
+                .prefixed(&format!("the table {name} has its data, and is to get {parts}"))
+                .advised("--untracked leaves out feeds and indexes")
+        })?;
+        note(&format!("the table {name} gets {parts}"));
+        if missing.has_feed() {
+            note("this feed begins after the data, and has no events for it");
+        }
+        Ok(())
+    }
+
+    /// Waits until the feeds and indexes of these tables are active, and shows the progress. The nodes do the work, so this
+    /// ends early, with a note, if they have to wait for something or cannot be reached.
+    pub async fn wait(client: &Client, names: &[&str]) {
+        let (mut lines, mut changes) = (Lines::delayed(), KnownChanges::default());
+        let why = loop {
+            let Ok(record) = client.refresh_record().await else {
+                break "the cluster does not answer".to_owned();
+            };
+            let tables: Vec<&Table> = names.iter().filter_map(|name| record.table(name)).collect();
+            let tables: Vec<&Table> = tables.into_iter().filter(|it| is_changing(it)).collect();
+            if tables.is_empty() {
+                return;
+            }
+            let (view, _) = ClusterView::ask(client, STATUS_PATIENCE).await;
+            // A client with a role for its tables only gets no status, and sees only the phases.
+            if !view.answers.is_empty() {
+                let view = changes.add_to(view, client, STATUS_PATIENCE).await;
+                if let Some(problem) = view.waiting_sweeps(&tables) {
+                    break problem.what;
+                }
+                let shown = view.tracked_tables();
+                let shown = shown.iter().filter(|it| names.contains(&it.table.name.as_str()));
+                lines.set(&shown.filter_map(progress_text).collect::<Vec<_>>().join("\n"));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
+        drop(lines);
+        note(&format!(
+            "not all feeds and indexes are active yet: {why}; the nodes go on by themselves, see `{} status`",
+            command::client()
+        ));
+    }
+
+    fn changes(&self) -> Vec<TrackingChange> {
+        // The feed comes first, because the first change fixes the number of lanes.
+        let feed = self.feed.iter().cloned().map(TrackingChange::EnableFeed);
+        feed.chain(self.indexes.iter().cloned().map(TrackingChange::CreateIndex)).collect()
+    }
+}
+
+fn is_changing(table: &Table) -> bool {
+    TrackedTable { table, lag_ms: None, sweep_permille: None }.is_changing()
+}
+
+/// The phase of a table's slowest part: `orders: filling 42 %`.
+fn progress_text(tracked: &TrackedTable<'_>) -> Option<String> {
+    let phase = tracked.table.tracking.as_ref()?.phases().min()?;
+    Some(format!("{}: {}", tracked.table.name, tracked.phase_text(phase)))
+}
+
+#[cfg(test)]
+mod tests;

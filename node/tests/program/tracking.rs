@@ -1,0 +1,168 @@
+//! Feeds and indexes as an operator meets them: in the status, in the audit log, in restores and in exports. The checks share one
+//! cluster.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use quoit_cli::Definitions;
+use quoit_client::tracking::{
+    FeedOptions, IndexDefinition, IndexField, IndexKind, LaneCount, TrackingChange,
+};
+use quoit_client::{ConflictPolicy, Context, TableOptions};
+use serde_json::{Value, json};
+
+use crate::backup::{client, held};
+use crate::cluster::{LIMIT, Up};
+use crate::ports::free_base_port;
+
+/// Number of keys whose values fit the index. One more has a field that is too long for it.
+const KEYS: u64 = 20;
+
+#[test]
+fn feeds_and_indexes_are_shown_and_are_kept_by_restores_and_exports() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 1, &[]);
+    fill(&up);
+    check_status_and_audit(&up);
+    check_restore(&up);
+    check_export(&up, scratch.path());
+    up.stop();
+}
+
+fn by_user() -> TrackingChange {
+    let user = IndexField::Pointer("/user".to_owned());
+    TrackingChange::CreateIndex(IndexDefinition::new("by-user", IndexKind::Global(user), None))
+}
+
+fn track(up: &Up, table: &str, change: TrackingChange) {
+    let client = client(up);
+    client.wait(client.inner().change_tracking(table, [change])).expect("the node is up");
+}
+
+/// Creates `orders` with a feed, and gives it an index after its data.
+fn fill(up: &Up) {
+    let client = client(up);
+    let options = TableOptions {
+        replication: 1,
+        policy: ConflictPolicy::Register,
+        ..TableOptions::default()
+    };
+    let mut feed = FeedOptions::default();
+    (feed.retention_ms, feed.lanes) = (Some(7_200_000), LaneCount::try_from(2).ok());
+    let created =
+        client.inner().create_tracked_table("orders", options, [TrackingChange::EnableFeed(feed)]);
+    client.wait(created).expect("the node is up");
+    let orders = client.table("orders").expect("it was created");
+    let users = (0..KEYS).map(|number| (number.to_string(), format!("user {}", number % 3)));
+    for (key, user) in users.chain([("long".to_owned(), "x".repeat(5_000))]) {
+        orders.put(key, json!({ "user": user }).to_string(), &Context::none()).expect("written");
+    }
+    track(up, "orders", by_user());
+    wait_for_index(up, "orders");
+}
+
+/// Waits until the index of a table is active and has an entry for each value that fits.
+fn wait_for_index(up: &Up, table: &str) {
+    let began = Instant::now();
+    loop {
+        let client = client(up);
+        let index =
+            client.inner().record().table(table).and_then(|it| it.index("by-user").cloned());
+        let index = index.expect("the table has the index");
+        let sizes = client.wait(client.inner().table_sizes(LIMIT)).expect("the role allows it");
+        let entries = sizes.get(index.id).map(|size| size.live_keys);
+        if (index.phase.to_string().as_str(), entries) == ("active", Some(KEYS)) {
+            return;
+        }
+        assert!(began.elapsed() < LIMIT, "{index:?} has {entries:?} entries");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn definitions(up: &Up, table: &str) -> Definitions {
+    Definitions::of(client(up).table(table).expect("it is there").inner().definition())
+}
+
+/// Checks that a table has the values, the feed and the index of `orders`.
+#[track_caller]
+fn check_copy(up: &Up, table: &str) {
+    assert_eq!(held(&client(up), table), held(&client(up), "orders"));
+    assert_eq!(definitions(up, table), definitions(up, "orders"));
+    let status = up.json(&["status"]);
+    let tables = status["tracked_tables"].as_array().expect("a list");
+    let shown = tables.iter().find(|it| it["table"] == table).expect("it is tracked");
+    assert_eq!(shown["indexes"][0]["phase"], "active", "the command waits for that");
+    wait_for_index(up, table);
+}
+
+fn check_status_and_audit(up: &Up) {
+    let status = up.json(&["status"]);
+    let orders = &status["tracked_tables"][0];
+    assert!(
+        orders["lag_ms"].is_u64() && orders["feed"]["bytes_estimate"].as_u64() > Some(5_000),
+        "{orders}"
+    );
+    assert!(up.run(&["status"]).contains("active  1 active\n"));
+    assert_eq!(up.json(&["top"])["nodes"][0]["live_keys"], KEYS + 1);
+    up.run(&["snapshot", "create", "s"]);
+    let audit = fs::read_to_string(up.directory.join("n1/data/audit.jsonl")).expect("it is on");
+    assert!(
+        audit.contains(r#""action":"alter_table","target":"orders: create index by-user""#),
+        "{audit}"
+    );
+}
+
+fn check_restore(up: &Up) {
+    let folder = up.directory.join("n1/data/snapshots/s").display().to_string();
+    let dry: Value = up.json(&["restore", &folder, "--dry-run"]);
+    assert_eq!(
+        dry["tables"].as_array().map(Vec::len),
+        Some(1),
+        "hidden tables are left out: {dry}"
+    );
+    up.fails(&["restore", &folder, "--table", "orders/log"], 2, "it has orders\n");
+
+    let into = |table| vec!["restore", &folder, "--table", "orders", "--into", table];
+    up.fails(&into("copy"), 0, "copy has a new feed");
+    check_copy(up, "copy");
+    // This is what an interrupted restore leaves behind, or one that was asked for the data only.
+    up.run(&[into("later"), vec!["--untracked"]].concat());
+    assert!(definitions(up, "later").is_empty());
+    up.fails(&into("later"), 0, "0 written, 21 unchanged");
+    check_copy(up, "later");
+
+    up.run(&["delete", "copy", "long"]);
+    up.run(&["delete", "copy", "7"]);
+    up.fails(&into("copy"), 2, r#"1 key could not be restored into a table with a feed or indexes, such as the key "long""#);
+    up.run(&["get", "copy", "7"]);
+    track(up, "copy", TrackingChange::DropIndex("by-user".to_owned()));
+    up.run(&into("copy"));
+    check_copy(up, "copy");
+}
+
+fn check_export(up: &Up, scratch: &Path) {
+    let file = scratch.join("orders.jsonl").display().to_string();
+    up.run(&["export", "orders", "--format", "jsonl", "--output", &file]);
+    let exported = fs::read_to_string(&file).expect("it was written");
+    let (first, items) = exported.split_once('\n').expect("it has lines");
+    assert_eq!(up.run(&["export", "orders", "--format", "jsonl", "--untracked"]), items);
+    assert_eq!(up.run(&["export", "orders"]).lines().count() as u64, KEYS + 1);
+
+    let import = |table| vec!["import", &file, "--restore", "--create", "--table", table];
+    // The second import meets the index, which would refuse one of the stored values.
+    for _ in 0..2 {
+        up.run(&import("imported"));
+    }
+    check_copy(up, "imported");
+    up.fails(
+        &[import("wrong"), vec!["--policy", "latest"]].concat(),
+        2,
+        "only register tables can have indexes",
+    );
+    fs::write(&file, format!("{}\n{items}", first.replace("/user", "user"))).expect("it is ours");
+    up.fails(&import("wrong"), 2, "is no JSON pointer");
+    up.fails(&["keys", "wrong"], 2, "no table");
+    up.run(&[import("plain"), vec!["--untracked"]].concat());
+    assert!(definitions(up, "plain").is_empty());
+}
