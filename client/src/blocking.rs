@@ -15,6 +15,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod index;
 mod pages;
 
 use std::io;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::runtime::{Builder, Runtime};
 
+pub use self::index::{Index, IndexPages};
 pub use self::pages::Pages;
 use crate::{
     Change, ChangeId, Changed, ClientBuilder, ConditionError, ConnectError, Context, IntoKey,

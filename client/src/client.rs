@@ -219,6 +219,11 @@ impl Client {
         Self { driver: Arc::new(driver) }
     }
 
+    /// The client that a table's handle belongs to.
+    pub(crate) fn of_table(table: &Table) -> Self {
+        Self { driver: Arc::clone(&table.driver) }
+    }
+
     /// The newest cluster record that this client knows.
     pub fn record(&self) -> Arc<ClusterRecord> {
         self.driver.record()

@@ -5,19 +5,20 @@ mod read_ahead;
 mod scan;
 
 use bytes::Bytes;
-use quoit_protocol::{FailureCode, Key, Page};
+use quoit_protocol::index::IndexPage;
+use quoit_protocol::{ClientResponse, FailureCode, Key};
 use quoit_ring::VnodeIndex;
 use quoit_session::{Answer, Trail};
 
-use self::export::Export;
+pub(crate) use self::export::Export;
 use self::scan::PartitionScan;
 use crate::client::Submission;
 use crate::{Context, ReadError, Table, Value};
 
 /// Default for the number of items that a request asks for.
-const PAGE_ITEMS: u32 = 500;
+pub(crate) const PAGE_ITEMS: u32 = 500;
 /// Greatest number of items that a request asks for. Nodes return no more.
-const PAGE_ITEMS_MAX: u32 = 1_000;
+pub(crate) const PAGE_ITEMS_MAX: u32 = 1_000;
 
 /// Range of a partition key's items. The default is all.
 ///
@@ -192,7 +193,9 @@ impl Pages {
         loop {
             let page = match &mut self.state {
                 State::Scan(scan) => scan.next(&self.table, self.page_items).await?,
-                State::Export(export) => export.next(&self.table, self.page_items).await?,
+                State::Export(export) => {
+                    export.next(&self.table, self.page_items).await?.map(|it| it.page)
+                }
                 State::Invalid(reason) => {
                     let (message, trail) = (reason.clone(), Trail::default());
                     return Err(ReadError::Refused { code: FailureCode::Invalid, message, trail });
@@ -216,10 +219,14 @@ impl Pages {
     }
 }
 
-/// Waits for the page that was requested. If the future is dropped before it returns, call this again.
-async fn page(table: &Table, submission: &mut Submission) -> Result<Page, ReadError> {
+/// Waits for the page that was requested. That of a table has no lag. If the future is dropped before it returns, call this again.
+pub(crate) async fn page_with_lag(
+    table: &Table,
+    submission: &mut Submission,
+) -> Result<IndexPage, ReadError> {
     match submission.wait(table.name()).await?.answer {
-        Answer::Page(page) => Ok(page),
+        Answer::Page(page) => Ok(IndexPage { page, lag_ms: 0 }),
+        Answer::Other(ClientResponse::IndexPage(page)) => Ok(page),
         other => unreachable!("the session answers with a page, not {other:?}"),
     }
 }

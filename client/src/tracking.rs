@@ -1,5 +1,7 @@
 //! Change feeds and secondary indexes: their definitions, and the functions of [`Client`] that change them.
 
+mod waiting;
+
 use std::sync::Arc;
 
 use quoit_protocol::TableChange;
@@ -9,6 +11,7 @@ pub use quoit_ring::tracking::{
 };
 use quoit_ring::{ClusterRecord, TableOptions};
 
+pub use self::waiting::{Awaited, SweepProgress, WaitError};
 use crate::{Client, TableChangeError};
 
 impl Client {

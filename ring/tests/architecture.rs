@@ -179,7 +179,18 @@ const PURE: [(&str, &[&str]); 6] = [
     ("client/items", &["base64", "memchr", "serde", "serde_json", "thiserror"]),
     (
         "client/protocol",
-        &["bytes", "crc32c", "rmp-serde", "serde", "serde_bytes", "thiserror", "xxhash-rust"],
+        &[
+            "bytes",
+            "crc32c",
+            "rmp",
+            "rmp-serde",
+            "serde",
+            "serde_bytes",
+            "serde_json",
+            "siphasher",
+            "thiserror",
+            "xxhash-rust",
+        ],
     ),
     ("client/session", &["bytes", "thiserror"]),
     (

@@ -9,6 +9,7 @@ use crate::change::{AskTime, ChangeKey, Changed};
 use crate::edit::{EditKey, Edited};
 use crate::facts::{Blank, Describe, Facts, Part, Target, requests};
 use crate::hello::{Hello, Welcome};
+use crate::index::{ExportIndex, IndexPage, QueryIndex};
 use crate::members::{AskMembers, ChangeMembers, Members};
 use crate::record::{AskRecord, RecordAnswer};
 use crate::snapshot::{AskOrigins, AskSnapshots, NodeSnapshots, Origins};
@@ -45,6 +46,8 @@ requests! {
         ScanDescending(ScanDescending) = 29,
         ChangeBackups(ChangeBackups) = 35,
         AskBackups(AskBackups) = 36,
+        QueryIndex(Box<QueryIndex>) = 44,
+        ExportIndex(Box<ExportIndex>) = 45,
     }
 }
 
@@ -81,6 +84,7 @@ crate::messages! {
         Access(Box<AccessAnswer>) = 83,
         Edited(Box<Edited>) = 84,
         Backups(Box<BackupAnswer>) = 90,
+        IndexPage(IndexPage) = 99,
     }
 }
 
@@ -97,6 +101,7 @@ impl ClientResponse {
             Self::Got(_)
             | Self::Written(_)
             | Self::Page(_)
+            | Self::IndexPage(_)
             | Self::Record(_)
             | Self::Failure(_)
             | Self::Traced(_)

@@ -65,15 +65,18 @@ impl From<KeyBytes> for Key {
 
 /// The key attributes of a schema, in the form that checks and encodes keys.
 pub fn key_schema(keys: &SchemaKeys) -> KeySchema {
-    let attribute = |key: &SchemaKey| {
-        let key_type = match key.key_type {
-            SchemaKeyType::String => KeyType::String,
-            SchemaKeyType::Number => KeyType::Number,
-            SchemaKeyType::Binary => KeyType::Binary,
-        };
-        KeyAttribute { name: key.name.clone(), key_type }
-    };
+    let attribute =
+        |key: &SchemaKey| KeyAttribute { name: key.name.clone(), key_type: key_type(key.key_type) };
     KeySchema { partition: attribute(&keys.partition), sort: keys.sort.as_ref().map(attribute) }
+}
+
+/// The type of a key attribute, in the form that encodes values.
+pub fn key_type(key_type: SchemaKeyType) -> KeyType {
+    match key_type {
+        SchemaKeyType::String => KeyType::String,
+        SchemaKeyType::Number => KeyType::Number,
+        SchemaKeyType::Binary => KeyType::Binary,
+    }
 }
 
 /// The reverse of [`key_schema`].

@@ -157,6 +157,11 @@ impl Session {
                 let record = self.record.as_ref().expect("the operation was sent");
                 check::verify_page(&page, asked, routing(), record).map(|()| Answer::Page(page))
             }
+            ClientResponse::IndexPage(answer) => {
+                let record = self.record.as_ref().expect("the operation was sent");
+                check::verify_page(&answer.page, &check::plain_request(asked), routing(), record)
+                    .map(|()| Answer::Other(answer.into()))
+            }
             ClientResponse::Members(members) => self.checked_members(node, members, effects),
             ClientResponse::Status(status) => {
                 self.on_epoch(node, status.epoch, effects);

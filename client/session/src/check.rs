@@ -124,6 +124,16 @@ pub(crate) fn verify_page(
     verify_order(page, request)
 }
 
+/// The scan or export whose rules hold for the page of a request for an index.
+pub(crate) fn plain_request(request: &ClientRequest) -> ClientRequest {
+    match request {
+        ClientRequest::QueryIndex(it) if it.is_descending => ScanDescending(it.scan.clone()).into(),
+        ClientRequest::QueryIndex(it) => it.scan.clone().into(),
+        ClientRequest::ExportIndex(it) => it.export.clone().into(),
+        other => other.clone(),
+    }
+}
+
 fn verify_order(page: &Page, request: &ClientRequest) -> Result<(), AnswerFault> {
     let is_in_order = |a: &Item, b: &Item| match request {
         ClientRequest::ScanDescending(_) => a.key.sort > b.key.sort,
@@ -160,6 +170,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         ClientResponse::Changed(changed) => changed.time,
         ClientResponse::Edited(edited) => edited.time,
         ClientResponse::Page(page) => page.time,
+        ClientResponse::IndexPage(answer) => answer.page.time,
         ClientResponse::Record(answer) => answer.time,
         ClientResponse::Failure(failure) => failure.time,
         ClientResponse::Status(_)

@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use quoit_protocol::{Head, Key, Page};
-use quoit_ring::{VnodeCount, VnodeIndex};
+use quoit_protocol::index::{ExportIndex, IndexPage};
+use quoit_protocol::{Head, Key};
+use quoit_ring::{TableId, VnodeCount, VnodeIndex};
 use quoit_session::Request;
 
 use super::read_ahead::ReadAhead;
-use super::{Pages, State, page};
+use super::{Pages, State, page_with_lag};
 use crate::client::Submission;
 use crate::{ReadError, Table};
 
@@ -69,11 +70,7 @@ impl Table {
                 format!("an export in {parts} parts has no part {part}: parts count from 0");
             return Pages::new(self.clone(), State::Invalid(reason));
         }
-        let mut export = Export::new(vnodes_of(part, parts, self.driver.record().vnodes), true);
-        if let Some(key) = after {
-            export.skip_to(self.vnode_of(&key.partition), key);
-        }
-        Pages::new(self.clone(), State::Export(export))
+        Pages::new(self.clone(), State::Export(Export::of_part(self, None, (part, parts), after)))
     }
 
     /// The part in which [`Table::export_part`] returns the items of a partition key, if there are `parts` parts.
@@ -106,7 +103,9 @@ fn part_with(vnode: VnodeIndex, parts: u32, vnodes: VnodeCount) -> u32 {
 /// An export in progress. A virtual node moves from `unasked` to `in_flight`, and between that and `waiting`, until its
 /// last page was returned.
 #[derive(Debug)]
-pub(super) struct Export {
+pub(crate) struct Export {
+    /// The global index that is read in the place of the table, if any.
+    index: Option<TableId>,
     /// The first virtual node of the export.
     first: u32,
     unasked: Range<u32>,
@@ -128,6 +127,7 @@ struct Position {
 impl Export {
     fn new(vnodes: Range<u32>, is_ordered: bool) -> Self {
         Self {
+            index: None,
             first: vnodes.start,
             unasked: vnodes,
             waiting: VecDeque::new(),
@@ -135,6 +135,21 @@ impl Export {
             is_ordered,
             read_ahead: ReadAhead::default(),
         }
+    }
+
+    /// An ordered export of a part, which must be less than `parts`.
+    pub(crate) fn of_part(
+        table: &Table,
+        index: Option<TableId>,
+        (part, parts): (u32, u32),
+        after: Option<Key>,
+    ) -> Self {
+        let vnodes = vnodes_of(part, parts, table.driver.record().vnodes);
+        let mut export = Self { index, ..Self::new(vnodes, true) };
+        if let Some(key) = after {
+            export.skip_to(table.vnode_of(&key.partition), key);
+        }
+        export
     }
 
     /// Lets a new export begin after a key, which is in this virtual node.
@@ -147,31 +162,31 @@ impl Export {
     }
 
     /// See [`Pages::finished_vnodes`].
-    pub(super) fn finished_vnodes(&self) -> Option<VnodeIndex> {
+    pub(crate) fn finished_vnodes(&self) -> Option<VnodeIndex> {
         let open = self.waiting.iter().chain(self.in_flight.iter().map(|(position, _)| position));
         let first_open = open.map(|position| position.vnode.0).min().unwrap_or(self.unasked.start);
         (first_open > self.first).then(|| VnodeIndex(first_open - 1))
     }
 
     /// Returns the next page, which may be empty; `None` at the end.
-    pub(super) async fn next(
+    pub(crate) async fn next(
         &mut self,
         table: &Table,
         page_items: u32,
-    ) -> Result<Option<Page>, ReadError> {
+    ) -> Result<Option<IndexPage>, ReadError> {
         self.fill(table, page_items)?;
         let Some((_, submission)) = self.in_flight.front_mut() else { return Ok(None) };
         // The submission stays in the queue while it is awaited. So no page is lost if the caller drops this
         // future.
-        let outcome = page(table, submission).await;
+        let outcome = page_with_lag(table, submission).await;
         let (position, _) = self.in_flight.pop_front().expect("it was awaited");
         match outcome {
-            Ok(page) => {
+            Ok(IndexPage { page, lag_ms }) => {
                 if page.after.is_some() {
                     self.waiting.push_front(Position { after: page.after.clone(), ..position });
                 }
                 self.read_ahead.note(&page.items);
-                Ok(Some(page))
+                Ok(Some(IndexPage { page, lag_ms }))
             }
             Err(error) => {
                 self.waiting.push_front(position);
@@ -187,11 +202,15 @@ impl Export {
         let requests = self.read_ahead.requests(page_items).min(share).max(least);
         // A waiting virtual node is asked even if too many requests are in flight: its page may be the next to return.
         while let Some(position) = self.waiting.pop_front().or_else(|| self.begin_vnode(requests)) {
-            let request = Request::new(quoit_protocol::Export {
+            let export = quoit_protocol::Export {
                 head: Head { vnode: position.vnode, ..Head::of(table.definition().id) },
                 after: position.after.clone(),
                 limit: page_items,
-            });
+            };
+            let request = match self.index {
+                Some(index) => Request::new(Box::new(ExportIndex { export, index })),
+                None => Request::new(export),
+            };
             let place = match self.is_ordered {
                 true => self.in_flight.partition_point(|(other, _)| other.vnode < position.vnode),
                 false => self.in_flight.len(),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quoit_protocol::{Head, Page, Scan, ScanDescending};
 use quoit_session::Request;
 
-use super::{ScanRange, page};
+use super::{ScanRange, page_with_lag};
 use crate::{ReadError, Table};
 
 /// A scan in progress.
@@ -45,7 +45,7 @@ impl PartitionScan {
             true => Request::new(ScanDescending(scan)),
             false => Request::new(scan),
         };
-        let page = page(table, &mut table.read(request)?).await?;
+        let page = page_with_lag(table, &mut table.read(request)?).await?.page;
         let left = left.saturating_sub(page.items.len() as u64);
         match page.after.clone().filter(|_| left > 0) {
             Some(after) if self.is_descending => range.to = Some(after.sort),

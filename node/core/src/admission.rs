@@ -1,8 +1,9 @@
 //! The checks of clients' requests, before an operation begins. `values` has those of a written value and its context,
 //! `registers` those that only `register` tables need, `items` those of tables with a schema, `tasks` those of background jobs.
-//! `replicas` finds the replicas that a request may ask, and how many
+//! `indexes` has the queries of indexes. `replicas` finds the replicas that a request may ask, and how many
 //! of them its level needs.
 
+mod indexes;
 mod items;
 mod registers;
 mod replicas;
@@ -34,6 +35,7 @@ use crate::replica::PAGE_ROWS_MAX;
 use crate::time::Instant;
 use crate::turn::Turn;
 use crate::turn::rebuilds::Rebuild;
+pub(crate) use indexes::{IndexRead, active_index, admit_index_export, admit_query};
 pub(crate) use registers::{
     KeyMessage, admit_register, coordinated_routing, forwarded_head, no_conditions_in,
     route_rebuild,
@@ -310,6 +312,7 @@ pub(crate) fn admit_scan(
         to: scan.to.map(|to| bound(&to)).or_else(|| after_prefix(&prefix)),
         direction,
         limit: rows(scan.limit),
+        index_lag_ms: None,
         level,
         tally,
     })
@@ -343,6 +346,7 @@ pub(crate) fn admit_export(
         to,
         direction: Direction::Ascending,
         limit: rows(export.limit),
+        index_lag_ms: None,
         level,
         tally,
     })

@@ -54,7 +54,7 @@ use crate::turn::Turn;
 
 /// Pause before a coordinator asks again, if it lacks the answer of a replica that follows another cluster record. One
 /// of the two nodes gets the newer record meanwhile.
-const OTHER_RECORD_MS: u64 = 25;
+pub(crate) const OTHER_RECORD_MS: u64 = 25;
 
 /// Whether a read or a scan begins again, as a new operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl Repetition {
 }
 
 /// Whether a replica that has refused may serve the request once both nodes follow the same cluster record.
-fn is_of_other_record(refusal: &Refusal, routing: Routing, turn: &Turn<'_>) -> bool {
+pub(crate) fn is_of_other_record(refusal: &Refusal, routing: Routing, turn: &Turn<'_>) -> bool {
     match refusal {
         // Until members change for the first time, the owners of keys stay the same.
         Refusal::WrongConfiguration => turn.cluster.may_owners_change(),
@@ -94,7 +94,7 @@ fn is_of_other_record(refusal: &Refusal, routing: Routing, turn: &Turn<'_>) -> b
 /// The primaries in the order in which they are read: the most responsive first. In a joint configuration the
 /// staying owners come before the source, and the learner is last. For `rotation`, see
 /// [`Turn::by_responsiveness`].
-fn reading_order(tally: &Tally, rotation: u64, turn: &Turn<'_>) -> Vec<NodeId> {
+pub(crate) fn reading_order(tally: &Tally, rotation: u64, turn: &Turn<'_>) -> Vec<NodeId> {
     let mut order = turn.by_responsiveness(tally.primaries(), rotation);
     order.sort_by_key(|node| tally.rank(*node));
     order
@@ -193,7 +193,7 @@ fn shortage_of(tally: &Tally, cluster: &Cluster) -> Shortage {
 
 /// The failure of a read, a scan or a round that too few replicas have answered. `what` says what the counted
 /// replicas have done, and `trouble` is the latest problem with another one.
-fn too_few_answers(
+pub(crate) fn too_few_answers(
     tally: &Tally,
     what: &str,
     trouble: Option<String>,
@@ -207,7 +207,7 @@ fn too_few_answers(
 }
 
 /// Why a replica refused a request, as text for the client.
-fn describe_refusal(node: NodeId, refusal: &Refusal) -> String {
+pub(crate) fn describe_refusal(node: NodeId, refusal: &Refusal) -> String {
     match refusal {
         Refusal::WrongConfiguration => format!("{node} follows another cluster record"),
         Refusal::UnknownTable => format!("{node} does not know the table"),

@@ -101,6 +101,7 @@ mod config;
 pub mod coordinator;
 pub mod event;
 pub mod feed;
+mod index;
 mod membership;
 mod messages;
 mod node;

@@ -3,7 +3,7 @@
 //! This file has the constructor and [`NodeCore::handle`]. The handlers are in files of their own, by the source of the
 //! event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data, `membership` those
 //! of changes of members, `configurations` what these mean for operations, `registers` the requests for `register`
-//! tables, `jobs` those of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
+//! tables, `indexes` queries, `jobs` the background work of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
 //! and `status` what the core tells about itself.
 
 mod access;
@@ -13,6 +13,7 @@ mod configurations;
 mod continuity;
 mod damage;
 mod deadlines;
+mod indexes;
 mod jobs;
 mod membership;
 mod names;
@@ -420,7 +421,10 @@ impl NodeCore {
             Operation::Read(read) => {
                 self.shard.pending.rebuilds.running -= usize::from(read.is_rebuild())
             }
-            Operation::Scan(_) | Operation::Register(_) | Operation::Forward(_) => {}
+            Operation::Scan(_)
+            | Operation::Query(_)
+            | Operation::Register(_)
+            | Operation::Forward(_) => {}
         }
     }
 

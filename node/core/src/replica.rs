@@ -18,8 +18,8 @@ use crate::event::{Fence, StorageAnswer, StorageRequest};
 use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::{
     MergeAnswer, PageAnswer, PeerAccept, PeerHead, PeerMerge, PeerMessage, PeerPage,
-    PeerPageDescending, PeerPromise, PeerRead, ReadAnswer, Refusal, RelayedRequest, WireRow,
-    WireSet, out_of_line_values, wire_values,
+    PeerPageDescending, PeerPromise, PeerRead, PeerRows, ReadAnswer, Refusal, RelayedRequest,
+    RowsAnswer, WireIndexRow, WireRow, WireSet, out_of_line_values, wire_values,
 };
 use crate::turn::Turn;
 
@@ -37,6 +37,8 @@ pub enum ReplicaRequest {
     Merge(PeerMerge),
     /// Read a page.
     Page(PeerPage, Direction),
+    /// Read rows of a local index.
+    Rows(PeerRows),
     /// Promise to accept no lower ballot, and read the key.
     Promise(PeerPromise),
     /// Accept a state.
@@ -63,6 +65,8 @@ pub enum ReplicaAnswer {
     /// The answer to a request for a page: the rows, whether the range goes on after them, and the floor under
     /// which they were read.
     Page(Result<(Vec<WireRow>, bool), Refusal>, HybridTime),
+    /// The rows of a local index, and whether the range goes on after them.
+    Rows(Result<(Vec<WireIndexRow>, bool), Refusal>),
 }
 
 impl ReplicaRequest {
@@ -72,6 +76,7 @@ impl ReplicaRequest {
             Self::Read(read) => &read.head,
             Self::Merge(merge) => &merge.head,
             Self::Page(page, _) => &page.head,
+            Self::Rows(rows) => &rows.head,
             Self::Promise(promise) => &promise.head,
             Self::Accept(accept) => &accept.head,
         }
@@ -82,7 +87,7 @@ impl ReplicaRequest {
         let epoch = match self {
             Self::Promise(promise) => Some(promise.epoch),
             Self::Accept(accept) => Some(accept.epoch),
-            Self::Read(_) | Self::Merge(_) | Self::Page(..) => None,
+            Self::Read(_) | Self::Merge(_) | Self::Page(..) | Self::Rows(_) => None,
         };
         Fence { epoch, ..self.head().fence() }
     }
@@ -93,6 +98,7 @@ impl ReplicaRequest {
             Self::Read(_) | Self::Promise(_) => ReplicaAnswer::Read(Err(refusal), HybridTime::ZERO),
             Self::Merge(_) | Self::Accept(_) => ReplicaAnswer::Merge(Err(refusal)),
             Self::Page(..) => ReplicaAnswer::Page(Err(refusal), HybridTime::ZERO),
+            Self::Rows(_) => ReplicaAnswer::Rows(Err(refusal)),
         }
     }
 
@@ -102,7 +108,7 @@ impl ReplicaRequest {
             Self::Read(read) => read.takes_floor,
             Self::Page(page, _) => page.takes_floor,
             Self::Promise(_) => true,
-            Self::Merge(_) | Self::Accept(_) => false,
+            Self::Merge(_) | Self::Accept(_) | Self::Rows(_) => false,
         }
     }
 
@@ -113,6 +119,7 @@ impl ReplicaRequest {
             Self::Merge(merge) => merge.into(),
             Self::Page(page, Direction::Ascending) => page.into(),
             Self::Page(page, Direction::Descending) => PeerPageDescending(page).into(),
+            Self::Rows(rows) => Box::new(rows).into(),
             Self::Promise(promise) => promise.into(),
             Self::Accept(accept) => accept.into(),
         }
@@ -126,6 +133,7 @@ impl ReplicaAnswer {
             Self::Read(found, _) => found.as_ref().err(),
             Self::Merge(merged) => merged.as_ref().err(),
             Self::Page(page, _) => page.as_ref().err(),
+            Self::Rows(rows) => rows.as_ref().err(),
         }
     }
 
@@ -136,6 +144,7 @@ impl ReplicaAnswer {
             Self::Read(..) => Self::Read(Err(refusal), HybridTime::ZERO),
             Self::Merge(_) => Self::Merge(Err(refusal)),
             Self::Page(..) => Self::Page(Err(refusal), HybridTime::ZERO),
+            Self::Rows(_) => Self::Rows(Err(refusal)),
         }
     }
 
@@ -146,6 +155,7 @@ impl ReplicaAnswer {
             Self::Read(found, floor) => ReadAnswer { time, found, floor: sent(floor) }.into(),
             Self::Merge(merged) => MergeAnswer { time, merged }.into(),
             Self::Page(page, floor) => PageAnswer { time, page, floor: sent(floor) }.into(),
+            Self::Rows(rows) => RowsAnswer { time, rows }.into(),
         }
     }
 }
@@ -240,7 +250,8 @@ pub fn admit(
             Ok(StorageRequest::Accept { mutation: Box::new(mutation), reserved_until, learns })
         }
         // Coordinators never ask a learner for a page, because a part of the rows may be missing.
-        ReplicaRequest::Page(..) if learns => Err(Refusal::Learning),
+        ReplicaRequest::Page(..) | ReplicaRequest::Rows(_) if learns => Err(Refusal::Learning),
+        ReplicaRequest::Rows(rows) => admit_rows(record, table, rows),
         ReplicaRequest::Page(page, direction) => {
             // The configuration number and the trust of this replica hold for one virtual node, so the range must not
             // leave it.
@@ -263,6 +274,29 @@ pub fn admit(
             })
         }
     }
+}
+
+fn admit_rows(
+    record: &ClusterRecord,
+    table: &Table,
+    rows: &PeerRows,
+) -> Result<StorageRequest, Refusal> {
+    let PeerRows { head, range, rows_max } = rows;
+    // States lose the rows of an index that was dropped.
+    if table.indexes().iter().all(|index| index.id != range.index) {
+        return Err(Refusal::UnknownTable);
+    }
+    if range.to.as_ref().is_some_and(|to| *to < range.from) {
+        return Err(Refusal::Invalid);
+    }
+    let key = Key { partition: range.partition.clone(), sort: Default::default() };
+    Ok(StorageRequest::IndexRows {
+        table: table.id,
+        placement: table.placement(),
+        token: stored_key(record, head, &key)?.token(),
+        range: Box::new(range.clone()),
+        rows_max: (*rows_max as usize).clamp(1, PAGE_ROWS_MAX),
+    })
 }
 
 /// Whether a node serves the keys of a table as the learner of a joint configuration. The replicas of a sloppy table
@@ -399,6 +433,7 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
             let rows = rows.into_iter().map(wire_row).collect();
             ReplicaAnswer::Page(Ok((rows, more)), floor)
         }
+        StorageAnswer::IndexRows(rows) => ReplicaAnswer::Rows(rows.ok_or(Refusal::Unreadable)),
         StorageAnswer::Promised(Ok(promised)) => {
             let Promised { set, values, floor } = *promised;
             ReplicaAnswer::Read(Ok((set, wire_values(values))), floor)

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Range as Span;
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId, VnodeIndex};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId, Token, VnodeIndex};
 use quoit_storage::engine::Direction;
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::{
@@ -17,6 +17,8 @@ use quoit_storage::store::{
     Root, RootsCompared, Row, ScrubStep, Scrubbed, StoreFigures, Survey,
 };
 use quoit_storage::version::Dot;
+
+use crate::index::messages::{RowRange, WireIndexRow};
 
 /// Purpose of a read. Each class has its own queue in the storage worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +69,19 @@ pub enum StorageRequest {
         bytes_max: usize,
         /// Whether to return out-of-line values with their sets.
         with_values: bool,
+    },
+    /// Read rows of a local index. Answered by [`StorageAnswer::IndexRows`].
+    IndexRows {
+        /// The table of the items.
+        table: TableId,
+        /// N of the table.
+        placement: Placement,
+        /// The token of the range's partition key.
+        token: Token,
+        /// The rows that are wanted.
+        range: Box<RowRange>,
+        /// Maximum number of rows.
+        rows_max: usize,
     },
     /// Merge a mutation into its key.
     ///
@@ -337,6 +352,8 @@ pub enum StorageAnswer {
     /// The rows of a page and whether more may follow; `None` if rows may be missing, because a part of the range is
     /// damaged or distrusted here. The second field is the floor of the virtual node when the read began.
     Page(Option<(Vec<PageRow>, bool)>, HybridTime),
+    /// The rows of a local index and whether more may follow; `None` if rows may be missing, as in a page.
+    IndexRows(Option<(Vec<WireIndexRow>, bool)>),
     /// The mutation was merged, and this is the encoded set that the key will hold. Not durable yet.
     Prepared(Bytes),
     /// Result of a mutation. It is durable if the outcome is `MutationOutcome::Merged`.
@@ -413,7 +430,7 @@ impl StorageRequest {
     pub fn read_class(&self) -> Option<ReadClass> {
         match self {
             Self::Read { .. } | Self::Figures | Self::Durable => Some(ReadClass::Foreground),
-            Self::Page { .. } => Some(ReadClass::Bulk),
+            Self::Page { .. } | Self::IndexRows { .. } => Some(ReadClass::Bulk),
             Self::Gather { .. } | Self::ReadStandIns { .. } | Self::NextHints { .. } => {
                 Some(ReadClass::Handoff)
             }

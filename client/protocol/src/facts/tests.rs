@@ -10,6 +10,7 @@ use crate::activity::AskActivity;
 use crate::backup::{AskBackups, BackupQuestion, ChangeBackups, Inspection};
 use crate::change::{AskTime, ChangeKey, KeyAction, KeyCondition};
 use crate::edit::{EditAction, EditKey, ItemEdit};
+use crate::index::{ExportIndex, QueryIndex};
 use crate::members::{AskMembers, ChangeMembers, MembersChange};
 use crate::snapshot::{AskOrigins, AskSnapshots, SnapshotAction};
 use crate::*;
@@ -42,6 +43,13 @@ fn all_requests_have_the_listed_facts() {
         (|action| AskSnapshots { action }, |action| AskAccess { action, deadline_ms: 0 });
     let hello = Hello { version_min: 5, version_max: 7, cluster: None, client: name() };
     let scan = Scan { head: head(), partition: "k".into(), from: Bytes::new(), to: None, limit: 1 };
+    let query = QueryIndex {
+        scan: scan.clone(),
+        index: TableId(2),
+        is_descending: false,
+        wants_whole_values: false,
+    };
+    let export = Export { head: head(), after: None, limit: 1 };
     let create = TableChange::Create { name: name(), options: Default::default() };
     let tracking =
         vec![TrackingChange::DisableFeed, TrackingChange::DropIndex("by-day".to_owned())];
@@ -63,7 +71,9 @@ fn all_requests_have_the_listed_facts() {
         (write(Some(Bytes::new()), Expiry::Never, false).into(), "6 write Never unknown Put -"),
         (crate::ScanDescending(scan.clone()).into(), "7 read Hedged - Scan -"),
         (scan.into(), "5 read Hedged - Scan -"),
-        (Export { head: head(), after: None, limit: 1 }.into(), "5 read Hedged - Export -"),
+        (export.clone().into(), "5 read Hedged - Export -"),
+        (Box::new(query).into(), "7 read Hedged - Scan -"),
+        (Box::new(ExportIndex { export, index: TableId(2) }).into(), "7 read Hedged - Export -"),
         (ChangeTables::new(create).into(), "5 change InSequence unknown Table create_table t"),
         (
             ChangeTables::new(TableChange::Drop { name: name() }).into(),

@@ -1,22 +1,34 @@
-//! The entry that a value has in an index. Coordinators, publishers and clients derive the same one.
+//! The entry that a value has in an index, or the reason why it has none.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use std::borrow::Cow;
+
+use bytes::Bytes;
 use quoit_items::Item;
-use quoit_ring::tracking::{IndexDefinition, IndexField};
-use quoit_ring::{RingKey, SchemaKeyType};
+use quoit_ring::RingKey;
+use quoit_ring::tracking::{IndexDefinition, IndexField, IndexProjection, TRACKED_VALUE_BYTES_MAX};
 
+use super::document::Document;
+use super::{EntryContent, FieldValue, order};
 use crate::Key;
+use crate::schema::key_type;
 
 /// Maximum size of the two fields of an entry together.
-const FIELDS_BYTES_MAX: usize = 4_096;
+pub const FIELDS_BYTES_MAX: usize = 4_096;
 
-/// A value of a tracked table. It is decoded once, for all indexes.
+/// A value of a tracked table.
 #[derive(Debug)]
 pub struct IndexedValue<'a> {
     key: &'a Key,
     value: &'a Bytes,
     ring_key: RingKey,
-    item: Option<Item>,
+    content: Result<Content<'a>, NoEntry>,
+}
+
+#[derive(Debug)]
+enum Content<'a> {
+    Item(Item),
+    /// What [`IndexedValue::for_indexes`] has read, if it was called.
+    Document(Option<Document<'a>>),
 }
 
 /// The place of a value in an index.
@@ -26,62 +38,167 @@ pub struct IndexEntry {
     pub key: Key,
 }
 
-/// A value can have no entry, because its fields are too long. A write of such a value is refused.
+/// Why a value has no entry in an index. The texts complete "a value has no entry because".
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the texts say it")]
+pub enum NoEntry {
+    #[error("it is no object or array in JSON or MessagePack")]
+    NoDocument,
+    #[error("it is no item")]
+    NoItem,
+    #[error("it lacks a field of the index")]
+    MissingField,
+    #[error("a field has a type that the index does not take")]
+    WrongType,
+    #[error("an attribute of the index is empty")]
+    EmptyAttribute,
+    #[error("a number has more than 38 digits, or is outside of 1E-130 to 1E+126")]
+    UnfitNumber,
+    #[error("the fields have more than {FIELDS_BYTES_MAX} bytes together")]
+    LongFields,
+    #[error("it has more than {TRACKED_VALUE_BYTES_MAX} bytes")]
+    LargeValue,
+}
+
+/// A value has the fields of an index, but they do not fit into an entry. A write of such a value is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the fields for the index {index} have {size_bytes} bytes, and may have {FIELDS_BYTES_MAX} together"
+    "the value does not fit into the index {index}, because {cause}: change the field, or drop the index"
 )]
 pub struct UnfitField {
     index: String,
-    size_bytes: usize,
+    cause: NoEntry,
 }
 
 impl<'a> IndexedValue<'a> {
     /// The value of a key. `is_item` says that its table has a schema.
     pub fn new(key: &'a Key, value: &'a Bytes, is_item: bool, ring_key: RingKey) -> Self {
-        let item = is_item.then(|| Item::decode(value).ok()).flatten();
-        Self { key, value, ring_key, item }
+        let content = match is_item {
+            // Only a value that is older than all indexes can be so large. Events have no room for it.
+            _ if value.len() > TRACKED_VALUE_BYTES_MAX => Err(NoEntry::LargeValue),
+            true => Item::decode(value).map(Content::Item).map_err(|_| NoEntry::NoItem),
+            false => Ok(Content::Document(None)),
+        };
+        Self { key, value, ring_key, content }
     }
 
-    /// The entry in an index; `None` if the value lacks a field of the index.
+    /// Reads the fields of all these indexes in one pass. Otherwise each call of another function reads the document again.
+    #[must_use]
+    pub fn for_indexes<'i>(
+        mut self,
+        indexes: impl IntoIterator<Item = &'i IndexDefinition>,
+    ) -> Self {
+        if let Ok(Content::Document(_)) = self.content {
+            let document = Document::read(self.value, indexes.into_iter().flat_map(kept_names));
+            self.content =
+                document.map(|it| Content::Document(Some(it))).ok_or(NoEntry::NoDocument);
+        }
+        self
+    }
+
+    /// The entry in an index; `None` if the index is not meant for this value.
     pub fn entry(&self, index: &IndexDefinition) -> Result<Option<IndexEntry>, UnfitField> {
-        let field =
-            |field: Option<&IndexField>| field.map_or(Some(Vec::new()), |it| self.field(it));
-        let (Some(partition), Some(field)) = (field(index.partition()), field(index.sort.as_ref()))
-        else {
-            return Ok(None);
-        };
-        let size_bytes = partition.len() + field.len();
-        if size_bytes > FIELDS_BYTES_MAX + 2 {
-            return Err(UnfitField { index: index.name.clone(), size_bytes });
+        match self.entry_key(index) {
+            Ok(key) => Ok(Some(IndexEntry { key })),
+            Err(cause @ (NoEntry::UnfitNumber | NoEntry::LongFields)) => {
+                Err(UnfitField { index: index.name.clone(), cause })
+            }
+            Err(_) => Ok(None),
         }
-        let mut sort = BytesMut::new();
-        for byte in field {
-            sort.put_slice(if byte == 0 { &[0, u8::MAX] } else { std::slice::from_ref(&byte) });
-        }
-        sort.put_slice(&[0, 0]);
-        sort.put_u64(self.ring_key.token(&self.key.partition).0);
-        sort.put_u64(self.ring_key.token(&self.key.sort).0);
-        let partition =
-            if index.is_local() { self.key.partition.clone() } else { partition.into() };
-        Ok(Some(IndexEntry { key: Key { partition, sort: sort.freeze() } }))
     }
 
-    /// The value of the entry in a global index: the key of the item, and the projected fields.
-    pub fn entry_value(&self, _index: &IndexDefinition) -> Bytes {
-        rmp_serde::to_vec(&(self.key, self.value))
-            .expect("plain data always encodes into memory")
-            .into()
+    /// The key of the entry in an index.
+    pub fn entry_key(&self, index: &IndexDefinition) -> Result<Key, NoEntry> {
+        let fields = [index.partition(), index.sort.as_ref()];
+        let values = match self.content.as_ref().map_err(|cause| *cause)? {
+            Content::Item(item) => fields.map(|field| field.map(|it| attribute(item, it))),
+            Content::Document(read) => {
+                let document = self.document(read.as_ref(), key_names(index))?;
+                fields.map(|field| field.map(|it| document.field(name_of(it))))
+            }
+        };
+        // The least cause counts: a value that lacks one field must not be refused for the other.
+        let cause = values.iter().flatten().filter_map(|value| value.as_ref().err()).min();
+        if let Some(cause) = cause {
+            return Err(*cause);
+        }
+        let [partition, sort] = values.map(|value| value.and_then(Result::ok));
+        if partition.iter().chain(&sort).map(FieldValue::size_bytes).sum::<usize>()
+            > FIELDS_BYTES_MAX
+        {
+            return Err(NoEntry::LongFields);
+        }
+        Ok(Key {
+            partition: partition
+                .map_or_else(|| self.key.partition.clone(), |it| it.typed_bytes().into()),
+            sort: order::sort_key(sort.as_ref(), self.key, self.ring_key),
+        })
     }
 
-    fn field(&self, field: &IndexField) -> Option<Vec<u8>> {
-        let IndexField::Attribute(key) = field else { return None };
-        let key_type = match key.key_type {
-            SchemaKeyType::String => quoit_items::KeyType::String,
-            SchemaKeyType::Number => quoit_items::KeyType::Number,
-            SchemaKeyType::Binary => quoit_items::KeyType::Binary,
-        };
-        let bytes = key_type.encode(self.item.as_ref()?.get(&key.name)?)?;
-        Some([&[key.key_type as u8][..], &bytes].concat())
+    /// The value of the entry, which is an encoded [`EntryContent`].
+    pub fn entry_value(&self, index: &IndexDefinition) -> Bytes {
+        EntryContent { key: self.key.clone(), value: self.projected(index) }.encode()
     }
+
+    /// The part of the value that an index keeps, in the value's own format. It has the fields of the index, so its entry has the
+    /// same key. The key attributes of an item are left out, because the entry has the item's key.
+    pub fn projected(&self, index: &IndexDefinition) -> Bytes {
+        if index.projection == IndexProjection::All {
+            return self.value.clone();
+        }
+        let projected = match &self.content {
+            Ok(Content::Item(item)) => {
+                let kept = kept_names(index).filter_map(|it| Some((it, item.get(it)?.clone())));
+                kept.collect::<Item>().encode().expect("a part of a valid item is valid")
+            }
+            Ok(Content::Document(read)) => self
+                .document(read.as_ref(), kept_names(index))
+                .map_or(Vec::new(), |document| document.project(kept_names(index))),
+            Err(_) => Vec::new(),
+        };
+        projected.into()
+    }
+
+    /// The document that was `read`, if it has all these pointers, or else a new one.
+    fn document<'d, 'p>(
+        &self,
+        read: Option<&'d Document<'a>>,
+        pointers: impl Iterator<Item = &'p str> + Clone,
+    ) -> Result<Cow<'d, Document<'a>>, NoEntry> {
+        match read.filter(|read| pointers.clone().all(|pointer| read.covers(pointer))) {
+            Some(read) => Ok(Cow::Borrowed(read)),
+            None => Document::read(self.value, pointers).map(Cow::Owned).ok_or(NoEntry::NoDocument),
+        }
+    }
+}
+
+/// A field of an item. As in DynamoDB, it must have the type that the index names, and must not be empty.
+fn attribute(item: &Item, field: &IndexField) -> Result<FieldValue, NoEntry> {
+    let IndexField::Attribute(key) = field else { return Err(NoEntry::MissingField) };
+    let value = FieldValue::of_attribute(item.get(&key.name).ok_or(NoEntry::MissingField)?);
+    let value =
+        value.filter(|it| it.key_type() == key_type(key.key_type)).ok_or(NoEntry::WrongType)?;
+    if value.size_bytes() == 0 { Err(NoEntry::EmptyAttribute) } else { Ok(value) }
+}
+
+fn name_of(field: &IndexField) -> &str {
+    match field {
+        IndexField::Pointer(pointer) => pointer,
+        IndexField::Attribute(key) => &key.name,
+    }
+}
+
+/// The pointers or attributes that are the keys of an index.
+fn key_names(index: &IndexDefinition) -> impl Iterator<Item = &str> + Clone {
+    index.partition().into_iter().chain(&index.sort).map(name_of)
+}
+
+/// The keys of an index, and the fields that its projection names.
+fn kept_names(index: &IndexDefinition) -> impl Iterator<Item = &str> + Clone {
+    let further = match &index.projection {
+        IndexProjection::Fields(fields) => &fields[..],
+        IndexProjection::All | IndexProjection::Keys => &[],
+    };
+    key_names(index).chain(further.iter().map(String::as_str))
 }

@@ -4,6 +4,7 @@
 //! itself, because it follows the fastest clock. It is used only as long as it is near the corrected clock, and only as
 //! far as a wall clock explains its lead: restarts and reserved keys put it ahead while all clocks are right.
 
+use quoit_protocol::index::IndexPage;
 use quoit_protocol::{ClientResponse, Expiry, Failure, FailureCode, Sibling, Write};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableOptions, WallTime};
 
@@ -115,7 +116,9 @@ pub(crate) fn expiry_problem(response: &ClientResponse, cluster: &Cluster) -> Op
     let expires = |siblings: &[Sibling]| siblings.iter().any(|it| it.expires.is_some());
     let is_judged = match response {
         ClientResponse::Got(got) => expires(&got.siblings),
-        ClientResponse::Page(page) => page.items.iter().any(|item| expires(&item.siblings)),
+        ClientResponse::Page(page) | ClientResponse::IndexPage(IndexPage { page, .. }) => {
+            page.items.iter().any(|item| expires(&item.siblings))
+        }
         _ => false,
     };
     is_judged.then(|| not_done(FailureCode::NotServing, problem.clone()))

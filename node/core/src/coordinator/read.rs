@@ -318,9 +318,10 @@ impl ReadOperation {
             {
                 self.on_written_back(from, merged, turn, floors)
             }
-            ReplicaAnswer::Read(..) | ReplicaAnswer::Merge(_) | ReplicaAnswer::Page(..) => {
-                Progress::Continue
-            }
+            ReplicaAnswer::Read(..)
+            | ReplicaAnswer::Merge(_)
+            | ReplicaAnswer::Page(..)
+            | ReplicaAnswer::Rows(_) => Progress::Continue,
         }
     }
 

@@ -318,9 +318,13 @@ impl RegisterOperation {
                 self.conclude(turn, lent)
             }
             // The answer to another question: only a faulty peer sends it.
-            (_, ReplicaAnswer::Read(..) | ReplicaAnswer::Merge(_) | ReplicaAnswer::Page(..)) => {
-                Progress::Continue
-            }
+            (
+                _,
+                ReplicaAnswer::Read(..)
+                | ReplicaAnswer::Merge(_)
+                | ReplicaAnswer::Page(..)
+                | ReplicaAnswer::Rows(_),
+            ) => Progress::Continue,
         }
     }
 

@@ -27,6 +27,7 @@ mod registers;
 mod repetition;
 
 use bytes::Bytes;
+use quoit_protocol::index::IndexPage;
 use quoit_protocol::{Got, Item, Key, Page};
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId};
 use quoit_storage::engine::Direction;
@@ -113,6 +114,8 @@ pub(crate) struct ScanParts {
     pub(crate) to: Option<Bytes>,
     pub(crate) direction: Direction,
     pub(crate) limit: u32,
+    /// For a scan of a global index: the lag that its answer shows.
+    pub(crate) index_lag_ms: Option<u64>,
     pub(crate) level: Level,
     pub(crate) tally: Tally,
 }
@@ -217,9 +220,10 @@ impl ScanOperation {
                 let number = usize::from(slot - WRITE_BACK_SLOT);
                 self.on_written_back(from, number, &merged, turn)
             }
-            ReplicaAnswer::Read(..) | ReplicaAnswer::Merge(_) | ReplicaAnswer::Page(..) => {
-                Progress::Continue
-            }
+            ReplicaAnswer::Read(..)
+            | ReplicaAnswer::Merge(_)
+            | ReplicaAnswer::Page(..)
+            | ReplicaAnswer::Rows(_) => Progress::Continue,
         }
     }
 
@@ -424,8 +428,16 @@ impl ScanOperation {
         }
         let after = after.and_then(|after| StoredKey::from_bytes(after).ok());
         let after = after.map(|key| Key { partition: key.partition(), sort: key.sort() });
-        let page = Page { time: HybridTime::ZERO, items, after };
-        turn.reply(self.parts.origin, page.into());
+        let mut page = Page { time: HybridTime::ZERO, items, after };
+        let response = match self.parts.index_lag_ms {
+            Some(lag_ms) => {
+                // No client can write an entry, so its context is of no use.
+                page.items.iter_mut().for_each(|entry| entry.context = Bytes::new());
+                IndexPage { page, lag_ms }.into()
+            }
+            None => page.into(),
+        };
+        turn.reply(self.parts.origin, response);
         Progress::Done
     }
 

@@ -331,7 +331,9 @@ impl WriteOperation {
             ReplicaAnswer::Read(read, _) if from == turn.own() => {
                 return self.on_read(slot, read, turn);
             }
-            ReplicaAnswer::Read(..) | ReplicaAnswer::Page(..) => return Progress::Continue,
+            ReplicaAnswer::Read(..) | ReplicaAnswer::Page(..) | ReplicaAnswer::Rows(_) => {
+                return Progress::Continue;
+            }
         };
         // An answer to an earlier round says nothing about this round's dot and configuration. But what this node's own
         // replica has stored stays there when the configuration changes.

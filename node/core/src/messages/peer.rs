@@ -15,6 +15,7 @@ pub use crate::cluster::continuity::Life;
 pub use crate::cluster::record::messages::{
     Accept, Accepted, AskRecord, Ballot, Decided, NotMember, Prepare, Promise,
 };
+pub use crate::index::messages::{PeerRows, RowRange, RowsAnswer, WireIndexRow};
 pub use crate::messages::handshake::{PeerHello, PeerWelcome};
 pub use crate::messages::parts::{
     Refusal, WireRow, WireSet, WireValue, out_of_line_values, wire_values,
@@ -361,6 +362,8 @@ quoit_protocol::messages! {
         Task(Box<PeerTask>) = 171,
         TaskDone(Box<TaskDone>) = 172,
         Offer(Box<Offer>) = 173,
+        Rows(Box<PeerRows>) = 178,
+        RowsAnswer(RowsAnswer) = 179,
     }
 }
 
@@ -387,6 +390,8 @@ impl PeerMessage {
             | Self::Page(_)
             | Self::PageDescending(_)
             | Self::PageAnswer(_)
+            | Self::Rows(_)
+            | Self::RowsAnswer(_)
             | Self::Forward(_)
             | Self::Forwarded(_)
             | Self::Stages(_)
@@ -434,6 +439,7 @@ impl PeerMessage {
             Self::Read(read) => read.head.trace,
             Self::Merge(merge) => merge.head.trace,
             Self::Page(page) | Self::PageDescending(PeerPageDescending(page)) => page.head.trace,
+            Self::Rows(rows) => rows.head.trace,
             Self::Forward(forward) => forward.write.head.trace,
             Self::PromiseKey(promise) => promise.head.trace,
             Self::AcceptKey(accept) => accept.head.trace,
@@ -451,6 +457,7 @@ impl PeerMessage {
             Self::ReadAnswer(_)
                 | Self::MergeAnswer(_)
                 | Self::PageAnswer(_)
+                | Self::RowsAnswer(_)
                 | Self::Forwarded(_)
                 | Self::Promise(_)
                 | Self::Accepted(_)

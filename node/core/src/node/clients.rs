@@ -122,6 +122,10 @@ impl NodeCore {
             ClientRequest::ScanDescending(scan) => {
                 self.on_scan(origin, scan.0, Direction::Descending, now, effects);
             }
+            ClientRequest::QueryIndex(query) => self.on_query_index(origin, *query, now, effects),
+            ClientRequest::ExportIndex(export) => {
+                self.on_export_index(origin, *export, now, effects)
+            }
             ClientRequest::Export(export) => {
                 let id = self.new_id(origin);
                 let mut turn = turn!(self, now, effects);

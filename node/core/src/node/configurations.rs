@@ -52,6 +52,15 @@ impl NodeCore {
                     Err(failure) => turn.refuse(origin, failure),
                 }
             }
+            Operation::Query(query) if query.begins_again() => {
+                let origin = query.origin();
+                let id = self.new_id(origin);
+                let mut turn = turn!(self, now, effects);
+                match query.again(id, &turn) {
+                    Ok(parts) => self.begin_local_query(parts, now, effects),
+                    Err(failure) => turn.refuse(origin, failure),
+                }
+            }
             Operation::Read(read) if read.needs_round() => {
                 let (routing, key, stored_key, request) = read.into_round();
                 let asked = KeyRequest { routing, key, stored_key, request };
@@ -63,6 +72,7 @@ impl NodeCore {
             Operation::Write(_)
             | Operation::Read(_)
             | Operation::Scan(_)
+            | Operation::Query(_)
             | Operation::Forward(_) => {}
         }
     }

@@ -60,6 +60,13 @@ impl NodeCore {
                 let page = ReplicaRequest::Page(page.0, Direction::Descending);
                 self.serve_peer(from, request, &page, now, effects);
             }
+            PeerMessage::Rows(rows) => {
+                self.serve_peer(from, request, &ReplicaRequest::Rows(*rows), now, effects);
+            }
+            PeerMessage::RowsAnswer(answer) => {
+                self.adopt_peer_time(answer.time, now);
+                self.on_answer(from, request, ReplicaAnswer::Rows(answer.rows), now, effects);
+            }
             PeerMessage::PromiseKey(promise) => {
                 self.serve_peer(from, request, &ReplicaRequest::Promise(promise), now, effects);
             }
@@ -371,6 +378,7 @@ impl NodeCore {
             Operation::Write(_)
             | Operation::Read(_)
             | Operation::Scan(_)
+            | Operation::Query(_)
             | Operation::Register(_) => Progress::Continue,
         });
     }

@@ -163,6 +163,7 @@ impl NodeCore {
         let (id, slot) = OperationId::of_request(request);
         self.with_operation(id, now, effects, |operation, turn, _| match operation {
             Operation::Scan(scan) => scan.on_key_read(slot, response, turn),
+            Operation::Query(query) => query.on_key_read(slot, response, turn),
             _ => Progress::Continue,
         });
     }

@@ -159,6 +159,7 @@ impl NodeCore {
             | StorageAnswer::Recounted { .. }
             | StorageAnswer::Found(_)
             | StorageAnswer::Page(..)
+            | StorageAnswer::IndexRows(_)
             | StorageAnswer::Prepared(_)
             | StorageAnswer::Promised(_)
             | StorageAnswer::Saved(_)

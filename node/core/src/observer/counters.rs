@@ -124,7 +124,7 @@ impl Counters {
             ClientResponse::Written(_) | ClientResponse::Changed(_) | ClientResponse::Edited(_) => {
                 self.writes += 1
             }
-            ClientResponse::Page(_) => self.pages += 1,
+            ClientResponse::Page(_) | ClientResponse::IndexPage(_) => self.pages += 1,
             ClientResponse::Failure(failure) if failure.code == FailureCode::Overloaded => {
                 self.overloaded += 1;
             }

@@ -15,6 +15,7 @@ use crate::coordinator::register::RegisterOperation;
 use crate::coordinator::scan::ScanOperation;
 use crate::coordinator::write::WriteOperation;
 use crate::event::Fence;
+use crate::index::local::LocalQuery;
 use crate::repair::hints::Hints;
 use crate::replica::ReplicaAnswer;
 use crate::time::Instant;
@@ -25,6 +26,8 @@ pub(crate) enum Operation {
     Write(Box<WriteOperation>),
     Read(Box<ReadOperation>),
     Scan(Box<ScanOperation>),
+    /// A query of a local index.
+    Query(Box<LocalQuery>),
     /// A round for a key of a `register` table.
     Register(Box<RegisterOperation>),
     Forward(ForwardOperation),
@@ -36,6 +39,7 @@ impl Operation {
             Self::Write(write) => write.next_deadline(),
             Self::Read(read) => read.next_deadline(),
             Self::Scan(scan) => scan.next_deadline(),
+            Self::Query(query) => query.next_deadline(),
             Self::Register(round) => round.next_deadline(),
             Self::Forward(forward) => forward.next_deadline(),
         }
@@ -47,6 +51,7 @@ impl Operation {
             Self::Write(write) => Some(write.routing()),
             Self::Read(read) => Some(read.routing()),
             Self::Scan(scan) => Some(scan.routing()),
+            Self::Query(query) => Some(query.routing()),
             Self::Register(round) => Some(round.routing()),
             Self::Forward(_) => None,
         }
@@ -67,6 +72,7 @@ impl Operation {
             Self::Write(write) => write.on_new_configuration(turn),
             Self::Read(read) => read.on_new_configuration(turn),
             Self::Scan(scan) => scan.on_new_configuration(),
+            Self::Query(query) => query.on_new_configuration(),
             Self::Register(_) | Self::Forward(_) => Progress::Continue,
         }
     }
@@ -85,6 +91,7 @@ impl Operation {
                 read.on_answer(from, slot, answer, turn, lent.hedge_delays, lent.floors)
             }
             Self::Scan(scan) => scan.on_answer(from, slot, answer, turn),
+            Self::Query(query) => query.on_answer(from, answer, turn),
             Self::Register(round) => {
                 round.on_answer(from, slot, answer, turn, &mut lent.for_round())
             }
@@ -102,6 +109,7 @@ impl Operation {
             Self::Write(write) => write.on_peer_lost(node, turn),
             Self::Read(read) => read.on_peer_lost(node, turn, lent.floors),
             Self::Scan(scan) => scan.on_peer_lost(node, turn),
+            Self::Query(query) => query.on_peer_lost(node, turn),
             Self::Register(round) => round.on_peer_lost(node, turn, &mut lent.for_round()),
             Self::Forward(forward) => forward.on_peer_lost(node, turn),
         }
@@ -112,7 +120,7 @@ impl Operation {
         match self {
             Self::Write(write) => write.waits_for_lease(),
             Self::Register(round) => round.waits_for_lease(),
-            Self::Read(_) | Self::Scan(_) | Self::Forward(_) => false,
+            Self::Read(_) | Self::Scan(_) | Self::Query(_) | Self::Forward(_) => false,
         }
     }
 
@@ -121,7 +129,7 @@ impl Operation {
         match self {
             Self::Write(write) => write.on_lease(turn, lent.dots, lent.hints),
             Self::Register(round) => round.on_lease(turn, &mut lent.for_round()),
-            Self::Read(_) | Self::Scan(_) | Self::Forward(_) => Progress::Continue,
+            Self::Read(_) | Self::Scan(_) | Self::Query(_) | Self::Forward(_) => Progress::Continue,
         }
     }
 
@@ -130,6 +138,7 @@ impl Operation {
             Self::Write(write) => write.on_deadline(turn),
             Self::Read(read) => read.on_deadline(turn, lent.floors),
             Self::Scan(scan) => scan.on_deadline(turn),
+            Self::Query(query) => query.on_deadline(turn),
             Self::Register(round) => round.on_deadline(turn, &mut lent.for_round()),
             Self::Forward(forward) => forward.on_deadline(turn),
         }
@@ -221,7 +230,10 @@ impl Operations {
         let dots = self.running.values().filter_map(|(operation, _)| match operation {
             Operation::Write(write) => write.dot_time(),
             Operation::Register(round) => round.oldest_ballot(),
-            Operation::Read(_) | Operation::Scan(_) | Operation::Forward(_) => None,
+            Operation::Read(_)
+            | Operation::Scan(_)
+            | Operation::Query(_)
+            | Operation::Forward(_) => None,
         });
         dots.min()
     }
@@ -231,7 +243,10 @@ impl Operations {
         self.running.values().any(|(operation, _)| match operation {
             Operation::Write(write) => is_meant(write.routing().vnode),
             Operation::Register(round) => is_meant(round.routing().vnode),
-            Operation::Read(_) | Operation::Scan(_) | Operation::Forward(_) => false,
+            Operation::Read(_)
+            | Operation::Scan(_)
+            | Operation::Query(_)
+            | Operation::Forward(_) => false,
         })
     }
 

@@ -65,6 +65,8 @@ impl StorageRequest {
                 let page = reader.page(table, range, rows_max, bytes_max, with_values);
                 StorageAnswer::Page(page, floor)
             }
+            // The store derives no rows yet.
+            Self::IndexRows { .. } => StorageAnswer::IndexRows(None),
             Self::Figures => StorageAnswer::Figures(reader.figures()),
             Self::Durable => {
                 let lost = reader.take_loss();
@@ -266,6 +268,7 @@ impl StorageRequest {
             }
             other @ (Self::Read { .. }
             | Self::Page { .. }
+            | Self::IndexRows { .. }
             | Self::Survey { .. }
             | Self::Reconcile { .. }
             | Self::Gather { .. }

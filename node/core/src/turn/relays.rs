@@ -156,7 +156,10 @@ impl RelayedRequest {
             _ if request.head().trace.is_some() => None,
             ReplicaRequest::Merge(merge) => Some(Self::Merge(merge.clone())),
             ReplicaRequest::Accept(accept) => Some(Self::Accept(accept.clone())),
-            ReplicaRequest::Read(_) | ReplicaRequest::Page(..) | ReplicaRequest::Promise(_) => None,
+            ReplicaRequest::Read(_)
+            | ReplicaRequest::Page(..)
+            | ReplicaRequest::Rows(_)
+            | ReplicaRequest::Promise(_) => None,
         }
     }
 

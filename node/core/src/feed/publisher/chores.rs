@@ -14,13 +14,16 @@ use quoit_ring::{HybridTime, RingKey, Table, TableId};
 use crate::feed::lane::{LaneId, LaneState};
 use crate::messages::tasks::{KeyTask, LaneEvent, PutCondition, WireEventId};
 
+/// The value of an entry, and when its item expires. The entry expires then too, so queries need not wait for the event.
+type EntryValue = (Bytes, Option<HybridTime>);
+
 /// A piece of the work on a batch.
 #[derive(Debug, Clone)]
 pub(super) enum Chore {
     /// Store the events that have numbers.
     Store { feed: FeedId, last: u64, value: Bytes, expires: HybridTime },
     /// Write an entry of the index with this id or, without a value, delete it.
-    Entry(TableId, Key, Option<Bytes>),
+    Entry(TableId, Key, Option<EntryValue>),
     /// Remove the events of a key up to this one.
     Trim(Key, WireEventId),
 }
@@ -54,11 +57,11 @@ impl Chore {
                 };
                 (log, lane.batch_key(feed, last), task)
             }
-            Self::Entry(index, key, value) => (
-                index,
-                key,
-                KeyTask::Put { value, expires: None, condition: PutCondition::Before(date) },
-            ),
+            Self::Entry(index, key, value) => {
+                let (value, expires) = value.unzip();
+                let condition = PutCondition::Before(date);
+                (index, key, KeyTask::Put { value, expires: expires.flatten(), condition })
+            }
             Self::Trim(key, last) => (lane.table, key, KeyTask::Trim(last)),
         }
     }
@@ -134,7 +137,7 @@ fn note_entries(
     event: &LaneEvent,
     table: &Table,
     ring_key: RingKey,
-    entries: &mut BTreeMap<(TableId, Key), Option<Bytes>>,
+    entries: &mut BTreeMap<(TableId, Key), Option<EntryValue>>,
 ) {
     let follows = |index: &&Index| !index.definition.is_local() && index.applies_to(event.epoch);
     let indexes = table.indexes().iter().filter(follows);
@@ -143,12 +146,13 @@ fn note_entries(
     }
     let values = [(event.event.old.as_ref(), false), (event.event.new.first(), true)];
     for (sibling, is_new) in values {
-        let Some(Sibling { value, .. }) = sibling else { continue };
-        let value = IndexedValue::new(&event.event.key, value, table.schema.is_some(), ring_key);
+        let Some(Sibling { value, expires, .. }) = sibling else { continue };
+        let value = IndexedValue::new(&event.event.key, value, table.schema.is_some(), ring_key)
+            .for_indexes(indexes.clone().map(|index| &index.definition));
         for index in indexes.clone() {
             // A value that is older than the index may have fields that are too long. It has no entry.
             if let Ok(Some(entry)) = value.entry(&index.definition) {
-                let written = is_new.then(|| value.entry_value(&index.definition));
+                let written = is_new.then(|| (value.entry_value(&index.definition), *expires));
                 entries.insert((index.id, entry.key), written);
             }
         }

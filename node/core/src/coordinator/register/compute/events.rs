@@ -234,7 +234,8 @@ impl Basis<'_> {
         else {
             return Vec::new().into_iter();
         };
-        let value = IndexedValue::new(self.key, value, table.schema.is_some(), ring_key);
+        let value = IndexedValue::new(self.key, value, table.schema.is_some(), ring_key)
+            .for_indexes(self.bookkeeping.indexes().map(|index| &index.definition));
         let row = |index: &Index| match value.entry(&index.definition) {
             Ok(Some(entry)) if index.definition.is_local() => {
                 Some(Ok(IndexRow { index: index.id, sort: entry.key.sort }))

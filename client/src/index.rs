@@ -1,0 +1,235 @@
+//! Secondary indexes: find the items of a `register` table by a field of their values.
+//!
+//! ```no_run
+//! # async fn example(client: quoit_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+//! use quoit_client::index::SortRange;
+//! use quoit_client::tracking::{Awaited, IndexDefinition, IndexField, IndexKind, TrackingChange};
+//!
+//! let field = |pointer: &str| IndexField::Pointer(pointer.to_owned());
+//! let definition = IndexDefinition::new("by-user", IndexKind::Global(field("/user")), Some(field("/date")));
+//! client.change_tracking("orders", [TrackingChange::CreateIndex(definition)]).await?;
+//! client.wait_for("orders", Awaited::Index("by-user"), |_progress| ()).await?;
+//!
+//! let by_user = client.table("orders").await?.index("by-user").await?;
+//! let latest = by_user.query("ann", SortRange::of("2026"..)).descending().limit(10);
+//! for row in latest.collect().await? {
+//!     println!("{:?}: {:?}", row.key, row.value);
+//! }
+//! # Ok(()) }
+//! ```
+//!
+//! A **global** index is eventually consistent: a query may briefly show an item twice or not at all, but never a value that did not
+//! take effect. A **local** index is as consistent as a read of each key. Both need the right to read the table.
+
+mod pages;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quoit_protocol::index::{EntryContent, FIELDS_BYTES_MAX, IndexedValue};
+pub use quoit_protocol::index::{FieldValue, NoEntry, SortRange};
+use quoit_protocol::schema::{key_schema, key_type};
+use quoit_protocol::{FailureCode, Key};
+use quoit_ring::tracking::{IndexDefinition, IndexField, IndexProjection, Phase};
+use quoit_ring::{ClusterRecord, HybridTime, RingKey, TableId};
+use quoit_session::Trail;
+
+pub use self::pages::{IndexPage, IndexPages};
+use crate::items::{Item, KeySchema, KeyType};
+use crate::{Client, ReadError, Table};
+
+/// A handle for an active index, with the settings of its table's handle. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Index {
+    table: Table,
+    id: TableId,
+    definition: Arc<IndexDefinition>,
+    /// The key attributes, if the table has a schema.
+    keys: Option<Arc<KeySchema>>,
+    ring_key: RingKey,
+}
+
+/// An item as an index has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct IndexRow {
+    /// The key of the item.
+    pub key: Key,
+    /// The item's value or the projected part of it, in the same format. In a table with a schema it is an encoded [`Item`], which
+    /// always has the key attributes.
+    pub value: Bytes,
+    /// When the item expires; `None` if it does not.
+    pub expires: Option<HybridTime>,
+    /// The place of this row, for [`IndexPages::after`].
+    pub position: Key,
+}
+
+/// Why there is no handle for an index.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum IndexError {
+    /// The table has no such index. Create it, or correct the name.
+    #[error("the table {table} has no index {name:?}; {}", listed(known))]
+    Unknown {
+        /// Name of the table.
+        table: String,
+        /// The name that was asked for.
+        name: String,
+        /// The names of the table's indexes.
+        known: Vec<String>,
+    },
+    /// The index lacks the entries of older items. Wait with [`Client::wait_for`].
+    #[error("the index {name} is {phase}, and answers queries once it is active")]
+    NotActive {
+        /// Name of the index.
+        name: String,
+        /// Its progress.
+        phase: Phase,
+    },
+    /// The cluster record cannot be read, or the table was dropped.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+quoit_ring::debug_as_sentence!(IndexError);
+
+fn listed(known: &[String]) -> String {
+    if known.is_empty() { "it has none".to_owned() } else { format!("it has {}", known.join(", ")) }
+}
+
+impl Table {
+    /// Returns a handle for an index of this table. Unless this client knows the index as active, it asks for the newest record.
+    pub async fn index(&self, name: &str) -> Result<Index, IndexError> {
+        if let Ok(index) = self.index_in(&self.driver.record(), name) {
+            return Ok(index);
+        }
+        let record = Client::of_table(self).refresh_record().await?;
+        self.index_in(&record, name)
+    }
+
+    fn index_in(&self, record: &ClusterRecord, name: &str) -> Result<Index, IndexError> {
+        let dropped = || ReadError::UnknownTable { table: self.name().to_owned() };
+        let table = record.table_by_id(self.definition.id).ok_or_else(dropped)?;
+        let index = table.index(name).ok_or_else(|| IndexError::Unknown {
+            table: table.name.clone(),
+            name: name.to_owned(),
+            known: table.indexes().iter().map(|index| index.definition.name.clone()).collect(),
+        })?;
+        if index.phase != Phase::Active {
+            return Err(IndexError::NotActive { name: name.to_owned(), phase: index.phase });
+        }
+        Ok(Index {
+            table: self.clone(),
+            id: index.id,
+            definition: Arc::new(index.definition.clone()),
+            keys: table.schema.as_ref().map(|schema| Arc::new(key_schema(&schema.keys))),
+            ring_key: record.ring_key,
+        })
+    }
+}
+
+impl Index {
+    /// What the index contains.
+    pub fn definition(&self) -> &IndexDefinition {
+        &self.definition
+    }
+
+    /// The table of the items.
+    pub fn table(&self) -> &Table {
+        &self.table
+    }
+
+    /// Reads the items with this value in the index's partition field, ascending by the sort field. For a local index, `partition`
+    /// is the partition key of the items. Items with equal fields come in an order that is arbitrary, but never changes.
+    pub fn query(&self, partition: impl Into<FieldValue>, range: SortRange) -> IndexPages {
+        let partition = partition.into();
+        if let Err(error) = self.check(&partition, &range) {
+            return IndexPages::invalid(self.clone(), error);
+        }
+        let bytes = if self.definition.is_local() {
+            partition.key_bytes()
+        } else {
+            partition.typed_bytes()
+        };
+        IndexPages::query(self.clone(), bytes.into(), range.sort_keys())
+    }
+
+    /// Reads the whole index, in an order that is arbitrary, but never changes. For a local index this reads the whole table.
+    pub fn scan(&self) -> IndexPages {
+        self.scan_part(0, 1)
+    }
+
+    /// As [`Index::scan`], but only one of `parts` parts, so that several workers can share a scan. `part` counts from 0. See
+    /// [`Table::export_part`].
+    pub fn scan_part(&self, part: u32, parts: u32) -> IndexPages {
+        IndexPages::scan(self.clone(), part, parts)
+    }
+
+    fn check(&self, partition: &FieldValue, range: &SortRange) -> Result<(), ReadError> {
+        let IndexDefinition { name, sort, .. } = &*self.definition;
+        if let SortRange::Prefix(FieldValue::Number(_)) = range {
+            return Err(invalid(
+                "only strings and bytes have prefixes: ask for a range of numbers",
+            ));
+        }
+        if let Some(field) = self.definition.partition() {
+            check_value(partition, field)?;
+        }
+        let unsorted =
+            || invalid(&format!("the index {name} has no field to sort by: leave the range out"));
+        range.values().try_for_each(|value| check_value(value, sort.as_ref().ok_or_else(unsorted)?))
+    }
+
+    fn indexed<'a>(&self, key: &'a Key, value: &'a Bytes) -> IndexedValue<'a> {
+        IndexedValue::new(key, value, self.keys.is_some(), self.ring_key)
+    }
+
+    /// The row of an entry at this position.
+    fn row(
+        &self,
+        content: EntryContent,
+        expires: Option<HybridTime>,
+        position: Key,
+    ) -> Option<IndexRow> {
+        let EntryContent { key, mut value } = content;
+        if let Some(keys) =
+            self.keys.as_ref().filter(|_| self.definition.projection != IndexProjection::All)
+        {
+            let attributes = keys.decode_key(&key.partition, &key.sort)?.into_iter();
+            value = attributes
+                .chain(Item::decode(&value).ok()?)
+                .collect::<Item>()
+                .encode()
+                .ok()?
+                .into();
+        }
+        Some(IndexRow { key, value, expires, position })
+    }
+}
+
+/// Checks that entries can have this value in a field.
+fn check_value(value: &FieldValue, field: &IndexField) -> Result<(), ReadError> {
+    let (bytes, bytes_max) = (value.size_bytes(), FIELDS_BYTES_MAX);
+    match field {
+        _ if bytes > bytes_max => {
+            Err(ReadError::TooLarge { what: "a key of the index", bytes, bytes_max })
+        }
+        IndexField::Attribute(key) if key_type(key.key_type) != value.key_type() => {
+            let [wanted, given] =
+                [key_type(key.key_type), value.key_type()].map(KeyType::attribute_type);
+            Err(invalid(&format!(
+                "the attribute {} has the type {wanted} in this index, not {given}",
+                key.name
+            )))
+        }
+        IndexField::Attribute(_) | IndexField::Pointer(_) => Ok(()),
+    }
+}
+
+fn invalid(reason: &str) -> ReadError {
+    ReadError::Refused {
+        code: FailureCode::Invalid,
+        message: reason.to_owned(),
+        trail: Trail::default(),
+    }
+}
