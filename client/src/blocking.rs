@@ -17,6 +17,7 @@
 
 mod index;
 mod pages;
+mod watch;
 
 use std::io;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use tokio::runtime::{Builder, Runtime};
 
 pub use self::index::{Index, IndexPages};
 pub use self::pages::Pages;
+pub use self::watch::Watch;
 use crate::{
     Change, ChangeId, Changed, ClientBuilder, ConditionError, ConnectError, Context, IntoKey,
     KeyAction, KeyCondition, KeyPart, Profile, ReadError, Reading, ScanRange, TableError,

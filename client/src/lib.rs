@@ -48,6 +48,7 @@
 //! | make and change tables | [`Client::create_table`], [`create_table_in_datacenters`](Client::create_table_in_datacenters), [`alter_table`](Client::alter_table), [`drop_table`](Client::drop_table) |
 //! | read and write | [`Table::get`], [`put`](Table::put), [`delete`](Table::delete), [`replace`](Table::replace); many keys at once: [`Table::get_many`], [`put_many`](Table::put_many) |
 //! | read in order | [`Table::scan`] over the sort keys of one partition key, [`Table::export`] over all |
+//! | follow all changes | [`Table::watch`] and the module [`feed`] |
 //! | find items by a field of their values | [`Table::index`]; see [`index`] |
 //! | change a value | [`Table::update`], which sees all siblings; [`Table::put_if_absent`] and [`put_if_context`](Table::put_if_context), whose documentation says what they promise |
 //! | lock, count and reserve | `register` tables: [`Table::put_if_value`], [`add`](Table::add), [`delete_if_value`](Table::delete_if_value); [`Table`] says when to choose them |
@@ -84,6 +85,7 @@ mod driver;
 mod edit;
 mod error;
 mod expiry_pass;
+pub mod feed;
 mod founding;
 pub mod index;
 mod key;

@@ -22,6 +22,8 @@ pub enum Kind {
     Page,
     /// Everything else: the record, tables, status.
     Other,
+    /// Reads of feeds. Their times include the wait for an event.
+    Watch,
 }
 
 impl Kind {
@@ -32,6 +34,7 @@ impl Kind {
             Some(Label::Get) if !facts.is_write => Self::Read,
             Some(Label::Get | Label::Put | Label::Delete) => Self::Write,
             Some(Label::Scan | Label::Export) => Self::Page,
+            Some(Label::Watch) => Self::Watch,
             Some(Label::Table | Label::Status) | None => Self::Other,
         }
     }

@@ -17,9 +17,10 @@ use crate::config::{Config, Resources};
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 23] = [
+pub const TARGETS: [(&str, Target); 24] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
+    ("cursors", quoit_protocol::decoding::cursors),
     ("seen", quoit_protocol::decoding::seen),
     ("peer_messages", quoit_core::decoding::peer_messages),
     ("contexts", quoit_core::decoding::contexts),

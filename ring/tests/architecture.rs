@@ -180,6 +180,7 @@ const PURE: [(&str, &[&str]); 6] = [
     (
         "client/protocol",
         &[
+            "base64",
             "bytes",
             "crc32c",
             "rmp",

@@ -8,6 +8,7 @@ use crate::backup::{AskBackups, BackupAnswer, ChangeBackups};
 use crate::change::{AskTime, ChangeKey, Changed};
 use crate::edit::{EditKey, Edited};
 use crate::facts::{Blank, Describe, Facts, Part, Target, requests};
+use crate::feed::{LanePage, ReadLane};
 use crate::hello::{Hello, Welcome};
 use crate::index::{ExportIndex, IndexPage, QueryIndex};
 use crate::members::{AskMembers, ChangeMembers, Members};
@@ -46,6 +47,7 @@ requests! {
         ScanDescending(ScanDescending) = 29,
         ChangeBackups(ChangeBackups) = 35,
         AskBackups(AskBackups) = 36,
+        ReadLane(Box<ReadLane>) = 41,
         QueryIndex(Box<QueryIndex>) = 44,
         ExportIndex(Box<ExportIndex>) = 45,
     }
@@ -84,6 +86,7 @@ crate::messages! {
         Access(Box<AccessAnswer>) = 83,
         Edited(Box<Edited>) = 84,
         Backups(Box<BackupAnswer>) = 90,
+        Lane(LanePage) = 96,
         IndexPage(IndexPage) = 99,
     }
 }
@@ -101,6 +104,7 @@ impl ClientResponse {
             Self::Got(_)
             | Self::Written(_)
             | Self::Page(_)
+            | Self::Lane(_)
             | Self::IndexPage(_)
             | Self::Record(_)
             | Self::Failure(_)

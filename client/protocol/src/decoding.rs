@@ -5,6 +5,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use crate::feed::{Cursor, cursor};
 use crate::founding::FoundingMessage;
 use crate::frame::{BODY_BYTES_MAX, Frame, FrameError, HEADER_BYTES, put_frame, take_frame};
 use crate::{ClientRequest, ClientResponse, Seen};
@@ -72,6 +73,18 @@ pub fn seen(bytes: &[u8]) {
     out.extend_from_slice(&[0; crate::seen::CONTEXT_HASH_BYTES]);
     assert_eq!(Seen::of_context(&out).as_ref(), Some(&seen), "what is put reads back");
     assert!(seen.entries.len() * 16 <= bytes.len(), "nothing is made up");
+}
+
+/// Reads the text of a cursor, and also a text with these bytes and the right checksum. Writing the cursor must give a text of
+/// an equal one.
+pub fn cursors(bytes: &[u8]) {
+    for text in [String::from_utf8_lossy(bytes).into_owned(), cursor::sealed(bytes.to_vec())] {
+        let Ok(cursor) = text.parse::<Cursor>() else { continue };
+        assert!(
+            cursor.lanes().all(|(lane, next)| next > 0 && cursor.next_number(lane) == Some(next))
+        );
+        assert_eq!(cursor.to_string().parse(), Ok(cursor), "what is written reads back");
+    }
 }
 
 /// Makes a frame from the input of a fuzz target: its kind, then its body.

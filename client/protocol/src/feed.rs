@@ -1,10 +1,15 @@
-//! The change feed: its events, and where a lane is published.
+//! The change feed: its events, where a lane is published, and how it is read.
+
+pub(crate) mod cursor;
+mod page;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quoit_ring::tracking::Lane;
 use quoit_ring::{HybridTime, TableId, WallTime};
 use serde::{Deserialize, Serialize};
 
+pub use self::cursor::{Cursor, ParseCursorError};
+pub use self::page::{KeyFilter, LaneOutcome, LanePage, LanePosition, ReadLane};
 use crate::{Key, Sibling};
 
 /// The oldest client protocol that has feeds and indexes.

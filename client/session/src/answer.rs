@@ -116,9 +116,9 @@ impl Session {
         response: ClientResponse,
         effects: &mut Vec<Effect>,
     ) {
-        let Attempt { operation: id, node, link, .. } = self.attempts[&request];
+        let Attempt { operation: id, node, link, is_counted, .. } = self.attempts[&request];
         let pending = self.operations.get_mut(&id).expect("attempts end with their operation");
-        let is_for_keys = pending.routing.is_some();
+        let is_for_keys = pending.routing.is_some() && is_counted;
         let Request { message: asked, only_node } = &pending.operation.request;
         let routing = || pending.routing.expect("the operation was sent");
         let is_of_other_node =
@@ -156,6 +156,10 @@ impl Session {
             ClientResponse::Page(page) => {
                 let record = self.record.as_ref().expect("the operation was sent");
                 check::verify_page(&page, asked, routing(), record).map(|()| Answer::Page(page))
+            }
+            ClientResponse::Lane(page) => {
+                let record = self.record.as_ref().expect("the operation was sent");
+                check::verify_lane(&page, asked, record).map(|()| Answer::Other(page.into()))
             }
             ClientResponse::IndexPage(answer) => {
                 let record = self.record.as_ref().expect("the operation was sent");

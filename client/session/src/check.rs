@@ -3,6 +3,7 @@
 use quoit_protocol::change::{Changed, KeyCondition};
 use quoit_protocol::edit::Edited;
 use quoit_protocol::facts::Part;
+use quoit_protocol::feed::{LanePage, LanePosition};
 use quoit_protocol::frame::BODY_BYTES_MAX;
 use quoit_protocol::{
     ClientRequest, ClientResponse, Got, Item, Limits, Page, Scan, ScanDescending, Sibling,
@@ -156,6 +157,32 @@ fn verify_order(page: &Page, request: &ClientRequest) -> Result<(), AnswerFault>
     if advances { Ok(()) } else { Err(AnswerFault::Wrong("a page does not advance")) }
 }
 
+/// Checks that the page of a lane begins where it was asked to, has no gap, and has valid checksums.
+pub(crate) fn verify_lane(
+    page: &LanePage,
+    request: &ClientRequest,
+    record: &ClusterRecord,
+) -> Result<(), AnswerFault> {
+    let ClientRequest::ReadLane(read) = request else { unreachable!("the kind was checked") };
+    let begins_right = !matches!(read.from, LanePosition::Number(from) if from != page.first);
+    if !begins_right || page.first == 0 || page.next < page.first {
+        return Err(AnswerFault::Wrong("it answered with other events than were asked for"));
+    }
+    let mut numbers = page.events.iter().map(|(number, _)| *number);
+    let is_complete = read.filter.is_some() || page.events.len() as u64 == page.next - page.first;
+    if !is_complete
+        || !page.events.is_sorted_by(|a, b| a.0 < b.0)
+        || !numbers.all(|number| (page.first..page.next).contains(&number))
+    {
+        return Err(AnswerFault::Wrong("the numbers of its events have gaps or are out of order"));
+    }
+    page.events.iter().try_for_each(|(_, event)| {
+        let token = record.token(&event.key.partition);
+        verify_siblings(event.old.as_slice(), token)?;
+        verify_siblings(&event.new, token)
+    })
+}
+
 fn verify_siblings(siblings: &[Sibling], token: Token) -> Result<(), AnswerFault> {
     let good = |sibling: &Sibling| value_checksum(token, &sibling.value) == sibling.checksum;
     if siblings.iter().all(good) { Ok(()) } else { Err(AnswerFault::Damaged) }
@@ -170,6 +197,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         ClientResponse::Changed(changed) => changed.time,
         ClientResponse::Edited(edited) => edited.time,
         ClientResponse::Page(page) => page.time,
+        ClientResponse::Lane(page) => page.time,
         ClientResponse::IndexPage(answer) => answer.page.time,
         ClientResponse::Record(answer) => answer.time,
         ClientResponse::Failure(failure) => failure.time,

@@ -63,8 +63,9 @@ impl Best {
 
 impl Session {
     /// The node for a write or a change in a `register` table: the first of the key's coordinators that can be reached
-    /// and was not tried. So the writes of a key meet at one node, and do not hinder each other. `None` for reads, and
-    /// while no coordinator is connected and responsive.
+    /// and was not tried. So the writes of a key meet at one node, and do not hinder each other. The read of a lane
+    /// goes to the coordinator of the lane's state, which publishes the lane. `None` for other reads, and while no coordinator is
+    /// connected and responsive.
     pub(crate) fn choose_coordinator(
         &self,
         now: Instant,
@@ -73,7 +74,8 @@ impl Session {
         table: &Table,
     ) -> Option<Choice> {
         let pending = &self.operations[&id];
-        if !pending.operation.request.is_write() {
+        let is_watch = pending.operation.request.is_watch();
+        if !pending.operation.request.is_write() && !is_watch {
             return None;
         }
         let routing = pending.routing.expect("prepare has computed the routing");
@@ -82,6 +84,7 @@ impl Session {
         // answered `Conflict` is asked again too, because it only wants a new id for the change.
         let failure = pending.failure.as_ref();
         let is_asked_again = failure
+            .filter(|_| !is_watch)
             .is_some_and(|it| matches!(it.code, FailureCode::Overloaded | FailureCode::Conflict));
         let nodes = record.register_coordinators(routing.vnode, table.placement(), token);
         let mut able = nodes.filter_map(|node| {
@@ -93,7 +96,7 @@ impl Session {
             first @ (true, ..) => able.find(|(is_tried, ..)| !is_tried).unwrap_or(first),
             first => first,
         };
-        if pending.is_hedging() || peer.has_room() {
+        if pending.is_hedging() || is_watch || peer.has_room() {
             Some(Choice::Send(node, peer.up()?))
         } else {
             Some(Choice::Queue(vec![node]))
@@ -142,12 +145,12 @@ impl Session {
             let link = peer.and_then(Peer::up);
             return link.map_or(Choice::NoNode, |link| Choice::Send(node, link));
         }
-        let is_hedge = pending.is_hedging();
+        let ignores_room = pending.is_hedging() || pending.operation.request.is_watch();
         if let Some(node) = pending.prefer
             && let Some(peer) = self.peers.nodes.get(&node)
             && let Some(link) = peer.up()
         {
-            if !is_hedge && !peer.has_room() {
+            if !ignores_room && !peer.has_room() {
                 return Choice::Queue(vec![node]);
             }
             pending.prefer = None;
@@ -160,7 +163,7 @@ impl Session {
             for node in record.primaries(routing.vnode, table.placement()) {
                 if let Some(peer) = self.peers.nodes.get(&node) {
                     let rank = self.rank(now, pending, node, peer, record);
-                    if is_hedge || peer.has_room() {
+                    if ignores_room || peer.has_room() {
                         best.offer(rank, node, peer, || self.random.below(1 << 32));
                     } else if rank.is_some_and(|rank| rank.penalty <= TRIED) {
                         full.push(node);
@@ -176,7 +179,7 @@ impl Session {
             return Choice::Queue(full);
         }
         // No primary is connected and responsive. Any other member forwards the request to one.
-        let needs_room = pending.routing.is_some() && !is_hedge;
+        let needs_room = pending.routing.is_some() && !ignores_room;
         for (&node, peer) in &self.peers.nodes {
             let mut rank = self.rank(now, pending, node, peer, record);
             if let Some(rank) = &mut rank {

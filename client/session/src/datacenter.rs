@@ -56,8 +56,8 @@ impl Pending {
     /// The level of an operation in this table, if it is a local one.
     fn local_level(&self, table: &Table) -> Option<Level> {
         let options = &table.options;
-        // These tables ignore levels: they always ask a majority of all replicas.
-        if options.policy == ConflictPolicy::Register {
+        // These tables and all feeds ignore levels: they always ask a majority of all replicas.
+        if options.policy == ConflictPolicy::Register || self.operation.request.is_watch() {
             return None;
         }
         let is_write = self.operation.request.is_write();

@@ -23,6 +23,7 @@ pub mod calls;
 mod check;
 mod choice;
 mod datacenter;
+pub mod feed;
 mod idempotent;
 mod link;
 mod operation;

@@ -92,6 +92,18 @@ impl Request {
         matches!(self.message, ClientRequest::ChangeKey(_) | ClientRequest::EditKey(_))
     }
 
+    /// Whether the request reads a lane of a feed. Such a request costs a node little while it waits, so it counts neither
+    /// for the node's load nor for its window.
+    pub(crate) fn is_watch(&self) -> bool {
+        matches!(self.message, ClientRequest::ReadLane(_))
+    }
+
+    /// How long a node may wait for events before it answers, in microseconds.
+    pub(crate) fn wait_us(&self) -> u64 {
+        let ClientRequest::ReadLane(read) = &self.message else { return 0 };
+        u64::from(read.wait_ms) * 1_000
+    }
+
     /// The id of an edit, if its caller has chosen it. The session begins such an edit only once.
     pub(crate) fn chosen_id(&self) -> Option<ChangeId> {
         let ClientRequest::EditKey(edit) = &self.message else { return None };

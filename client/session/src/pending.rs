@@ -49,6 +49,8 @@ pub(crate) struct Attempt {
     pub(crate) sent: Instant,
     /// Whether the node was already put last because this attempt took too long.
     pub(crate) is_penalised: bool,
+    /// Whether the attempt counts for its node's `in_flight`.
+    pub(crate) is_counted: bool,
 }
 
 /// The part of the ring that a request is for. It determines the primaries, and never changes in a cluster.
@@ -155,9 +157,14 @@ impl Pending {
         self.suspect.is_some_and(|(suspect, until)| suspect == node && now < until)
     }
 
+    /// Until when nodes may wait for events instead of answering. For most requests, this is when they were submitted.
+    pub(crate) fn wait_end(&self) -> Instant {
+        self.submitted.plus_us(self.operation.request.wait_us())
+    }
+
     /// How long a node may leave an attempt unanswered before a second node is asked as well.
     pub(crate) fn hedge_after_us(&self) -> u64 {
-        let whole = self.operation.deadline.since_us(self.submitted);
+        let whole = self.operation.deadline.since_us(self.wait_end());
         let usual = (whole / HEDGE_AFTER_DIVISOR).min(HEDGE_AFTER_US_MAX);
         self.operation.retry.hedge_after_us.unwrap_or(usual).max(1)
     }
@@ -206,7 +213,7 @@ impl Pending {
     /// The deadline if no second node may be asked.
     pub(crate) fn second_node_at(&self, now: Instant) -> Instant {
         if self.operation.request.is_hedged() && self.may_retry_now() {
-            now.plus_us(self.hedge_after_us())
+            now.max(self.wait_end()).plus_us(self.hedge_after_us())
         } else if self.is_repeatable_write() && self.may_retry_now() {
             let whole = self.operation.deadline.since_us(self.submitted);
             now.plus_us((whole / SILENCE_DIVISOR).max(SILENCE_US_MIN))

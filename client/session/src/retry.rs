@@ -96,7 +96,10 @@ impl Session {
             self.ask_record(node, effects);
         }
         let is_for_keys = self.operations[&id].routing.is_some();
-        self.penalise(now, node, code, retry_after_us, is_for_keys);
+        // A node that has no room for a further watch may have room for everything else.
+        if code != FailureCode::Overloaded || !self.operations[&id].operation.request.is_watch() {
+            self.penalise(now, node, code, retry_after_us, is_for_keys);
+        }
         // The sooner a change is begun again, the fewer changes of others come in between.
         let begins_again = is_change && code == FailureCode::Conflict && !in_doubt;
         // The node may be cut off from the others. A primary that was not asked may reach more of them.

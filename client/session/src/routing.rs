@@ -24,6 +24,7 @@ impl Session {
             self.on_deadline(now, id, effects);
             return;
         }
+        let is_watch = pending.operation.request.is_watch();
         let Some(record) = self.record.clone() else {
             self.wait_for_node(id, effects);
             return;
@@ -40,7 +41,7 @@ impl Session {
             return;
         }
         let coordinator = table
-            .filter(|table| table.options.policy == ConflictPolicy::Register)
+            .filter(|table| table.options.policy == ConflictPolicy::Register || is_watch)
             .and_then(|table| self.choose_coordinator(now, id, &record, table));
         match coordinator.unwrap_or_else(|| self.choose(now, id, &record, table)) {
             Choice::Send(node, link) => self.send(now, id, node, link, &record, effects),
@@ -224,11 +225,13 @@ impl Session {
             pending.uncertain += 1;
         }
         let timer = pending.second_node_at(now);
+        let is_counted = !pending.operation.request.is_watch();
         self.set_operation_timer(id, timer);
-        self.attempts
-            .insert(request, Attempt { operation: id, node, link, sent: now, is_penalised: false });
+        let attempt =
+            Attempt { operation: id, node, link, sent: now, is_penalised: false, is_counted };
+        self.attempts.insert(request, attempt);
         let peer = self.peers.node_mut(node).expect("a chosen node is known");
-        peer.in_flight += 1;
+        peer.in_flight += u32::from(is_counted);
         effects.push(Effect::Send { link, request, message });
     }
 }
@@ -293,6 +296,10 @@ fn message(
         }
         request.id = pending.change_id.expect("prepare has chosen an id");
         request.is_repeated = pending.uncertain > 0;
+    } else if let ClientRequest::ReadLane(read) = &mut message {
+        // Rounded up, so that the first attempt waits for as long as the caller has asked.
+        let left_ms = pending.wait_end().since_us(now).div_ceil(1_000);
+        read.wait_ms = u32::try_from(left_ms).unwrap_or(read.wait_ms);
     }
     message
 }

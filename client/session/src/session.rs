@@ -21,7 +21,8 @@ pub struct Configuration {
     pub contact_points: Vec<SocketAddr>,
     /// The client's name in the nodes' logs.
     pub client: String,
-    /// Maximum number of operations in flight. Further ones fail with [`OperationError::Overloaded`].
+    /// Maximum number of operations in flight. Further ones fail with [`OperationError::Overloaded`]. Reads of feeds are counted
+    /// apart, against the same number.
     pub in_flight_max: usize,
     /// Datacenter and rack of the client. Of equally suitable nodes, those in the same rack are asked first, then
     /// those in the same datacenter.
@@ -165,6 +166,8 @@ pub struct Session {
     pub(crate) time_observed_at: Instant,
     pub(crate) peers: Peers,
     pub(crate) operations: BTreeMap<OperationId, Box<Pending>>,
+    /// Number of operations that read a lane of a feed.
+    watching: usize,
     /// Number of operations in [`Phase::Queued`].
     pub(crate) queued: usize,
     /// The operations in [`Phase::WaitingForTime`], and some that have left it since.
@@ -188,6 +191,7 @@ impl Session {
             time: HybridTime::ZERO,
             time_observed_at: Instant(0),
             operations: BTreeMap::new(),
+            watching: 0,
             queued: 0,
             waiting_for_time: BTreeSet::new(),
             attempts: BTreeMap::new(),
@@ -262,7 +266,9 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         let in_flight_max = self.configuration.in_flight_max;
-        if self.operations.len() >= in_flight_max {
+        let is_watch = what.request.is_watch();
+        let alike = if is_watch { self.watching } else { self.operations.len() - self.watching };
+        if alike >= in_flight_max {
             // If the caller repeats a change, an earlier operation may have made it. Then even this refusal must not
             // say that the change is not done (invariant 7).
             let change = what.request.repeated_change();
@@ -275,6 +281,7 @@ impl Session {
             effects.push(Effect::Complete { operation: id, outcome, service });
             return;
         }
+        self.watching += usize::from(is_watch);
         let deadline = what.deadline;
         let epoch = self.record.as_ref().map_or(Epoch(0), |record| record.epoch);
         let old = self.operations.insert(id, Box::new(Pending::new(now, epoch, what)));
@@ -366,6 +373,7 @@ impl Session {
         let pending = self.operations.remove(&id).expect("an operation completes once");
         self.timers.remove(&(pending.timer, Timer::Operation(id)));
         self.waiting_for_time.remove(&id);
+        self.watching -= usize::from(pending.operation.request.is_watch());
         for request in pending.open {
             self.forget_attempt(request);
         }
@@ -379,7 +387,7 @@ impl Session {
     pub(crate) fn forget_attempt(&mut self, request: u64) -> Option<Attempt> {
         let attempt = self.attempts.remove(&request)?;
         if let Some(peer) = self.peers.node_mut(attempt.node) {
-            peer.in_flight = peer.in_flight.saturating_sub(1);
+            peer.in_flight = peer.in_flight.saturating_sub(attempt.is_counted.into());
         }
         Some(attempt)
     }

@@ -412,6 +412,9 @@ impl State {
                 }
                 Written { time, context, dot: (1, time), acknowledged: 2 }.into()
             }
+            ClientRequest::ReadLane(_) => {
+                failure(FailureCode::Invalid, false, "it has no feeds").into()
+            }
             ClientRequest::Scan(scan) => self.scan(&scan, false),
             ClientRequest::ScanDescending(scan) => self.scan(&scan.0, true),
             ClientRequest::Export(export) => {

@@ -9,6 +9,7 @@ mod registers;
 mod replicas;
 mod tasks;
 mod values;
+mod watches;
 
 use std::sync::Arc;
 
@@ -43,6 +44,7 @@ pub(crate) use registers::{
 use replicas::{level_of, primaries_tally, strict_tally, tally_of};
 pub(crate) use replicas::{rebuild_required, reroute, reroute_scan, reroute_write};
 use values::{adopt_context_time, content_of, open_context, verify_reachable};
+pub(crate) use watches::admit_lane_read;
 
 /// Minimum time in milliseconds that a request is given; shorter deadlines are extended to it.
 const DEADLINE_MS_MIN: u32 = 1;

@@ -29,6 +29,11 @@ pub enum Event {
         /// The client's rights, from its certificate and the node's configuration.
         rights: Arc<Rights>,
     },
+    /// A client's connection has ended. Its requests may be answered all the same.
+    ClientClosed {
+        /// The connection.
+        connection: ConnectionId,
+    },
     /// A peer has sent a request or an answer. This may happen before [`Event::PeerConnected`], on a connection that
     /// the peer has opened.
     Peer {

@@ -8,7 +8,9 @@
 //! | [`outbox`] | reads the events of a state |
 //! | [`lane`] | the formats of a lane's state and of its stored batches |
 //! | [`publisher`] | publishes lanes |
+//! | [`watch`] | serves the readers of lanes |
 
 pub mod lane;
 pub mod outbox;
 pub(crate) mod publisher;
+pub(crate) mod watch;

@@ -24,6 +24,7 @@ mod status;
 mod storage;
 mod tables;
 mod timings;
+mod watches;
 
 use std::collections::BTreeMap;
 
@@ -203,6 +204,9 @@ impl NodeCore {
                     }
                 }
             }
+            Event::ClientClosed { connection } => {
+                self.shard.watches.on_client_closed(connection, &mut turn!(self, now, effects));
+            }
             Event::Peer { from, request, message } => {
                 self.on_peer(from, request, message, now, effects);
             }
@@ -265,6 +269,7 @@ impl NodeCore {
             self.shard.unacknowledged_writes.next_deadline(),
             self.shard.pending.relays.next_deadline(),
             self.shard.publishers.next_deadline(),
+            self.shard.watches.next_deadline(),
         ];
         let wakes = [consensus, continuity, Some(self.cluster.process.next_ping)]
             .into_iter()

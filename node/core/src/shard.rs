@@ -45,6 +45,7 @@ use self::register_keys::RegisterKeys;
 use crate::config::CoreConfig;
 use crate::coordinator::unacknowledged::UnacknowledgedWrites;
 use crate::feed::publisher::Publishers;
+use crate::feed::watch::Watches;
 use crate::membership::Membership;
 use crate::node::Recovered;
 use crate::random::Random;
@@ -94,6 +95,7 @@ pub(crate) struct Shard {
 
     // Feeds and indexes.
     pub(crate) publishers: Publishers,
+    pub(crate) watches: Watches,
 
     // Repair and moves.
     pub(crate) anti_entropy: AntiEntropy,
@@ -134,6 +136,7 @@ impl Shard {
 
             clock: HybridClock::recover(recovered.lease),
             pending: Pending::default(),
+            watches: Watches::default(),
             register_keys: RegisterKeys::default(),
             hedge_delays: HedgeDelays::new(config),
             floors: RaisedFloors::default(),

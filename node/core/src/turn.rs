@@ -157,6 +157,7 @@ impl Turn<'_> {
             ClientResponse::Changed(changed) => changed.time = time,
             ClientResponse::Edited(edited) => edited.time = time,
             ClientResponse::Page(page) => page.time = time,
+            ClientResponse::Lane(page) => page.time = time,
             ClientResponse::IndexPage(answer) => answer.page.time = time,
             // The coordinator of a forwarded request has named the time that it accepts.
             ClientResponse::Failure(Failure {

@@ -17,8 +17,8 @@ use quoit_protocol::feed::TRACKING_SINCE;
 use quoit_protocol::members::RESCALINGS_SINCE;
 use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, Seen, TraceId};
-use quoit_ring::ClusterRecord;
 use quoit_ring::access::Access;
+use quoit_ring::{ClusterRecord, TableId};
 
 use crate::audit::{AuditLog, AuditOutcome, Entry, Via};
 use crate::log_target;
@@ -40,6 +40,8 @@ struct InFlight {
     trace: Option<TraceId>,
     /// The line for the audit log, if the request is administrative. The outcome is filled in with the answer.
     action: Option<Box<Entry>>,
+    /// The table, if the request reads its feed.
+    watched: Option<TableId>,
 }
 
 /// All connected clients and their requests. Both maps are bounded: each request is answered once, and the core
@@ -119,6 +121,26 @@ impl Callers {
             && Seen::of_context(context).is_some_and(|seen| seen.is_of_absent_key())
         {
             context.clear();
+        }
+    }
+
+    /// Replaces the events of a feed by a refusal, if the client has lost its role while the request waited for them.
+    pub(crate) fn withhold_events(
+        &self,
+        connection: ConnectionId,
+        request: u64,
+        message: &mut ClientResponse,
+        record: Option<&ClusterRecord>,
+    ) {
+        let refusal = || {
+            let table =
+                record?.table_by_id(self.in_flight.get(&(connection, request))?.watched?)?;
+            self.connected.get(&connection)?.rights.refuse(Need::Read(&table.name))
+        };
+        if matches!(message, ClientResponse::Lane(_))
+            && let Some(reason) = refusal()
+        {
+            *message = not_done(FailureCode::Forbidden, reason).into();
         }
     }
 
@@ -210,14 +232,15 @@ impl Callers {
             Label::Get => Operation::Get,
             Label::Put => Operation::Put,
             Label::Delete => Operation::Delete,
-            Label::Scan | Label::Export => Operation::Scan,
+            Label::Scan | Label::Export | Label::Watch => Operation::Scan,
             Label::Table => Operation::Table,
             Label::Status => Operation::Status,
         };
         let action = facts
             .audit
             .map(|action| Box::new(self.entry(connection, action, message.audit_target())));
-        let in_flight = InFlight { operation, began, trace: message.trace(), action };
+        let watched = message.head().filter(|_| label == Label::Watch).map(|head| head.table);
+        let in_flight = InFlight { operation, began, trace: message.trace(), action, watched };
         self.in_flight.insert((connection, request), in_flight);
     }
 
@@ -242,13 +265,17 @@ impl Callers {
             }
             _ => None,
         };
-        let Some(InFlight { operation, began, trace, action }) =
+        let Some(InFlight { operation, began, trace, action, watched }) =
             self.in_flight.remove(&(connection, request))
         else {
             // `Hello`, `AskRecord` and `AskTime` are not tracked. A client that is refused even these has no role at
             // all: audit it as a refused connection.
             return self.note_forbidden(connection, "connect", failure);
         };
+        if watched.is_some() {
+            // The request has waited for events, so its duration would spoil the latencies.
+            return self.note_forbidden(connection, "watch", failure);
+        }
         match action {
             Some(mut entry) => {
                 entry.outcome = failure.map_or(AuditOutcome::Done, audit_outcome);

@@ -329,7 +329,7 @@ impl EventLoop {
                 }
                 Inbound::ClientClosed { connection } => {
                     self.callers.closed(connection);
-                    continue;
+                    Event::ClientClosed { connection }
                 }
                 Inbound::Gossip { from, body } => {
                     // If the queue is full, the message is dropped. Gossip repeats its messages.

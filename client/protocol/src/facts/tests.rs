@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use quoit_ring::access::AccessChange;
 use quoit_ring::backup::BackupChange;
-use quoit_ring::tracking::TrackingChange;
+use quoit_ring::tracking::{FeedId, Lane, TrackingChange};
 
 use super::*;
 use crate::access::{AccessAction, AskAccess};
@@ -10,6 +10,7 @@ use crate::activity::AskActivity;
 use crate::backup::{AskBackups, BackupQuestion, ChangeBackups, Inspection};
 use crate::change::{AskTime, ChangeKey, KeyAction, KeyCondition};
 use crate::edit::{EditAction, EditKey, ItemEdit};
+use crate::feed::{LanePosition, ReadLane};
 use crate::index::{ExportIndex, QueryIndex};
 use crate::members::{AskMembers, ChangeMembers, MembersChange};
 use crate::snapshot::{AskOrigins, AskSnapshots, SnapshotAction};
@@ -111,6 +112,10 @@ fn all_requests_have_the_listed_facts() {
         (change(KeyAction::Delete).into(), "6 write InSequence unknown Delete -"),
         (change(KeyAction::add(1, Some(1))).into(), "7 write InSequence unknown Put -"),
         (EditKey::new(TABLE, key(), edit, None).into(), "7 write InSequence unknown Delete -"),
+        (
+            Box::new(ReadLane::new(TABLE, FeedId(1), Lane(0), LanePosition::End)).into(),
+            "7 read Hedged - Watch -",
+        ),
         (AskTime {}.into(), "7 Connect Never - - -"),
         (AskOrigins {}.into(), "7 Observe Never - Status -"),
         (

@@ -30,6 +30,7 @@ mod tables;
 mod traces;
 mod unknown_writes;
 mod versions;
+mod watches;
 
 const SECOND: u64 = 1_000_000;
 const TABLE: TableId = TableId(1);

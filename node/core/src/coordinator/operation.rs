@@ -48,6 +48,8 @@ pub enum Origin {
 pub enum Job {
     /// The publishers of lanes.
     Publisher,
+    /// The reads of lanes.
+    Watch,
 }
 
 /// Whether an operation goes on after an event.

@@ -19,6 +19,8 @@ use crate::messages::tasks::LaneEvent;
 
 /// Number of events of a lane whose stored batches have the same partition key.
 pub const PARTITION_EVENTS: u64 = 1 << 16;
+/// Maximum number of events in a batch.
+pub const BATCH_EVENTS_MAX: u64 = 1_000;
 /// The number of a lane's first event.
 pub const FIRST_NUMBER: u64 = 1;
 

@@ -38,7 +38,9 @@ impl NodeCore {
             self.observer.traces.begin(origin, Some(traced), now.instant);
         }
         // Only operations on keys have a head. Their number is limited; the other requests are answered at once.
-        if let Some(head) = message.head() {
+        // Reads of lanes have a head too, but limits of their own.
+        let is_watch = matches!(message, ClientRequest::ReadLane(_));
+        if let Some(head) = message.head().filter(|_| !is_watch) {
             // A refused request counts too: background work must yield most when clients overload the node.
             self.shard.pacing.foreground.note(now.instant);
             let refused = self.node_refusal(now).or_else(|| self.connection_refusal(connection));
@@ -107,6 +109,9 @@ impl NodeCore {
             }
             ClientRequest::ChangeBackups(ask) => {
                 self.on_change_backups((connection, request), ask, now, effects);
+            }
+            ClientRequest::ReadLane(read) => {
+                self.on_read_lane((connection, request), *read, now, effects);
             }
             ClientRequest::Get(get) => self.on_get(origin, get, now, effects),
             ClientRequest::Write(write) => self.begin_write(origin, write, now, effects),
@@ -206,7 +211,7 @@ impl NodeCore {
     }
 
     /// The failure for a client that names a hidden table. To clients, such a table does not exist.
-    fn table_refusal(&self, table: TableId) -> Option<Failure> {
+    pub(super) fn table_refusal(&self, table: TableId) -> Option<Failure> {
         admission::is_hidden(table, &self.cluster).then(|| {
             not_done(
                 FailureCode::UnknownTable,

@@ -31,6 +31,7 @@ impl NodeCore {
         let mut turn = turn!(self, now, effects);
         relays::ask_unanswered(unanswered, &mut turn);
         self.shard.publishers.on_deadline(&mut turn);
+        self.shard.watches.on_deadline(&mut turn);
         let mut events = Vec::new();
         self.cluster.consensus.on_deadline(now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);

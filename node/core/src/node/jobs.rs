@@ -27,10 +27,13 @@ impl NodeCore {
                 let mut turn = turn!(self, now, effects);
                 match job {
                     Job::Publisher => self.shard.publishers.on_answer(request, answer, &mut turn),
+                    Job::Watch => self.shard.watches.on_answer(request, answer, &mut turn),
                 }
             }
             OwnMessage::Offer(offer) => self.pass_offer(offer, now, effects),
-            OwnMessage::Appended(_lane, _state) => {}
+            OwnMessage::Appended(lane, state) => {
+                self.shard.watches.on_appended(lane, &state, &mut turn!(self, now, effects));
+            }
         }
     }
 
@@ -102,7 +105,7 @@ impl NodeCore {
 
     /// Why this node begins no request of a job. Jobs have as much room again as clients: if clients could crowd them out, the lag
     /// would grow without a bound.
-    fn job_refusal(&mut self, now: Now) -> Option<Failure> {
+    pub(super) fn job_refusal(&mut self, now: Now) -> Option<Failure> {
         if self.cluster.process.draining || self.shard.membership.is_departing() {
             return self.node_refusal(now);
         }

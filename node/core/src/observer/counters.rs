@@ -11,6 +11,8 @@ pub struct Counters {
     pub writes: u64,
     /// Pages answered.
     pub pages: u64,
+    /// Events sent to the readers of feeds.
+    pub watched_events: u64,
     /// Requests that failed and are certainly not done.
     pub failed: u64,
     /// Writes whose outcome is unknown.
@@ -124,6 +126,7 @@ impl Counters {
             ClientResponse::Written(_) | ClientResponse::Changed(_) | ClientResponse::Edited(_) => {
                 self.writes += 1
             }
+            ClientResponse::Lane(page) => self.watched_events += page.events.len() as u64,
             ClientResponse::Page(_) | ClientResponse::IndexPage(_) => self.pages += 1,
             ClientResponse::Failure(failure) if failure.code == FailureCode::Overloaded => {
                 self.overloaded += 1;
@@ -148,6 +151,7 @@ impl Counters {
         let rare = [
             ("relayed_writes", self.relayed_writes),
             ("repeated_relays", self.repeated_relays),
+            ("watched_events", self.watched_events),
             ("published_events", self.published_events),
             ("publisher_failures", self.publisher_failures),
         ];

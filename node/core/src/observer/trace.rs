@@ -120,7 +120,7 @@ impl TracedRequest {
             Label::Delete => TracedOperation::Delete,
             Label::Scan => TracedOperation::Scan,
             Label::Export => TracedOperation::Export,
-            Label::Table | Label::Status => return None,
+            Label::Watch | Label::Table | Label::Status => return None,
         };
         let table = record.and_then(|record| record.table_by_id(head.table));
         let table = table.filter(|table| !table.is_hidden());

@@ -24,7 +24,6 @@ pub(crate) struct OwnRequest {
 
 /// What a job wants done with a key.
 #[derive(Debug)]
-#[allow(dead_code)]
 pub(crate) enum OwnAction {
     /// Answered by [`OwnAnswer::Task`].
     Task(KeyTask),
@@ -36,7 +35,6 @@ pub(crate) enum OwnAction {
 
 /// The answer to an [`OwnRequest`].
 #[derive(Debug)]
-#[allow(dead_code)]
 pub(crate) enum OwnAnswer {
     Task(Box<TaskDone>),
     /// The answer to a read or a scan, or the failure of any request.
@@ -52,7 +50,6 @@ pub(crate) enum OwnMessage {
     /// Work for the publisher of a lane, which may be another node.
     Offer(Offer),
     /// This node has appended a batch to a lane.
-    #[allow(dead_code)]
     Appended(LaneId, Arc<LaneState>),
 }
 

@@ -82,6 +82,7 @@ impl EventLoop {
                 self.transport.send_peer(to, request, &message);
             }
             Effect::ToClient { connection, request, mut message } => {
+                self.callers.withhold_events(connection, request, &mut message, self.core.record());
                 self.callers.end(connection, request, &message, &self.metrics);
                 self.callers.adapt(connection, &mut message);
                 self.relocation.adapt(&mut message);

@@ -1,6 +1,7 @@
 //! Tracked tables: their events, the publishers of their lanes, and their indexes.
 
 mod publishing;
+mod watching;
 
 use bytes::Bytes;
 use quoit_core::feed::lane::{Batch, FIRST_NUMBER, LaneId, LaneState};

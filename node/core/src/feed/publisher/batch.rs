@@ -3,11 +3,9 @@
 use quoit_ring::HybridTime;
 use quoit_ring::tracking::{Feed, Tracking};
 
-use crate::feed::lane::{LaneState, PARTITION_EVENTS};
+use crate::feed::lane::{BATCH_EVENTS_MAX, LaneState, PARTITION_EVENTS};
 use crate::messages::tasks::LaneEvent;
 
-/// Maximum number of events in a batch.
-const BATCH_EVENTS_MAX: u64 = 1_000;
 /// Maximum size of a batch with more than one event.
 pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
 

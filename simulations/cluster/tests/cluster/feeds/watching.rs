@@ -1,0 +1,216 @@
+//! Reads of lanes.
+
+use quoit_core::event::{ConnectionId, Event};
+use quoit_protocol::feed::{
+    KeyFilter, LaneOutcome, LanePage, LanePosition, ReadLane, lane_partition,
+};
+use quoit_protocol::{ClientResponse, Failure, FailureCode};
+use quoit_ring::NodeId;
+use quoit_ring::tracking::{Feed, FeedId, Lane};
+
+use super::{Tracked, feed, shown};
+use crate::world::{named, node, put};
+
+impl Tracked {
+    /// A read of the only lane of the latest feed.
+    fn read(&self, from: LanePosition) -> ReadLane {
+        let feed = self.tracking().feeds.last().expect("the table has had a feed").id;
+        ReadLane::new(self.table, feed, Lane(0), from)
+    }
+
+    fn send_read(&mut self, at: NodeId, mut read: ReadLane) -> u64 {
+        read.head = self.world.head(at, self.table, &read.partition);
+        read.head.deadline_ms += read.wait_ms;
+        self.world.send(at, Box::new(read))
+    }
+
+    fn lane_page(&mut self, request: u64) -> Result<LanePage, Failure> {
+        match self.world.wait(request) {
+            ClientResponse::Lane(page) => Ok(page),
+            ClientResponse::Failure(failure) => Err(failure),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn ask(&mut self, at: NodeId, read: ReadLane) -> LanePage {
+        let request = self.send_read(at, read);
+        self.lane_page(request).expect("a majority runs")
+    }
+
+    /// The nodes in the order in which they become the lane's publisher.
+    fn publishers(&self) -> Vec<NodeId> {
+        let record = self.world.record(node(1));
+        let token = record.token(&lane_partition(self.table, Lane(0)));
+        let placement = record.table_by_id(self.table).expect("it exists").placement();
+        record.register_coordinators(record.vnodes.vnode_of(token), placement, token).collect()
+    }
+
+    /// Writes these keys, so that each has a batch of its own.
+    fn write_apart(&mut self, numbers: std::ops::Range<usize>) {
+        for number in numbers {
+            self.world.put(node(1), self.table, put(named(number), "v")).expect("all nodes run");
+            self.world.run_ms(30);
+        }
+    }
+}
+
+fn waiting(read: ReadLane) -> ReadLane {
+    ReadLane { wait_ms: 10_000, ..read }
+}
+
+fn numbers(page: &LanePage) -> Vec<u64> {
+    page.events.iter().map(|(number, _)| *number).collect()
+}
+
+#[test]
+fn a_parked_read_gets_a_write_within_three_times_its_latency_and_other_nodes_follow() {
+    let mut it = Tracked::new(1, vec![feed(1)]);
+    it.write_apart(0..1);
+    it.world.run_ms(500);
+    let (nodes, read) = (it.publishers(), waiting(it.read(LanePosition::Number(2))));
+    let requests: Vec<u64> = nodes.iter().map(|at| it.send_read(*at, read.clone())).collect();
+    it.world.run_ms(2_550);
+    assert!(requests.iter().all(|request| it.world.answer(*request).is_none()));
+
+    let (began, at) = (it.world.time_us(), it.world.primaries(it.table, "k")[0]);
+    it.world.put(at, it.table, put("k", "a")).expect("all nodes run");
+    let acknowledged = it.world.time_us();
+    for (request, limit_us) in
+        requests.into_iter().zip([3 * (acknowledged - began), 150_000, 150_000])
+    {
+        let page = it.lane_page(request).expect("all nodes run");
+        assert_eq!((shown(&page.events[0].1).as_str(), page.next), ("put k:  -> a", 3));
+        assert!(it.world.time_us() - acknowledged <= limit_us);
+    }
+}
+
+#[test]
+fn every_node_returns_all_events_page_by_page_whatever_the_limits() {
+    let mut it = Tracked::new(2, vec![feed(1)]);
+    for number in 0..60 {
+        it.world.send_put(node(1), it.table, put(named(number % 7), &number.to_string()));
+        it.world.run_us(700);
+    }
+    it.world.run_ms(500);
+    let stored = it.stored_events();
+    for (at, limit, bytes_max) in [(1, 1_000, 1 << 20), (2, 7, 1 << 20), (3, 1_000, 1)] {
+        let (mut events, mut from) = (Vec::new(), LanePosition::Oldest);
+        while events.len() < 60 {
+            let page = it.ask(node(at), ReadLane { limit, bytes_max, ..it.read(from) });
+            assert_eq!(numbers(&page), Vec::from_iter(events.len() as u64 + 1..page.next));
+            assert!((1..=limit.min(bytes_max) as usize).contains(&page.events.len()));
+            from = LanePosition::Number(page.next);
+            events.extend(page.events.into_iter().map(|(_, event)| event));
+        }
+        assert_eq!(events, stored);
+    }
+}
+
+#[test]
+fn a_filtered_read_waits_for_its_key_and_passes_the_others() {
+    let mut it = Tracked::new(3, vec![feed(1)]);
+    let filter = Some(KeyFilter { partition: named(2).into(), sort: None });
+    let (at, read) = (it.publishers()[0], waiting(it.read(LanePosition::End)));
+    let request = it.send_read(at, ReadLane { filter: filter.clone(), ..read });
+    it.world.run_ms(50);
+    it.write_apart(0..5);
+    assert_eq!(numbers(&it.lane_page(request).expect("all nodes run")), [3]);
+    let page = it.ask(at, ReadLane { filter, wait_ms: 300, ..it.read(LanePosition::Number(4)) });
+    assert_eq!((page.events.len(), page.next), (0, 6));
+}
+
+#[test]
+fn a_node_with_an_outdated_tail_reads_the_state_before_it_refuses_a_number() {
+    let mut it = Tracked::new(4, vec![feed(1)]);
+    let at = it.publishers()[2];
+    assert_eq!(it.ask(at, it.read(LanePosition::End)).first, 1);
+    it.write_apart(0..3);
+    assert_eq!(numbers(&it.ask(at, it.read(LanePosition::Number(3)))), [3]);
+    it.write_apart(3..4);
+    assert_eq!(it.ask(at, it.read(LanePosition::End)).first, 5);
+    for beyond in [6, u64::MAX] {
+        let page = it.ask(at, waiting(it.read(LanePosition::Number(beyond))));
+        assert_eq!(page.outcome, LaneOutcome::BeyondEnd);
+    }
+}
+
+#[test]
+fn a_publisher_that_is_cut_off_sends_its_readers_to_other_nodes() {
+    let mut it = Tracked::new(5, vec![feed(1)]);
+    let (nodes, read) = (it.publishers(), waiting(it.read(LanePosition::Number(1))));
+    let request = it.send_read(nodes[0], read.clone());
+    it.world.run_ms(100);
+    it.world.isolate(nodes[0]);
+    assert_eq!(it.lane_page(request).map_err(|it| it.code), Err(FailureCode::Unavailable));
+    it.world.put(nodes[1], it.table, put("k", "a")).expect("a majority runs");
+    assert_eq!(numbers(&it.ask(nodes[1], read)), [1]);
+}
+
+#[test]
+fn an_expired_event_is_never_skipped_and_the_oldest_is_the_first_that_stays() {
+    let mut it = Tracked::new(6, vec![feed(1)]);
+    let mut ahead_ms = 0;
+    let mut set_clocks = |it: &mut Tracked, ms: u64| {
+        let by_ms = ms - std::mem::replace(&mut ahead_ms, ms);
+        it.world.run_ms(500);
+        it.world.ids().into_iter().for_each(|id| it.world.skew(id, by_ms as i64));
+        it.world.run_ms(11_000);
+    };
+    let bounds = |it: &mut Tracked| {
+        let page = it.ask(node(2), ReadLane { limit: 0, ..it.read(LanePosition::Oldest) });
+        (page.first, page.end)
+    };
+    it.write_apart(0..11);
+    set_clocks(&mut it, 600_000);
+    it.write_apart(11..16);
+    assert_eq!(bounds(&mut it), (1, 17));
+
+    // The first events have less than a minute left.
+    set_clocks(&mut it, Feed::RETENTION_MS - 70_000);
+    assert_eq!(bounds(&mut it), (12, 17));
+    assert_eq!(it.ask(node(3), it.read(LanePosition::Number(1))).events.len(), 16);
+
+    set_clocks(&mut it, Feed::RETENTION_MS);
+    for expired in [1, 11] {
+        let page = it.ask(node(3), it.read(LanePosition::Number(expired)));
+        assert_eq!((page.outcome, page.events.len()), (LaneOutcome::Expired, 0));
+    }
+    assert_eq!(numbers(&it.ask(node(1), it.read(LanePosition::Oldest))).first(), Some(&12));
+    set_clocks(&mut it, 2 * Feed::RETENTION_MS);
+    assert_eq!(bounds(&mut it), (17, 17));
+}
+
+#[test]
+fn parked_reads_are_limited_leave_room_for_operations_and_end_with_their_connection() {
+    let mut it = Tracked::new(7, vec![feed(1)]);
+    let read = waiting(it.read(LanePosition::Number(1)));
+    let requests: Vec<u64> = (0..10_000).map(|_| it.send_read(node(1), read.clone())).collect();
+    it.world.run_ms(50);
+    let core = it.world.core(node(1));
+    assert_eq!((core.watch_count(), core.operation_count_of(ConnectionId(1))), (4_096, 0));
+    let failure = it.lane_page(requests[4_096]).expect_err("it is one too many");
+    assert!(failure.message.contains("watches 4096 lanes"), "{failure:?}");
+
+    it.world.pass_event(node(1), Event::ClientClosed { connection: ConnectionId(1) });
+    assert_eq!(it.world.core(node(1)).watch_count(), 0);
+    let request = it.send_read(node(1), read);
+    it.world.run_ms(50);
+    it.world.core_mut(node(1)).drain();
+    assert_eq!(it.lane_page(request).map_err(|it| it.code), Err(FailureCode::NotServing));
+}
+
+#[test]
+fn a_read_of_an_unknown_lane_number_or_feed_is_refused() {
+    let mut it = Tracked::new(8, vec![feed(1)]);
+    let read = it.read(LanePosition::End);
+    for (wrong, code) in [
+        (ReadLane::new(it.table, read.feed, Lane(1), read.from), FailureCode::Invalid),
+        (ReadLane { partition: "k".into(), ..read.clone() }, FailureCode::Invalid),
+        (it.read(LanePosition::Number(0)), FailureCode::Invalid),
+        (ReadLane { feed: FeedId(99), ..read.clone() }, FailureCode::NotServing),
+    ] {
+        let request = it.send_read(node(1), wrong);
+        assert_eq!(it.lane_page(request).map_err(|it| it.code), Err(code));
+    }
+    assert_eq!(it.ask(node(1), ReadLane { feed: FeedId(0), ..read }).outcome, LaneOutcome::Expired);
+}
