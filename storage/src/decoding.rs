@@ -9,7 +9,7 @@ use quoit_ring::ConflictPolicy;
 use crate::codec;
 use crate::disk::Disk;
 use crate::engine::Sequence;
-use crate::layout::StoredKey;
+use crate::layout::{StoredKey, rows_prefix};
 use crate::log::{Log, LogError, LogOptions, RecoveredEntry};
 use crate::small_file::{self, SmallFile, SmallFileError};
 use crate::store::check_record;
@@ -61,6 +61,12 @@ pub fn stored_keys(bytes: &[u8]) {
         assert_eq!(of.hint(kind, target, time), key, "a hint is its parts");
     } else if let Some((primary, of)) = key.stand_in() {
         assert_eq!(of.stand_in_for(primary), key, "a kept write is its parts");
+    } else if let Some((time, of)) = key.due_key() {
+        assert_eq!(of.due_at(time), key, "a place on a due list is its parts");
+        check_plain(&of);
+    } else if let Some((table, row)) = key.index_row() {
+        let prefix = rows_prefix(key.token(), table, row.index);
+        assert_eq!([prefix, row.sort].concat(), bytes, "a row is its parts");
     } else if let Some((of, dot)) = key.owner() {
         assert_eq!(of.value_key(dot), key, "a key of a value is its parts");
         check_plain(&of);

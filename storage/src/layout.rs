@@ -8,6 +8,8 @@
 //! Virtual nodes and digest leaves are contiguous ranges of keys, and so are the items of a partition key, ascending
 //! by sort key.
 //!
+//! Rows of local indexes and due lists have keys of their own (see `derived`).
+//!
 //! Data for other nodes comes last: writes that this node keeps for a primary, and hints. The hints of a node ascend
 //! by time.
 //!
@@ -17,9 +19,12 @@
 //! a hint for a write that is kept: u64 2^64 - 1 | u32 2^32 - 1 | u16 17 | u64 target | u64 hybrid time | stored key
 //! ```
 
+mod derived;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::{HybridTime, NodeId, TableId, Token, VnodeCount, VnodeIndex};
 
+pub use self::derived::{due_prefix, rows_prefix};
 use crate::version::{Actor, Dot};
 
 /// Size of token, table and length.
@@ -29,6 +34,8 @@ const DOT_BYTES: usize = 16;
 const OUT_OF_LINE: u32 = 1 << 31;
 /// Marks data for other nodes, in the place of the table's id.
 const FOR_OTHERS: u32 = u32::MAX;
+/// Marks an entry that is derived from a set, in the place of the table's id.
+const DERIVED: u32 = u32::MAX - 1;
 /// Marks a write that is kept for a primary, in the place of the length.
 const KEPT_WRITE: u16 = 8;
 /// Size of the node and the time before the key of a hint.
@@ -84,14 +91,14 @@ impl StoredKey {
     /// Creates the stored key of a key's set.
     ///
     /// # Errors
-    /// The key is too long, or the table's id is 2^31 - 1 or more. (Ids count up from 1.)
+    /// The key is too long, or the table's id is 2^31 - 2 or more. (Ids count up from 1.)
     pub fn new(
         token: Token,
         table: TableId,
         partition: &[u8],
         sort: &[u8],
     ) -> Result<Self, KeyError> {
-        if partition.len() + sort.len() > KEY_BYTES_MAX || table.0 >= FOR_OTHERS & !OUT_OF_LINE {
+        if partition.len() + sort.len() > KEY_BYTES_MAX || table.0 >= DERIVED & !OUT_OF_LINE {
             return Err(KeyError);
         }
         let mut bytes = BytesMut::with_capacity(FIXED_BYTES + partition.len() + sort.len());
@@ -108,6 +115,10 @@ impl StoredKey {
         let key = Self::of(bytes);
         if key.is_for_others() {
             let is_right = key.hinted().is_some() || key.stand_in().is_some();
+            return if is_right { Ok(key) } else { Err(KeyError) };
+        }
+        if key.is_derived() {
+            let is_right = key.due_key().is_some() || key.index_row().is_some();
             return if is_right { Ok(key) } else { Err(KeyError) };
         }
         let dot_bytes = if key.is_out_of_line() { DOT_BYTES } else { 0 };
@@ -180,14 +191,14 @@ impl StoredKey {
         (is_whole && !key.is_out_of_line()).then_some(key)
     }
 
-    /// Whether this is no key's set, but an out-of-line value or data for another node.
+    /// Whether this is no key's set, but an out-of-line value, a derived entry or data for another node.
     pub fn is_out_of_line(&self) -> bool {
         self.table().0 & OUT_OF_LINE != 0
     }
 
     /// The key and the dot of an out-of-line value; `None` for any other stored key.
     pub fn owner(&self) -> Option<(Self, Dot)> {
-        if !self.is_out_of_line() || self.is_for_others() {
+        if !self.is_out_of_line() || self.is_for_others() || self.is_derived() {
             return None;
         }
         let end = self.bytes.len() - DOT_BYTES;
@@ -320,7 +331,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_key_reads_back_as_it_was_laid_out(
-            token: u64, table in 0..OUT_OF_LINE - 1,
+            token: u64, table in 0..OUT_OF_LINE - 2,
             partition in prop::collection::vec(any::<u8>(), 0..30), sort in prop::collection::vec(any::<u8>(), 0..30),
         ) {
             let key = StoredKey::new(Token(token), TableId(table), &partition, &sort).expect("short");

@@ -17,6 +17,8 @@
 //! | garbage collection | `collect` |
 //! | a change of a table's N | `labels` |
 //! | data that a fallback keeps | `stand_ins` |
+//! | due lists, rows of local indexes | `derived`, then `due` and `rows` |
+//! | feeds of `latest` and `siblings` tables | `flags` |
 //! | snapshots | `freeze` (takes one), `frozen` (reads one) |
 //!
 //! **Damage.** A damaged record of the log makes its key incomplete (see [`crate::stored`]), unless a later record of
@@ -34,8 +36,11 @@ mod access;
 mod collect;
 mod compare;
 mod delayed;
+mod derived;
 mod distrust;
+mod due;
 mod early_values;
+mod flags;
 mod flushed;
 mod freeze;
 mod frozen;
@@ -56,6 +61,7 @@ mod record;
 mod registers;
 mod replay;
 mod report;
+mod rows;
 mod runs;
 mod scan;
 mod scrub;
@@ -88,6 +94,8 @@ use vnodes::Vnodes;
 pub use collect::Collectible;
 pub use compare::{Range, Reconciliation, Root, RootsCompared, Row, Survey, Unknown};
 pub use distrust::{Distrust, PlacementSet};
+pub use due::{DueKey, DueKeys, DueSearch};
+pub use flags::{FlagChange, FlagState};
 pub use flushed::FlushedError;
 pub use frozen::{Frozen, FrozenRow, FrozenTrust, Known, Stream};
 pub use hints::{CountedHints, Hint, HintFigures, Hints};
@@ -100,6 +108,7 @@ pub use reader::{Found, PageRange, PageRow, Portion, ReadResult, Reader, StoreFi
 pub(crate) use record::check_record;
 pub use registers::Promised;
 pub use report::{OpenError, StoreReport};
+pub use rows::RowSearch;
 pub use runs::BootId;
 pub use scrub::{ScrubStep, Scrubbed};
 pub use stand_ins::FallbackWrite;
@@ -177,6 +186,8 @@ struct Shared {
     stand_in_bytes: AtomicU64,
     /// See [`Reader::set_coordinators_max`].
     coordinators_max: AtomicUsize,
+    /// The keys whose derived entries a loss may have taken.
+    underived: Mutex<Option<derived::Underived>>,
 }
 
 impl Shared {
@@ -205,7 +216,7 @@ struct Checkpoint {
     tables: Sequence,
     lease: HybridTime,
     vnodes: Vnodes,
-    /// The next start must compute the digests anew from the tables.
+    /// The next start must compute the digests and the derived entries anew from the tables.
     recount_due: bool,
     digests: Digests,
 }

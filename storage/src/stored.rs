@@ -1,7 +1,8 @@
 //! The envelope around a sibling set in the sorted tables. It detects damage, and says whether the set is complete.
 //!
 //! ```text
-//! u8 format, 1 | u8 flags (1: incomplete) | u8 placement | u32 era | u64 checksum | the encoded set
+//! u8 format, 1 | u8 marks (1: incomplete, 2: flagged as changed, 4: flagged to expire) | u8 placement | u32 era | u64 checksum
+//! | only if flagged: u64 due time | the encoded set
 //! ```
 //! The checksum covers everything else and the key, so a set under a wrong key counts as damaged. The
 //! placement of the key's table is the key's **label** (see `store::labels`). It selects the digests that count the key, so the digests can be computed
@@ -17,20 +18,48 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use quoit_ring::Placement;
+use quoit_ring::{HybridTime, Placement};
 
 use crate::codec;
 use crate::version::SiblingSet;
 
 const FORMAT: u8 = 1;
 const INCOMPLETE: u8 = 1;
+const CHANGED: u8 = 2;
+const EXPIRES: u8 = 4;
 pub(crate) const CHECKSUM_AT: usize = 7;
-/// Size of the envelope before the encoded set.
+/// Size of the envelope before the encoded set, without a flag.
 pub const ENVELOPE_BYTES: usize = 15;
 
 /// The number of losses of unknown extent so far. Sets of an earlier era than the last loss cannot be trusted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Era(pub u32);
+
+/// Says that a key of a `latest` or `siblings` table needs an event in the table's feed (see `store::flags`). Digests ignore it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Flag {
+    /// The set may have a change that is not published. No such change is earlier than this time.
+    Changed(HybridTime),
+    /// The set is published, and one of its values expires at this time.
+    Expires(HybridTime),
+}
+
+impl Flag {
+    /// The key's time on the due list.
+    pub fn due(self) -> HybridTime {
+        let (Self::Changed(due) | Self::Expires(due)) = self;
+        due
+    }
+
+    /// The flag that stands for both.
+    pub(crate) fn and(self, other: Self) -> Self {
+        let due = self.due().min(other.due());
+        match (self, other) {
+            (Self::Expires(_), Self::Expires(_)) => Self::Expires(due),
+            _ => Self::Changed(due),
+        }
+    }
+}
 
 /// The fields of an envelope besides the set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +70,8 @@ pub struct Standing {
     pub placement: Placement,
     /// The era in which the key was last complete.
     pub era: Era,
+    /// Whether the key needs an event.
+    pub flag: Option<Flag>,
 }
 
 /// An opened envelope.
@@ -58,14 +89,27 @@ pub struct Stored {
 pub struct EnvelopeError;
 
 impl Standing {
+    /// Size of the envelope before the encoded set.
+    pub(crate) fn envelope_bytes(self) -> usize {
+        ENVELOPE_BYTES + self.flag.map_or(0, |_| size_of::<u64>())
+    }
+
     /// Appends the envelope of a set to `out`. Only the same `key` opens it.
     pub fn seal_into(self, key: &[u8], set: &SiblingSet, out: &mut BytesMut) {
         let start = out.len();
         out.put_u8(FORMAT);
-        out.put_u8(if self.incomplete { INCOMPLETE } else { 0 });
+        let flagged = match self.flag {
+            None => 0,
+            Some(Flag::Changed(_)) => CHANGED,
+            Some(Flag::Expires(_)) => EXPIRES,
+        };
+        out.put_u8(flagged | if self.incomplete { INCOMPLETE } else { 0 });
         out.put_u8(self.placement.to_byte());
         out.put_u32_le(self.era.0);
         out.put_u64_le(0);
+        if let Some(flag) = self.flag {
+            out.put_u64_le(flag.due().0);
+        }
         codec::encode_into(set, out);
         let (header, set) = out[start..].split_at_mut(ENVELOPE_BYTES);
         let checksum = checksum(key, &header[..CHECKSUM_AT], set);
@@ -76,17 +120,25 @@ impl Standing {
 impl Stored {
     /// Opens the envelope of a key's set.
     pub fn open(key: &[u8], sealed: &Bytes) -> Result<Self, EnvelopeError> {
-        if sealed.len() < ENVELOPE_BYTES || sealed[0] != FORMAT || sealed[1] & !INCOMPLETE != 0 {
+        if sealed.len() < ENVELOPE_BYTES || sealed[0] != FORMAT {
             return Err(EnvelopeError);
         }
-        let set = sealed.slice(ENVELOPE_BYTES..);
+        let mut set = sealed.slice(ENVELOPE_BYTES..);
+        let mut due = || set.try_get_u64_le().map(HybridTime).map_err(|_| EnvelopeError);
+        let flag = match sealed[1] & !INCOMPLETE {
+            0 => None,
+            CHANGED => Some(Flag::Changed(due()?)),
+            EXPIRES => Some(Flag::Expires(due()?)),
+            _ => return Err(EnvelopeError),
+        };
         let mut header = &sealed[2..ENVELOPE_BYTES];
         let standing = Standing {
             incomplete: sealed[1] & INCOMPLETE != 0,
             placement: Placement::new(header.get_u8()),
             era: Era(header.get_u32_le()),
+            flag,
         };
-        if header.get_u64_le() != checksum(key, &sealed[..CHECKSUM_AT], &set) {
+        if header.get_u64_le() != checksum(key, &sealed[..CHECKSUM_AT], &sealed[ENVELOPE_BYTES..]) {
             return Err(EnvelopeError);
         }
         Ok(Self { standing, set })
@@ -102,10 +154,11 @@ pub(crate) fn checksum(key: &[u8], header: &[u8], set: &[u8]) -> u64 {
 mod tests {
     use super::*;
     use crate::version::{Actor, Content, Dot, Version};
-    use quoit_ring::HybridTime;
 
     fn sealed() -> (Stored, Bytes) {
-        let standing = Standing { incomplete: true, placement: Placement::new(3), era: Era(7) };
+        let flag = Some(Flag::Expires(HybridTime(9)));
+        let standing =
+            Standing { incomplete: true, placement: Placement::new(3), era: Era(7), flag };
         let dot = Dot { time: HybridTime(1), actor: Actor(2) };
         let content = Content::Value { bytes: Bytes::from_static(b"a value"), checksum: 3 };
         let set = SiblingSet::of(Version::new(dot, content, None));

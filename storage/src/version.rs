@@ -318,6 +318,12 @@ impl SiblingSet {
         &self.versions
     }
 
+    /// The set with tombstones in the place of its values. It merges as this set does.
+    pub fn dots(&self) -> Self {
+        let hollow = |version: &Version| Version::new(version.dot, Content::Tombstone, None);
+        Self { vector: self.vector.clone(), versions: self.versions.iter().map(hollow).collect() }
+    }
+
     /// Whether the key was never written, as far as the set tells.
     pub fn is_empty(&self) -> bool {
         self.vector.is_empty()

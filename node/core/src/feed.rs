@@ -9,7 +9,9 @@
 //! | [`lane`] | the formats of a lane's state and of its stored batches |
 //! | [`publisher`] | publishes lanes |
 //! | [`watch`] | serves the readers of lanes |
+//! | [`due`] | reports the keys whose work is overdue, and measures the lag |
 
+pub(crate) mod due;
 pub mod lane;
 pub mod outbox;
 pub(crate) mod publisher;

@@ -270,6 +270,7 @@ impl NodeCore {
             self.shard.pending.relays.next_deadline(),
             self.shard.publishers.next_deadline(),
             self.shard.watches.next_deadline(),
+            self.shard.due.next_deadline(),
         ];
         let wakes = [consensus, continuity, Some(self.cluster.process.next_ping)]
             .into_iter()

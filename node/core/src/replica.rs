@@ -459,6 +459,9 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
         | StorageAnswer::Scrubbed(_)
         | StorageAnswer::Mislabelled(_)
         | StorageAnswer::Recounted { .. }
+        | StorageAnswer::Due(_)
+        | StorageAnswer::FlagRead(_)
+        | StorageAnswer::FlagChanged(_)
         | StorageAnswer::Saved(_)
         | StorageAnswer::Collectible(_)
         | StorageAnswer::Durable { .. }

@@ -44,6 +44,7 @@ use self::raised_floors::RaisedFloors;
 use self::register_keys::RegisterKeys;
 use crate::config::CoreConfig;
 use crate::coordinator::unacknowledged::UnacknowledgedWrites;
+use crate::feed::due::DueJob;
 use crate::feed::publisher::Publishers;
 use crate::feed::watch::Watches;
 use crate::membership::Membership;
@@ -96,6 +97,7 @@ pub(crate) struct Shard {
     // Feeds and indexes.
     pub(crate) publishers: Publishers,
     pub(crate) watches: Watches,
+    pub(crate) due: DueJob,
 
     // Repair and moves.
     pub(crate) anti_entropy: AntiEntropy,
@@ -137,6 +139,7 @@ impl Shard {
             clock: HybridClock::recover(recovered.lease),
             pending: Pending::default(),
             watches: Watches::default(),
+            due: DueJob::default(),
             register_keys: RegisterKeys::default(),
             hedge_delays: HedgeDelays::new(config),
             floors: RaisedFloors::default(),

@@ -4,7 +4,7 @@
 mod execution;
 pub(crate) mod tag;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range as Span;
 
 use bytes::Bytes;
@@ -12,10 +12,12 @@ use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId, Token, 
 use quoit_storage::engine::Direction;
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::{
-    Collectible, Distrust, FallbackWrite, Hint, Hints, LabelSearch, Mislabelled, Mutation,
-    MutationOutcome, PageRow, PlacementSet, Portion, Promised, Range, ReadResult, Reconciliation,
-    Root, RootsCompared, Row, ScrubStep, Scrubbed, StoreFigures, Survey,
+    Collectible, Distrust, DueKeys, DueSearch, FallbackWrite, FlagChange, FlagState, Hint, Hints,
+    LabelSearch, Mislabelled, Mutation, MutationOutcome, PageRow, PlacementSet, Portion, Promised,
+    Range, ReadResult, Reconciliation, Root, RootsCompared, Row, ScrubStep, Scrubbed, StoreFigures,
+    Survey,
 };
+use quoit_storage::stored::Flag;
 use quoit_storage::version::Dot;
 
 use crate::index::messages::{RowRange, WireIndexRow};
@@ -302,6 +304,25 @@ pub enum StorageRequest {
         /// Indices of the leaves.
         leaves: Span<usize>,
     },
+    /// Correct the derived entries that the scrub has found wrong. Answered by [`StorageAnswer::Saved`].
+    Rederive(Vec<StoredKey>),
+    /// Take a step through the due lists of all tracked tables. Answered by [`StorageAnswer::Due`].
+    Due(Vec<DueSearch>),
+    /// Flag the changes of these tables from now on, each up to a time. Answered by [`StorageAnswer::Saved`].
+    FlagTables(BTreeMap<TableId, HybridTime>),
+    /// Read the flag of a key, with the placement of its table. Answered by [`StorageAnswer::FlagRead`].
+    ReadFlag(StoredKey, Placement),
+    /// Clear, move or set the flag of a key. Answered by [`StorageAnswer::FlagChanged`].
+    ChangeFlag {
+        /// The key.
+        key: StoredKey,
+        /// N of the key's table.
+        placement: Placement,
+        /// Conflict policy of the key's table.
+        policy: ConflictPolicy,
+        /// The reason.
+        change: Box<FlagChange>,
+    },
     /// Add and remove hints. Answered by [`StorageAnswer::Saved`].
     ChangeHints(HintChanges),
     /// Return the store's figures for status and metrics. Answered by [`StorageAnswer::Figures`].
@@ -409,6 +430,12 @@ pub enum StorageAnswer {
         /// Whether damage in the tables still hides keys of these leaves.
         hides_keys: bool,
     },
+    /// The keys that are due, in the order of the request.
+    Due(Vec<DueKeys>),
+    /// The flag of a key; `None` if the key is incomplete here.
+    FlagRead(Option<Box<FlagState>>),
+    /// The flag that the key has now, or the reason why the change may not be durable.
+    FlagChanged(Result<Option<Flag>, String>),
     /// The hints.
     Hints(Hints),
     /// How far the commit log is durable, and whether data was lost.
@@ -429,7 +456,9 @@ impl StorageRequest {
     /// writer.
     pub fn read_class(&self) -> Option<ReadClass> {
         match self {
-            Self::Read { .. } | Self::Figures | Self::Durable => Some(ReadClass::Foreground),
+            Self::Read { .. } | Self::ReadFlag(..) | Self::Figures | Self::Durable => {
+                Some(ReadClass::Foreground)
+            }
             Self::Page { .. } | Self::IndexRows { .. } => Some(ReadClass::Bulk),
             Self::Gather { .. } | Self::ReadStandIns { .. } | Self::NextHints { .. } => {
                 Some(ReadClass::Handoff)
@@ -460,6 +489,10 @@ impl StorageRequest {
             | Self::Collectible { .. }
             | Self::ChangeHints(_)
             | Self::RecountLeaves { .. }
+            | Self::Rederive(_)
+            | Self::Due(_)
+            | Self::FlagTables(_)
+            | Self::ChangeFlag { .. }
             | Self::Save { .. } => None,
         }
     }

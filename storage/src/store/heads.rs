@@ -4,7 +4,7 @@
 //! needs no read of the tables.
 //!
 //! A head is the state of its key after the last commit. Keys that are incomplete, damaged or empty, or that have
-//! out-of-line values, a due time or rows of local indexes, have no head. Rebuilds and garbage collection never use heads, because they must find out what
+//! out-of-line values, a flag, a due time or rows of local indexes, have no head. Rebuilds and garbage collection never use heads, because they must find out what
 //! the disk holds.
 //!
 //! The sets of `register` tables have long vectors, which list changes. The next state replaces them anyway, so the head

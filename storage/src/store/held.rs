@@ -6,7 +6,7 @@ use quoit_ring::{HybridTime, Placement};
 use super::heads::Head;
 use crate::codec;
 use crate::layout::StoredKey;
-use crate::stored::{Era, Standing, Stored};
+use crate::stored::{Era, Flag, Standing, Stored};
 use crate::version::{SiblingSet, VersionVector};
 
 /// The state of a key after all mutations that were prepared so far.
@@ -33,6 +33,8 @@ pub(super) struct Held {
     pub(super) is_head: bool,
     /// `set` is the state of a key in a `register` table, as a coordinator has sent it.
     pub(super) is_accepted: bool,
+    /// Whether the key needs an event (see `flags`).
+    pub(super) flag: Option<Flag>,
 }
 
 impl Held {
@@ -50,6 +52,7 @@ impl Held {
             counts_mark: false,
             is_head: false,
             is_accepted: false,
+            flag: None,
         }
     }
 
@@ -73,16 +76,23 @@ impl Held {
     pub(super) fn open(key: &StoredKey, sealed: &Bytes) -> Option<Self> {
         let Stored { standing, set: encoded } = Stored::open(key.bytes(), sealed).ok()?;
         let set = codec::decode(&encoded).ok()?;
-        let Standing { incomplete: is_marked, era, placement } = standing;
+        let Standing { incomplete: is_marked, era, placement, flag } = standing;
         let label = Some(placement);
-        Some(Self { set, encoded, label, counts_mark: is_marked, ..Self::nothing(is_marked, era) })
+        Some(Self {
+            set,
+            encoded,
+            label,
+            counts_mark: is_marked,
+            flag,
+            ..Self::nothing(is_marked, era)
+        })
     }
 
     /// The head to cache for later writes; `None` if the key needs a read of the tables next time.
     pub(super) fn head(&self) -> Option<Head> {
         let is_fit = !(self.is_marked || self.is_damaged || self.counts_mark || self.is_head);
         match self.is_accepted {
-            _ if !is_fit || self.set.is_empty() => None,
+            _ if !is_fit || self.set.is_empty() || self.flag.is_some() => None,
             true => Head::of_state(&self.set, self.era, self.label?),
             false => Head::new(&self.set, self.era, self.label?),
         }

@@ -10,7 +10,7 @@
 //!    the next start compute the digests anew, because they still count the lost keys.
 //! 3. The tables cut out the block.
 //! 4. [`Writer::report_loss`] computes the digests anew, so that exchanges with other replicas find what is missing,
-//!    and reports the loss to the core ([`Reader::take_loss`]).
+//!    and reports the loss to the core ([`Reader::take_loss`]). Lost rows and due lists are derived again (see `derived`).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -68,6 +68,7 @@ impl Writer {
         self.recount_due = true;
         self.has_unconfirmed_loss = true;
         self.is_losing = true;
+        self.lose_derived(lost);
     }
 
     /// Whether data was lost and the core has not confirmed yet that it knows. Until then, its requests to trust a
@@ -89,6 +90,7 @@ impl Writer {
         }
         // The cache may have heads of lost sets.
         self.heads.clear();
+        self.lose_derived(lost);
         // The reported damage is gone. If there is more, the next read that finds it reports it.
         *lock(&self.shared.damage) = None;
         self.is_losing = false;

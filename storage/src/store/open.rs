@@ -3,7 +3,8 @@
 //! 1. Load the checkpoint, and compare it with the tables (`replay`).
 //! 2. Open the log, and replay its records into the tables.
 //! 3. Decide what damage means: keys become incomplete, or a new era distrusts all of them.
-//! 4. Make these findings durable, before the store accepts a write.
+//! 4. After damage, derive due lists and rows of local indexes again.
+//! 5. Make these findings durable, before the store accepts a write.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -11,6 +12,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
 
+use super::derived::Underived;
+use super::due::Fronts;
 use super::heads::Heads;
 use super::log_space::flush_bytes;
 use super::promises::Promises;
@@ -18,7 +21,7 @@ use super::replay::Replay;
 use super::report::{OpenError, StoreReport};
 use super::trust::Published;
 use super::writer::Batch;
-use super::{Maintainer, Reader, Shared, StoreOptions, Writer};
+use super::{Maintainer, Reader, Shared, StoreOptions, Writer, lock};
 use crate::disk::Disk;
 use crate::engine::{Engine, Sequence};
 use crate::log::Log;
@@ -72,6 +75,7 @@ pub fn open(
         flushed: Mutex::new(None),
         stand_in_bytes: AtomicU64::new(0),
         coordinators_max: AtomicUsize::new(0),
+        underived: Mutex::new(found.must_derive.then_some(Underived::ALL)),
     });
     if options.durability == super::Durability::Group {
         log.expect_syncs();
@@ -95,6 +99,8 @@ pub fn open(
         record_block: BytesMut::new(),
         heads,
         promises: Promises::recovered(checkpoint.lease, found.is_lease_lost),
+        due_fronts: Fronts::default(),
+        flagged_tables: BTreeMap::new(),
         has_unconfirmed_loss: false,
         is_losing: false,
         poisoned: None,
@@ -107,6 +113,9 @@ pub fn open(
     }
     writer.count_stand_ins();
     writer.commit()?;
+    while !writer.continue_deriving()? {
+        writer.commit()?;
+    }
     if found.needs_checkpoint {
         save_findings(&mut writer)?;
     }
@@ -128,6 +137,8 @@ fn save_findings(writer: &mut Writer) -> Result<(), OpenError> {
     let mut checkpoint = writer.checkpoint(sequence);
     checkpoint.tables = writer.engine.persisted_sequence();
     checkpoint.save(&writer.disk)?;
+    // The commits of the start may have closed memtables. Their checkpoints are older than this one.
+    lock(&writer.shared.checkpoints).retain(|earlier| earlier.sequence >= sequence);
     writer.allow_cut(sequence);
     Ok(())
 }

@@ -25,7 +25,7 @@ use crate::codec;
 use crate::digest;
 use crate::engine::{EngineError, Pressure};
 use crate::layout::StoredKey;
-use crate::stored::{Era, Standing};
+use crate::stored::{Era, Flag, Standing};
 use crate::version::{Dot, Older, OutOfLineValue, SiblingSet, Version, VersionVector};
 use merging::Incoming;
 
@@ -44,12 +44,21 @@ pub(super) struct NewState {
     pub(super) is_marked: bool,
     /// Whether the set is the state of a key in a `register` table, as a coordinator has sent it.
     pub(super) is_accepted: bool,
+    /// Whether the key needs an event afterwards (see `flags`).
+    pub(super) flag: Option<Flag>,
 }
 
 impl NewState {
     /// A complete key without new out-of-line values.
     pub(super) fn of(set: SiblingSet) -> Self {
-        Self { set, completes: true, new_values: Vec::new(), is_marked: false, is_accepted: false }
+        Self {
+            set,
+            completes: true,
+            new_values: Vec::new(),
+            is_marked: false,
+            is_accepted: false,
+            flag: None,
+        }
     }
 }
 
@@ -184,6 +193,8 @@ impl Writer {
     fn put_if_changed(&mut self, mutation: &Mutation, held: &Held, new_state: NewState) -> Bytes {
         let Mutation { key, placement, .. } = mutation;
         let floor = self.pending_vnodes().floor_of(key.token());
+        let new_state =
+            NewState { flag: self.flag_after(mutation, held, &new_state.set), ..new_state };
         let marked = new_state.is_marked.then(|| Held {
             is_marked: true,
             is_incomplete: true,
@@ -196,6 +207,7 @@ impl Writer {
             || held.is_incomplete && new_state.completes
             || !held.set.has_same_pairs(&new_state.set)
             || !held.seen(floor).covers(new_state.set.vector())
+            || new_state.flag != held.flag
             || !new_state.new_values.is_empty();
         if changes {
             self.put(key.clone(), *placement, marked.as_ref().unwrap_or(held), new_state)
@@ -413,7 +425,7 @@ impl Writer {
         before: &Held,
         new_state: NewState,
     ) -> Bytes {
-        let NewState { set, completes, new_values, is_accepted, .. } = new_state;
+        let NewState { set, completes, new_values, is_accepted, flag, .. } = new_state;
         if before.is_damaged {
             // From now on the key has a readable record, which does not tell that it has held another state.
             let lease = self.pending_lease();
@@ -424,6 +436,7 @@ impl Writer {
         for OutOfLineValue { dot, bytes } in new_values {
             self.put_value(key.value_key(dot), placement, Some(bytes));
         }
+        let outdated = self.put_new_entries(&key, before, &set, flag);
         let is_marked = before.is_marked && !completes;
         let mut delta = digest::delta(&key, &before.set, &set);
         // The mark is a part of the digest, so anti-entropy finds an incomplete key even if its pairs equal those of
@@ -440,8 +453,9 @@ impl Writer {
         // and its virtual node is distrusted: absent keys are unknown there.
         let is_gone = set.is_empty()
             && !is_marked
+            && flag.is_none()
             && (!completes || self.pending_vnodes().trusted_from(&key, Some(placement)) == Era(0));
-        let standing = Standing { incomplete: is_marked, placement: label, era };
+        let standing = Standing { incomplete: is_marked, placement: label, era, flag };
         let record = KeyRecord::new(&key, &change, standing, &set, is_gone, &mut self.record_block);
         let encoded = record.set();
         self.batch.entries.push(BatchEntry {
@@ -455,6 +469,7 @@ impl Writer {
         for version in old_values.filter(|version| !set.holds(version.dot)) {
             self.put_value(key.value_key(version.dot), placement, None);
         }
+        outdated.into_iter().for_each(|at| self.put_value(at, Placement::NONE, None));
         let held = Held {
             set,
             encoded: encoded.clone(),
@@ -466,12 +481,13 @@ impl Writer {
             counts_mark: is_marked,
             is_head: false,
             is_accepted,
+            flag,
         };
         self.batch.overlay.insert(key, held);
         encoded
     }
 
-    /// Adds an entry to the batch that is no key's set: an out-of-line value, a hint, or data that is kept for another
+    /// Adds an entry to the batch that is no key's set: an out-of-line value, a derived entry, a hint, or data that is kept for another
     /// node. `None` removes it.
     pub(super) fn put_value(&mut self, at: StoredKey, placement: Placement, value: Option<Bytes>) {
         let record = value_record(&at, placement, value.as_ref());
@@ -491,7 +507,8 @@ impl Writer {
     ) -> Result<(), EngineError> {
         let held = Held { is_marked: true, is_incomplete: true, ..self.held(&key, placement)? };
         // Written even if the key was absent: from now on it is unknown whether it exists.
-        let new_state = NewState { completes: false, ..NewState::of(held.set.clone()) };
+        let new_state =
+            NewState { completes: false, flag: held.flag, ..NewState::of(held.set.clone()) };
         self.put(key, placement, &held, new_state);
         Ok(())
     }

@@ -20,8 +20,8 @@
 //!                    | u32 buckets, for each: u64 end, u64 XOR, i32 pairs
 //! ```
 //! Kinds 1 and 3 are reserved: never use them again. Kinds 4 and 5 are for everything that is not a key's set:
-//! out-of-line values, hints, and data that is kept for other nodes. A batch has the out-of-line values before the set
-//! that refers to them, and the ends of old ones after it.
+//! out-of-line values, derived entries, hints, and data that is kept for other nodes. A batch has the out-of-line values and
+//! the derived entries before their set, and the ends of old ones after it.
 //!
 //! **Damaged records.** The key has its own checksum, so a record that is damaged elsewhere still tells which key it
 //! was about. Records without a key are recognised by their length: 5 bytes are an era, 9 a lease, 13 trust, 17 a
@@ -42,7 +42,7 @@ use super::lost_keys::KeyRanges;
 use crate::codec;
 use crate::digest::{BUCKET_BYTES, BucketDelta, Delta, Digests};
 use crate::layout::StoredKey;
-use crate::stored::{ENVELOPE_BYTES, Era, Standing};
+use crate::stored::{Era, Standing};
 use crate::version::SiblingSet;
 
 pub(crate) use check::check_record;
@@ -150,6 +150,7 @@ pub(super) enum DamagedRecord {
 pub(super) struct KeyRecord {
     pub(super) bytes: Bytes,
     envelope_at: usize,
+    set_at: usize,
     is_gone: bool,
 }
 
@@ -168,7 +169,8 @@ impl KeyRecord {
         let former_bytes = usize::from(change.former.is_some());
         let delta_bytes = DELTA_BYTES + former_bytes + change.delta.buckets.len() * BUCKET_BYTES;
         let envelope_at = 3 + key.len() + 1 + 4 + delta_bytes;
-        let bytes = envelope_at + ENVELOPE_BYTES + codec::encoded_bytes(set);
+        let set_at = envelope_at + standing.envelope_bytes();
+        let bytes = set_at + codec::encoded_bytes(set);
         let out = match bytes <= SHARED_RECORD_BYTES_MAX {
             true => block,
             false => &mut BytesMut::with_capacity(bytes),
@@ -180,7 +182,7 @@ impl KeyRecord {
         change.put(is_gone, out);
         assert_eq!(out.len(), envelope_at, "the record is laid out as it was counted");
         standing.seal_into(key, set, out);
-        Self { bytes: out.split().freeze(), envelope_at, is_gone }
+        Self { bytes: out.split().freeze(), envelope_at, set_at, is_gone }
     }
 
     /// The envelope for the tables; `None` if the key is gone.
@@ -190,7 +192,7 @@ impl KeyRecord {
 
     /// The encoded set.
     pub(super) fn set(&self) -> Bytes {
-        self.bytes.slice(self.envelope_at + ENVELOPE_BYTES..)
+        self.bytes.slice(self.set_at..)
     }
 }
 

@@ -7,12 +7,12 @@
 //! - If records are missing, or the key of a damaged one is unknown, a new era distrusts every key.
 //! - The same holds if the checkpoint is damaged, or if the tables are not those that it was saved for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use quoit_ring::Placement;
+use quoit_ring::{Placement, Token};
 
 use super::held::Held;
 use super::record::{DamagedRecord, Record};
@@ -52,6 +52,8 @@ pub(super) struct Replay<'a> {
     incomplete: BTreeMap<StoredKey, Placement>,
     /// Out-of-line values whose last record is damaged, with their placements.
     lost_values: BTreeMap<StoredKey, Placement>,
+    /// The tokens of damaged records with rows of local indexes.
+    lost_rows: BTreeSet<Token>,
     /// Data was lost, and it is unknown under which keys.
     has_unknown_loss: bool,
     /// The last record of a lease is damaged.
@@ -72,6 +74,8 @@ pub(super) struct Replayed {
     pub(super) incomplete: BTreeMap<StoredKey, Placement>,
     /// The last lease is lost. That in the checkpoint is an earlier one.
     pub(super) is_lease_lost: bool,
+    /// Derived entries may be missing.
+    pub(super) must_derive: bool,
     /// The findings are in no checkpoint yet. Save one before the store accepts a write.
     pub(super) needs_checkpoint: bool,
     /// Checkpoints of closed memtables, with which the maintainer lets the log be cut. Ascending; empty if
@@ -97,6 +101,7 @@ impl<'a> Replay<'a> {
             checkpoint: Checkpoint::new(options.vnodes),
             incomplete: BTreeMap::new(),
             lost_values: BTreeMap::new(),
+            lost_rows: BTreeSet::new(),
             has_unknown_loss: tables_lost.is_some(),
             is_lease_lost: false,
             closed: Vec::new(),
@@ -341,6 +346,12 @@ impl<'a> Replay<'a> {
                     .damage
                     .push(format!("{damaged}: it was a hint; anti-entropy repairs the replica"));
             }
+            DamagedRecord::Key { key, .. } if key.is_derived() => {
+                self.lost_rows.extend(key.index_row().map(|_| key.token()));
+                self.report.damage.push(format!(
+                    "{damaged}: it was an entry of a due list or a local index, which is derived again"
+                ));
+            }
             DamagedRecord::Key { key, placement } => {
                 self.report
                     .damage
@@ -383,6 +394,10 @@ impl<'a> Replay<'a> {
         }
         self.report_log(recovery);
         self.find_keys_of_lost_values();
+        // Nothing here tells the rows of such a state, so a query would miss its item without knowing.
+        if self.incomplete.keys().any(|key| self.lost_rows.contains(&key.token())) {
+            self.distrust("a state was lost together with a row of a local index");
+        }
         if !self.had_checkpoint && !self.has_unknown_loss && self.report.replayed > 0 {
             self.report
                 .notes
@@ -390,10 +405,12 @@ impl<'a> Replay<'a> {
         }
         let is_damaged = !self.report.damage.is_empty();
         let is_recounted = is_damaged || self.checkpoint.recount_due;
+        let mut must_derive = false;
         if is_recounted {
             // The damaged records have changes of the digests, of the lease and of the era that nobody knows. The
             // tables tell them.
             let scanned = scan(self.engine);
+            must_derive = scanned.has_derived;
             self.checkpoint.digests = scanned.digests;
             self.checkpoint.recount_due = false;
             self.checkpoint.lease = self.checkpoint.lease.max(scanned.greatest_time);
@@ -412,6 +429,7 @@ impl<'a> Replay<'a> {
             checkpoint: self.checkpoint,
             incomplete: self.incomplete,
             is_lease_lost: self.is_lease_lost,
+            must_derive,
             needs_checkpoint,
             closed: self.closed,
             report: self.report,

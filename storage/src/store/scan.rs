@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quoit_ring::HybridTime;
 
+use super::derived::has_entries;
 use crate::codec;
 use crate::digest::{self, Digests};
 use crate::engine::Engine;
@@ -22,6 +23,8 @@ pub(super) struct Scanned {
     pub(super) greatest_era: Era,
     /// Some keys could not be read, and it is unknown which ones.
     pub(super) hides_keys: bool,
+    /// Some keys have derived entries.
+    pub(super) has_derived: bool,
 }
 
 /// Reads the whole tables. Skips what cannot be read.
@@ -36,6 +39,7 @@ pub(super) fn scan_range(engine: &dyn Engine, from: &[u8], to: Option<&[u8]>) ->
         greatest_time: HybridTime::ZERO,
         greatest_era: Era(0),
         hides_keys: false,
+        has_derived: false,
     };
     let mut unreadable = false;
     let mut from = Bytes::copy_from_slice(from);
@@ -73,6 +77,7 @@ impl Scanned {
         }
         let Stored { standing, set } = Stored::open(key.bytes(), sealed).ok()?;
         let set = codec::decode(&set).ok()?;
+        self.has_derived |= has_entries(&set, standing.flag);
         self.greatest_era = self.greatest_era.max(standing.era);
         self.greatest_time = self.greatest_time.max(set.vector().greatest());
         let mut delta = digest::delta(&key, &SiblingSet::default(), &set);

@@ -1,5 +1,5 @@
 //! The scrub: reads and verifies everything in steps of limited size. Finds damage before a client does, data of
-//! dropped tables and of virtual nodes that were handed over, and out-of-line values without a set.
+//! dropped tables and of virtual nodes that were handed over, out-of-line values without a set, and wrong derived entries.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -7,6 +7,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quoit_ring::{Placement, TableId, VnodeIndex};
 
+use super::derived::{lacks_entries, seems_surplus};
 use super::scan::scan_range;
 use super::vnodes::token_of;
 use super::{Reader, Writer, compare::Unknown};
@@ -53,6 +54,8 @@ pub struct Scrubbed {
     pub foreign: Vec<(StoredKey, Option<Placement>)>,
     /// Out-of-line values to which no set refers: the key and the dot of each.
     pub strays: Vec<(StoredKey, Dot)>,
+    /// Keys that seem to lack derived entries, and derived entries that seem surplus. Pass each to [`Writer::rederive`].
+    pub misderived: Vec<StoredKey>,
     /// Approximate size of the whole store.
     pub total_bytes: u64,
 }
@@ -64,7 +67,7 @@ impl Reader {
         let total_bytes = size.disk_bytes + self.engine.memory_bytes();
         let mut found = Scrubbed { total_bytes, ..Scrubbed::default() };
         let (mut last, mut failed) = (step.from.clone(), false);
-        let (mut with_values, mut values) = (Vec::new(), Vec::new());
+        let (mut sets, mut values, mut derived) = (Vec::new(), Vec::new(), Vec::new());
         let vnodes = self.vnodes.get().count();
         // Data for other nodes seems to be in the last virtual node, but belongs to none.
         let is_foreign = |key: &StoredKey| {
@@ -84,6 +87,10 @@ impl Reader {
             found.bytes += (bytes.len() + sealed.len()) as u64;
             last.clone_from(&bytes);
             let Ok(key) = StoredKey::from_bytes(bytes) else { return true };
+            if key.is_derived() {
+                derived.push((key, sealed));
+                return true;
+            }
             if is_foreign(&key) {
                 let stored = match key.is_out_of_line() {
                     true => None,
@@ -104,20 +111,14 @@ impl Reader {
                 // deletion takes nothing out of the digests.
                 Err(_) if is_dropped => found.dropped.push((key, Placement::new(1))),
                 Ok(stored) if stored.standing.incomplete => found.damaged.push(key),
-                Ok(stored) if codec::has_out_of_line(&stored.set) => {
-                    with_values.push((key, stored.set));
-                }
-                Ok(_) => {}
+                Ok(stored) => sets.push((key, stored)),
                 Err(_) => found.damaged.push(key),
             }
             true
         });
-        for (key, set) in with_values {
-            let mut unknown = Unknown::default();
-            let row = self.whole_row(key, set, &mut unknown);
-            found.bytes += row.map_or(0, |row| row.bytes() as u64);
-            found.damaged.append(&mut unknown.keys);
-        }
+        sets.into_iter().for_each(|(key, stored)| self.scrub_set(key, stored, &mut found));
+        derived.retain(|(at, value)| seems_surplus(&*self.engine, at, value));
+        found.misderived.extend(derived.into_iter().map(|(at, _)| at));
         values.retain(|at| self.seems_stray(at));
         found.strays = values.iter().filter_map(StoredKey::owner).collect();
         if failed {
@@ -128,6 +129,19 @@ impl Reader {
             found.until = (end < LEAVES).then(|| leaf_range(end).0);
         }
         found
+    }
+
+    /// Verifies what belongs to an intact set: its derived entries and its out-of-line values.
+    fn scrub_set(&self, key: StoredKey, stored: Stored, found: &mut Scrubbed) {
+        if lacks_entries(&*self.engine, &key, &stored) {
+            found.misderived.push(key.clone());
+        }
+        if codec::has_out_of_line(&stored.set) {
+            let mut unknown = Unknown::default();
+            let row = self.whole_row(key, stored.set, &mut unknown);
+            found.bytes += row.map_or(0, |row| row.bytes() as u64);
+            found.damaged.append(&mut unknown.keys);
+        }
     }
 
     /// The first leaf at or after `first` from whose beginning the tables can be read again. In a small store one

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
-use quoit_ring::{HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_ring::{HybridTime, NodeId, Placement, TableId, VnodeIndex};
 
 use super::distrust::PlacementSet;
+use super::due::Fronts;
 use super::heads::Heads;
 use super::held::Held;
 use super::lost_keys::KeyRanges;
@@ -100,6 +101,9 @@ pub struct Writer {
     pub(super) record_block: BytesMut,
     pub(super) heads: Heads,
     pub(super) promises: Promises,
+    pub(super) due_fronts: Fronts,
+    /// See [`Writer::flag_tables`].
+    pub(super) flagged_tables: BTreeMap<TableId, HybridTime>,
     /// See [`Writer::has_unconfirmed_loss`].
     pub(super) has_unconfirmed_loss: bool,
     /// A loss has begun ([`Writer::distrust_ranges`]), and is not reported yet.
@@ -131,7 +135,7 @@ pub(super) struct Batch {
     pub(super) accepting: Vec<VnodeIndex>,
     /// The keys that the batch changes, as they are after it.
     pub(super) overlay: BTreeMap<StoredKey, Held>,
-    /// The out-of-line values that the batch writes, or removes (`None`).
+    /// The out-of-line values and derived entries that the batch writes, or removes (`None`).
     pub(super) values: BTreeMap<StoredKey, Option<Bytes>>,
     pub(super) stand_ins: StandInChanges,
     /// The actors of the writes that this node coordinated.
@@ -422,6 +426,8 @@ impl Writer {
                     self.trees.on_changed(former, vnode);
                 }
                 self.recount_due |= change.over_damage;
+            } else if entry.key.is_derived() {
+                self.due_fronts.on_committed(&entry.key, entry.value.is_some());
             }
         }
         self.heads.prefetch(batch.overlay.keys());

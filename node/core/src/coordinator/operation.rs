@@ -50,6 +50,8 @@ pub enum Job {
     Publisher,
     /// The reads of lanes.
     Watch,
+    /// The job that reports overdue keys.
+    Due,
 }
 
 /// Whether an operation goes on after an event.

@@ -32,6 +32,7 @@ impl NodeCore {
         relays::ask_unanswered(unanswered, &mut turn);
         self.shard.publishers.on_deadline(&mut turn);
         self.shard.watches.on_deadline(&mut turn);
+        self.shard.due.on_deadline(&mut turn);
         let mut events = Vec::new();
         self.cluster.consensus.on_deadline(now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);
@@ -78,6 +79,7 @@ impl NodeCore {
             let oldest_dot = self.shard.operations.oldest_dot();
             self.shard.settling.on_deadline(
                 oldest_dot,
+                self.shard.due.earliest_flag(),
                 &mut turn,
                 &self.shard.hints,
                 &self.shard.leftover_vnodes,

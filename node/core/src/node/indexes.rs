@@ -21,7 +21,7 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let (table, vnode) = (query.scan.head.table, query.scan.head.vnode);
-        let (id, lag_ms) = (self.new_id(origin), 0);
+        let (id, lag_ms) = (self.new_id(origin), self.shard.due.lag_ms(table));
         let read =
             admission::admit_query(id, origin, query, lag_ms, &mut turn!(self, now, effects));
         self.begin_index_read(origin, (table, vnode), read, now, effects);
@@ -35,7 +35,7 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let (table, vnode) = (export.export.head.table, export.export.head.vnode);
-        let (id, lag_ms) = (self.new_id(origin), 0);
+        let (id, lag_ms) = (self.new_id(origin), self.shard.due.lag_ms(table));
         let read = admission::admit_index_export(
             id,
             origin,

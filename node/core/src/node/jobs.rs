@@ -28,6 +28,7 @@ impl NodeCore {
                 match job {
                     Job::Publisher => self.shard.publishers.on_answer(request, answer, &mut turn),
                     Job::Watch => self.shard.watches.on_answer(request, answer, &mut turn),
+                    Job::Due => self.shard.due.on_answer(request, &mut turn),
                 }
             }
             OwnMessage::Offer(offer) => self.pass_offer(offer, now, effects),

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use quoit_protocol::AskRepair;
 use quoit_protocol::activity::{Activity, Measured};
+use quoit_protocol::feed::lag_entry;
 use quoit_protocol::status::{
     DISK_FREE_BYTES, DISK_SIZE_BYTES, HintStatus, MemberStatus, NodeStatus, RepairStatus,
     StorageStatus, TableStatus, VnodeRepair,
@@ -109,6 +110,9 @@ impl NodeCore {
             counters.push((DISK_FREE_BYTES.to_owned(), space.free_bytes));
             counters.push((DISK_SIZE_BYTES.to_owned(), space.size_bytes));
         }
+        let tracked = self.record().into_iter().flat_map(|record| &record.tables);
+        let tracked = tracked.filter(|table| table.is_tracked()).map(|table| table.id);
+        counters.extend(tracked.map(|table| (lag_entry(table), self.shard.due.lag_ms(table))));
         NodeStatus {
             node: own,
             state: state.to_owned(),

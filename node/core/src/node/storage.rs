@@ -157,6 +157,9 @@ impl NodeCore {
             | StorageAnswer::Scrubbed(_)
             | StorageAnswer::Mislabelled(_)
             | StorageAnswer::Recounted { .. }
+            | StorageAnswer::Due(_)
+            | StorageAnswer::FlagRead(_)
+            | StorageAnswer::FlagChanged(_)
             | StorageAnswer::Found(_)
             | StorageAnswer::Page(..)
             | StorageAnswer::IndexRows(_)
@@ -282,6 +285,9 @@ impl NodeCore {
                 for vnode in self.shard.scrub.on_recounted(leaves, hides_keys, record) {
                     self.shard.settling.collect_vnode(vnode, now.instant);
                 }
+            }
+            (CoreTask::Due, StorageAnswer::Due(found)) => {
+                self.shard.due.on_found(found, &mut turn!(self, now, effects));
             }
             // A failure needs no retry: the next pass of the scrub finds the same keys again.
             (

@@ -67,6 +67,7 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         if events.contains(&RecordEvent::NewRecord) {
+            self.shard.due.follow(&mut turn!(self, now, effects));
             self.on_new_record(now, effects);
             self.on_configurations(now, effects);
             self.update_scrubbed_tables(now.instant);

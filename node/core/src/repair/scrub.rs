@@ -7,6 +7,7 @@
 //!   that exchanges find and send the missing keys. The keys are incomplete, and are rebuilt from the other replicas.
 //!   Until then this replica distrusts these leaves. The leaves are computed again from time to time: once
 //!   the damage is gone, everything in them counts again, and garbage is collected there.
+//! - **A wrong entry** of a due list or of a local index is derived again from its key.
 //!
 //! The same pass deletes the data of dropped tables, and of virtual nodes that this node has handed over to other
 //! members. Once there is such data, an urgent pass begins after all earlier writes. The position of the pass is saved
@@ -274,6 +275,10 @@ impl Scrub {
         }
         self.delete_dropped(found.dropped, turn);
         delete_strays(found.strays, turn);
+        if !found.misderived.is_empty() {
+            let request = StorageRequest::Rederive(found.misderived);
+            turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
+        }
         handed_over::delete(found.foreign, turn, leftover_vnodes);
         let hidden =
             found.hidden.filter(|leaves| !handed_over::has_all(leaves, turn, leftover_vnodes));

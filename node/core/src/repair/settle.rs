@@ -48,6 +48,9 @@
 //! neither late messages nor other replicas that are being refilled can bring back deleted values. Only what is
 //! merged after that counts for the refill.
 //!
+//! **Feeds** of `latest` and `siblings` tables take every change up to a floor for published. So a replica promises no time at or
+//! after its earliest flag.
+//!
 //! **A replica that is away** delays the round, for as long as it takes. Age alone never deletes anything.
 //!
 //! **While members join and leave** (see `membership`), all of this holds for the owners of one configuration of a
@@ -114,6 +117,8 @@ pub(crate) struct Settling {
     /// Virtual nodes that have caught up for every placement, with the floor to raise them to.
     caught_up: BTreeMap<VnodeIndex, HybridTime>,
     collection: GarbageCollection,
+    /// This node promises no time at or after this one.
+    earliest_flag: Option<HybridTime>,
 }
 
 /// A request to the storage worker or to a peer that is not answered yet.
@@ -147,6 +152,7 @@ impl Settling {
             catching_up: BTreeMap::new(),
             caught_up: BTreeMap::new(),
             collection: GarbageCollection::new(now),
+            earliest_flag: None,
         }
     }
 
@@ -165,15 +171,17 @@ impl Settling {
     }
 
     /// Raises floors that have caught up, continues the round, and collects garbage. `oldest_dot` is the oldest dot
-    /// of the writes that this node has in progress.
+    /// of the writes that this node has in progress. `earliest_flag` is the time of the oldest change here that a feed lacks.
     pub(crate) fn on_deadline(
         &mut self,
         oldest_dot: Option<HybridTime>,
+        earliest_flag: Option<HybridTime>,
         turn: &mut Turn<'_>,
         hints: &Hints,
         leftover_vnodes: &LeftoverVnodes,
     ) {
         let now = turn.instant();
+        self.earliest_flag = earliest_flag;
         self.raise_caught_up(oldest_dot, turn);
         if turn.cluster.config.repair_interval_ms == 0 {
             // Without periodic exchanges no round can end. But exchanges that an operator has started may let floors

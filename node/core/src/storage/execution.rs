@@ -11,10 +11,14 @@ use std::sync::Arc;
 use quoit_ring::with_sources;
 use quoit_storage::disk::Disk;
 use quoit_storage::small_file::SmallFile;
-use quoit_storage::store::{MutationOutcome, PageRange, ReadResult, Reader, Writer};
+use quoit_storage::store::{MutationOutcome, PageRange, ReadResult, Reader, RowSearch, Writer};
 
 use super::{StorageAnswer, StorageRequest, TreeLevel};
+use crate::index::messages::RowRange;
 use crate::storage::tag::Tag;
+
+/// Approximate maximum size of a page of a local index.
+const ROWS_BYTES_MAX: usize = 1 << 20;
 
 impl StorageRequest {
     /// The answer to a request whose `until` has passed. The request is dropped.
@@ -65,8 +69,22 @@ impl StorageRequest {
                 let page = reader.page(table, range, rows_max, bytes_max, with_values);
                 StorageAnswer::Page(page, floor)
             }
-            // The store derives no rows yet.
-            Self::IndexRows { .. } => StorageAnswer::IndexRows(None),
+            Self::IndexRows { table, placement, token, range, rows_max } => {
+                let direction = range.direction();
+                let RowRange { index, partition, from, to, .. } = *range;
+                StorageAnswer::IndexRows(reader.index_rows(&RowSearch {
+                    table,
+                    placement,
+                    index,
+                    token,
+                    partition,
+                    from,
+                    to,
+                    direction,
+                    rows_max,
+                    bytes_max: ROWS_BYTES_MAX,
+                }))
+            }
             Self::Figures => StorageAnswer::Figures(reader.figures()),
             Self::Durable => {
                 let lost = reader.take_loss();
@@ -96,6 +114,9 @@ impl StorageRequest {
                     Err(error) => StorageAnswer::Saved(Err(error.to_string())),
                 }
             }
+            Self::ReadFlag(key, placement) => StorageAnswer::FlagRead(
+                reader.for_placement(placement).flag_state(&key).map(Box::new),
+            ),
             Self::Scrub(step) => StorageAnswer::Scrubbed(Box::new(reader.scrub(&step))),
             Self::FindMislabelled(search) => {
                 StorageAnswer::Mislabelled(reader.mislabelled(&search).map_err(|it| it.to_string()))
@@ -125,6 +146,10 @@ impl StorageRequest {
             | Self::Collectible { .. }
             | Self::ChangeHints(_)
             | Self::RecountLeaves { .. }
+            | Self::Rederive(_)
+            | Self::Due(_)
+            | Self::FlagTables(_)
+            | Self::ChangeFlag { .. }
             | Self::Save { .. }) => {
                 unreachable!("no read was handed to a reader: {other:?}")
             }
@@ -262,6 +287,19 @@ impl StorageRequest {
                 let hides_keys = writer.recount_leaves(leaves.clone());
                 (None, StorageAnswer::Recounted { leaves, hides_keys })
             }
+            Self::Rederive(keys) => {
+                let corrected = keys.iter().try_for_each(|key| writer.rederive(key));
+                (None, StorageAnswer::Saved(corrected.map_err(str::to_owned)))
+            }
+            Self::Due(searches) => (None, StorageAnswer::Due(writer.due(&searches))),
+            Self::FlagTables(tables) => {
+                writer.flag_tables(tables);
+                (None, StorageAnswer::Saved(Ok(())))
+            }
+            Self::ChangeFlag { key, placement, policy, change } => {
+                let flag = writer.change_flag(key, placement, policy, &change);
+                (None, StorageAnswer::FlagChanged(flag.map_err(str::to_owned)))
+            }
             Self::ChangeHints(changes) => {
                 let changed = writer.change_hints(&changes.added, changes.removed());
                 (None, StorageAnswer::Saved(changed.map_err(str::to_owned)))
@@ -274,6 +312,7 @@ impl StorageRequest {
             | Self::Gather { .. }
             | Self::ReadStandIns { .. }
             | Self::NextHints { .. }
+            | Self::ReadFlag(..)
             | Self::Scrub(_)
             | Self::FindMislabelled(_)
             | Self::Figures
@@ -314,6 +353,7 @@ impl StorageAnswer {
                 }
                 *hint = None;
             }
+            Self::FlagChanged(result) => *result = Err(reason.to_owned()),
             // A document has its own file, which was synced before this commit; all else is part of the batch.
             Self::Saved(result) if !tag.is_of_document() => *result = Err(reason.to_owned()),
             _ => {}

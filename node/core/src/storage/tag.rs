@@ -84,6 +84,7 @@ impl Tag {
                 | CoreTask::Scrub
                 | CoreTask::ScrubRead
                 | CoreTask::Recount
+                | CoreTask::Due
                 | CoreTask::FireAndForget,
             ) => false,
         }
@@ -130,8 +131,10 @@ pub enum CoreTask {
     ScrubRead,
     /// Computes leaf digests anew.
     Recount,
-    /// Deletes keys of dropped tables or of virtual nodes that were handed over, or confirms a reported loss. Nothing
-    /// depends on the answer.
+    /// Searches the due lists.
+    Due,
+    /// Deletes keys of dropped tables or of virtual nodes that were handed over, corrects derived entries, names the
+    /// flagged tables, or confirms a reported loss. Nothing depends on the answer.
     FireAndForget,
     /// Saves the progress of the scrub.
     ScrubProgress,

@@ -23,7 +23,8 @@ impl Writer {
             delta.permanent ^= digest::mark_digest(&key);
         }
         let change = DigestChange { delta, over_damage: false, former: Some(former) };
-        let standing = Standing { incomplete: held.is_marked, placement, era: held.era };
+        let standing =
+            Standing { incomplete: held.is_marked, placement, era: held.era, flag: held.flag };
         let record =
             KeyRecord::new(&key, &change, standing, &held.set, false, &mut self.record_block);
         self.batch.entries.push(BatchEntry {

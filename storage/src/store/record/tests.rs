@@ -11,7 +11,8 @@ fn record(change: &DigestChange) -> KeyRecord {
 }
 
 fn record_of(change: &DigestChange, is_gone: bool) -> KeyRecord {
-    let standing = Standing { incomplete: false, placement: Placement::new(3), era: Era(1) };
+    let standing =
+        Standing { incomplete: false, placement: Placement::new(3), era: Era(1), flag: None };
     KeyRecord::new(&key(), change, standing, &SiblingSet::default(), is_gone, &mut BytesMut::new())
 }
 
@@ -133,7 +134,7 @@ fn a_record_that_is_damaged_elsewhere_still_has_its_key() {
 #[test]
 fn cut_records_are_refused_without_a_panic() {
     let record = record(&DigestChange::default()).bytes;
-    let head = record.len() - ENVELOPE_BYTES;
+    let head = record.len() - crate::stored::ENVELOPE_BYTES;
     for length in 0..head {
         assert_eq!(Record::read(&record.slice(..length)), None);
     }

@@ -1,0 +1,232 @@
+//! The due job: reports the keys on this replica's due lists that are overdue, and measures the lag.
+//!
+//! The job replaces every offer that was lost and every publisher that has stopped, and makes values expire. All its work is
+//! idempotent, so it keeps no promise and saves nothing. It does nothing in a cluster in which no table has ever been tracked.
+//!
+//! | file | job |
+//! |---|---|
+//! | this one | searches the lists, and limits the tasks |
+//! | `list` | the passes over one list: when they begin, and which keys they report |
+
+mod list;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use quoit_protocol::Key;
+use quoit_ring::tracking::Phase;
+use quoit_ring::{ClusterRecord, ConflictPolicy, Epoch, HybridTime, Table, TableId};
+use quoit_storage::layout::StoredKey;
+use quoit_storage::store::{DueKey, DueKeys};
+
+use self::list::{List, Report};
+use super::lane::LaneId;
+use crate::coordinator::expiry::corrected_time;
+use crate::coordinator::operation::Job;
+use crate::event::{CoreTask, StorageRequest};
+use crate::messages::tasks::{KeyTask, Offer, WireDot};
+use crate::time::Instant;
+use crate::turn::Turn;
+use crate::turn::own_requests::{OwnAction, OwnRequest};
+
+/// How often the lists are searched while no pass is under way, in milliseconds. The store answers from memory.
+const POLL_MS: u64 = 500;
+/// Pause between two steps of a pass, in milliseconds. The steps run between the writer's batches.
+const STEP_MS: u64 = 5;
+/// Maximum number of keys in a step, of all tables together.
+const STEP_KEYS_MAX: usize = 256;
+/// Maximum number of tasks in progress.
+const RUNNING_MAX: usize = 64;
+/// Deadline of a task, in milliseconds. It bounds how long a key that cannot be settled delays others.
+const TASK_MS: u64 = 2_000;
+/// The time of [`DueJob::flagged`] for a feed that is on.
+const FOR_EVER: HybridTime = HybridTime(u64::MAX);
+
+/// See the module's docs.
+#[derive(Default)]
+pub(crate) struct DueJob {
+    /// The epoch of the record that `lists` and `flagged` follow.
+    epoch: Option<Epoch>,
+    /// The lists of all tables that are or were tracked, and of their logs.
+    lists: BTreeMap<TableId, List>,
+    /// The tables whose changes the store flags, each with the latest time of a change that its feed wants.
+    flagged: BTreeMap<TableId, HybridTime>,
+    /// The epoch of the search that the store has not answered.
+    searching: Option<Epoch>,
+    search_at: Instant,
+    /// The keys whose tasks have not begun, oldest first.
+    waiting: VecDeque<DueKey>,
+    running: BTreeMap<u64, StoredKey>,
+    /// The keys of `waiting` and `running`.
+    unsettled: BTreeSet<StoredKey>,
+    number: u64,
+}
+
+impl DueJob {
+    /// The lag of a table at this node, in milliseconds: by how much its first key was overdue at the last search.
+    pub(crate) fn lag_ms(&self, table: TableId) -> u64 {
+        self.lists.get(&table).map_or(0, List::lag_ms)
+    }
+
+    /// The time of this replica's earliest flag; zero while that is unknown. No floor may reach this time.
+    pub(crate) fn earliest_flag(&self) -> Option<HybridTime> {
+        self.flagged.keys().filter_map(|table| self.lists.get(table)?.earliest()).min()
+    }
+
+    /// Whether the feed of a `latest` or `siblings` table is draining, and this replica has no flag left that the feed wants.
+    #[allow(dead_code)]
+    pub(crate) fn is_drained(&self, table: TableId) -> bool {
+        let until = self.flagged.get(&table).filter(|until| **until != FOR_EVER);
+        let both = until.zip(self.lists.get(&table));
+        both.is_some_and(|(until, list)| list.earliest().is_none_or(|earliest| earliest > *until))
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        (!self.lists.is_empty() && self.searching.is_none()).then_some(self.search_at)
+    }
+
+    /// Follows the record in force. Call this before the node serves any write under that record.
+    pub(crate) fn follow(&mut self, turn: &mut Turn<'_>) {
+        let record = turn.cluster.consensus.current();
+        let Some(record) = record.filter(|record| self.epoch != Some(record.epoch)) else { return };
+        (self.epoch, self.search_at) = (Some(record.epoch), turn.instant());
+        let (mut former, mut held) = (std::mem::take(&mut self.lists), BTreeMap::new());
+        for table in &record.tables {
+            let Some(tracking) = &table.tracking else { continue };
+            for table in [Some(table), record.table_by_id(tracking.log)].into_iter().flatten() {
+                let placement = table.placement();
+                let is_held = |vnode: &_| record.is_primary(turn.own(), *vnode, placement);
+                let find = || Arc::new(BTreeSet::from_iter(record.vnodes.all().filter(is_held)));
+                let vnodes = held.entry(placement).or_insert_with(find).clone();
+                self.lists.insert(table.id, List::new(placement, vnodes, former.remove(&table.id)));
+            }
+        }
+        let until = |table: &Table| Some((table.id, self.flags_until(table, turn)?));
+        let flagged: BTreeMap<_, _> = record.tables.iter().filter_map(until).collect();
+        if flagged != self.flagged {
+            self.flagged = flagged.clone();
+            let request = StorageRequest::FlagTables(flagged);
+            turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
+        }
+    }
+
+    /// The latest time of a change that is flagged in a table; `None` if the table has no flags.
+    fn flags_until(&self, table: &Table, turn: &Turn<'_>) -> Option<HybridTime> {
+        let feed = table.feed().filter(|_| table.options.policy != ConflictPolicy::Register)?;
+        let known = self.flagged.get(&table.id).filter(|until| **until != FOR_EVER);
+        Some(match feed.phase {
+            // This node's clock has seen the dots of the writes that the node has acknowledged.
+            Phase::Draining => known.copied().unwrap_or_else(|| turn.time()),
+            _ => FOR_EVER,
+        })
+    }
+
+    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) {
+        self.follow(turn);
+        let now = turn.instant();
+        if self.next_deadline().is_none_or(|at| at > now) {
+            return;
+        }
+        self.search_at = now.plus_ms(POLL_MS);
+        if turn.is_storage_full() {
+            return;
+        }
+        let time = corrected_time(turn);
+        self.lists.values_mut().for_each(|list| list.begin_pass(time, now));
+        // Each table gets the same share, so that a long list does not delay the others.
+        let passes = self.lists.values().filter(|list| list.is_passing()).count();
+        let keys_max = if self.has_room() { STEP_KEYS_MAX.div_ceil(passes.max(1)) } else { 0 };
+        let searches = self.lists.iter().map(|(table, list)| list.search(*table, keys_max));
+        turn.outbox.ask_storage_for_core(CoreTask::Due, StorageRequest::Due(searches.collect()));
+        self.searching = self.epoch;
+    }
+
+    /// The store has answered a search, for each list in their order.
+    pub(crate) fn on_found(&mut self, found: Vec<DueKeys>, turn: &mut Turn<'_>) {
+        let is_current = self.searching.take() == self.epoch;
+        let Some(record) = turn.cluster.consensus.current().filter(|_| is_current) else { return };
+        let (now, time) = (turn.instant(), corrected_time(turn));
+        let mut is_deriving = false;
+        for (list, mut found) in self.lists.values_mut().zip(found) {
+            for due in std::mem::take(&mut found.keys) {
+                let is_first = is_first_replica(&due.key, record, turn);
+                match list.report(&due, is_first) {
+                    Report::Nothing => {}
+                    Report::Offer => offer(&due.key, record, turn),
+                    Report::Settle if !self.unsettled.insert(due.key.clone()) => {}
+                    Report::Settle => self.waiting.push_back(due),
+                }
+            }
+            is_deriving |= found.is_deriving;
+            list.on_step(found, time, now);
+        }
+        if is_deriving {
+            self.search_at = now.plus_ms(STEP_MS);
+        }
+        self.go_on(turn);
+    }
+
+    /// A task has ended. If it has failed, its key stays due.
+    pub(crate) fn on_answer(&mut self, number: u64, turn: &mut Turn<'_>) {
+        if let Some(key) = self.running.remove(&number) {
+            self.unsettled.remove(&key);
+        }
+        self.go_on(turn);
+    }
+
+    /// Begins tasks, and plans the next step of the passes, as far as there is room.
+    fn go_on(&mut self, turn: &mut Turn<'_>) {
+        let Some(record) = turn.cluster.consensus.current() else { return };
+        while self.running.len() < RUNNING_MAX
+            && let Some(DueKey { key, ballot, .. }) = self.waiting.pop_front()
+        {
+            // A round offers the events of a key, but not those of a lane's state.
+            if record.table_by_id(key.table()).is_some_and(Table::is_hidden) {
+                offer(&key, record, turn);
+            }
+            let ballot = ballot.map_or(WireDot(HybridTime::ZERO, 0), WireDot::from);
+            let request = OwnRequest {
+                table: key.table(),
+                key: client_key(&key),
+                deadline: turn.instant().plus_ms(TASK_MS),
+                action: OwnAction::Task(KeyTask::Settle(ballot)),
+            };
+            self.number += 1;
+            self.running.insert(self.number, key);
+            turn.outbox.ask_own(Job::Due, self.number, request);
+        }
+        if self.has_room() && self.lists.values().any(List::is_passing) {
+            self.search_at = self.search_at.min(turn.instant().plus_ms(STEP_MS));
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.waiting.len() < STEP_KEYS_MAX
+    }
+}
+
+/// Whether this node is the first of a key's replicas that seems to be up.
+fn is_first_replica(key: &StoredKey, record: &ClusterRecord, turn: &Turn<'_>) -> bool {
+    let Some(table) = record.table_by_id(key.table()) else { return false };
+    let token = key.token();
+    let mut replicas =
+        record.register_coordinators(record.vnodes.vnode_of(token), table.placement(), token);
+    let is_up = |node: &_| *node == turn.own() || turn.cluster.liveness.is_up(*node);
+    replicas.find(is_up) == Some(turn.own())
+}
+
+/// Tells the publisher of a key's lane that the key, or the lane's own state, is overdue.
+fn offer(at: &StoredKey, record: &ClusterRecord, turn: &mut Turn<'_>) {
+    let (table, key) = (at.table(), client_key(at));
+    let offer = match record.table_by_id(table).and_then(|table| table.tracking.as_ref()) {
+        Some(tracking) => Some((table, tracking.lanes.lane_of(at.token()), Some(key))),
+        None => LaneId::of_state_key(&key).map(|it| (it.table, it.lane, None)),
+    };
+    if let Some((table, lane, key)) = offer {
+        turn.outbox.offer(Offer { table, lane, key, events: Vec::new() });
+    }
+}
+
+fn client_key(key: &StoredKey) -> Key {
+    Key { partition: key.partition(), sort: key.sort() }
+}
