@@ -171,10 +171,7 @@ impl ClusterRecord {
         if names.len() != self.tables.len() {
             return wrong("two of its tables have one name");
         }
-        // The record that clients get has neither an extension nor hidden tables.
-        if self.extension.is_some() {
-            self.check_hidden_tables()?;
-        }
+        self.check_tracking()?;
         if self.voters.is_empty()
             || self.voters.len() > VOTERS_MAX
             || !self.voters.is_sorted_by(|a, b| a < b)

@@ -8,11 +8,17 @@
 //! | this one | feeds, lanes and phases |
 //! | `index` | the definitions of indexes |
 //! | `change` | what clients can change |
+//! | `phases` | what nodes change, after their sweeps |
+//! | `losses` | what a loss of data changes |
 //! | `hidden` | the tables in which nodes keep events and index entries |
+//! | `check` | checks a record |
 
 mod change;
+mod check;
 mod hidden;
 mod index;
+mod losses;
+mod phases;
 
 use std::fmt;
 
@@ -20,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::change::{FeedOptions, TrackingChange, TrackingError};
 pub use self::index::{Index, IndexDefinition, IndexField, IndexKind, IndexProjection};
+pub use self::phases::{Sweep, SweepKind, TrackingStep};
 use crate::{Epoch, Table, TableId, Token, WallTime};
 
 /// Maximum size of a value that is written to a tracked `register` table. A state has room for three such values.
@@ -37,6 +44,8 @@ pub struct Tracking {
     pub feeds: Vec<Feed>,
     /// The indexes, oldest first.
     pub indexes: Vec<Index>,
+    /// The epoch in which a local index was last dropped, as long as items may have rows of it.
+    pub rows_dropped: Option<Epoch>,
 }
 
 /// The progress of a feed or an index. The phases follow one another in this order.
@@ -68,7 +77,7 @@ pub struct Feed {
     pub id: FeedId,
     /// The progress.
     pub phase: Phase,
-    /// The first epoch whose writes the feed has. Without meaning while the feed is [`Phase::Preparing`].
+    /// The first epoch whose writes the feed has. While the feed is [`Phase::Preparing`], the epoch in which that began.
     pub first: Epoch,
     /// The last epoch whose writes the feed has; `None` until the feed is turned off.
     pub last: Option<Epoch>,
@@ -76,8 +85,10 @@ pub struct Feed {
     pub retention_ms: u64,
     /// When the feed was turned on.
     pub began: WallTime,
-    /// When the feed became [`Phase::Ended`].
+    /// When the feed became [`Phase::Ended`]. An interrupted feed gets this time a moment after its end.
     pub ended: Option<WallTime>,
+    /// Whether a loss of data has ended the feed. Then any of its events may be missing.
+    pub is_interrupted: bool,
     /// A text that only an endpoint reads, such as the view type of a DynamoDB stream.
     pub label: String,
 }
@@ -207,6 +218,11 @@ impl fmt::Display for Phase {
             Self::Ended => "ended",
         })
     }
+}
+
+/// Takes the next id of a table, for a log or an index.
+fn draw_id(next: &mut TableId) -> TableId {
+    std::mem::replace(next, TableId(next.0.saturating_add(1)))
 }
 
 #[cfg(test)]

@@ -10,9 +10,11 @@
 //! | [`publisher`] | publishes lanes |
 //! | [`watch`] | serves the readers of lanes |
 //! | [`due`] | reports the keys whose work is overdue, and measures the lag |
+//! | [`sweep`] | takes feeds and indexes through their phases |
 
 pub(crate) mod due;
 pub mod lane;
 pub mod outbox;
 pub(crate) mod publisher;
 pub(crate) mod watch;
+pub(crate) mod sweep;

@@ -9,4 +9,5 @@ pub(crate) mod document;
 pub mod handshake;
 pub(crate) mod parts;
 pub mod peer;
+pub mod sweeps;
 pub mod tasks;

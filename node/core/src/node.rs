@@ -3,7 +3,7 @@
 //! This file has the constructor and [`NodeCore::handle`]. The handlers are in files of their own, by the source of the
 //! event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data, `membership` those
 //! of changes of members, `configurations` what these mean for operations, `registers` the requests for `register`
-//! tables, `indexes` queries, `jobs` the background work of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
+//! tables, `indexes` queries, `jobs` and `sweeps` the background work of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
 //! and `status` what the core tells about itself.
 
 mod access;
@@ -22,6 +22,7 @@ mod queries;
 mod registers;
 mod status;
 mod storage;
+mod sweeps;
 mod tables;
 mod timings;
 mod watches;
@@ -183,6 +184,7 @@ impl NodeCore {
         core.follow_owners();
         core.follow_labels(now);
         core.wake_membership(now);
+        core.wake_sweeps(now);
         core
     }
 
@@ -234,6 +236,7 @@ impl NodeCore {
         self.trust_refilled_vnodes(now, effects);
         self.end_relabelling(now);
         self.advance_membership(now, effects);
+        self.advance_sweeps(now, effects);
         self.finish_event(now, effects);
     }
 
@@ -284,6 +287,7 @@ impl NodeCore {
             self.shard.scrub.next_deadline(),
             self.shard.membership.next_deadline(),
             self.shard.membership.next_transfer(),
+            self.shard.sweeps.next_deadline(),
         ];
         let repair = repair.into_iter().filter(|_| self.cluster.continuity.is_confirmed());
         wakes.chain(repair).flatten().min()

@@ -458,6 +458,7 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
         | StorageAnswer::Hints(_)
         | StorageAnswer::Scrubbed(_)
         | StorageAnswer::Mislabelled(_)
+        | StorageAnswer::Listed(_)
         | StorageAnswer::Recounted { .. }
         | StorageAnswer::Due(_)
         | StorageAnswer::FlagRead(_)

@@ -9,8 +9,8 @@
 //! | [`RegisterKeys`] | rounds |
 //! | [`HedgeDelays`] | reads |
 //! | [`RaisedFloors`] | settled time; read-only to reads and moves |
-//! | [`Pacing`] | anti-entropy, handoff and moves; read-only to garbage collection and the scrub |
-//! | [`LeftoverVnodes`] | moves; read-only to settled time and the scrub |
+//! | [`Pacing`] | anti-entropy, handoff and moves; read-only to garbage collection, the scrub and sweeps |
+//! | [`LeftoverVnodes`] | moves; read-only to settled time, the scrub and sweeps |
 //! | [`Pending`], the hybrid clock | the [`Outbox`](crate::turn::outbox::Outbox) of each turn |
 
 pub(crate) mod actors;
@@ -47,6 +47,8 @@ use crate::coordinator::unacknowledged::UnacknowledgedWrites;
 use crate::feed::due::DueJob;
 use crate::feed::publisher::Publishers;
 use crate::feed::watch::Watches;
+use crate::feed::sweep::Sweeps;
+use crate::feed::sweep::member::SweepQuestions;
 use crate::membership::Membership;
 use crate::node::Recovered;
 use crate::random::Random;
@@ -98,6 +100,10 @@ pub(crate) struct Shard {
     pub(crate) publishers: Publishers,
     pub(crate) watches: Watches,
     pub(crate) due: DueJob,
+    pub(crate) sweeps: Sweeps,
+    pub(crate) sweep_questions: SweepQuestions,
+    /// The accepted losses that wait until the record has interrupted their tracked tables. `None` stands for all virtual nodes.
+    pub(crate) waiting_losses: BTreeSet<Option<VnodeIndex>>,
 
     // Repair and moves.
     pub(crate) anti_entropy: AntiEntropy,
@@ -154,6 +160,9 @@ impl Shard {
             recovery,
             scrub: Scrub::new(recovered.scrub, now),
             membership: Membership::default(),
+            sweeps: Sweeps::default(),
+            sweep_questions: SweepQuestions::default(),
+            waiting_losses: BTreeSet::new(),
             removal: None,
             refill_at: now.plus_ms(FIRST_REFILL_MS),
         }

@@ -21,6 +21,8 @@ use quoit_storage::stored::Flag;
 use quoit_storage::version::Dot;
 
 use crate::index::messages::{RowRange, WireIndexRow};
+use crate::feed::sweep::listing::KeySearch;
+use crate::messages::sweeps::KeyList;
 
 /// Purpose of a read. Each class has its own queue in the storage worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -299,6 +301,8 @@ pub enum StorageRequest {
     Scrub(Box<ScrubStep>),
     /// Find the next keys whose labels are not the placements of their tables. Answered by [`StorageAnswer::Mislabelled`].
     FindMislabelled(Box<LabelSearch>),
+    /// List the next keys of a table for a sweep. Answered by [`StorageAnswer::Listed`].
+    ListKeys(Box<KeySearch>),
     /// Compute leaf digests anew from the stored data. Answered by [`StorageAnswer::Recounted`].
     RecountLeaves {
         /// Indices of the leaves.
@@ -423,6 +427,8 @@ pub enum StorageAnswer {
     Scrubbed(Box<Scrubbed>),
     /// The keys with wrong labels, or why the tables cannot be read now.
     Mislabelled(Result<Mislabelled, String>),
+    /// The keys; `None` if some may be missing, because a part of the range is damaged or distrusted here.
+    Listed(Option<KeyList>),
     /// The leaf digests were computed anew.
     Recounted {
         /// Indices of the leaves.
@@ -463,9 +469,10 @@ impl StorageRequest {
             Self::Gather { .. } | Self::ReadStandIns { .. } | Self::NextHints { .. } => {
                 Some(ReadClass::Handoff)
             }
-            Self::Survey { .. } | Self::Reconcile { .. } | Self::FindMislabelled(_) => {
-                Some(ReadClass::Repair)
-            }
+            Self::Survey { .. }
+            | Self::Reconcile { .. }
+            | Self::FindMislabelled(_)
+            | Self::ListKeys(_) => Some(ReadClass::Repair),
             Self::Scrub(_) => Some(ReadClass::Scrub),
             Self::Apply { .. }
             | Self::Learn { .. }

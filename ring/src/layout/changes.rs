@@ -206,6 +206,10 @@ pub fn apply(record: &ClusterRecord, change: &Change) -> Result<ClusterRecord, R
         Change::Rescale(staged) => draft.start_rescalings(staged)?,
         Change::Ready(node, since) => draft.note_ready(*node, *since)?,
     }
+    if let Change::Finish(finished) = change {
+        let vnodes: Vec<VnodeIndex> = finished.iter().map(|(vnode, _)| *vnode).collect();
+        draft.record.interrupt_after_moves(record, &vnodes);
+    }
     let next = draft.into_record()?;
     // No assertion: an operator's request would stop every node that it is sent to.
     match changed_without_number(record, &next) {

@@ -21,6 +21,7 @@ const NUMBER_STEP: u32 = 1 << 20;
 ///   comes back and is needed, [`Change::Cancel`](super::Change::Cancel) lets all of them stay.
 /// - Moves to lost members end, and so do joint configurations. The other moves begin again.
 /// - The voters are surviving members.
+/// - Feeds end, and indexes are built anew.
 ///
 /// `incarnations` has the incarnation under which each surviving member votes: 0 if it has never lost its data. The
 /// record names them, because a member that has lost its data votes only then.
@@ -40,6 +41,7 @@ pub fn recover(
     }
     let mut draft = Draft::new(record)?;
     draft.renumber()?;
+    draft.record.interrupt_after_recovery();
     draft.layout.recovered.push(record.epoch);
     draft.layout.roster = draft.record.epoch;
     draft.lose(lost);

@@ -111,7 +111,8 @@ impl Rescaling {
         let Some(table) = record.table_by_id(self.table) else { return false };
         let vnodes = if self.is_apart() { record.vnodes.get() as usize } else { 0 };
         let is_announcing = matches!(self.stage, Stage::Announcing | Stage::Concluding);
-        self.is_apart() == table.temporary_placement.is_some()
+        !table.is_hidden()
+            && self.is_apart() == table.temporary_placement.is_some()
             && is_announcing == self.announced.is_some()
             && self.pending.is_sorted_by(|a, b| a < b)
             && self.pending.iter().all(|node| record.member(*node).is_some())

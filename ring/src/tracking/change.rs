@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Feed, FeedId, Index, IndexDefinition, LaneCount, Phase, Tracking};
+use super::{Feed, FeedId, Index, IndexDefinition, LaneCount, Phase, Tracking, draw_id};
 use crate::{ClusterRecord, ConflictPolicy, Epoch, Table, TableId, WallTime};
 
 /// Maximum number of global indexes of a table.
@@ -31,6 +31,9 @@ pub enum TrackingChange {
     CreateIndex(IndexDefinition),
     /// Drop the index with this name.
     DropIndex(String),
+    /// Give up all events, published or not: the feeds disappear at once, and the indexes are built anew. This is the way out if a
+    /// key whose replicas are lost stops a lane or a sweep.
+    DiscardEvents,
 }
 
 /// The options of a feed. What is `None` has its default, or stays as it is.
@@ -153,8 +156,16 @@ impl Draft<'_> {
             TrackingChange::CreateIndex(definition) => self.create_index(definition),
             TrackingChange::DropIndex(name) => {
                 let unknown = || TrackingError::UnknownIndex(name.chars().take(80).collect());
-                let id = self.table.index(name).ok_or_else(unknown)?.id;
-                self.tracking(None).indexes.retain(|index| index.id != id);
+                let index = self.table.index(name).ok_or_else(unknown)?;
+                let has_rows = index.definition.is_local() && index.phase != Phase::Preparing;
+                let (id, dropped) = (index.id, has_rows.then_some(self.epoch));
+                let tracking = self.tracking(None);
+                tracking.indexes.retain(|index| index.id != id);
+                tracking.rows_dropped = dropped.or(tracking.rows_dropped);
+                Ok(())
+            }
+            TrackingChange::DiscardEvents => {
+                self.discard_events();
                 Ok(())
             }
         }
@@ -188,6 +199,7 @@ impl Draft<'_> {
                     retention_ms: retention_ms.unwrap_or(Feed::RETENTION_MS),
                     began: now,
                     ended: None,
+                    is_interrupted: false,
                     label,
                 });
             }
@@ -209,6 +221,14 @@ impl Draft<'_> {
         }
     }
 
+    fn discard_events(&mut self) {
+        let Some(tracking) = self.table.tracking.as_mut().map(Arc::make_mut) else { return };
+        tracking.interrupt(self.epoch, self.next_id);
+        tracking.feeds.clear();
+        // The lost key may be the state of a lane.
+        tracking.log = draw_id(self.next_id);
+    }
+
     fn create_index(&mut self, definition: &IndexDefinition) -> Result<(), TrackingError> {
         if self.table.options.policy != ConflictPolicy::Register {
             return Err(TrackingError::Policy(self.table.options.policy));
@@ -224,12 +244,13 @@ impl Draft<'_> {
         if self.table.indexes().iter().filter(is_alike).count() >= most {
             return Err(TrackingError::TooManyIndexes);
         }
-        let (id, phase, first) = (self.draw_id(), self.first_phase(), self.epoch);
+        let (id, phase, first) = (draw_id(self.next_id), self.first_phase(), self.epoch);
         self.tracking(None).indexes.push(Index {
             id,
             definition: definition.clone(),
             phase,
             first,
+            omitted: 0,
         });
         Ok(())
     }
@@ -250,13 +271,10 @@ impl Draft<'_> {
     /// The table's feeds and indexes. If it has never had any, it gets its log and its lanes.
     fn tracking(&mut self, lanes: Option<LaneCount>) -> &mut Tracking {
         let tracking = self.table.tracking.take().unwrap_or_else(|| {
-            let (lanes, log) = (lanes.unwrap_or(LaneCount::DEFAULT), self.draw_id());
-            Arc::new(Tracking { lanes, log, feeds: Vec::new(), indexes: Vec::new() })
+            let (lanes, log) = (lanes.unwrap_or(LaneCount::DEFAULT), draw_id(self.next_id));
+            let (feeds, indexes) = Default::default();
+            Arc::new(Tracking { lanes, log, feeds, indexes, rows_dropped: None })
         });
         Arc::make_mut(self.table.tracking.insert(tracking))
-    }
-
-    fn draw_id(&mut self) -> TableId {
-        std::mem::replace(self.next_id, TableId(self.next_id.0 + 1))
     }
 }

@@ -21,6 +21,11 @@ impl Table {
         log.into_iter().chain(self.indexes().iter().filter(is_global).map(|index| index.id))
     }
 
+    /// The id of this table, and those of its hidden tables. All of them have the same replicas.
+    pub fn with_hidden_tables(&self) -> impl Iterator<Item = TableId> {
+        [self.id].into_iter().chain(self.hidden_tables())
+    }
+
     /// The hidden table of this one with an id. No user's table can have its name, which contains a slash.
     fn hidden_table(&self, id: TableId) -> Self {
         let index = self.indexes().iter().find(|index| index.id == id);
@@ -55,7 +60,7 @@ impl ClusterRecord {
     }
 
     /// Checks the invariant of this module.
-    pub(crate) fn check_hidden_tables(&self) -> Result<(), RecordError> {
+    pub(super) fn check_hidden_tables(&self) -> Result<(), RecordError> {
         let hidden = self.tables.iter().filter(|table| table.is_hidden());
         match hidden.eq(&self.wanted_hidden_tables()) {
             true => Ok(()),

@@ -21,8 +21,10 @@ pub struct Index {
     pub definition: IndexDefinition,
     /// The progress, up to [`Phase::Active`].
     pub phase: Phase,
-    /// The first epoch whose writes the index follows. Without meaning while the index is [`Phase::Preparing`].
+    /// The first epoch whose writes the index follows. While the index is [`Phase::Preparing`], the epoch in which that began.
     pub first: Epoch,
+    /// Number of values that were too long for an entry when the index was filled. They are not in the index until they are replaced.
+    pub omitted: u64,
 }
 
 /// What an index contains. It never changes.
@@ -73,6 +75,11 @@ impl Index {
     /// Whether the index follows the events of this epoch.
     pub fn applies_to(&self, epoch: Epoch) -> bool {
         self.phase != Phase::Preparing && self.first <= epoch
+    }
+
+    /// Whether the index waits for a sweep that began in this epoch. If it was created later, it needs the next one.
+    pub fn is_filled_by(&self, began: Epoch) -> bool {
+        self.phase == Phase::Filling && self.first <= began
     }
 }
 

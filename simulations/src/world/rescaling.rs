@@ -86,9 +86,10 @@ fn wrong_key(
 ) -> Option<StoredKey> {
     let labels = record.tables.iter().map(|table| (table.id, table.placement()));
     let labels: Arc<BTreeMap<_, _>> = Arc::new(labels.collect());
-    let find = |unwanted| {
+    let find = |table: Option<_>| {
         let (mut from, mut keys) = (Some(Bytes::new()), Vec::new());
         while let Some(first) = from {
+            let unwanted = table.into_iter().collect();
             let search = LabelSearch { from: first, to: None, labels: labels.clone(), unwanted };
             let found = reader.mislabelled(&search).unwrap_or_default();
             keys.extend(found.keys);

@@ -35,8 +35,8 @@ pub struct LabelSearch {
     pub to: Option<Bytes>,
     /// The right labels. Keys of other tables are left alone.
     pub labels: Arc<BTreeMap<TableId, Placement>>,
-    /// A table of which all keys are listed, whatever their labels are.
-    pub unwanted: Option<TableId>,
+    /// The tables of which all keys are listed, whatever their labels are.
+    pub unwanted: Vec<TableId>,
 }
 
 /// The result of one step of a [`LabelSearch`].
@@ -96,7 +96,7 @@ impl LabelSearch {
     /// The key of an entry of the tables, if the search lists it.
     fn wanted(&self, bytes: Bytes, sealed: &Bytes) -> Option<StoredKey> {
         let key = StoredKey::from_bytes(bytes).ok().filter(|key| !key.is_out_of_line())?;
-        if self.unwanted == Some(key.table()) {
+        if self.unwanted.contains(&key.table()) {
             return Some(key);
         }
         let label = self.labels.get(&key.table())?;

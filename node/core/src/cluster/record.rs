@@ -33,7 +33,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quoit_protocol::SharedRecord;
 use quoit_ring::layout::Change;
-use quoit_ring::{ClusterRecord, Epoch, Names, NodeId, voter_count};
+use quoit_ring::tracking::TrackingStep;
+use quoit_ring::{ClusterRecord, Epoch, Names, NodeId, TableId, voter_count};
 use quoit_storage::store::{BootId, CommitError, Writer};
 
 pub use acceptor::Vote;
@@ -100,6 +101,8 @@ pub struct RecordConsensus<O> {
     changes: VecDeque<PendingChange<O>>,
     /// The changes of members and owners that this node itself wants.
     own_changes: Vec<Change>,
+    /// The steps of feeds and indexes that this node itself wants, each with its table.
+    own_steps: Vec<(TableId, TrackingStep)>,
     asked_at: Option<Instant>,
     /// Peers that [`RecordConsensus::ask`] has asked in the last [`ASK_AGAIN_MS`].
     asked: BTreeMap<NodeId, Instant>,
@@ -213,6 +216,7 @@ impl<O: Clone> RecordConsensus<O> {
             round_seen: 0,
             changes: VecDeque::new(),
             own_changes: Vec::new(),
+            own_steps: Vec::new(),
             asked_at: None,
             asked: BTreeMap::new(),
             random,

@@ -52,6 +52,8 @@ pub enum Job {
     Watch,
     /// The job that reports overdue keys.
     Due,
+    /// The sweeps of tables.
+    Sweep,
 }
 
 /// Whether an operation goes on after an event.

@@ -115,8 +115,9 @@ impl Learner {
             let is_abandoned = progress.follow(it, now);
             turn.observer.counters.abandoned_moves += u64::from(is_abandoned);
             if (is_new || is_abandoned) && !it.is_joint {
-                let table = it.only.and(record.rescaling()).map(|it| it.table);
-                begun.entry(table).or_default().insert(it.vnode);
+                for table in learned_tables(record, it.only) {
+                    begun.entry(table).or_default().insert(it.vnode);
+                }
             }
             progress.is_loss_accepted =
                 turn.cluster.continuity.accepted_losses().has(record, it.vnode);
@@ -415,6 +416,13 @@ impl Learner {
         }
         waits
     }
+}
+
+/// The tables that a move copies if it concerns `only` one placement: the rescaled table and its hidden tables. `None` stands for all.
+fn learned_tables(record: &ClusterRecord, only: Option<Placement>) -> Vec<Option<TableId>> {
+    let Some(only) = only else { return vec![None] };
+    let tables = record.tables.iter().filter(|table| table.placement() == only);
+    tables.map(|table| Some(table.id)).collect()
 }
 
 /// Whether the store distrusts exactly what a move copies, and goes on to do so.

@@ -119,9 +119,9 @@ impl Leftovers {
         self.look(transfers, turn);
         self.send(&record, transfers, turn);
         leftover_vnodes.unsent = self.unsent().collect();
-        leftover_vnodes.has_any = !self.to_look.is_empty()
-            || !self.looks.is_empty()
-            || !leftover_vnodes.unsent.is_empty();
+        leftover_vnodes.is_searching = !self.to_look.is_empty() || !self.looks.is_empty();
+        leftover_vnodes.has_any =
+            leftover_vnodes.is_searching || !leftover_vnodes.unsent.is_empty();
         let (now, config) = (turn.instant(), &turn.cluster.config);
         // While an owner is down, this copy may still be needed, so it is kept for the longer time.
         let is_over = |vnode: VnodeIndex, leftover: &Leftover| {

@@ -78,7 +78,8 @@ impl Relabelling {
         recovery: &Recovery,
         now: Instant,
     ) -> bool {
-        let mut rescaled = record.tables.iter().filter(|table| table.is_rescaled).peekable();
+        // Hidden tables change their placement together with their owner. A new one has no keys with other labels.
+        let mut rescaled = record.visible_tables().filter(|table| table.is_rescaled).peekable();
         let has_labels = rescaled.peek().is_some();
         let has_changed = rescaled.any(|it| self.labels.get(&it.id) != Some(&it.placement()));
         let tables = record.tables.iter().filter(|_| has_labels);
@@ -165,7 +166,7 @@ impl Relabelling {
             from: cursor.from.clone().unwrap_or(first),
             to,
             labels: Arc::clone(&self.labels),
-            unwanted: unwanted_table(record, turn.own(), cursor.vnode),
+            unwanted: unwanted_tables(record, turn.own(), cursor.vnode),
         };
         self.ask(StorageRequest::FindMislabelled(Box::new(search)), transfers, turn);
     }
@@ -235,10 +236,10 @@ impl Relabelling {
         };
         cursor.until = found.until;
         cursor.hides_keys |= found.hides_keys;
-        let unwanted = unwanted_table(record, turn.own(), cursor.vnode);
+        let unwanted = unwanted_tables(record, turn.own(), cursor.vnode);
         let mutation = |key: StoredKey| {
             let table = record.table_by_id(key.table())?;
-            let is_unwanted = unwanted == Some(table.id);
+            let is_unwanted = unwanted.contains(&table.id);
             let change = if is_unwanted { store::Change::Drop } else { store::Change::Relabel };
             let (placement, policy) = (table.placement(), table.options.policy);
             Some(Mutation { key, placement, policy, change, values: Vec::new() })
@@ -295,14 +296,16 @@ impl Relabelling {
     }
 }
 
-/// The rescaled table, if its keys are to be deleted from a virtual node in which this node has a seat. Without a seat, the node
+/// The rescaled table and its hidden tables, if their keys are to be deleted from a virtual node in which this node has a seat. Without a seat, the node
 /// gives up the virtual node as a whole (`leftovers`).
 ///
 /// The keys need no distrust: a node that is no replica is not asked, and it distrusts the table before it becomes one again.
-fn unwanted_table(record: &ClusterRecord, own: NodeId, vnode: VnodeIndex) -> Option<TableId> {
-    let rescaling = record.rescaling().filter(|it| it.stage == Stage::Merging)?;
-    let table = record.table_by_id(rescaling.table)?;
+fn unwanted_tables(record: &ClusterRecord, own: NodeId, vnode: VnodeIndex) -> Vec<TableId> {
+    let rescaling = record.rescaling().filter(|it| it.stage == Stage::Merging);
+    let Some(table) = rescaling.and_then(|it| record.table_by_id(it.table)) else {
+        return Vec::new();
+    };
     let is_former =
         record.has_seat(own, vnode) && !record.is_primary(own, vnode, table.placement());
-    is_former.then_some(table.id)
+    table.with_hidden_tables().filter(|_| is_former).collect()
 }

@@ -20,6 +20,7 @@ pub use crate::messages::handshake::{PeerHello, PeerWelcome};
 pub use crate::messages::parts::{
     Refusal, WireRow, WireSet, WireValue, out_of_line_values, wire_values,
 };
+pub use crate::messages::sweeps::{SweepAnswer, SweepQuestion};
 pub use crate::messages::tasks::{Offer, PeerTask, TaskDone};
 pub use crate::repair::messages::{
     AskPromise, CompareNodes, CompareRoots, DifferingRoots, HandOver, NodesCompared, Promised,
@@ -364,6 +365,8 @@ quoit_protocol::messages! {
         Offer(Box<Offer>) = 173,
         Rows(Box<PeerRows>) = 178,
         RowsAnswer(RowsAnswer) = 179,
+        SweepQuestion(Box<SweepQuestion>) = 182,
+        SweepAnswer(Box<SweepAnswer>) = 183,
     }
 }
 
@@ -429,6 +432,8 @@ impl PeerMessage {
             | Self::Promised(_)
             | Self::Settle(_)
             | Self::HandOver(_)
+            | Self::SweepQuestion(_)
+            | Self::SweepAnswer(_)
             | Self::NotMember(_) => Class::Background,
         }
     }
@@ -467,6 +472,7 @@ impl PeerMessage {
                 | Self::Reconciled(_)
                 | Self::Pushed(_)
                 | Self::Promised(_)
+                | Self::SweepAnswer(_)
                 | Self::Stages(_)
                 | Self::NotMember(_)
                 | Self::TookOver(_)

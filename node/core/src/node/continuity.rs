@@ -85,6 +85,9 @@ impl NodeCore {
         // The lost data may include dots of the present actors, and an actor must not create a dot after that.
         self.shard.dots.actors.clear();
         self.shard.settling.on_own_loss();
+        // The operator has not known of this loss.
+        self.shard.waiting_losses.clear();
+        self.wake_sweeps(now);
         self.shard.membership.on_loss(now.instant);
     }
 
@@ -172,6 +175,7 @@ impl NodeCore {
         }
         self.shard.recovery.judge_all();
         self.wake_membership(now);
+        self.wake_sweeps(now);
         self.advance_continuity(now, effects);
     }
 
@@ -253,7 +257,7 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let mut count = self.shard.recovery.accept_loss(vnode);
+        let mut count = self.accept_own_loss(vnode, now, effects);
         if let Some(record) = self.cluster.consensus.current() {
             count += self.cluster.continuity.accept_loss(record, vnode, now.instant);
         }

@@ -57,6 +57,7 @@ impl NodeCore {
             &mut turn,
             &mut self.shard.pacing,
         );
+        self.shard.sweeps.on_deadline(&mut turn, &self.shard.pacing);
         if self.shard.scrub.next_deadline().is_some_and(|wake| wake <= now.instant) {
             self.shard.scrub.on_deadline(
                 &mut turn,

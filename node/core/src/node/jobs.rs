@@ -29,7 +29,13 @@ impl NodeCore {
                     Job::Publisher => self.shard.publishers.on_answer(request, answer, &mut turn),
                     Job::Watch => self.shard.watches.on_answer(request, answer, &mut turn),
                     Job::Due => self.shard.due.on_answer(request, &mut turn),
+                    Job::Sweep => {
+                        self.shard.sweeps.on_answer(request, &answer, &mut turn, &self.shard.pacing)
+                    }
                 }
+            }
+            OwnMessage::Sweep(request, message) => {
+                self.on_sweep_message((self.cluster.own(), request), *message, now, effects)
             }
             OwnMessage::Offer(offer) => self.pass_offer(offer, now, effects),
             OwnMessage::Appended(lane, state) => {

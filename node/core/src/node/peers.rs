@@ -189,6 +189,9 @@ impl NodeCore {
                     turn.refuse_malformed(from, what);
                 }
             }
+            sweep @ (PeerMessage::SweepQuestion(_) | PeerMessage::SweepAnswer(_)) => {
+                self.on_sweep_message((from, request), sweep, now, effects)
+            }
             PeerMessage::Ping(ping) => self.on_ping(from, &ping, now, effects),
             PeerMessage::TakeOver(ask) => self.on_take_over(from, request, &ask, now, effects),
             // `Hello` and `Welcome` belong to the handshake, which the driver has completed. `membership` has taken
@@ -443,6 +446,7 @@ impl NodeCore {
         let mut turn = turn!(self, now, effects);
         self.shard.anti_entropy.on_peer_lost(node, &mut turn);
         self.shard.membership.on_peer_lost(node, &mut turn);
+        self.shard.sweeps.on_peer_lost(node, &mut turn, &self.shard.pacing);
         self.shard.handoff.on_peer_lost(node, &turn, &mut self.shard.hints);
         self.shard.unacknowledged_writes.on_peer_lost(node, &mut turn, &mut self.shard.hints);
         let unanswered = self.shard.pending.relays.on_peer_lost(node);

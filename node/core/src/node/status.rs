@@ -99,6 +99,7 @@ impl NodeCore {
         problems.extend(self.cluster.continuity.twins.iter().map(Twin::to_string));
         problems.extend(self.settling_problem(now));
         problems.extend(self.plan_waits());
+        problems.extend(self.sweep_waits(now));
         let own = self.cluster.config.node;
         let members = self.cluster.consensus.members().map(|node| MemberStatus {
             node,
@@ -106,6 +107,7 @@ impl NodeCore {
             clock_offset_ms: self.cluster.liveness.offset_ms(node, now),
         });
         let mut counters = self.counters().named();
+        counters.extend(self.shard.sweeps.entries());
         if let Some(space) = self.observer.notices.disk_space {
             counters.push((DISK_FREE_BYTES.to_owned(), space.free_bytes));
             counters.push((DISK_SIZE_BYTES.to_owned(), space.size_bytes));

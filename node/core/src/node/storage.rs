@@ -49,6 +49,7 @@ impl NodeCore {
                     &mut turn,
                     &mut self.shard.pacing,
                 ),
+                Tag::Sweep(number) => self.on_sweep_storage(number, answer, now, effects),
                 _ => {}
             }
             return;
@@ -106,6 +107,7 @@ impl NodeCore {
                 let mut turn = turn!(self, now, effects);
                 self.shard.membership.on_storage(number, answer, &mut turn, &mut self.shard.pacing);
             }
+            Tag::Sweep(number) => self.on_sweep_storage(number, answer, now, effects),
             Tag::Core(task) => self.on_core_storage(task, answer, now, effects),
         }
     }
@@ -156,6 +158,7 @@ impl NodeCore {
             | StorageAnswer::Hints(_)
             | StorageAnswer::Scrubbed(_)
             | StorageAnswer::Mislabelled(_)
+            | StorageAnswer::Listed(_)
             | StorageAnswer::Recounted { .. }
             | StorageAnswer::Due(_)
             | StorageAnswer::FlagRead(_)

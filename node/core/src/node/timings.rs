@@ -22,7 +22,7 @@ impl NodeCore {
             Tag::Exchange(_) => Work::AntiEntropy,
             Tag::PeerExchange { is_hint: true, .. } => Work::Hints,
             Tag::PeerExchange { .. } => Work::Serving,
-            Tag::Transfer(_) => Work::Moves,
+            Tag::Transfer(_) | Tag::Sweep(_) => Work::Moves,
             Tag::Settling(_) => Work::GarbageCollection,
             Tag::Core(CoreTask::NextHints { .. } | CoreTask::Handoff { .. }) => Work::Hints,
             Tag::Core(_) => return,

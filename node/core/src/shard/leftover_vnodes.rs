@@ -11,6 +11,8 @@ pub(crate) struct LeftoverVnodes {
     /// Whether the present owners may lack some data of virtual nodes in which this node has no seat any more. Also
     /// `true` while this node still searches for such data.
     pub(crate) has_any: bool,
+    /// Whether this node still searches for such data, so that `unsent` may be incomplete.
+    pub(crate) is_searching: bool,
     /// Virtual nodes without a seat in which this node has found keys that the present owners may lack.
     pub(crate) unsent: BTreeSet<VnodeIndex>,
     /// Virtual nodes whose keys the scrub deletes: this node has handed them over, and its store distrusts them.

@@ -33,6 +33,7 @@ pub(crate) enum Work {
     /// Steps of the exchanges and moves of peers, which may be refills.
     Serving,
     Hints,
+    /// Moves, and the lists of sweeps.
     Moves,
     GarbageCollection,
     AntiEntropy,
@@ -83,6 +84,11 @@ impl Share {
             refill_until: Instant::default(),
             paid_at: [None; Work::ALL.len()],
         }
+    }
+
+    /// The present share, in percent.
+    pub(crate) fn percent(&self) -> u8 {
+        u8::try_from(self.percent).unwrap_or(u8::MAX)
     }
 
     /// Whether the driver reports the time of steps.

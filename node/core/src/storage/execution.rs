@@ -121,6 +121,7 @@ impl StorageRequest {
             Self::FindMislabelled(search) => {
                 StorageAnswer::Mislabelled(reader.mislabelled(&search).map_err(|it| it.to_string()))
             }
+            Self::ListKeys(search) => StorageAnswer::Listed(search.list(reader)),
             Self::NextHints { queue: (kind, target), from, count_max } => {
                 StorageAnswer::Hints(reader.hints(kind, target, from, count_max))
             }
@@ -315,6 +316,7 @@ impl StorageRequest {
             | Self::ReadFlag(..)
             | Self::Scrub(_)
             | Self::FindMislabelled(_)
+            | Self::ListKeys(_)
             | Self::Figures
             | Self::Durable) => {
                 unreachable!("a read was handed to the writer: {other:?}")

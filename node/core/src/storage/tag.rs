@@ -42,6 +42,8 @@ pub enum Tag {
     Settling(u64),
     /// A step of a transfer that this node has begun, because owners change.
     Transfer(u64),
+    /// A question of a sweep, of this node or of a peer.
+    Sweep(u64),
 }
 
 /// The configuration under which a replica serves a request. If the replica has followed another one meanwhile, its
@@ -67,6 +69,7 @@ impl Tag {
             | Self::Exchange(_)
             | Self::PeerExchange { .. }
             | Self::Settling(_)
+            | Self::Sweep(_)
             | Self::Transfer(_) => false,
             Self::Core(
                 CoreTask::Vote | CoreTask::Record | CoreTask::Continuity | CoreTask::ScrubProgress,

@@ -9,6 +9,7 @@ use quoit_ring::{Level, TableId};
 
 use crate::coordinator::operation::Job;
 use crate::feed::lane::{LaneId, LaneState};
+use crate::messages::peer::PeerMessage;
 use crate::messages::tasks::{KeyTask, Offer, TaskDone};
 use crate::time::Instant;
 
@@ -49,6 +50,8 @@ pub(crate) enum OwnMessage {
     Answer(Job, u64, OwnAnswer),
     /// Work for the publisher of a lane, which may be another node.
     Offer(Offer),
+    /// A question of a sweep to this node as a member, or the answer, with the number of the question.
+    Sweep(u64, Box<PeerMessage>),
     /// This node has appended a batch to a lane.
     Appended(LaneId, Arc<LaneState>),
 }

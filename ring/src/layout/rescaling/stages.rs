@@ -99,7 +99,9 @@ impl Draft {
         wanted: &Replicas,
     ) -> Result<(Replicas, Replicas), Rejected> {
         let record = self.whole();
-        let table = record.table_by_id(table).ok_or(Rejected::NoTable)?;
+        // A hidden table follows its owner.
+        let table =
+            record.table_by_id(table).filter(|it| !it.is_hidden()).ok_or(Rejected::NoTable)?;
         let refusal = |reason: String| Rejected::Replicas { table: table.name.clone(), reason };
         if table.options.sloppy {
             return Err(Rejected::Sloppy(table.name.clone()));

@@ -6,7 +6,7 @@ use super::*;
 fn mislabelled(rig: &Rig) -> Vec<StoredKey> {
     let labels = [key(0), key(1)].map(|key| (key.table(), placement(&key)));
     let labels = Arc::new(labels.into());
-    let search = LabelSearch { from: Bytes::new(), to: None, labels, unwanted: None };
+    let search = LabelSearch { from: Bytes::new(), to: None, labels, unwanted: Vec::new() };
     rig.reader.mislabelled(&search).unwrap().keys
 }
 

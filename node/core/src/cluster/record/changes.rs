@@ -225,7 +225,8 @@ impl<O: Clone> RecordConsensus<O> {
             }
             Ok(Meaning::Create { table, unseen: record.map(|record| record.table_id_next) })
         };
-        let request = |changes| TrackingRequest { changes, time };
+        let table_id_next = record.map(|record| record.table_id_next);
+        let request = |changes| TrackingRequest { changes, time, table_id_next };
         match change {
             TableChange::Create { name, options } => create(NewTable {
                 name,
@@ -310,7 +311,8 @@ impl<O: Clone> RecordConsensus<O> {
             events.push(change.end(ChangeResult::Unknown));
         }
         if self.may_propose(now)
-            && let Some(record) = self.record_with_own_changes()
+            && let Some(record) =
+                self.record_with_own_changes().or_else(|| self.record_with_own_steps())
         {
             self.propose(record, None, now, effects);
             self.drain_loopback(now, effects);
@@ -366,7 +368,10 @@ impl<O> PendingChange<O> {
         // Table ids are given out in order and never again. So fewer tables than ids since `first` means that tables
         // were dropped, perhaps in records that this node has not seen.
         let made_count = next.0.saturating_sub(first.0) as usize;
-        let is_any_gone = made().count() < made_count;
+        // A local index takes an id too, and has no table.
+        let indexes = record.tables.iter().flat_map(|table| table.indexes());
+        let local = indexes.filter(|index| index.definition.is_local() && index.id >= first);
+        let is_any_gone = made().count() + local.count() < made_count;
         is_any_gone.then_some(ChangeResult::Overtaken { may_be_done: self.is_proposed })
     }
 

@@ -1,9 +1,12 @@
 //! Feeds and indexes in the changes of the cluster record.
 
-use quoit_ring::tracking::TrackingChange;
-use quoit_ring::{ClusterRecord, Table, TableId, WallTime};
+use quoit_ring::tracking::{TrackingChange, TrackingStep};
+use quoit_ring::{ClusterRecord, Epoch, Table, TableId, WallTime};
 
 use super::change_result::ChangeResult;
+use super::{RecordConsensus, RecordEvent};
+use crate::event::Effects;
+use crate::time::Instant;
 
 /// The changes of a table's feed and indexes that a client has requested.
 #[derive(Debug, Clone, Default)]
@@ -11,6 +14,8 @@ pub(super) struct TrackingRequest {
     pub(super) changes: Vec<TrackingChange>,
     /// The corrected clock when the request arrived.
     pub(super) time: WallTime,
+    /// The id that the next table was to get at that time.
+    pub(super) table_id_next: Option<TableId>,
 }
 
 impl TrackingRequest {
@@ -36,6 +41,37 @@ impl TrackingRequest {
                 table.index(&definition.name).is_some_and(|index| index.definition == *definition)
             }
             TrackingChange::DropIndex(name) => table.index(name).is_none(),
+            TrackingChange::DiscardEvents => table
+                .tracking
+                .as_ref()
+                .is_none_or(|tracking| Some(tracking.log) >= self.table_id_next),
         })
+    }
+}
+
+impl<O: Clone> RecordConsensus<O> {
+    /// Sets the steps of feeds and indexes that this node itself wants, in place of the earlier ones. Those that still have an effect
+    /// on the record in force are proposed together, as one version.
+    pub(crate) fn set_own_steps(
+        &mut self,
+        steps: Vec<(TableId, TrackingStep)>,
+        now: Instant,
+        effects: &mut Effects,
+        events: &mut Vec<RecordEvent<O>>,
+    ) {
+        self.own_steps = steps;
+        if !self.own_steps.is_empty() {
+            self.work_on_changes(now, effects, events);
+        }
+    }
+
+    /// The next record with these steps; `None` if none has an effect, or if this node may have lost data.
+    pub(super) fn record_with_own_steps(&self) -> Option<ClusterRecord> {
+        let may_propose = !self.own_steps.is_empty() && self.votes_as.is_some();
+        let mut next = self.current().filter(|_| may_propose)?.clone();
+        next.epoch = Epoch(next.epoch.0.checked_add(1)?);
+        let taken =
+            self.own_steps.iter().filter(|(table, step)| next.take_tracking_step(*table, step));
+        (taken.count() > 0).then_some(next)
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quoit_protocol::index::IndexedValue;
 use quoit_protocol::{Key, Sibling};
-use quoit_ring::tracking::{FeedId, Index};
+use quoit_ring::tracking::{FeedId, Index, Phase};
 use quoit_ring::{HybridTime, RingKey, Table, TableId};
 
 use crate::feed::lane::{LaneId, LaneState};
@@ -139,7 +139,11 @@ fn note_entries(
     ring_key: RingKey,
     entries: &mut BTreeMap<(TableId, Key), Option<EntryValue>>,
 ) {
-    let follows = |index: &&Index| !index.definition.is_local() && index.applies_to(event.epoch);
+    let follows = |index: &&Index| {
+        // An active index has the entry of a value that stays.
+        let is_needless = event.is_refresh && index.phase == Phase::Active;
+        !index.definition.is_local() && index.applies_to(event.epoch) && !is_needless
+    };
     let indexes = table.indexes().iter().filter(follows);
     if indexes.clone().next().is_none() {
         return;

@@ -218,7 +218,8 @@ impl Publisher {
             |state: &LaneState| state.events.iter().all(|(it, _)| it.epoch <= around.record.epoch);
         let Some(state) = state.filter(is_known) else { return self.pause(around) };
         self.stamp = done.and_then(|done| done.stamp);
-        if state.sequence != self.state.sequence || self.chores.is_none() {
+        // The sequence alone would not do, because it begins again after a loss.
+        if state != *self.state || self.chores.is_none() {
             self.backlog.on_other_batch(state.made_until);
             self.adopt(Arc::new(state), around);
         }

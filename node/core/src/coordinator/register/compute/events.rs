@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use quoit_protocol::index::{IndexedValue, UnfitField};
-use quoit_ring::tracking::{Index, TRACKED_VALUE_BYTES_MAX};
+use quoit_ring::tracking::{Index, Phase, TRACKED_VALUE_BYTES_MAX};
 use quoit_ring::{ClusterRecord, Epoch, HybridTime, RingKey, Table};
 use quoit_storage::version::{
     Actor, ChangeName, Content, Dot, EventCause, EventId, Extension, IndexRow, OldValue,
@@ -172,12 +172,23 @@ impl Computed {
         // Also for an absent key: the new ballot must replace every state that was written without an event.
         self.is_due = true;
         self.expire(basis);
+        // In a table that is not tracked any more, the stamp stays, because contexts name it.
+        let held =
+            basis.latest.and_then(|latest| latest.versions().last()?.extension.as_ref()?.stamp);
+        if let Some(stamp) =
+            held.filter(|it| self.version.as_ref().is_some_and(|now| now.dot == it.dot))
+        {
+            self.extension.get_or_insert_with(|| {
+                Box::new(Extension { stamp: Some(stamp), ..Extension::default() })
+            });
+        }
         let value = self.bytes().filter(|it| it.len() <= TRACKED_VALUE_BYTES_MAX).cloned();
         let Some(extension) = self.extension.as_mut().filter(|_| value.is_some()) else { return };
         // A value that is older than an index may have fields that are too long. It has no entry then.
         extension.rows = basis.rows_of(value.as_ref()).flatten().collect();
-        let global = basis.bookkeeping.indexes().filter(|index| !index.definition.is_local());
-        let newest = global.map(|index| index.first).max();
+        let is_filled =
+            |index: &&Index| !index.definition.is_local() && index.phase == Phase::Filling;
+        let newest = basis.bookkeeping.indexes().filter(is_filled).map(|index| index.first).max();
         // An event that all indexes follow writes the entries anyway. So repeated sweeps do not fill the outbox.
         let is_covered = extension.outbox.last().map(|event| event.epoch) >= newest;
         if let Some(stamp) = extension.stamp.filter(|_| !is_covered) {

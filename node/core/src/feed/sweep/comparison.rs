@@ -1,0 +1,105 @@
+//! Compares the lists of all replicas, and decides which keys get a round.
+//!
+//! A key whose replicas differ gets a round under a ballot above all of theirs. So each state that only a minority holds has either
+//! taken effect when the round ends, or never will. A key that all replicas hold alike is left alone, unless its state needs work.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quoit_protocol::Key;
+use quoit_ring::tracking::SweepKind;
+use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, Table, TableId};
+use quoit_storage::layout::StoredKey;
+
+use crate::messages::sweeps::{KeyList, ListedKey};
+use crate::messages::tasks::{KeyTask, WireDot};
+
+/// The lists that have arrived.
+pub(super) struct Comparison {
+    /// Stored bytes up to which all lists are complete (excluded); `None` for the end of the ring.
+    until: Option<Bytes>,
+    keys: BTreeMap<Bytes, Held>,
+}
+
+/// What the replicas hold under a key.
+struct Held {
+    /// The state with the greatest ballot. It needs a round if that of any replica does.
+    latest: ListedKey,
+    /// Number of replicas that hold this state.
+    holders: usize,
+}
+
+/// What follows from the lists.
+pub(super) struct Compared {
+    /// Where the next lists begin; `None` at the end of the ring.
+    pub(super) until: Option<Bytes>,
+    /// An index for each value that is too long for it.
+    pub(super) omitted: Vec<TableId>,
+}
+
+impl Comparison {
+    /// The comparison of lists that are to end at `until`.
+    pub(super) fn new(until: Option<Bytes>) -> Self {
+        Self { until, keys: BTreeMap::new() }
+    }
+
+    pub(super) fn add(&mut self, list: KeyList) {
+        self.until = self.until.take().into_iter().chain(list.until).min();
+        for listed in list.keys {
+            let Some(held) = self.keys.get_mut(&listed.key) else {
+                self.keys.insert(listed.key.clone(), Held { latest: listed, holders: 1 });
+                continue;
+            };
+            let needs_round = held.latest.needs_round || listed.needs_round;
+            held.holders += usize::from(listed.ballot == held.latest.ballot);
+            if listed.ballot > held.latest.ballot {
+                *held = Held { latest: listed, holders: 1 };
+            }
+            held.latest.needs_round = needs_round;
+        }
+    }
+
+    /// The tasks for the keys that all lists cover.
+    pub(super) fn conclude(
+        mut self,
+        kind: SweepKind,
+        table: &Table,
+        record: &ClusterRecord,
+    ) -> (Compared, Vec<(Key, KeyTask)>) {
+        // Some replicas have not listed these keys yet.
+        drop(self.until.as_ref().map(|until| self.keys.split_off(until)));
+        let (mut tasks, mut omitted) = (Vec::new(), Vec::new());
+        for (bytes, Held { latest, holders }) in self.keys {
+            let Ok(key) = StoredKey::from_bytes(bytes) else { continue };
+            let replicas =
+                record.replica_count(record.vnodes.vnode_of(key.token()), table.placement());
+            let differs = holders < replicas || latest.ballot.is_none();
+            let task = task_for(&latest, differs, kind, table.options.policy);
+            tasks.extend(
+                task.map(|task| (Key { partition: key.partition(), sort: key.sort() }, task)),
+            );
+            omitted.extend(latest.omitted_from);
+        }
+        (Compared { until: self.until, omitted }, tasks)
+    }
+}
+
+fn task_for(
+    latest: &ListedKey,
+    differs: bool,
+    kind: SweepKind,
+    policy: ConflictPolicy,
+) -> Option<KeyTask> {
+    if policy != ConflictPolicy::Register {
+        return None;
+    }
+    let ballot = latest.ballot.unwrap_or(WireDot(HybridTime::ZERO, 0));
+    let is_needed = latest.needs_round || differs;
+    match kind {
+        SweepKind::Prepare | SweepKind::Drain => is_needed.then_some(KeyTask::Settle(ballot)),
+        // The round may continue from a state that no list has.
+        SweepKind::Feed | SweepKind::Indexes => is_needed.then_some(KeyTask::Refresh(ballot.0)),
+        // Rows that are left only take space.
+        SweepKind::Rows => latest.needs_round.then_some(KeyTask::Refresh(ballot.0)),
+    }
+}

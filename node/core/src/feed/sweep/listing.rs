@@ -1,0 +1,134 @@
+//! Lists the keys of a replica for a sweep, and judges their states. This runs on a storage thread, so values stay at their replica.
+
+use bytes::Bytes;
+use quoit_protocol::Key;
+use quoit_protocol::index::IndexedValue;
+use quoit_ring::tracking::{SweepKind, TRACKED_VALUE_BYTES_MAX};
+use quoit_ring::{RingKey, Table, TableId, VnodeCount};
+use quoit_storage::codec;
+use quoit_storage::digest::TableFigures;
+use quoit_storage::layout::vnode_range;
+use quoit_storage::store::{Found, PageRange, PageRow, Reader};
+use quoit_storage::version::{Content, Version};
+
+use crate::messages::sweeps::{KeyList, KeyRange, ListedKey};
+
+/// Maximum number of keys in a list. The sweeper lists no further keys before the events of these are trimmed.
+const KEYS_MAX: usize = 512;
+/// A list ends once its keys and their states have this size, with their out-of-line values.
+const BYTES_MAX: usize = 1 << 20;
+
+/// A [`KeyRange`] that fits the replica's record, with what this record says about it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct KeySearch {
+    pub(super) range: KeyRange,
+    pub(super) table: Table,
+    pub(super) vnodes: VnodeCount,
+    pub(super) ring_key: RingKey,
+}
+
+impl KeySearch {
+    /// The first keys of the range; `None` if keys may be missing, because a part of it is damaged or distrusted.
+    pub(crate) fn list(&self, reader: &Reader) -> Option<KeyList> {
+        let (mut list, mut bytes) = (KeyList::default(), 0);
+        if self.is_table_empty(reader) {
+            return Some(list);
+        }
+        let reader = reader.for_placement(self.table.placement());
+        let with_values = self.range.sweep.kind == SweepKind::Indexes;
+        for (vnode, _) in &self.range.vnodes {
+            let (first, end) = vnode_range(self.vnodes, *vnode);
+            let from = first.max(self.range.from.clone());
+            if end.as_ref().is_some_and(|end| *end <= from) {
+                continue;
+            }
+            let (range, rows_max) =
+                (PageRange::ascending(&from, end.as_deref()), KEYS_MAX - list.keys.len());
+            let (rows, more) =
+                reader.page(self.table.id, range, rows_max, BYTES_MAX - bytes, with_values)?;
+            for (at, row) in rows.iter().enumerate() {
+                let (listed, size_bytes) = self.judge(row);
+                list.keys.push(listed);
+                bytes += size_bytes;
+                if bytes >= BYTES_MAX
+                    || list.keys.len() >= KEYS_MAX
+                    || (more && at + 1 == rows.len())
+                {
+                    list.until = Some([&row.key.bytes()[..], &[0]].concat().into());
+                    return Some(list);
+                }
+            }
+        }
+        Some(list)
+    }
+
+    /// Whether this replica is sure to have no key of the table. That spares the scan, which has to step over the partition keys of
+    /// all other tables.
+    fn is_table_empty(&self, reader: &Reader) -> bool {
+        let figures = reader.figures();
+        let is_empty = |(id, held): &(TableId, TableFigures)| {
+            *id != self.table.id || *held == TableFigures::default()
+        };
+        figures.tables.iter().all(is_empty) && figures.distrusted == 0 && figures.damage.is_none()
+    }
+
+    /// What the sweeper is told of a key, and the size of the key with its state.
+    fn judge(&self, row: &PageRow) -> (ListedKey, usize) {
+        let key = row.key.bytes().clone();
+        let mut listed =
+            ListedKey { key, ballot: None, needs_round: false, omitted_from: Vec::new() };
+        let Found::Set(encoded) = &row.read.found else { return (listed, row.key.bytes().len()) };
+        let set = codec::decode(encoded).unwrap_or_default();
+        if let Some(version) = set.versions().last() {
+            listed.ballot = Some(version.dot.into());
+            let extension = version.extension.as_deref();
+            listed.needs_round = match self.range.sweep.kind {
+                SweepKind::Prepare => false,
+                SweepKind::Feed => version.expires.is_some() && version.due().is_none(),
+                SweepKind::Indexes => self.lacks_entries(row, version, &mut listed.omitted_from),
+                SweepKind::Drain => {
+                    let oldest = extension.and_then(|it| it.outbox.first());
+                    oldest.is_some_and(|event| event.epoch < self.range.sweep.since)
+                }
+                SweepKind::Rows => {
+                    let is_dropped = |id| self.table.indexes().iter().all(|index| index.id != id);
+                    extension.is_some_and(|it| it.rows.iter().any(|row| is_dropped(row.index)))
+                }
+            };
+        }
+        (listed, row.key.bytes().len() + codec::whole_bytes(&set).max(encoded.len()))
+    }
+
+    /// Whether an index of this sweep may lack the entry of a state's value. Notes the indexes for which the value is too long.
+    fn lacks_entries(
+        &self,
+        row: &PageRow,
+        version: &Version,
+        omitted_from: &mut Vec<TableId>,
+    ) -> bool {
+        let bytes: &Bytes = match (&version.content, row.read.values.first()) {
+            (Content::Tombstone, _) => return false,
+            (Content::Value { bytes, .. }, _) => bytes,
+            (Content::OutOfLine { .. }, Some(value)) => &value.bytes,
+            (Content::OutOfLine { .. }, None) => return true,
+        };
+        let indexes = self.table.indexes().iter().filter(|it| it.is_filled_by(self.range.began));
+        if bytes.len() > TRACKED_VALUE_BYTES_MAX {
+            omitted_from.extend(indexes.map(|index| index.id));
+            return false;
+        }
+        let key = Key { partition: row.key.partition(), sort: row.key.sort() };
+        let value = IndexedValue::new(&key, bytes, self.table.schema.is_some(), self.ring_key);
+        let rows = version.extension.as_ref().map_or(&[][..], |extension| &extension.rows);
+        let mut lacks = false;
+        for index in indexes {
+            match value.entry(&index.definition) {
+                // Only local indexes have rows, so an entry of a global index is written in any case.
+                Ok(Some(_)) => lacks |= rows.iter().all(|row| row.index != index.id),
+                Ok(None) => {}
+                Err(_) => omitted_from.push(index.id),
+            }
+        }
+        lacks
+    }
+}

@@ -1,0 +1,83 @@
+//! The progress of a sweep, which its sweeper stores in the table's log, so that another node can continue.
+//!
+//! ```text
+//! partition key u32 table; sort key u8 kind of the sweep; value: `Progress` in MessagePack
+//! ```
+//! Each stored progress is true by itself. So sweepers write it without a condition: if a late write wins, work is only repeated.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quoit_protocol::{Key, decode};
+use quoit_ring::tracking::{Sweep, SweepKind};
+use quoit_ring::{Epoch, TableId, Token};
+use serde::{Deserialize, Serialize};
+
+/// How far a sweep has come.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub(super) sweep: Sweep,
+    /// The epoch in which the first sweeper began.
+    pub(super) began: Epoch,
+    /// Stored bytes of the first key that is not swept.
+    pub(super) from: Bytes,
+    /// For each index: the number of swept values that are too long for an entry.
+    pub(super) omitted: BTreeMap<TableId, u64>,
+}
+
+impl Progress {
+    pub(super) fn new(sweep: Sweep, began: Epoch) -> Self {
+        Self { sweep, began, from: Bytes::from_static(&[0; 8]), omitted: BTreeMap::new() }
+    }
+
+    /// The token at which the sweep goes on.
+    pub(super) fn token(&self) -> Token {
+        Token(self.from.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)))
+    }
+
+    pub(super) fn key(&self, table: TableId) -> Key {
+        let kind: &'static [u8] = match self.sweep.kind {
+            SweepKind::Prepare => &[0],
+            SweepKind::Feed => &[1],
+            SweepKind::Indexes => &[2],
+            SweepKind::Drain => &[3],
+            SweepKind::Rows => &[4],
+        };
+        Key { partition: partition(table), sort: Bytes::from_static(kind) }
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        rmp_serde::to_vec(self).expect("plain data always encodes into memory").into()
+    }
+
+    /// The stored progress of this sweep; `None` if the value is that of an earlier sweep, or no progress at all.
+    pub(super) fn decode(value: &[u8], sweep: Sweep) -> Option<Self> {
+        decode(value).ok().filter(|it: &Self| it.sweep == sweep && it.began >= sweep.since)
+    }
+}
+
+/// The partition key of the progress of a table's sweeps. It is shorter than those of lanes and batches.
+pub(super) fn partition(table: TableId) -> Bytes {
+    Bytes::copy_from_slice(&table.0.to_be_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const SWEEP: Sweep = Sweep { kind: SweepKind::Indexes, since: Epoch(7) };
+
+    proptest! {
+        #[test]
+        fn only_the_same_sweep_continues_from_a_stored_progress(from: Vec<u8>, count: u64) {
+            let omitted = BTreeMap::from([(TableId(3), count)]);
+            let progress = Progress { from: from.into(), omitted, ..Progress::new(SWEEP, Epoch(9)) };
+            let value = progress.encode();
+            prop_assert_eq!(Progress::decode(&value, Sweep { since: Epoch(8), ..SWEEP }), None);
+            prop_assert!((0..value.len()).all(|end| Progress::decode(&value[..end], SWEEP).is_none()));
+            prop_assert_eq!(Progress::decode(&value, SWEEP), Some(progress));
+        }
+    }
+}

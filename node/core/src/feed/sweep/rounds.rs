@@ -1,0 +1,104 @@
+//! Has rounds made for the listed keys and, if the sweep needs that, waits until the events of these keys are trimmed.
+//!
+//! The wait is the sweep's flow control: outboxes never hold the events of more than one list, however slow the publishers are.
+
+use std::collections::BTreeMap;
+
+use quoit_protocol::Key;
+use quoit_ring::HybridTime;
+
+use super::waits::Wait;
+use super::walk::Surroundings;
+use crate::messages::tasks::{KeyTask, Offer, TaskDone};
+
+/// The unfinished work on the keys of one list.
+pub(super) struct Rounds {
+    /// The tasks that have not begun, or have failed.
+    waiting: Vec<(Key, KeyTask)>,
+    /// The keys whose events up to a time may not be trimmed yet. The last one was offered last.
+    untrimmed: Vec<(Key, HybridTime)>,
+    running: BTreeMap<u64, (Key, Errand)>,
+    awaits_trims: bool,
+    /// Maximum number of running tasks.
+    width: usize,
+    /// The same for reads of outboxes. It grows only while the reads find no events, because early reads are wasted.
+    reads_max: usize,
+}
+
+enum Errand {
+    Round(KeyTask),
+    /// A read that shows whether the events up to this time are trimmed.
+    Read(HybridTime),
+}
+
+impl Rounds {
+    pub(super) fn new(tasks: Vec<(Key, KeyTask)>, awaits_trims: bool, width: usize) -> Self {
+        let (untrimmed, running) = Default::default();
+        Self { waiting: tasks, untrimmed, running, awaits_trims, width, reads_max: 1 }
+    }
+
+    pub(super) fn awaits(&self, number: u64) -> bool {
+        self.running.contains_key(&number)
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.waiting.is_empty() && self.untrimmed.is_empty() && self.running.is_empty()
+    }
+
+    /// Begins the tasks for which there is room.
+    pub(super) fn go_on(&mut self, around: &mut Surroundings<'_, '_>) {
+        let table = around.table.id;
+        while self.running.len() < self.width
+            && let Some((key, task)) = self.waiting.pop()
+        {
+            let number = around.ask_task(table, key.clone(), task.clone());
+            self.running.insert(number, (key, Errand::Round(task)));
+        }
+        while self.running.len() < self.reads_max
+            && let Some((key, time)) = self.untrimmed.pop()
+        {
+            let number = around.ask_task(table, key.clone(), KeyTask::Collect);
+            self.running.insert(number, (key, Errand::Read(time)));
+        }
+    }
+
+    /// A task was answered.
+    ///
+    /// # Errors
+    /// The reason why the task has to be repeated, after a pause.
+    pub(super) fn on_answer(
+        &mut self,
+        number: u64,
+        result: Result<&TaskDone, &str>,
+        around: &mut Surroundings<'_, '_>,
+    ) -> Result<(), Wait> {
+        let Some((key, errand)) = self.running.remove(&number) else { return Ok(()) };
+        match (errand, result) {
+            (Errand::Round(_), Ok(done)) => {
+                self.untrimmed
+                    .extend((self.awaits_trims && done.has_more).then_some((key, done.time)));
+                Ok(())
+            }
+            (Errand::Round(task), Err(reason)) => {
+                // The other keys come first, so that a key without a majority does not delay them.
+                self.waiting.insert(0, (key, task));
+                Err(Wait::Key(reason.to_owned()))
+            }
+            (Errand::Read(time), Ok(done))
+                if done.events.first().is_none_or(|it| it.made_at() > time) =>
+            {
+                self.reads_max = self.width.min(self.reads_max + 1);
+                Ok(())
+            }
+            (Errand::Read(time), result) => {
+                // A round with a read of the outbox offers nothing to the publisher, whatever else it does.
+                let lane = around.tracking.lanes.lane_of(around.record.token(&key.partition));
+                let (table, events) = (around.table.id, Vec::new());
+                around.turn.outbox.offer(Offer { table, lane, key: Some(key.clone()), events });
+                self.untrimmed.push((key, time));
+                self.reads_max = 1;
+                Err(result.map_or_else(|reason| Wait::Key(reason.to_owned()), |_| Wait::Lane(lane)))
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Connects the sweeps of feeds and indexes with the rest of the core, and interrupts tracked tables whose loss an operator accepts.
+
+use quoit_ring::tracking::TrackingStep;
+use quoit_ring::{NodeId, Table, TableId, VnodeIndex};
+
+use super::{NodeCore, turn};
+use crate::event::{Effect, Effects, StorageAnswer};
+use crate::messages::peer::PeerMessage;
+use crate::messages::sweeps::SweepQuestion;
+use crate::time::Now;
+
+impl NodeCore {
+    /// Has the sweeps compared with the record. Call this whenever another record is in force. Only a record with an extension can
+    /// have tracked tables.
+    pub(super) fn wake_sweeps(&mut self, now: Now) {
+        if self.has_extension() {
+            self.shard.sweeps.wake(now.instant);
+        }
+    }
+
+    /// Compares the sweeps with the record and proposes the steps that are due, if it is time.
+    pub(super) fn advance_sweeps(&mut self, now: Now, effects: &mut Effects) {
+        if !self.shard.sweeps.is_look_due(now.instant) || !self.cluster.continuity.is_confirmed() {
+            return;
+        }
+        let mut steps = self.shard.sweeps.look(&turn!(self, now, effects));
+        for vnode in std::mem::take(&mut self.shard.waiting_losses) {
+            let tables = self.tables_to_interrupt(vnode);
+            if tables.is_empty() {
+                self.shard.recovery.accept_loss(vnode);
+                self.trust_refilled_vnodes(now, effects);
+            } else {
+                steps.extend(tables.into_iter().map(|table| (table, TrackingStep::Interrupt)));
+                self.shard.waiting_losses.insert(vnode);
+            }
+        }
+        let mut events = Vec::new();
+        self.cluster.consensus.set_own_steps(steps, now.instant, effects, &mut events);
+        self.on_record_events(events, now, effects);
+    }
+
+    /// Handles a question or an answer of a sweep. The sender may be this node.
+    pub(super) fn on_sweep_message(
+        &mut self,
+        from: (NodeId, u64),
+        message: PeerMessage,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        match message {
+            PeerMessage::SweepQuestion(question) => {
+                if matches!(*question, SweepQuestion::Fence(epoch) if epoch > self.epoch()) {
+                    self.ask_for_later_record(from.0, now, effects);
+                }
+                self.shard.sweep_questions.on_question(
+                    from,
+                    *question,
+                    &mut turn!(self, now, effects),
+                );
+            }
+            PeerMessage::SweepAnswer(answer) => {
+                self.shard.sweeps.on_member(
+                    from,
+                    *answer,
+                    &mut turn!(self, now, effects),
+                    &self.shard.pacing,
+                );
+            }
+            _ => {}
+        }
+    }
+
+    fn ask_for_later_record(&mut self, sweeper: NodeId, now: Now, effects: &mut Effects) {
+        if sweeper != self.cluster.own() {
+            self.cluster.consensus.ask(sweeper, now.instant, effects);
+        }
+    }
+
+    pub(super) fn on_sweep_storage(
+        &mut self,
+        number: u64,
+        answer: StorageAnswer,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let mut turn = turn!(self, now, effects);
+        self.shard.sweep_questions.on_storage(
+            number,
+            answer,
+            &mut turn,
+            &self.shard.leftover_vnodes,
+            &self.shard.pacing,
+        );
+    }
+
+    /// Accepts the loss of this replica's data in one virtual node, or in all. Returns in how many it counts again at once.
+    ///
+    /// If tracked tables are concerned, it counts only after the record has interrupted them. Otherwise a lane could go on from an
+    /// earlier state, and give its numbers a second time.
+    pub(super) fn accept_own_loss(
+        &mut self,
+        vnode: Option<VnodeIndex>,
+        now: Now,
+        effects: &mut Effects,
+    ) -> usize {
+        if self.tables_to_interrupt(vnode).is_empty() {
+            return self.shard.recovery.accept_loss(vnode);
+        }
+        self.shard.waiting_losses.insert(vnode);
+        self.shard.sweeps.wake(now.instant);
+        effects.push(Effect::Note(
+            "a client has accepted the loss of data in tables with feeds or indexes: their feeds end, their indexes are built \
+             anew, and then this replica counts again, with the data that it has"
+                .to_owned(),
+        ));
+        0
+    }
+
+    /// The tracked tables of which this replica has lost data in one virtual node, or in any.
+    fn tables_to_interrupt(&self, wanted: Option<VnodeIndex>) -> Vec<TableId> {
+        let Some(record) = self.record() else { return Vec::new() };
+        let (own, recovery) = (self.cluster.own(), &self.shard.recovery);
+        let is_lost = |table: &&Table| {
+            let mut lost = recovery.lost().filter(|vnode| wanted.is_none_or(|it| it == *vnode));
+            lost.any(|vnode| {
+                recovery.distrust(vnode).is_some_and(|it| it.concerns(table.placement()))
+                    && record.is_primary(own, vnode, table.placement())
+            })
+        };
+        let is_publishing =
+            |table: &&Table| table.tracking.as_ref().is_some_and(|it| it.is_publishing());
+        record.tables.iter().filter(is_publishing).filter(is_lost).map(|table| table.id).collect()
+    }
+
+    /// Why sweeps or an accepted loss cannot go on, and what to do, as texts for operators.
+    pub(super) fn sweep_waits(&self, now: Now) -> Vec<String> {
+        let mut waits =
+            self.record().map_or_else(Vec::new, |it| self.shard.sweeps.waits(it, now.instant));
+        if !self.shard.waiting_losses.is_empty() {
+            waits.push(
+                "the accepted loss takes effect once the voters have ended the feeds and indexes of its tables: if most voters have \
+                 lost their data, run `quoit recover`"
+                    .to_owned(),
+            );
+        }
+        waits
+    }
+}

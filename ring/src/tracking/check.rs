@@ -1,0 +1,58 @@
+//! Checks the feeds and indexes in a record from a disk or a peer.
+
+use std::collections::BTreeSet;
+
+use super::{Feed, Index, Phase, Tracking};
+use crate::{ClusterRecord, ConflictPolicy, RecordError, Table};
+
+impl ClusterRecord {
+    /// Checks what nodes rely on. The record that clients get has neither an extension nor hidden tables, and clients only show
+    /// what it says about feeds and indexes.
+    pub(crate) fn check_tracking(&self) -> Result<(), RecordError> {
+        let wrong = |what| Err(RecordError(what));
+        if self.extension.is_none() {
+            return Ok(());
+        }
+        let mut ids: BTreeSet<_> = self.visible_tables().map(|table| table.id).collect();
+        for table in &self.tables {
+            let Some(tracking) = &table.tracking else { continue };
+            let mut drawn = tracking.indexes.iter().map(|index| index.id).chain([tracking.log]);
+            if !drawn.all(|id| id < self.table_id_next && ids.insert(id)) {
+                return wrong("an index or a log has an id that is not its own");
+            }
+            if !tracking.are_feeds_right(self) {
+                return wrong("the feeds of a table are not in order or out of range");
+            }
+            if !tracking.are_indexes_right(self, table) {
+                return wrong("the indexes of a table do not fit it");
+            }
+        }
+        self.check_hidden_tables()
+    }
+}
+
+impl Tracking {
+    fn are_feeds_right(&self, record: &ClusterRecord) -> bool {
+        let is_right = |feed: &Feed| {
+            feed.id.0 <= feed.first.0
+                && feed.first <= record.epoch
+                && feed.last.is_some() == (feed.phase >= Phase::Draining)
+                && feed.last.is_none_or(|last| last < record.epoch)
+                && (feed.ended.is_none() || feed.phase == Phase::Ended)
+                && (Feed::RETENTION_MS_MIN..=Feed::RETENTION_MS_MAX).contains(&feed.retention_ms)
+        };
+        self.feeds.iter().all(is_right)
+            && self.feeds.is_sorted_by(|a, b| a.id < b.id && a.phase == Phase::Ended)
+    }
+
+    fn are_indexes_right(&self, record: &ClusterRecord, table: &Table) -> bool {
+        let mut names = BTreeSet::new();
+        self.indexes.iter().all(|Index { definition, phase, first, .. }| {
+            table.options.policy == ConflictPolicy::Register
+                && definition.check(table).is_ok()
+                && names.insert(&definition.name)
+                && *phase <= Phase::Active
+                && *first <= record.epoch
+        })
+    }
+}
