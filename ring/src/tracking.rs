@@ -226,24 +226,4 @@ fn draw_id(next: &mut TableId) -> TableId {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lanes_are_equal_ranges_of_tokens() {
-        for count in [1, 2, 16, 256] {
-            let lanes = LaneCount::try_from(count).expect("a power of two");
-            let width = (1_u128 << 64) / u128::from(count);
-            for lane in lanes.all() {
-                let first = u128::from(lane.0) * width;
-                for token in [first, first + width - 1] {
-                    assert_eq!(lanes.lane_of(Token(token.try_into().expect("64 bits"))), lane);
-                }
-            }
-            assert_eq!(lanes.all().count(), usize::from(count));
-        }
-        for count in [0, 3, 512] {
-            assert_eq!(LaneCount::try_from(count), Err(TrackingError::Lanes(count)));
-        }
-    }
-}
+mod tests;

@@ -133,7 +133,9 @@ impl NewItemTable {
                 table.indexes().iter().any(|index| index.definition == *wanted)
             }
             TrackingChange::EnableFeed(_) => table.feed().is_some_and(|feed| feed.last.is_none()),
-            TrackingChange::DisableFeed | TrackingChange::DropIndex(_) => true,
+            TrackingChange::DisableFeed
+            | TrackingChange::DropIndex(_)
+            | TrackingChange::DiscardEvents => true,
         };
         (&held.full_name, &held.keys) == (&self.schema.full_name, &self.schema.keys)
             && (held.version > 0 || held.expiry_attribute == self.schema.expiry_attribute)

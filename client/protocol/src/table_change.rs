@@ -203,6 +203,7 @@ fn audit_text(change: &TrackingChange) -> String {
         TrackingChange::DisableFeed => "feed off".to_owned(),
         TrackingChange::CreateIndex(index) => format!("create index {}", index.name),
         TrackingChange::DropIndex(name) => format!("drop index {name}"),
+        TrackingChange::DiscardEvents => "discard events".to_owned(),
     }
 }
 

@@ -16,5 +16,5 @@ pub(crate) mod due;
 pub mod lane;
 pub mod outbox;
 pub(crate) mod publisher;
-pub(crate) mod watch;
 pub(crate) mod sweep;
+pub(crate) mod watch;

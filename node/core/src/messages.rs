@@ -9,5 +9,5 @@ pub(crate) mod document;
 pub mod handshake;
 pub(crate) mod parts;
 pub mod peer;
-pub mod sweeps;
+pub(crate) mod sweeps;
 pub mod tasks;

@@ -20,8 +20,8 @@ use quoit_storage::store::{
 use quoit_storage::stored::Flag;
 use quoit_storage::version::Dot;
 
-use crate::index::messages::{RowRange, WireIndexRow};
 use crate::feed::sweep::listing::KeySearch;
+use crate::index::messages::{RowRange, WireIndexRow};
 use crate::messages::sweeps::KeyList;
 
 /// Purpose of a read. Each class has its own queue in the storage worker.

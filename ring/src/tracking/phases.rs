@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Feed, FeedId, Phase, Tracking};
+use super::{Feed, Phase, Tracking};
 use crate::{ClusterRecord, Epoch, TableId, WallTime};
 
 /// A sweep that a table needs. If the table needs an equal one in a later record, the work so far still counts.

@@ -20,7 +20,9 @@ pub use crate::messages::handshake::{PeerHello, PeerWelcome};
 pub use crate::messages::parts::{
     Refusal, WireRow, WireSet, WireValue, out_of_line_values, wire_values,
 };
-pub use crate::messages::sweeps::{SweepAnswer, SweepQuestion};
+pub use crate::messages::sweeps::{
+    KeyList, KeyRange, ListedKey, Obstacle, SweepAnswer, SweepQuestion,
+};
 pub use crate::messages::tasks::{Offer, PeerTask, TaskDone};
 pub use crate::repair::messages::{
     AskPromise, CompareNodes, CompareRoots, DifferingRoots, HandOver, NodesCompared, Promised,

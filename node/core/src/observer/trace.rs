@@ -326,7 +326,8 @@ impl Traces {
             | Tag::Exchange(_)
             | Tag::PeerExchange { .. }
             | Tag::Settling(_)
-            | Tag::Transfer(_) => {}
+            | Tag::Transfer(_)
+            | Tag::Sweep(_) => {}
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tracked tables: their events, the publishers of their lanes, and their indexes.
 
 mod publishing;
+mod sweeps;
 mod watching;
 
 use bytes::Bytes;

@@ -46,7 +46,9 @@ impl Wait {
                 format!("{node}, which follows another cluster record")
             }
             Self::Refused(node, Obstacle::Untrusted) => {
-                format!("{node}, which is starting, or has lost data and is not refilled yet")
+                format!(
+                    "{node}, which is starting, or has lost data and is not refilled yet; {way_out}"
+                )
             }
             Self::Refused(node, Obstacle::Disk) => {
                 format!("{node}, whose disk is overloaded or has failed")

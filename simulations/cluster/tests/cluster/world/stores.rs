@@ -1,12 +1,14 @@
 //! What the stores of the nodes hold, and damage to it.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quoit_protocol::Key;
 use quoit_ring::{HybridTime, NodeId, Placement, Table, TableId, VnodeIndex};
 use quoit_simulated_cluster::Worker;
 use quoit_storage::codec;
-use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{Distrust, Found};
+use quoit_storage::layout::{StoredKey, vnode_range};
+use quoit_storage::store::{Distrust, Found, PageRange};
 use quoit_storage::version::SiblingSet;
 
 use super::World;
@@ -38,6 +40,35 @@ impl World {
             Found::Unreadable => None,
         });
         states.max_by_key(SiblingSet::ballot).unwrap_or_default()
+    }
+
+    /// The keys of a table that a node holds, in the virtual nodes that it trusts.
+    pub fn keys(&mut self, id: NodeId, table: TableId) -> BTreeSet<Key> {
+        let (vnodes, mut keys) = (self.record(id).vnodes, BTreeSet::new());
+        let placement =
+            self.record(id).table_by_id(table).map_or(Placement::NONE, Table::placement);
+        let reader = self.worker(id).reader.for_placement(placement);
+        for (from, to) in vnodes.all().map(|vnode| vnode_range(vnodes, vnode)) {
+            let page = reader.page(
+                table,
+                PageRange::ascending(&from, to.as_deref()),
+                usize::MAX,
+                usize::MAX,
+                false,
+            );
+            let rows = page.into_iter().flat_map(|(rows, _)| rows);
+            keys.extend(
+                rows.map(|row| Key { partition: row.key.partition(), sort: row.key.sort() }),
+            );
+        }
+        keys
+    }
+
+    /// [`World::keys`] of all running nodes together.
+    pub fn keys_anywhere(&mut self, table: TableId) -> BTreeSet<Key> {
+        let running: Vec<NodeId> =
+            self.ids().into_iter().filter(|id| self.is_running(*id)).collect();
+        running.into_iter().flat_map(|id| self.keys(id, table)).collect()
     }
 
     /// Replaces the stored record of a key on a replica by that of another key.

@@ -1,0 +1,130 @@
+//! Tracked tables that lose data for good.
+
+use quoit_protocol::feed::lane_partition;
+use quoit_ring::layout::Staged;
+use quoit_ring::tracking::{Lane, Phase, Tracking, TrackingChange};
+use quoit_ring::{ConflictPolicy, NodeId, TableOptions};
+
+use super::{
+    Tracked, check_indexes, feed, finish_sweeps, first_coordinator, index, phases, problems,
+    registers, track, untracked, without_repair, write_documents,
+};
+use crate::closings::{begin, finish, often, recover_without};
+use crate::removals::{accept_losses, single};
+use crate::world::{World, named, node, options, put};
+
+/// Gives the table documents, a feed and an index. Returns the feed and the index.
+fn track_documents(it: &mut Tracked) -> Tracking {
+    track(it, node(1), feed(1));
+    track(it, node(1), index("a"));
+    finish_sweeps(it);
+    write_documents(it, 20);
+    it.world.run_ms(1_000);
+    it.tracking()
+}
+
+/// Checks that the feed has ended, and that the index was built anew.
+fn check_interrupted(it: &mut Tracked, before: &Tracking) {
+    let feeds = it.tracking().feeds;
+    assert!(
+        matches!(&feeds[..], [feed] if feed.phase == Phase::Ended && feed.is_interrupted),
+        "{feeds:?}"
+    );
+    finish_sweeps(it);
+    assert_ne!(it.tracking().indexes[0].id, before.indexes[0].id);
+    assert!(check_indexes(it) > 0);
+}
+
+#[test]
+fn an_accepted_loss_ends_the_feed_before_its_lane_goes_on() {
+    let lonely = TableOptions { policy: ConflictPolicy::Register, ..single() };
+    let mut it = untracked(World::with(1, 3, often), lonely);
+    let before = track_documents(&mut it);
+    let lost = first_coordinator(&it, &lane_partition(it.table, Lane(0)));
+    it.world.wipe(lost);
+    it.world.start(lost);
+    it.world.run_ms(5_000);
+    accept_losses(&mut it.world, &[lost.0]);
+    it.world.run_until("the replica counts", |world| world.core(lost).recovering().1 == 0);
+    assert_eq!(phases(&it, lost), [Phase::Preparing]);
+    it.world.run_ms(100);
+    check_interrupted(&mut it, &before);
+    track(&mut it, lost, feed(1));
+    finish_sweeps(&mut it);
+    it.world.put(lost, it.table, put("k", "v")).expect("all nodes run");
+    it.world.run_ms(500);
+    assert_eq!(it.shown_events(), ["put k:  -> v"]);
+}
+
+#[test]
+fn a_refill_and_the_accepted_loss_of_another_table_leave_feed_and_index_alone() {
+    let mut it = registers(World::with(2, 3, often));
+    it.world.table("single", single());
+    let before = track_documents(&mut it);
+    it.world.wipe(node(3));
+    it.world.start(node(3));
+    it.world.run_ms(20_000);
+    assert!(it.world.core(node(3)).recovering().1 > 0);
+    accept_losses(&mut it.world, &[3]);
+    it.world.run_until("the replica counts", |world| world.core(node(3)).recovering().1 == 0);
+    it.world.crash(node(2), false);
+    assert_eq!((it.tracking(), it.stored_events().len(), check_indexes(&mut it)), (before, 20, 20));
+}
+
+#[test]
+fn only_the_removal_of_a_majority_of_the_replicas_interrupts_a_table() {
+    for count in [1, 2] {
+        let mut it = registers(World::sized(3, 5, 8, often));
+        let before = track_documents(&mut it);
+        let mut rows = (0..).map(|number| it.world.primaries(it.table, named(number)));
+        let dead: Vec<NodeId> =
+            rows.find(|row| !row.contains(&node(1))).expect("some lack n1")[..count].to_vec();
+        dead.iter().for_each(|id| it.world.crash(*id, true));
+        it.world.run_ms(1_000);
+        begin(&mut it.world, 1, dead.iter().copied().map(Staged::Remove).collect());
+        let living: Vec<u64> = (1..=5).filter(|id| !dead.contains(&node(*id))).collect();
+        finish(&mut it.world, 1, |world| accept_losses(world, &living));
+        match count {
+            1 => assert_eq!((it.tracking(), it.stored_events().len()), (before, 20)),
+            _ => check_interrupted(&mut it, &before),
+        }
+    }
+}
+
+#[test]
+fn the_recovery_of_a_cluster_interrupts_its_tables() {
+    let wide = TableOptions { replication: 1, ..options(ConflictPolicy::Register) };
+    let mut it = untracked(World::with(4, 3, often), wide);
+    let before = track_documents(&mut it);
+    [2, 3].into_iter().for_each(|id| it.world.crash(node(id), true));
+    recover_without(&mut it.world, &[2, 3], &[1]);
+    assert_eq!(phases(&it, node(1)), [Phase::Preparing]);
+    begin(&mut it.world, 1, Vec::new());
+    finish(&mut it.world, 1, |world| accept_losses(world, &[1]));
+    check_interrupted(&mut it, &before);
+}
+
+#[test]
+fn an_operator_discards_the_events_if_a_lost_key_stops_the_end_of_a_feed() {
+    let mut it = Tracked::in_world(
+        World::with(5, 3, without_repair),
+        ConflictPolicy::Register,
+        vec![feed(1)],
+    );
+    it.world.put(node(1), it.table, put("k", "v")).expect("all nodes run");
+    it.world.run_ms(500);
+    [1, 2].into_iter().for_each(|id| it.world.damage(node(id), it.table, "k"));
+    track(&mut it, node(1), TrackingChange::DisableFeed);
+    it.world.run_ms(10_000);
+    assert_eq!(phases(&it, node(1)), [Phase::Draining]);
+    let problems = problems(&mut it);
+    assert!(problems.contains("`quoit tables alter t --feed discard`"), "{problems}");
+    track(&mut it, node(1), TrackingChange::DiscardEvents);
+    finish_sweeps(&mut it);
+    it.world.put(node(1), it.table, put("k", "again")).expect("a plain write replaces a lost key");
+    track(&mut it, node(1), feed(1));
+    finish_sweeps(&mut it);
+    it.world.put(node(1), it.table, put("k", "w")).expect("all nodes run");
+    it.world.run_ms(500);
+    assert_eq!(it.shown_events(), ["put k: again -> w"]);
+}
