@@ -94,7 +94,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "a change of the feed or the indexes of table {{ $labels.table_id }} makes no progress"
-          action: "quoit status says what it waits for: it needs all replicas"
+          action: "quoit status says what it waits for: it needs all members"
       - alert: QuoitHintsWait
         expr: quoit_hints_oldest_seconds > 6 * 3600
         labels: { severity: warning }

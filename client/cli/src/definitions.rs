@@ -5,9 +5,9 @@
 
 pub(crate) mod text;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use quoit_admin::{ClusterView, KnownChanges, STATUS_PATIENCE, TrackedTable, names_text};
+use quoit_admin::{ClusterView, STATUS_PATIENCE, TrackedTable, names_text};
 use quoit_client::{Client, ConflictPolicy};
 use quoit_ring::tracking::{
     FeedOptions, IndexDefinition, TRACKED_VALUE_BYTES_MAX, TrackingChange, TrackingError,
@@ -21,6 +21,8 @@ use crate::progress::Lines;
 
 /// Pause between two looks at the phases.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a command waits for a sweep that cannot go on. That is enough for the restart of a node.
+const HINDRANCE_MAX: Duration = Duration::from_secs(20);
 
 /// The feed and the indexes of a table, without their contents.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -148,29 +150,32 @@ impl Definitions {
     }
 
     /// Waits until the feeds and indexes of these tables are active, and shows the progress. The nodes do the work, so this
-    /// ends early, with a note, if they have to wait for something or cannot be reached.
+    /// ends early, with a note, if they are kept from it or cannot be reached.
     pub async fn wait(client: &Client, names: &[&str]) {
-        let (mut lines, mut changes) = (Lines::delayed(), KnownChanges::default());
+        let (mut lines, mut hindered_since) = (Lines::delayed(), None);
         let why = loop {
             let Ok(record) = client.refresh_record().await else {
                 break "the cluster does not answer".to_owned();
             };
-            let tables: Vec<&Table> = names.iter().filter_map(|name| record.table(name)).collect();
-            let tables: Vec<&Table> = tables.into_iter().filter(|it| is_changing(it)).collect();
+            // A client with a role for its tables only gets no status. It sees the phases, but not their progress.
+            let (view, _) = ClusterView::ask(client, STATUS_PATIENCE).await;
+            let view = ClusterView { record, ..view };
+            let mut tables = view.tracked_tables();
+            tables.retain(|it| it.is_changing() && names.contains(&it.table.name.as_str()));
             if tables.is_empty() {
                 return;
             }
-            let (view, _) = ClusterView::ask(client, STATUS_PATIENCE).await;
-            // A client with a role for its tables only gets no status, and sees only the phases.
-            if !view.answers.is_empty() {
-                let view = changes.add_to(view, client, STATUS_PATIENCE).await;
-                if let Some(problem) = view.waiting_sweeps(&tables) {
-                    break problem.what;
+            match tables.iter().find_map(|it| view.sweep_wait(&it.table.name)) {
+                Some(why)
+                    if hindered_since.get_or_insert_with(Instant::now).elapsed()
+                        > HINDRANCE_MAX =>
+                {
+                    break why.to_owned();
                 }
-                let shown = view.tracked_tables();
-                let shown = shown.iter().filter(|it| names.contains(&it.table.name.as_str()));
-                lines.set(&shown.filter_map(progress_text).collect::<Vec<_>>().join("\n"));
+                Some(_) => {}
+                None => hindered_since = None,
             }
+            lines.set(&tables.iter().filter_map(progress_text).collect::<Vec<_>>().join("\n"));
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         drop(lines);
@@ -185,10 +190,6 @@ impl Definitions {
         let feed = self.feed.iter().cloned().map(TrackingChange::EnableFeed);
         feed.chain(self.indexes.iter().cloned().map(TrackingChange::CreateIndex)).collect()
     }
-}
-
-fn is_changing(table: &Table) -> bool {
-    TrackedTable { table, lag_ms: None, sweep_permille: None }.is_changing()
 }
 
 /// The phase of a table's slowest part: `orders: filling 42 %`.

@@ -67,6 +67,12 @@ pub fn lag_entry(table: TableId) -> String {
     format!("table_{}_lag_ms", table.0)
 }
 
+/// The words in each of [`NodeStatus::problems`](crate::status::NodeStatus::problems) that says why a sweep of this table
+/// cannot go on.
+pub fn sweep_waits(table: &str) -> String {
+    format!("of table {table} waits for")
+}
+
 /// Name of the entry with the progress of a table's sweep, in thousandths. Only the node that runs the sweep has it.
 pub fn sweep_entry(table: TableId) -> String {
     format!("table_{}_sweep_permille", table.0)

@@ -118,7 +118,7 @@ impl ClusterView {
         let of_nodes = troubles.shared.into_iter().chain(minor.shared);
         problems.extend(of_nodes.map(|(trouble, nodes)| self.problem(&trouble, &nodes, newest)));
         problems.extend(self.waiting_moves());
-        problems.extend(self.tracking_problems(&outage));
+        problems.extend(self.high_lags(&outage));
         problems.extend(self.differing_rules());
         problems.extend(self.backup_problems());
         problems.extend(self.stuck_hints());

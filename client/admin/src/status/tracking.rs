@@ -1,7 +1,10 @@
 //! The feeds and indexes of all tables: their phases, lags and sizes, and what delays them.
+//!
+//! No node can tell why a lag is high, so the cause follows from the state of all members. The node that runs a sweep
+//! reports itself what it waits for.
 
 use quoit_client::TableSizes;
-use quoit_protocol::feed::{lag_entry, sweep_entry};
+use quoit_protocol::feed::{lag_entry, sweep_entry, sweep_waits};
 use quoit_ring::tracking::{Index, Phase};
 use quoit_ring::{Level, NodeId, Table, VnodeIndex};
 use serde_json::{Value, json};
@@ -102,8 +105,8 @@ impl ClusterView {
         tables.iter().map(|table| table.json(&sizes)).collect()
     }
 
-    /// Returns the problems of lags that stay high, and of sweeps that wait. Tables with the same cause share one problem.
-    pub(super) fn tracking_problems(&self, outage: &Outage<'_>) -> Vec<Problem> {
+    /// Returns the problems of lags that stay high. Tables with the same cause share one problem.
+    pub(super) fn high_lags(&self, outage: &Outage<'_>) -> Vec<Problem> {
         let tables = self.tracked_tables();
         let lagging = tables.iter().filter_map(|it| self.high_lag(it.table));
         let (stopped, slow): (Vec<_>, Vec<_>) =
@@ -123,42 +126,14 @@ impl ClusterView {
                 command::client()
             ))
         });
-        let changing: Vec<&Table> =
-            tables.iter().filter(|it| it.is_changing()).map(|it| it.table).collect();
-        stopped.into_iter().chain(slow).chain(self.waiting_sweeps(&changing)).collect()
+        stopped.into_iter().chain(slow).collect()
     }
 
-    /// Returns the problem that the sweeps of these tables cannot end, if they cannot: a sweep needs all replicas of each key.
-    pub fn waiting_sweeps(&self, tables: &[&Table]) -> Option<Problem> {
-        let is_recovering =
-            |node: NodeId| self.answers.get(&node).is_some_and(|it| it.recovering_vnodes > 0);
-        let waiting_for = |is_away: &dyn Fn(NodeId) -> bool| {
-            let members = self.record.members.iter().map(|member| member.id);
-            let mut nodes: Vec<NodeId> = members.filter(|node| is_away(*node)).collect();
-            nodes.retain(|node| tables.iter().any(|table| self.has_replicas(*node, table)));
-            Some(nodes).filter(|nodes| !nodes.is_empty())
-        };
-        let (nodes, cause, remedy) = if let Some(down) = waiting_for(&|node| self.is_down(node)) {
-            let names = list_text(&down);
-            (down, format!("for {names}"), format!("start {names} again, or replace {names}"))
-        } else if let Some(recovering) = waiting_for(&is_recovering) {
-            let cause = format!("for the refill of {}", list_text(&recovering));
-            (recovering, cause, "let the refill end".to_owned())
-        } else if !tables.is_empty() && self.changes.moves_left() > 0 {
-            let remedy =
-                format!("let the plan end, or stop it with `{} cancel`", command::client());
-            (Vec::new(), "for data that moves to other members".to_owned(), remedy)
-        } else {
-            return None;
-        };
-        let what = format!(
-            "changes of the feed or the indexes of {} wait {cause}, because their sweep needs all replicas of each key",
-            named(tables.iter().copied())
-        );
-        Some(
-            Problem::of_nodes(&nodes, what)
-                .remedied(format!("{remedy}; the sweep then goes on by itself")),
-        )
+    /// Returns why a sweep of the table with this name cannot go on, as the node that runs it reports; `None` if it can.
+    pub fn sweep_wait(&self, table: &str) -> Option<&str> {
+        let words = sweep_waits(table);
+        let mut reported = self.answers.values().flat_map(|status| &status.problems);
+        reported.find(|problem| problem.contains(&words)).map(String::as_str)
     }
 
     fn high_lag<'a>(&self, table: &'a Table) -> Option<HighLag<'a>> {
@@ -174,10 +149,6 @@ impl ClusterView {
         let is_lost =
             |vnode: VnodeIndex| !self.is_possible(Level::Quorum, table.placement(), vnode, outage);
         !outage.down.is_empty() && self.record.vnodes.all().any(is_lost)
-    }
-
-    fn has_replicas(&self, node: NodeId, table: &Table) -> bool {
-        self.record.vnodes.all().any(|vnode| self.record.is_primary(node, vnode, table.placement()))
     }
 }
 

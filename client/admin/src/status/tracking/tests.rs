@@ -57,15 +57,12 @@ fn a_lag_without_a_majority_names_the_members_that_are_down() {
 }
 
 #[test]
-fn a_sweep_waits_for_members_that_are_down_or_are_refilled() {
-    let two = || [1, 3].map(|id| tracked_status(id, &[2], 0)).to_vec();
-    assert_eq!(problems(&tracked_view(false, two(), &[2])), []);
-    let waits = problems(&tracked_view(true, two(), &[2]));
-    assert!(waits[0].what.contains("table orders wait for n2,"), "{waits:?}");
+fn the_wait_of_a_sweep_is_found_by_the_name_of_its_table() {
     let mut answers = healthy([0; 3]);
-    answers[2].recovering_vnodes = 1;
-    let waits = problems(&tracked_view(true, answers, &[]));
-    assert!(waits[0].what.contains("wait for the refill of n3,"), "{waits:?}");
+    let reported = format!("the new index {} n2", sweep_waits("orders"));
+    answers[2].problems = vec!["the disk is full".to_owned(), reported.clone()];
+    let view = tracked_view(true, answers, &[]);
+    assert_eq!((view.sweep_wait("orders"), view.sweep_wait("order")), (Some(&*reported), None));
 }
 
 #[test]

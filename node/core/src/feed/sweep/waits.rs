@@ -1,6 +1,7 @@
 //! Why a sweep cannot go on, as texts for operators.
 
 use quoit_protocol::ClientResponse;
+use quoit_protocol::feed::sweep_waits;
 use quoit_ring::NodeId;
 use quoit_ring::tracking::{Lane, SweepKind};
 
@@ -25,11 +26,11 @@ pub(super) enum Wait {
 impl Wait {
     pub(super) fn text(&self, table: &str, kind: SweepKind) -> String {
         let subject = match kind {
-            SweepKind::Prepare => format!("the new feed or index of table {table}"),
-            SweepKind::Feed => format!("the new feed of table {table}"),
-            SweepKind::Indexes => format!("the new index of table {table}"),
-            SweepKind::Drain => format!("the end of the feed of table {table}"),
-            SweepKind::Rows => format!("the removal of a dropped index of table {table}"),
+            SweepKind::Prepare => "the new feed or index",
+            SweepKind::Feed => "the new feed",
+            SweepKind::Indexes => "the new index",
+            SweepKind::Drain => "the end of the feed",
+            SweepKind::Rows => "the removal of a dropped index",
         };
         let way_out = format!(
             "if replicas are lost for good, `quoit tables alter {table} --feed discard` gives up the table's events"
@@ -62,7 +63,7 @@ impl Wait {
                 format!("the events of lane {lane} to be published; {way_out}")
             }
         };
-        format!("{subject} waits for {object}")
+        format!("{subject} {} {object}", sweep_waits(table))
     }
 }
 
