@@ -77,7 +77,8 @@ narrowed items >"$scratch/items.json"
 compare --max-time 15 --include-path-regex '/(keys|batch)' "$scratch/items.json"
 # Requests for tables are compared with the whole document. Only the coverage phase gets a list of possible tags,
 # because there the tool takes `If-None-Match: 0` for valid, although the document's pattern forbids it.
-tables=(--max-time 20 --exclude-path-regex '/(keys|batch)')
+# The answer to a watch has no end, so that route is left to `node/tests/http/watch.rs`.
+tables=(--max-time 20 --exclude-path-regex '/(keys|batch|watch)')
 narrowed "" >"$scratch/tables.json"
 compare "${tables[@]}" --phases examples,fuzzing,stateful "$scratch/openapi.json"
 compare "${tables[@]}" --phases coverage "$scratch/tables.json"

@@ -18,6 +18,7 @@
 
 mod advice;
 pub mod command;
+mod feeds;
 mod hints;
 mod item_edit;
 mod json;
@@ -35,6 +36,7 @@ mod status;
 mod text;
 
 pub use advice::{advise_for, certificate_advice};
+pub use feeds::{create_plain_table, event_kind_text, feed_json};
 pub use hints::{hint_json, hint_kind_text, hint_seconds_left};
 pub use item_edit::{WrittenAction, WrittenEdit};
 pub use json::{datacenters_json, holder_json, put_bytes, put_size, size_json};

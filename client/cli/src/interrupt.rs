@@ -1,4 +1,4 @@
-//! Removes unfinished files when a command is interrupted.
+//! Last actions of a command that is interrupted, such as the removal of unfinished files.
 //!
 //! A signal ends a process without running destructors, so a half-written file would remain and take up space.
 //! A separate thread waits for signals, because the command's own thread may be waiting for the disk.
@@ -20,18 +20,23 @@ use crate::output::note;
 /// effect until the process ends. The exit code is then 128 plus the signal's number, as in shells. Call this
 /// function before you write much data.
 pub fn remove_when_interrupted(path: &Path) {
-    let (listening, is_listening) = channel();
     let removed = path.to_owned();
+    if !when_interrupted(move || remove(&removed)) {
+        note(&format!("the system gives no signals: if interrupted, remove {}", path.display()));
+    }
+}
+
+/// Like [`remove_when_interrupted`], with any last action. Returns whether the system gives signals.
+pub(crate) fn when_interrupted(action: impl FnOnce() + Send + 'static) -> bool {
+    let (listening, is_listening) = channel();
     let thread = thread::Builder::new().name("quoit-signals".to_owned());
     let spawned = thread.spawn(move || {
         if let Ok(kind) = wait(listening) {
-            remove(&removed);
+            action();
             exit(128 + kind.as_raw_value());
         }
     });
-    if spawned.is_err() || is_listening.recv().is_err() {
-        note(&format!("the system gives no signals: if interrupted, remove {}", path.display()));
-    }
+    spawned.is_ok() && is_listening.recv().is_ok()
 }
 
 fn remove(path: &Path) {
@@ -59,7 +64,7 @@ async fn next_signal(listening: Sender<()>) -> io::Result<SignalKind> {
             signals.push((kind, signal(kind)?));
         }
     }
-    // `remove_when_interrupted` waits for this message.
+    // `when_interrupted` waits for this message.
     let _ = listening.send(());
     let caught = std::future::poll_fn(|context| {
         for (kind, signal) in &mut signals {

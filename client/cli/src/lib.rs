@@ -51,6 +51,7 @@ mod tables;
 mod terminal;
 mod top;
 mod trace;
+mod watch;
 
 use std::process::ExitCode;
 
@@ -96,6 +97,7 @@ pub use status::StatusArguments;
 pub use tables::{TablesArguments, default_table_options};
 pub use top::TopArguments;
 pub use trace::TraceArguments;
+pub use watch::WatchArguments;
 
 /// A command about tables and their items.
 #[derive(Debug, Subcommand)]
@@ -112,6 +114,7 @@ pub enum DataCommand {
     Edit(EditArguments),
     Scan(ScanArguments),
     Keys(KeysArguments),
+    Watch(WatchArguments),
     #[command(visible_alias = "ls", alias = "table")]
     Tables(TablesArguments),
     Import(ImportArguments),
@@ -146,6 +149,7 @@ impl DataCommand {
             Self::Edit(arguments) => edit::run(&client, arguments, of_change).await,
             Self::Scan(arguments) => items::scan(&client, arguments, output).await,
             Self::Keys(arguments) => keys::list(&client, arguments, output).await,
+            Self::Watch(arguments) => watch::run(&client, arguments, output).await,
             Self::Tables(arguments) => tables::run(&client, arguments, output).await,
             Self::Import(arguments) => import::run(&client, arguments, options, of_change).await,
             Self::Export(arguments) => export::run(&client, arguments, options, output).await,

@@ -1,13 +1,14 @@
 //! `quoit tables`: create, list, alter and drop tables.
 
 mod creation;
+mod feeds;
 mod replicas;
 mod schemas;
 
 use clap::{Args, Subcommand};
 use quoit_admin::{
-    ClusterView, bytes_text, count_text, datacenters_json, list_text, put_size, schema_json,
-    stored_name,
+    ClusterView, bytes_text, count_text, datacenters_json, feed_json, list_text, put_size,
+    schema_json, stored_name,
 };
 use quoit_client::{
     Client, DefaultTtl, Level, TableAlteration, TableError, TableOptions, TableSizes,
@@ -22,6 +23,7 @@ use crate::members::stage_replicas;
 use crate::output::{Output, confirm, note};
 use crate::render::Grid;
 use creation::{CreateArguments, create};
+use feeds::FeedArguments;
 use replicas::{Replicas, ReplicasParser};
 
 /// Default N of a new table in a cluster that has enough members.
@@ -41,13 +43,15 @@ enum TablesAction {
     List,
     /// Create a table. It is no error if the table exists with the same options, or was altered since its creation.
     Create(CreateArguments),
-    /// Change the number of replicas of a table, its default levels, and how long its values live.
+    /// Change the number of replicas of a table, its default levels, how long its values live, or its feed.
     ///
     /// The new levels hold for requests that name none. Reads may miss writes from before the change until the
     /// replicas are in sync (`quoit repair status`), unless R + W > N holds for the new R and the old W. Values that
     /// exist keep the time to live that they have.
     ///
     /// Another N is only staged: `quoit plan` shows what follows, and `quoit apply` starts it. The table stays in use.
+    ///
+    /// --feed waits until the feed is active or has ended. The table stays in use.
     ///
     /// In a table with a schema, --ttl-attribute and --no-ttl-attribute also apply to the items that exist. The command
     /// reads all items for that.
@@ -78,6 +82,8 @@ struct AlterArguments {
     /// N: the number of replicas, or one for each datacenter, such as dc1=3,dc2=2.
     #[arg(long = "n", value_name = "N", value_parser = ReplicasParser, conflicts_with_all = ["ttl_attribute", "no_ttl_attribute"])]
     replication: Option<Replicas>,
+    #[command(flatten)]
+    feed: FeedArguments,
     /// Options of `create` that cannot be altered. They are accepted here so that the error can say why.
     #[arg(long, hide = true)]
     policy: Option<String>,
@@ -105,14 +111,17 @@ impl AlterArguments {
         }
         let alteration =
             TableAlteration { read_level: self.read, write_level: self.write, ttl: self.ttl };
-        if alteration == TableAlteration::default()
-            && !self.alters_expiry_attribute()
-            && self.replication.is_none()
-        {
-            let text = "nothing to alter: say what is to change with --n, --r, --w, --ttl or --ttl-attribute";
-            return Err(CommandError::BadInput(text.to_owned()));
-        }
-        Ok(alteration)
+        let alters_options = alteration != TableAlteration::default()
+            || self.alters_expiry_attribute()
+            || self.replication.is_some();
+        let text = match (alters_options, self.feed.change()?.is_some()) {
+            (false, false) => {
+                "nothing to alter: say what is to change with --feed, --n, --r, --w, --ttl or --ttl-attribute"
+            }
+            (true, true) => "not altered: change the feed with a command of its own",
+            (true, false) | (false, true) => return Ok(alteration),
+        };
+        Err(CommandError::BadInput(text.to_owned()))
     }
 
     fn alters_expiry_attribute(&self) -> bool {
@@ -171,8 +180,9 @@ pub(crate) fn options_text(table: &Table) -> String {
     let sloppy = if table.options.sloppy { ", sloppy" } else { "" };
     let replicas = table.replicas_text();
     let schema = table.schema.as_deref().map(|it| format!("; {}", schemas::schema_text(it)));
+    let feed = feeds::feed_text(table).map(|text| format!("; {text}")).unwrap_or_default();
     format!(
-        "N={replicas}, R={read_level}, W={write_level}, {policy}{sloppy}{}",
+        "N={replicas}, R={read_level}, W={write_level}, {policy}{sloppy}{}{feed}",
         schema.unwrap_or_default()
     )
 }
@@ -191,7 +201,10 @@ async fn alter(
         }
         return stage_replicas(client, name, replicas.into(), output).await;
     }
-    let record = if arguments.alters_expiry_attribute() {
+    let record = if let Some(change) = arguments.feed.change()? {
+        feeds::alter(client, name, change).await?;
+        client.record()
+    } else if arguments.alters_expiry_attribute() {
         schemas::alter_expiry(client, name, arguments.ttl_attribute.as_deref()).await?;
         client.record()
     } else {
@@ -294,7 +307,7 @@ fn render(view: &ClusterView) -> String {
             bytes,
         ]);
     }
-    grid.render() + &schemas::render(&view.record.tables)
+    grid.render() + &schemas::render(&view.record.tables) + &feeds::render(&view.record.tables)
 }
 
 fn list_json(view: &ClusterView) -> Value {
@@ -326,6 +339,9 @@ fn table_json(table: &Table) -> Value {
     }
     if let Some(schema) = schema_json(table) {
         object["schema"] = schema;
+    }
+    if let Some(feed) = feed_json(table) {
+        object["feed"] = feed;
     }
     object
 }
@@ -427,6 +443,7 @@ mod tests {
             ttl_attribute: None,
             no_ttl_attribute: false,
             key: None,
+            feed: FeedArguments::default(),
         };
         let refusal = |arguments: AlterArguments| match arguments.alteration() {
             Err(CommandError::BadInput(text)) => text,

@@ -16,8 +16,8 @@ use quoit_ring::tracking::Lane;
 
 /// How long a follower's requests wait for an event, in milliseconds.
 const WAIT_MS: u32 = 5_000;
-/// Maximum size of a follower's pages together, unless single events are larger than their lane's share.
-const PAGES_BYTES_MAX: usize = 16 << 20;
+/// Default for the size of a follower's pages together.
+const READ_AHEAD_BYTES: usize = 16 << 20;
 
 /// Follows the lanes of a cursor, without I/O.
 ///
@@ -34,6 +34,7 @@ pub struct Follower {
     pages: VecDeque<(Lane, Arc<LanePage>, usize)>,
     ended_count: usize,
     lane_count: usize,
+    read_ahead_bytes: usize,
 }
 
 /// Why a lane cannot be read from the cursor on. To ask again does not help.
@@ -56,18 +57,18 @@ impl LaneRefusal {
     }
 }
 
-/// The size of each page of a follower with this number of lanes.
-fn page_bytes_max(lane_count: usize) -> u32 {
-    let share = PAGES_BYTES_MAX / lane_count.max(1);
-    u32::try_from(share).unwrap_or(u32::MAX).min(ReadLane::BYTES_MAX)
-}
-
 impl Follower {
     /// A follower of the keys that pass the filter, from the cursor on.
     pub fn new(table: TableId, filter: Option<KeyFilter>, cursor: Cursor) -> Self {
         let unasked: Vec<Lane> = cursor.lanes().map(|(lane, _)| lane).collect();
         let (lane_count, pages) = (unasked.len(), VecDeque::new());
-        Self { table, filter, cursor, unasked, pages, ended_count: 0, lane_count }
+        let read_ahead_bytes = READ_AHEAD_BYTES;
+        Self { table, filter, cursor, unasked, pages, ended_count: 0, lane_count, read_ahead_bytes }
+    }
+
+    /// Sets the maximum size of all pages together. An event that is larger than its lane's share is read all the same.
+    pub fn set_read_ahead(&mut self, bytes: usize) {
+        self.read_ahead_bytes = bytes;
     }
 
     /// The position after the last event that was taken. It also passes events that are out of scope.
@@ -86,7 +87,7 @@ impl Follower {
         let next = self.cursor.next_number(lane).expect("these are the cursor's lanes");
         let request = ReadLane {
             filter: self.filter.clone(),
-            bytes_max: page_bytes_max(self.lane_count),
+            bytes_max: u32::try_from(self.read_ahead_bytes / self.lane_count).unwrap_or(u32::MAX),
             wait_ms: WAIT_MS,
             ..ReadLane::new(self.table, self.cursor.feed(), lane, LanePosition::Number(next))
         };
@@ -115,7 +116,8 @@ impl Follower {
 
     /// Forgets all pages and requests, and begins again at the cursor.
     pub fn reset(&mut self) {
-        *self = Self::new(self.table, self.filter.take(), self.cursor.clone());
+        self.unasked = self.cursor.lanes().map(|(lane, _)| lane).collect();
+        (self.pages, self.ended_count) = Default::default();
     }
 
     /// The next event with its lane and its number, if one has arrived.

@@ -25,7 +25,7 @@ pub(super) type PageResult = Result<Arc<LanePage>, WatchError>;
 /// The events of a table, from [`Table::watch`]. It goes on by itself when nodes fail or data moves.
 ///
 /// The events of a lane, and so those of a key, come in their order. Events of different lanes come in any order. A watch reads
-/// at most one page of each lane ahead, about 16 MiB in all, so a caller that is slow only falls behind.
+/// at most one page of each lane ahead, so a caller that is slow only falls behind.
 pub struct Watch {
     table: Table,
     follower: Follower,
@@ -47,6 +47,14 @@ impl Watch {
         self
     }
 
+    /// Sets the size of the events that the watch reads ahead, in all lanes together. The default is 16 MiB. It reads at least one
+    /// event of each lane.
+    #[must_use]
+    pub fn read_ahead(mut self, bytes: usize) -> Self {
+        self.follower.set_read_ahead(bytes);
+        self
+    }
+
     /// Lets this watch share its requests with the other watches that use `shared`.
     #[must_use]
     pub fn sharing(mut self, shared: &SharedReads) -> Self {
@@ -58,6 +66,11 @@ impl Watch {
     /// of keys that are out of scope. So store it from time to time even without events, and it does not expire.
     pub fn cursor(&self) -> Cursor {
         self.follower.cursor().clone()
+    }
+
+    /// Whether the watch knows that its feed has ended, and has returned all events.
+    pub fn has_ended(&self) -> bool {
+        self.follower.has_ended()
     }
 
     /// Waits for the next event. No event is lost if the future is dropped.

@@ -43,6 +43,7 @@ pub struct Authentication {
 }
 
 /// The client of a connection, and the generation of [`Authentication`] that accepted the connection.
+#[derive(Clone)]
 pub struct Caller {
     pub(crate) remote: Remote,
     pub(crate) generation: u64,

@@ -107,6 +107,14 @@ impl ClusterClient {
         self.connected.borrow().is_some()
     }
 
+    /// Completes when the present client is replaced by one with other certificates or revocations.
+    pub(crate) fn replacement(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut connected = self.connected.clone();
+        connected.mark_unchanged();
+        // An error means that the gateway stops.
+        async move { drop(connected.changed().await) }
+    }
+
     /// The client that has connected with the present certificates. Waits for it until `deadline`. A client with
     /// earlier ones could still be served by a node whose certificate was revoked since.
     pub(crate) async fn client(&self, deadline: Instant) -> Result<Client, Refusal> {

@@ -4,14 +4,19 @@ use std::sync::Arc;
 
 use hyper::HeaderMap;
 use quoit_client::Client;
+use quoit_client::feed::SharedReads;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::cluster::ClusterClient;
 use crate::sizes::RecentSizes;
 use crate::{
-    Authentication, BodyMemory, Caller, Host, HttpRequest, Refusal, Requester, TraceParent,
+    Authentication, BodyMemory, Caller, GatewaySettings, Host, HttpRequest, Refusal, Requester,
+    TraceParent,
 };
+
+/// Maximum number of watches of feeds, if the limit on connections allows as many.
+const WATCHES_MAX: usize = 4_096;
 
 /// Authentication, the cluster's client, and the limits on requests in progress and on memory. Clones share all of these.
 #[derive(Debug, Clone)]
@@ -20,6 +25,10 @@ pub struct Gateway {
     authentication: watch::Receiver<Arc<Authentication>>,
     pub(crate) cluster: Arc<ClusterClient>,
     in_flight: Arc<Semaphore>,
+    watches: Arc<Semaphore>,
+    watches_max: usize,
+    shared_reads: SharedReads,
+    stop: watch::Receiver<bool>,
     pub(crate) body_memory: BodyMemory,
     pub(crate) sizes: Arc<RecentSizes>,
 }
@@ -29,11 +38,23 @@ impl Gateway {
         host: Arc<dyn Host>,
         authentication: watch::Receiver<Arc<Authentication>>,
         cluster: ClusterClient,
-        in_flight_max: usize,
+        settings: &GatewaySettings,
+        stop: watch::Receiver<bool>,
     ) -> Self {
-        let (cluster, in_flight) = (Arc::new(cluster), Arc::new(Semaphore::new(in_flight_max)));
-        let (body_memory, sizes) = (BodyMemory::new(), Arc::default());
-        Self { host, authentication, cluster, in_flight, body_memory, sizes }
+        // A watch keeps its connection, and other requests must still find one.
+        let watches_max = WATCHES_MAX.min(settings.connections_max * 3 / 4);
+        Self {
+            host,
+            authentication,
+            cluster: Arc::new(cluster),
+            in_flight: Arc::new(Semaphore::new(settings.in_flight_max)),
+            watches: Arc::new(Semaphore::new(watches_max)),
+            watches_max,
+            shared_reads: SharedReads::default(),
+            stop,
+            body_memory: BodyMemory::new(),
+            sizes: Arc::default(),
+        }
     }
 
     /// The node in which the gateway runs.
@@ -67,6 +88,31 @@ impl Gateway {
     /// [`holding`](crate::holding).
     pub fn admit(&self) -> Result<OwnedSemaphorePermit, Refusal> {
         Arc::clone(&self.in_flight).try_acquire_owned().map_err(|_| Refusal::TooManyRequests)
+    }
+
+    /// Admits a watch of a feed. Keep this permit until the watch ends, and not that of [`Gateway::admit`].
+    ///
+    /// # Errors
+    /// The maximum number of watches, if it is reached.
+    pub fn admit_watch(&self) -> Result<OwnedSemaphorePermit, usize> {
+        Arc::clone(&self.watches).try_acquire_owned().map_err(|_| self.watches_max)
+    }
+
+    /// The requests that all watches of this gateway share.
+    pub fn shared_reads(&self) -> &SharedReads {
+        &self.shared_reads
+    }
+
+    /// Completes when answers without an end of their own must end: the server stops, or the tables that were given out so far
+    /// have connections that may lead to a revoked node.
+    pub fn interruption(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (mut stop, replacement) = (self.stop.clone(), self.cluster.replacement());
+        async move {
+            tokio::select! {
+                _ = stop.wait_for(|stopping| *stopping) => {}
+                () = replacement => {}
+            }
+        }
     }
 
     /// Whether the cluster's client is connected. This does not start the connection.

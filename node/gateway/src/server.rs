@@ -177,7 +177,7 @@ impl HttpServer {
         let (drained, is_drained) = watch::channel(false);
         let cluster = ClusterClient::start(&self.identity, settings.connects_at_once, is_drained);
         let gateway =
-            Gateway::new(self.host, authentication.clone(), cluster, settings.in_flight_max);
+            Gateway::new(self.host, authentication.clone(), cluster, &settings, stop.clone());
         let handler = Arc::new(Handler { endpoint, gateway });
         let background = tokio::spawn({
             let handler = Arc::clone(&handler);

@@ -16,7 +16,9 @@ use crate::response::{self, JSON, Response};
 use crate::rights::{self, bearer_token};
 use crate::route::{DataRoute, Route};
 use crate::tag::{self, Preconditions, Unmet};
-use crate::{addition, batch, edit, health, items, keys, listing, owners, partition, tables};
+use crate::{
+    addition, batch, edit, health, items, keys, listing, owners, partition, tables, watch,
+};
 
 /// Deadline for the beginning of an answer, whatever the request. Each route has a shorter deadline of its own; this
 /// one is a safety net.
@@ -165,12 +167,12 @@ async fn serve_data(
     let requester = gateway.authenticate(caller, request, bearer_token(request.headers()))?;
     rights::check(&requester, &route, request.method())?;
     let Some(parent) = gateway.trace_parent(request.headers()) else {
-        return dispatch(gateway, route, requester, received).await;
+        return dispatch(gateway, caller, route, requester, received).await;
     };
     let (began, clock) = (SystemTime::now(), Instant::now());
     let (template, table) = (route.template(), route.table().map(ToOwned::to_owned));
     let method = request.method().to_string();
-    let answered = dispatch(gateway, route, requester.traced(parent.trace), received).await;
+    let answered = dispatch(gateway, caller, route, requester.traced(parent.trace), received).await;
     let status = match &answered {
         Ok(response) => response.status(),
         Err(problem) => problem.status(),
@@ -193,11 +195,12 @@ async fn serve_data(
 
 async fn dispatch(
     gateway: &Gateway,
+    caller: &Caller,
     route: DataRoute,
     requester: Requester,
     received: &mut Received,
 ) -> Result<Response, Problem> {
-    let permit = gateway.admit()?;
+    let mut permit = Some(gateway.admit()?);
     let request = received.request();
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     // Only single keys have entity tags, and writes check their preconditions before they change anything.
@@ -236,6 +239,11 @@ async fn dispatch(
         }
         DataRoute::Owners { table, partition } => {
             owners::serve(&requester, &table, partition, received.take()).await?
+        }
+        DataRoute::Watch { table } => {
+            // Only the opening counts as a request in progress. Watches have a limit of their own.
+            let _opening = permit.take();
+            watch::serve((gateway, caller), &requester, &table, received.take()).await?
         }
         DataRoute::Batch { table } => {
             let admitted = batch::admit(&requester, &table, received.request()).await?;

@@ -13,13 +13,14 @@
 //! GET    /v1/tables/{table}/keys/{key}/items       the key's items, by sort key, as JSON lines
 //! GET    /v1/tables/{table}/keys/{key}/owners      the nodes that hold the key
 //! POST   /v1/tables/{table}/batch                  many gets and writes, as JSON lines
+//! GET    /v1/tables/{table}/watch                  the table's feed, as server-sent events
 //! ```
 //!
 //! The API is an endpoint of [`quoit_gateway`], which has the connections, the limits and the cluster's client. A request
 //! passes these modules:
 //!
 //! 1. `api` finds the route (`route`), and has the gateway authenticate the client and check its rights (`rights`).
-//! 2. `keys`, `addition`, `edit`, `listing`, `items`, `owners`, `batch` or `tables` serves the route.
+//! 2. `keys`, `addition`, `edit`, `listing`, `items`, `owners`, `batch`, `watch` or `tables` serves the route.
 //! 3. If that fails, `failure` converts the error into a problem document (`problem`).
 //!
 //! `node/examples/http.lua` measures the throughput of reads.
@@ -51,5 +52,6 @@ mod rights;
 mod route;
 mod tables;
 mod tag;
+mod watch;
 
 pub use api::{Api, ApiSettings};

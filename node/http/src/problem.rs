@@ -48,6 +48,12 @@ pub(crate) enum Kind {
     TableDiffers,
     /// The key has the maximum number of siblings already.
     TooManySiblings,
+    /// The table has no feed.
+    NoFeed,
+    /// The next event of a cursor is not kept any more.
+    CursorExpired,
+    /// The feed was turned off, and has no event after the cursor.
+    FeedEnded,
     /// The condition of the request is false.
     PreconditionFailed,
     /// The request body exceeds a limit.
@@ -100,6 +106,9 @@ impl Kind {
                 (S::CONFLICT, "table-differs", "The table exists with other options")
             }
             Self::TooManySiblings => (S::CONFLICT, "too-many-siblings", "Too many siblings"),
+            Self::NoFeed => (S::CONFLICT, "no-feed", "The table has no feed"),
+            Self::CursorExpired => (S::GONE, "cursor-expired", "The cursor has expired"),
+            Self::FeedEnded => (S::GONE, "feed-ended", "The feed has ended"),
             Self::PreconditionFailed => {
                 (S::PRECONDITION_FAILED, "precondition-failed", "Condition not met")
             }

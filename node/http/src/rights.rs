@@ -56,6 +56,7 @@ fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
         | DataRoute::Key { table, .. }
         | DataRoute::Items { table, .. }
         | DataRoute::Owners { table, .. }
+        | DataRoute::Watch { table }
         | DataRoute::Batch { table } => Need::Read(table),
     }
 }

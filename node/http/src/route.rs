@@ -71,6 +71,11 @@ pub(crate) enum DataRoute {
         /// The partition key.
         partition: Bytes,
     },
+    /// `/v1/tables/{table}/watch`
+    Watch {
+        /// The table's name.
+        table: String,
+    },
     /// `/v1/tables/{table}/batch`
     Batch {
         /// The table's name.
@@ -89,6 +94,7 @@ impl DataRoute {
             Self::Add { .. } => "/v1/tables/{table}/keys/{key}/add",
             Self::Items { .. } => "/v1/tables/{table}/keys/{key}/items",
             Self::Owners { .. } => "/v1/tables/{table}/keys/{key}/owners",
+            Self::Watch { .. } => "/v1/tables/{table}/watch",
             Self::Batch { .. } => "/v1/tables/{table}/batch",
         }
     }
@@ -103,6 +109,7 @@ impl DataRoute {
             | Self::Key { .. }
             | Self::Add { .. }
             | Self::Items { .. }
+            | Self::Watch { .. }
             | Self::Batch { .. } => true,
         }
     }
@@ -117,6 +124,7 @@ impl DataRoute {
             | Self::Add { table, .. }
             | Self::Items { table, .. }
             | Self::Owners { table, .. }
+            | Self::Watch { table }
             | Self::Batch { table } => Some(table),
         }
     }
@@ -149,6 +157,7 @@ impl Route {
                 Self::Data(DataRoute::Table { table: table(name)?, full_name: full_name(name)? })
             }
             ["v1", "tables", name, "batch"] => Self::Data(DataRoute::Batch { table: table(name)? }),
+            ["v1", "tables", name, "watch"] => Self::Data(DataRoute::Watch { table: table(name)? }),
             ["v1", "tables", name, "keys"] => Self::Data(DataRoute::Keys { table: table(name)? }),
             ["v1", "tables", name, "keys", key] if !key.is_empty() => {
                 Self::Data(DataRoute::Key { table: table(name)?, partition: decode(key, false)? })
@@ -183,7 +192,7 @@ impl Route {
                     &[Method::GET, Method::HEAD, Method::PUT, Method::PATCH, Method::DELETE]
                 }
                 DataRoute::Add { .. } | DataRoute::Batch { .. } => &[Method::POST],
-                DataRoute::Owners { .. } => GET,
+                DataRoute::Owners { .. } | DataRoute::Watch { .. } => GET,
             },
         }
     }

@@ -1,5 +1,6 @@
 //! `/v1/tables` and `/v1/tables/{table}`: lists, shows, creates and alters tables.
 
+mod feeds;
 mod schemas;
 
 use std::collections::BTreeMap;
@@ -7,8 +8,10 @@ use std::collections::BTreeMap;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use quoit_admin::{
-    NewItemTable, datacenters_json, schema_json, set_expiry_attribute, size_json, stored_name,
+    NewItemTable, create_plain_table, datacenters_json, feed_json, schema_json,
+    set_expiry_attribute, size_json, stored_name,
 };
+use quoit_client::tracking::TrackingChange;
 use quoit_client::{
     Client, ClusterRecord, ConflictPolicy, DefaultTtl, Level, TableAlteration, TableChangeError,
     TableOptions,
@@ -70,6 +73,7 @@ struct NewTable {
     /// The number of replicas in each datacenter; empty unless the request names them.
     replicas: BTreeMap<String, u8>,
     with_schema: Option<NewItemTable>,
+    tracking: Vec<TrackingChange>,
 }
 
 /// A table in an answer.
@@ -89,6 +93,9 @@ struct TableJson<'a> {
     /// Absent unless the values are items with key attributes.
     #[serde(skip_serializing_if = "Option::is_none")]
     schema: Option<Json>,
+    /// Absent unless the table has a feed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    feed: Option<Json>,
     /// Absent unless the request asks for it, and the client may read the table.
     #[serde(flatten)]
     size: Option<serde_json::Map<String, Json>>,
@@ -108,6 +115,7 @@ impl<'a> TableJson<'a> {
             sloppy,
             datacenters: datacenters_json(table),
             schema: schema_json(table),
+            feed: feed_json(table),
             size: None,
         }
     }
@@ -178,18 +186,22 @@ async fn create(
     let client = requester.client(Need::Change(name), Instant::now() + TIMEOUT).await?;
     let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let known = client.refresh_record().await?;
-    let NewTable { options, replicas, with_schema } = new_table(&held.bytes, full_name, &known)?;
+    let NewTable { options, replicas, with_schema, tracking } =
+        new_table(&held.bytes, full_name, &known)?;
     // Only a table with a schema may have a longer name.
     options
         .check(if with_schema.is_some() { name } else { full_name }, known.members.len())
         .map_err(TableChangeError::Options)?;
     // Conditions count only for a request that is right otherwise (RFC 9110, section 13.2.1).
     let existed = check_exists(&preconditions, &known, name)?;
-    let differs = existed || (options.policy != ConflictPolicy::Register && replicas.is_empty());
+    let is_plain =
+        options.policy != ConflictPolicy::Register && replicas.is_empty() && tracking.is_empty();
+    let differs = existed || is_plain;
     let record = match with_schema {
-        Some(table) => table.create(&client).await,
-        None if replicas.is_empty() => client.create_table(name, options).await,
-        None => client.create_table_in_datacenters(name, options, replicas).await,
+        Some(table) => NewItemTable { tracking, ..table }.create(&client).await,
+        None => {
+            create_plain_table(&client, name, options, Vec::from_iter(replicas), tracking).await
+        }
     };
     let record = record.map_err(|error| refusal(error, differs))?;
     let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
@@ -208,6 +220,7 @@ async fn alter(
     let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let mut document = document(&held.bytes)?;
     let expiry = ExpiryAlteration::of(&mut document)?;
+    let feed = feeds::take(&mut document)?;
     let alteration = alteration(document)?;
     let known = client.refresh_record().await?;
     let Some(table) = known.table(name) else {
@@ -220,10 +233,14 @@ async fn alter(
             "ttl_attribute needs a table with a schema, and no other change in the same request",
         ));
     }
+    if feed.is_some() && (expiry.is_some() || alteration != TableAlteration::default()) {
+        return Err(impossible("change the feed with a request of its own"));
+    }
     check_exists(&preconditions, &known, name)?;
     let record = match expiry {
         // Every node that serves this route has a DynamoDB endpoint, which corrects the expiry of the existing items.
         Some(expiry) => set_expiry_attribute(&client, name, expiry.attribute.as_deref()).await,
+        None if feed.is_some() => client.change_tracking(name, feed).await,
         None => client.alter_table(name, alteration).await,
     };
     let record = record.map_err(|error| refusal(error, false))?;
@@ -285,12 +302,14 @@ fn invalid(message: String) -> Problem {
 /// Reads the options of a new table. An empty body means the defaults.
 fn new_table(bytes: &[u8], full_name: &str, record: &ClusterRecord) -> Result<NewTable, Problem> {
     let (mut replicas, mut schema) = (BTreeMap::new(), SchemaOptions::default());
+    let mut feed = None;
     let given = match bytes {
         [] => OptionsJson::default(),
         _ => {
             let mut document = document(bytes)?;
             replicas = take_replicas(&mut document)?;
             schema = SchemaOptions::take(&mut document)?;
+            feed = feeds::take(&mut document)?.filter(|it| *it != TrackingChange::DisableFeed);
             options_of(document)?
         }
     };
@@ -312,7 +331,7 @@ fn new_table(bytes: &[u8], full_name: &str, record: &ClusterRecord) -> Result<Ne
     let with_schema = schema.table(full_name, &options)?;
     let with_schema =
         with_schema.map(|table| NewItemTable { replication: given.n, datacenters, ..table });
-    Ok(NewTable { options, replicas, with_schema })
+    Ok(NewTable { options, replicas, with_schema, tracking: Vec::from_iter(feed) })
 }
 
 /// Removes `n` from the options if it is an object, which has a number of replicas for each datacenter. Otherwise the

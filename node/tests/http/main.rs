@@ -19,6 +19,7 @@ mod page;
 mod schemas;
 mod spans;
 mod tables;
+mod watch;
 
 use std::io::Write;
 use std::net::SocketAddr;

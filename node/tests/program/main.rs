@@ -27,3 +27,4 @@ mod schemas;
 mod security;
 mod tracking;
 mod up;
+mod watch;

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use clap::Args;
-use quoit_admin::{NewItemTable, parse_key_attribute, stored_name};
+use quoit_admin::{NewItemTable, create_plain_table, parse_key_attribute, stored_name};
+use quoit_client::tracking::TrackingChange;
 use quoit_client::{
     Client, ClusterRecord, ConflictPolicy, Level, SchemaKey, SchemaKeys, TableOptions,
 };
 use quoit_ring::Table;
 
+use super::feeds::FeedArguments;
 use super::replicas::{Replicas, ReplicasParser};
 use super::{default_table_options, options_text, table_json};
 use crate::duration::TimeToLive;
@@ -51,6 +53,8 @@ pub(super) struct CreateArguments {
     /// The attribute with the time at which an item expires, in seconds since 1970.
     #[arg(long, value_name = "NAME", requires = "key")]
     ttl_attribute: Option<String>,
+    #[command(flatten)]
+    feed: FeedArguments,
 }
 
 impl CreateArguments {
@@ -111,17 +115,17 @@ async fn send(
     options: TableOptions,
 ) -> Result<Arc<ClusterRecord>, CommandError> {
     let (name, datacenters) = (&arguments.name, arguments.datacenters());
+    let feed = arguments.feed.change()?.filter(|change| *change != TrackingChange::DisableFeed);
+    let tracking = Vec::from_iter(feed);
     let created = if let Some(partition) = arguments.key.clone() {
         NewItemTable::check_options(&options)?;
         let keys = SchemaKeys { partition, sort: arguments.sort.clone() };
         let table = NewItemTable::new(name, keys, arguments.ttl_attribute.clone());
-        NewItemTable { replication: arguments.replication(), datacenters, ..table }
+        NewItemTable { replication: arguments.replication(), datacenters, tracking, ..table }
             .create(client)
             .await
-    } else if datacenters.is_empty() {
-        client.create_table(name, options).await
     } else {
-        client.create_table_in_datacenters(name, options, datacenters).await
+        create_plain_table(client, name, options, datacenters, tracking).await
     };
     Ok(created?)
 }

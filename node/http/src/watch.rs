@@ -1,0 +1,193 @@
+//! `GET .../watch`: the events of a table's feed, as server-sent events.
+//!
+//! The `id` of each message is the cursor after it, so a browser that reconnects with `Last-Event-ID` misses nothing. A task
+//! produces the messages, one chunk ahead of the connection. The watches of a node share their requests to the cluster.
+
+use std::convert::Infallible;
+use std::fmt::Write;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{FutureExt, stream};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue};
+use quoit_admin::Notation;
+use quoit_client::feed::{Event, Scope, Start, Watch, WatchError};
+use quoit_gateway::{Caller, Gateway, HttpRequest, Need, Requester, holding};
+use serde::Serialize;
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::accept;
+use crate::problem::{Kind, Problem};
+use crate::query::{Query, TIMEOUT};
+use crate::response::{self, Response};
+use crate::rights::bearer_token;
+
+const EVENT_STREAM: &str = "text/event-stream";
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+/// Interval of the messages `progress`. They also keep proxies from closing an idle connection.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a browser waits before it reconnects, in milliseconds.
+const RECONNECT_MS: u64 = 1_000;
+/// Size from which on the messages of events that have arrived together are sent.
+const CHUNK_BYTES: usize = 32 << 10;
+/// Size of the events that one watch reads ahead.
+const READ_AHEAD_BYTES: usize = 512 << 10;
+/// How long a client may take no chunk before its watch frees the events that it has read ahead.
+const STALL: Duration = Duration::from_secs(1);
+
+/// A watch that is being sent.
+struct Sending {
+    watch: Watch,
+    notation: Notation,
+    table: String,
+    // For the checks of the client's rights.
+    gateway: Gateway,
+    caller: Caller,
+    request: HttpRequest,
+}
+
+/// Opens a watch, and answers with its events until the client disconnects.
+pub(crate) async fn serve(
+    (gateway, caller): (&Gateway, &Caller),
+    requester: &Requester,
+    table: &str,
+    request: HttpRequest,
+) -> Result<Response, Problem> {
+    let query = Query::parse(request.uri().query(), &["key", "sort", "from"])?;
+    accept::choose(request.headers(), &[(EVENT_STREAM, ())])?;
+    let start = start_of(&request, &query)?;
+    let place = gateway.admit_watch().map_err(|most| {
+        let detail = format!(
+            "this node serves {most} watches, its maximum: ask another node, or end other watches"
+        );
+        Problem::new(Kind::Overloaded, detail).closing()
+    })?;
+    let target = requester.readable_table(table, TIMEOUT).await?;
+    let interruption = gateway.interruption();
+    let notation = Notation::of(target.table.definition());
+    let scope = notation.scope(query.bytes("key"), query.bytes("sort"))?;
+    target.check_key_length(match &scope {
+        Scope::Table => 0,
+        Scope::Partition(partition) => partition.len(),
+        Scope::Key(key) => key.size_bytes(),
+    })?;
+    let watch = target.table.watch(scope, start).await?;
+    // A browser stops reconnecting only if it gets an error.
+    if watch.has_ended() {
+        return Err(WatchError::FeedEnded.into());
+    }
+    let watch = watch.sharing(gateway.shared_reads()).read_ahead(READ_AHEAD_BYTES);
+    let (gateway, caller) = (gateway.clone(), caller.clone());
+    let sending = Sending { watch, notation, table: table.to_owned(), gateway, caller, request };
+    let (sender, chunks) = mpsc::channel(1);
+    tokio::spawn(async move {
+        tokio::select! {
+            () = sending.run(&sender) => {}
+            () = sender.closed() => {}
+            () = interruption => {}
+        }
+    });
+    Ok(holding(event_stream(chunks), place))
+}
+
+/// Where a watch begins. A browser repeats its parameters when it reconnects, so the header has priority.
+fn start_of(request: &HttpRequest, query: &Query) -> Result<Start, Problem> {
+    let last = request.headers().get(LAST_EVENT_ID).filter(|id| !id.is_empty());
+    let (name, text) = match (last, query.bytes("from")) {
+        (Some(id), _) => ("the header Last-Event-ID", Bytes::copy_from_slice(id.as_bytes())),
+        (None, Some(from)) => ("the parameter from is now, oldest or a cursor", from),
+        (None, None) => return Ok(Start::Now),
+    };
+    String::from_utf8_lossy(&text)
+        .parse()
+        .map_err(|error| Problem::invalid(format!("{name}: {error}")))
+}
+
+fn event_stream(mut chunks: mpsc::Receiver<Bytes>) -> Response {
+    let frames = stream::poll_fn(move |context| {
+        chunks.poll_recv(context).map(|chunk| chunk.map(|it| Ok::<_, Infallible>(Frame::data(it))))
+    });
+    let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // Otherwise nginx collects the messages until its buffer is full.
+    headers.insert(HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no"));
+    response
+}
+
+impl Sending {
+    async fn run(mut self, sender: &mpsc::Sender<Bytes>) {
+        // The first message has an id, so a browser that reconnects before the first event does not begin at a later `now`.
+        let mut chunk = format!("retry: {RECONNECT_MS}\n");
+        self.put_message(&mut chunk, Some("progress"), &json!({}));
+        let (mut progress_at, mut goes_on) = (Instant::now() + PROGRESS_INTERVAL, true);
+        while sender.send(chunk.into()).await.is_ok() && goes_on {
+            if timeout(STALL, sender.reserve()).await.is_err() {
+                self.watch.pause();
+                drop(sender.reserve().await);
+            }
+            let next = timeout_at(progress_at, self.watch.next()).await.ok();
+            if next.is_none() {
+                progress_at = Instant::now() + PROGRESS_INTERVAL;
+            }
+            (chunk, goes_on) = self.chunk(next);
+        }
+    }
+
+    /// The messages for a result of the watch and for those that have arrived with it, and whether the watch goes on. `None`
+    /// stands for the time of a `progress`.
+    fn chunk(&mut self, mut next: Option<Result<Event, WatchError>>) -> (String, bool) {
+        let mut chunk = String::new();
+        if let Err(problem) = self.check_rights() {
+            // Without an id, because the cursor has passed an event that is not sent.
+            return (
+                format!("event: problem\ndata: {}\n\n", response::json_text(&problem.document())),
+                false,
+            );
+        }
+        if next.is_none() {
+            self.put_message(&mut chunk, Some("progress"), &json!({}));
+        }
+        while let Some(Ok(event)) = &next {
+            self.put_message(&mut chunk, None, &self.notation.event_json(event));
+            next = (chunk.len() < CHUNK_BYTES).then(|| self.watch.next().now_or_never()).flatten();
+        }
+        let Some(Err(error)) = next else { return (chunk, true) };
+        let goes_on = error.is_transient();
+        self.put_message(&mut chunk, Some("problem"), &Problem::from(error).document());
+        (chunk, goes_on)
+    }
+
+    /// Refuses a client whose token, certificate or role was revoked since the watch began.
+    fn check_rights(&self) -> Result<(), Problem> {
+        let token = bearer_token(self.request.headers());
+        let requester = self.gateway.authenticate(&self.caller, &self.request, token)?;
+        Ok(requester.check_action(Need::Read(&self.table), "watch")?)
+    }
+
+    /// Appends a message with the present cursor. JSON has no line ends, so the data is one line.
+    fn put_message(&self, chunk: &mut String, name: Option<&str>, data: &impl Serialize) {
+        let name = name.map(|name| format!("event: {name}\n")).unwrap_or_default();
+        let (cursor, data) = (self.watch.cursor(), response::json_text(data));
+        write!(chunk, "{name}id: {cursor}\ndata: {data}\n\n").expect("a string takes any text");
+    }
+}
+
+impl From<WatchError> for Problem {
+    fn from(error: WatchError) -> Self {
+        let kind = match error {
+            WatchError::Read(error) => return error.into(),
+            WatchError::CursorExpired => Kind::CursorExpired,
+            WatchError::FeedEnded => Kind::FeedEnded,
+            WatchError::NoFeed { .. } => Kind::NoFeed,
+            WatchError::NotActive { .. } => Kind::Unavailable,
+            _ => Kind::CannotBeHad,
+        };
+        Self::new(kind, error.to_string())
+    }
+}
