@@ -5,6 +5,7 @@ mod lines;
 
 use std::ffi::OsString;
 use std::io;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use quoit_admin::Notation;
 use quoit_client::Client;
 use quoit_client::feed::{Start, Watch, WatchError};
 use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use tokio::net::unix::pipe::Sender;
 use tokio::time::timeout;
 
 use self::bookmark::Bookmark;
@@ -136,8 +137,9 @@ async fn follow(
 
 /// Completes when the reader of a pipe has gone. Otherwise `quoit watch | head -1` would wait for another event.
 async fn output_closed() {
-    // Files cannot be polled, and have no reader.
-    if let Ok(stdout) = AsyncFd::with_interest(io::stdout(), Interest::ERROR)
+    // Files cannot be polled, and have no reader. The checked constructor would make standard output non-blocking.
+    let stdout = io::stdout().as_fd().try_clone_to_owned();
+    if let Ok(stdout) = stdout.and_then(Sender::from_owned_fd_unchecked)
         && stdout.ready(Interest::ERROR).await.is_ok()
     {
         return;

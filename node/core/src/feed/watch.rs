@@ -39,6 +39,8 @@ use crate::turn::own_requests::{OwnAction, OwnAnswer, OwnRequest};
 const READS_MAX: usize = 16_384;
 /// Maximum number of unanswered reads of lanes on one connection.
 const READS_PER_CLIENT_MAX: usize = 4_096;
+/// Maximum number of reads of states that are in progress. These and the scans are operations, which clients need room for.
+const STATE_READS_MAX: usize = 64;
 /// Maximum number of scans of stored batches that are in progress.
 const SCANS_MAX: usize = 32;
 /// Interval at which the publisher reads the state of a lane with parked reads, in milliseconds.
@@ -63,6 +65,8 @@ pub(crate) struct Watches {
     timers: BTreeSet<(Instant, Timer)>,
     /// The reads that wait for room to scan, oldest first.
     queued: VecDeque<u64>,
+    /// The lanes that wait for room to read their states, oldest first.
+    queued_lanes: VecDeque<LaneId>,
     /// The unanswered requests for the states of lanes, by their numbers.
     state_reads: BTreeMap<u64, LaneId>,
     /// The reads whose scans are in progress. A scan has the number of its read.
@@ -88,7 +92,7 @@ struct WatchedLane {
     timer: Option<Instant>,
 }
 
-/// A read of a lane's state that is in progress.
+/// A read of a lane's state that is queued or in progress.
 struct Refresh {
     /// The reads that had arrived when it began.
     waiting: Vec<u64>,
@@ -165,7 +169,8 @@ impl Watches {
         let OwnAnswer::Response(response) = answer else { unreachable!("watches give no tasks") };
         if let Some(lane) = self.state_reads.remove(&number) {
             self.on_state(lane, response, turn);
-            return self.tend(lane, turn);
+            self.tend(lane, turn);
+            return self.read_states(turn);
         }
         self.scans.remove(&number);
         self.on_batches(number, response, turn);
@@ -317,10 +322,20 @@ impl Watches {
         } else {
             let (waiting, ended) = (mem::take(&mut lane.waiting), ended_feed(id.table, turn));
             lane.refresh = Some(Refresh { waiting, ended, is_overtaken: false });
+            self.queued_lanes.push_back(id);
+            self.read_states(turn);
+        }
+    }
+
+    fn read_states(&mut self, turn: &mut Turn<'_>) {
+        while self.state_reads.len() < STATE_READS_MAX
+            && let Some(id) = self.queued_lanes.pop_front()
+        {
             self.number += 1;
             self.state_reads.insert(self.number, id);
-            let (deadline, action) = (now.plus_ms(STATE_READ_MS), OwnAction::Get(None));
-            let request = OwnRequest { table: lane.log, key: id.state_key(), deadline, action };
+            let (deadline, action) = (turn.instant().plus_ms(STATE_READ_MS), OwnAction::Get(None));
+            let request =
+                OwnRequest { table: self.lanes[&id].log, key: id.state_key(), deadline, action };
             turn.outbox.ask_own(Job::Watch, self.number, request);
         }
     }

@@ -15,8 +15,9 @@ use quoit_ring::{ClusterRecord, Table, TableId};
 use super::status::{Counters, Label, Seconds, gauge_value, label, raise_counter, set_seconds};
 
 /// The counters of the core that are shown under their own names, with their help texts.
-const COUNTERS: [(&str, &str); 2] = [
+const COUNTERS: [(&str, &str); 3] = [
     ("published_events", "Events that this node has published to feeds and indexes"),
+    ("watched_events", "Events that this node has sent to the readers of feeds"),
     (
         "publisher_failures",
         "Attempts of this node to publish events that have failed, and are repeated",

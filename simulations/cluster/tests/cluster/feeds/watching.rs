@@ -149,11 +149,9 @@ fn a_publisher_that_is_cut_off_sends_its_readers_to_other_nodes() {
 #[test]
 fn an_expired_event_is_never_skipped_and_the_oldest_is_the_first_that_stays() {
     let mut it = Tracked::new(6, vec![feed(1)]);
-    let mut ahead_ms = 0;
-    let mut set_clocks = |it: &mut Tracked, ms: u64| {
-        let by_ms = ms - std::mem::replace(&mut ahead_ms, ms);
+    let set_clocks = |it: &mut Tracked, ms: u64| {
         it.world.run_ms(500);
-        it.world.ids().into_iter().for_each(|id| it.world.skew(id, by_ms as i64));
+        it.world.ids().into_iter().for_each(|id| it.world.skew(id, ms as i64));
         it.world.run_ms(11_000);
     };
     let bounds = |it: &mut Tracked| {
@@ -192,6 +190,7 @@ fn parked_reads_are_limited_leave_room_for_operations_and_end_with_their_connect
     assert!(failure.message.contains("watches 4096 lanes"), "{failure:?}");
 
     it.world.pass_event(node(1), Event::ClientClosed { connection: ConnectionId(1) });
+    it.world.run_ms(1);
     assert_eq!(it.world.core(node(1)).watch_count(), 0);
     let request = it.send_read(node(1), read);
     it.world.run_ms(50);
