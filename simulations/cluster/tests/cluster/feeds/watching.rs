@@ -4,16 +4,16 @@ use quoit_core::event::{ConnectionId, Event};
 use quoit_protocol::feed::{
     KeyFilter, LaneOutcome, LanePage, LanePosition, ReadLane, lane_partition,
 };
-use quoit_protocol::{ClientResponse, Failure, FailureCode};
+use quoit_protocol::{ChangeTables, ClientResponse, Failure, FailureCode, TableChange};
 use quoit_ring::NodeId;
-use quoit_ring::tracking::{Feed, FeedId, Lane};
+use quoit_ring::tracking::{Feed, FeedId, Lane, TrackingChange};
 
 use super::{Tracked, feed, shown};
 use crate::world::{named, node, put};
 
 impl Tracked {
     /// A read of the only lane of the latest feed.
-    fn read(&self, from: LanePosition) -> ReadLane {
+    fn lane_read(&self, from: LanePosition) -> ReadLane {
         let feed = self.tracking().feeds.last().expect("the table has had a feed").id;
         ReadLane::new(self.table, feed, Lane(0), from)
     }
@@ -32,13 +32,13 @@ impl Tracked {
         }
     }
 
-    fn ask(&mut self, at: NodeId, read: ReadLane) -> LanePage {
+    fn read_page(&mut self, at: NodeId, read: ReadLane) -> LanePage {
         let request = self.send_read(at, read);
         self.lane_page(request).expect("a majority runs")
     }
 
     /// The nodes in the order in which they become the lane's publisher.
-    fn publishers(&self) -> Vec<NodeId> {
+    fn publishers_in_order(&self) -> Vec<NodeId> {
         let record = self.world.record(node(1));
         let token = record.token(&lane_partition(self.table, Lane(0)));
         let placement = record.table_by_id(self.table).expect("it exists").placement();
@@ -67,7 +67,7 @@ fn a_parked_read_gets_a_write_within_three_times_its_latency_and_other_nodes_fol
     let mut it = Tracked::new(1, vec![feed(1)]);
     it.write_apart(0..1);
     it.world.run_ms(500);
-    let (nodes, read) = (it.publishers(), waiting(it.read(LanePosition::Number(2))));
+    let (nodes, read) = (it.publishers_in_order(), waiting(it.lane_read(LanePosition::Number(2))));
     let requests: Vec<u64> = nodes.iter().map(|at| it.send_read(*at, read.clone())).collect();
     it.world.run_ms(2_550);
     assert!(requests.iter().all(|request| it.world.answer(*request).is_none()));
@@ -96,7 +96,7 @@ fn every_node_returns_all_events_page_by_page_whatever_the_limits() {
     for (at, limit, bytes_max) in [(1, 1_000, 1 << 20), (2, 7, 1 << 20), (3, 1_000, 1)] {
         let (mut events, mut from) = (Vec::new(), LanePosition::Oldest);
         while events.len() < 60 {
-            let page = it.ask(node(at), ReadLane { limit, bytes_max, ..it.read(from) });
+            let page = it.read_page(node(at), ReadLane { limit, bytes_max, ..it.lane_read(from) });
             assert_eq!(numbers(&page), Vec::from_iter(events.len() as u64 + 1..page.next));
             assert!((1..=limit.min(bytes_max) as usize).contains(&page.events.len()));
             from = LanePosition::Number(page.next);
@@ -110,26 +110,27 @@ fn every_node_returns_all_events_page_by_page_whatever_the_limits() {
 fn a_filtered_read_waits_for_its_key_and_passes_the_others() {
     let mut it = Tracked::new(3, vec![feed(1)]);
     let filter = Some(KeyFilter { partition: named(2).into(), sort: None });
-    let (at, read) = (it.publishers()[0], waiting(it.read(LanePosition::End)));
+    let (at, read) = (it.publishers_in_order()[0], waiting(it.lane_read(LanePosition::End)));
     let request = it.send_read(at, ReadLane { filter: filter.clone(), ..read });
     it.world.run_ms(50);
     it.write_apart(0..5);
     assert_eq!(numbers(&it.lane_page(request).expect("all nodes run")), [3]);
-    let page = it.ask(at, ReadLane { filter, wait_ms: 300, ..it.read(LanePosition::Number(4)) });
+    let page = it
+        .read_page(at, ReadLane { filter, wait_ms: 300, ..it.lane_read(LanePosition::Number(4)) });
     assert_eq!((page.events.len(), page.next), (0, 6));
 }
 
 #[test]
 fn a_node_with_an_outdated_tail_reads_the_state_before_it_refuses_a_number() {
     let mut it = Tracked::new(4, vec![feed(1)]);
-    let at = it.publishers()[2];
-    assert_eq!(it.ask(at, it.read(LanePosition::End)).first, 1);
+    let at = it.publishers_in_order()[2];
+    assert_eq!(it.read_page(at, it.lane_read(LanePosition::End)).first, 1);
     it.write_apart(0..3);
-    assert_eq!(numbers(&it.ask(at, it.read(LanePosition::Number(3)))), [3]);
+    assert_eq!(numbers(&it.read_page(at, it.lane_read(LanePosition::Number(3)))), [3]);
     it.write_apart(3..4);
-    assert_eq!(it.ask(at, it.read(LanePosition::End)).first, 5);
+    assert_eq!(it.read_page(at, it.lane_read(LanePosition::End)).first, 5);
     for beyond in [6, u64::MAX] {
-        let page = it.ask(at, waiting(it.read(LanePosition::Number(beyond))));
+        let page = it.read_page(at, waiting(it.lane_read(LanePosition::Number(beyond))));
         assert_eq!(page.outcome, LaneOutcome::BeyondEnd);
     }
 }
@@ -137,13 +138,13 @@ fn a_node_with_an_outdated_tail_reads_the_state_before_it_refuses_a_number() {
 #[test]
 fn a_publisher_that_is_cut_off_sends_its_readers_to_other_nodes() {
     let mut it = Tracked::new(5, vec![feed(1)]);
-    let (nodes, read) = (it.publishers(), waiting(it.read(LanePosition::Number(1))));
+    let (nodes, read) = (it.publishers_in_order(), waiting(it.lane_read(LanePosition::Number(1))));
     let request = it.send_read(nodes[0], read.clone());
     it.world.run_ms(100);
     it.world.isolate(nodes[0]);
     assert_eq!(it.lane_page(request).map_err(|it| it.code), Err(FailureCode::Unavailable));
     it.world.put(nodes[1], it.table, put("k", "a")).expect("a majority runs");
-    assert_eq!(numbers(&it.ask(nodes[1], read)), [1]);
+    assert_eq!(numbers(&it.read_page(nodes[1], read)), [1]);
 }
 
 #[test]
@@ -155,7 +156,8 @@ fn an_expired_event_is_never_skipped_and_the_oldest_is_the_first_that_stays() {
         it.world.run_ms(11_000);
     };
     let bounds = |it: &mut Tracked| {
-        let page = it.ask(node(2), ReadLane { limit: 0, ..it.read(LanePosition::Oldest) });
+        let page =
+            it.read_page(node(2), ReadLane { limit: 0, ..it.lane_read(LanePosition::Oldest) });
         (page.first, page.end)
     };
     it.write_apart(0..11);
@@ -166,14 +168,17 @@ fn an_expired_event_is_never_skipped_and_the_oldest_is_the_first_that_stays() {
     // The first events have less than a minute left.
     set_clocks(&mut it, Feed::RETENTION_MS - 70_000);
     assert_eq!(bounds(&mut it), (12, 17));
-    assert_eq!(it.ask(node(3), it.read(LanePosition::Number(1))).events.len(), 16);
+    assert_eq!(it.read_page(node(3), it.lane_read(LanePosition::Number(1))).events.len(), 16);
 
     set_clocks(&mut it, Feed::RETENTION_MS);
     for expired in [1, 11] {
-        let page = it.ask(node(3), it.read(LanePosition::Number(expired)));
+        let page = it.read_page(node(3), it.lane_read(LanePosition::Number(expired)));
         assert_eq!((page.outcome, page.events.len()), (LaneOutcome::Expired, 0));
     }
-    assert_eq!(numbers(&it.ask(node(1), it.read(LanePosition::Oldest))).first(), Some(&12));
+    assert_eq!(
+        numbers(&it.read_page(node(1), it.lane_read(LanePosition::Oldest))).first(),
+        Some(&12)
+    );
     set_clocks(&mut it, 2 * Feed::RETENTION_MS);
     assert_eq!(bounds(&mut it), (17, 17));
 }
@@ -181,7 +186,7 @@ fn an_expired_event_is_never_skipped_and_the_oldest_is_the_first_that_stays() {
 #[test]
 fn parked_reads_are_limited_leave_room_for_operations_and_end_with_their_connection() {
     let mut it = Tracked::new(7, vec![feed(1)]);
-    let read = waiting(it.read(LanePosition::Number(1)));
+    let read = waiting(it.lane_read(LanePosition::Number(1)));
     let requests: Vec<u64> = (0..10_000).map(|_| it.send_read(node(1), read.clone())).collect();
     it.world.run_ms(50);
     let core = it.world.core(node(1));
@@ -201,15 +206,47 @@ fn parked_reads_are_limited_leave_room_for_operations_and_end_with_their_connect
 #[test]
 fn a_read_of_an_unknown_lane_number_or_feed_is_refused() {
     let mut it = Tracked::new(8, vec![feed(1)]);
-    let read = it.read(LanePosition::End);
+    let read = it.lane_read(LanePosition::End);
     for (wrong, code) in [
         (ReadLane::new(it.table, read.feed, Lane(1), read.from), FailureCode::Invalid),
         (ReadLane { partition: "k".into(), ..read.clone() }, FailureCode::Invalid),
-        (it.read(LanePosition::Number(0)), FailureCode::Invalid),
+        (it.lane_read(LanePosition::Number(0)), FailureCode::Invalid),
         (ReadLane { feed: FeedId(99), ..read.clone() }, FailureCode::NotServing),
     ] {
         let request = it.send_read(node(1), wrong);
         assert_eq!(it.lane_page(request).map_err(|it| it.code), Err(code));
     }
-    assert_eq!(it.ask(node(1), ReadLane { feed: FeedId(0), ..read }).outcome, LaneOutcome::Expired);
+    assert_eq!(
+        it.read_page(node(1), ReadLane { feed: FeedId(0), ..read }).outcome,
+        LaneOutcome::Expired
+    );
+}
+
+#[test]
+fn a_feed_that_is_turned_off_gives_its_last_events_and_then_its_end() {
+    let mut it = Tracked::new(9, vec![feed(1)]);
+    it.write_apart(0..2);
+    let parked = it.send_read(node(3), waiting(it.lane_read(LanePosition::Number(3))));
+    let (tracking, since) = (vec![TrackingChange::DisableFeed], it.world.record(node(1)).epoch);
+    let change = TableChange::Track { name: "t".to_owned(), tracking, since };
+    it.world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
+    assert_eq!(it.lane_page(parked).map(|page| page.outcome), Ok(LaneOutcome::Ended));
+    for (from, outcome) in [(1, LaneOutcome::Open), (2, LaneOutcome::Ended)] {
+        let read = ReadLane { limit: 1, ..it.lane_read(LanePosition::Number(from)) };
+        let page = it.read_page(node(3), read);
+        assert_eq!((numbers(&page), page.outcome), (vec![from], outcome));
+    }
+}
+
+#[test]
+fn the_readers_of_many_lanes_cause_few_operations_at_a_time() {
+    let mut it = Tracked::new(10, vec![feed(256)]);
+    let (table, feed) = (it.table, it.lane_read(LanePosition::End).feed);
+    let read = |lane| ReadLane::new(table, feed, Lane(lane), LanePosition::End);
+    let requests: Vec<u64> = (0..=255).map(|lane| it.send_read(node(1), read(lane))).collect();
+    it.world.run_until("all are answered", |world| {
+        assert!(world.core(node(1)).operation_count() <= 64);
+        requests.iter().all(|request| world.answer(*request).is_some())
+    });
+    assert!(requests.into_iter().all(|request| it.lane_page(request).is_ok()));
 }
