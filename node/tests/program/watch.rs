@@ -43,7 +43,8 @@ impl Watching {
 #[test]
 fn a_watch_prints_each_change_once_through_signals_and_the_kill_of_a_node() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let port = free_base_port();
+    let up = Up::start(&scratch.path().join("data"), port);
     up.run(&["tables", "create", "orders", "--policy", "register"]);
     up.fails(&["watch", "orders"], 2, "--feed on");
     up.fails(
@@ -70,14 +71,14 @@ fn a_watch_prints_each_change_once_through_signals_and_the_kill_of_a_node() {
 
     events_are_lines_with_old_and_new_values(&up);
     a_watch_continues_after_ctrl_c_and_after_a_kill(&up, scratch.path());
-    a_revoked_role_gets_no_further_event(&up, scratch.path());
+    a_revoked_role_gets_no_further_event(&up, scratch.path(), port);
 
     let mut watching = Watching::start(&up, &[]);
     signal("-KILL", up.nodes[0].1);
     let mut values: Vec<String> = (0..8).map(|number| format!("k{number}")).collect();
-    values
-        .iter()
-        .for_each(|key| drop(up.run(&["put", "orders", key, key, "--timeout-ms", "60000"])));
+    values.iter().for_each(|key| {
+        drop(up.run(&["put", "orders", key, key, "--if-absent", "--timeout-ms", "60000"]))
+    });
     while !values.is_empty() {
         let value = watching.value();
         values.remove(values.iter().position(|it| value == *it).expect("each comes once"));
@@ -132,10 +133,11 @@ fn a_watch_continues_after_ctrl_c_and_after_a_kill(up: &Up, scratch: &Path) {
     assert!(next.ends_with("-> \"3\"\n") || next.ends_with("-> \"4\"\n"), "{next}");
 }
 
-fn a_revoked_role_gets_no_further_event(up: &Up, scratch: &Path) {
+fn a_revoked_role_gets_no_further_event(up: &Up, scratch: &Path, port: u16) {
     let shop = scratch.join("shop");
     let mut issue = Command::new(PROGRAM);
-    issue.args(["ca", "issue", "--for-client", "shop", "--role", "read-only", "--dir"]);
+    issue.args(["ca", "issue", "--for-client", "shop", "--role", "read-only"]);
+    issue.args(["--contact-point", &format!("127.0.0.1:{port}"), "--dir"]);
     assert!(
         issue
             .arg(&up.directory)
