@@ -1,11 +1,59 @@
 //! The way of an event from its round to the stored batches.
 
+use quoit_core::feed::lane::LaneId;
+use quoit_core::peer::PeerMessage;
+use quoit_core::tasks::{LaneEvent, Offer};
+use quoit_core::{Effect, Event};
 use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
 use quoit_protocol::{ClientResponse, FailureCode, WriteId};
+use quoit_ring::NodeId;
 use quoit_ring::tracking::Lane;
 
 use super::{Tracked, feed};
 use crate::world::{Put, delete, key, named, node, put};
+
+impl Tracked {
+    /// The node that coordinates a partition key while all nodes run.
+    fn first_coordinator(&self, partition: &[u8]) -> NodeId {
+        let record = self.world.record(node(1));
+        let (token, table) = (record.token(partition), record.table("t").expect("it exists"));
+        let mut nodes =
+            record.register_coordinators(record.vnodes.vnode_of(token), table.placement(), token);
+        nodes.next().expect("the key has replicas")
+    }
+
+    /// The node that publishes the first lane while all nodes run, and another one.
+    fn publisher_and_other(&self) -> (NodeId, NodeId) {
+        let lane = LaneId { table: self.table, lane: Lane(0) };
+        let publisher = self.first_coordinator(&lane.state_key().partition);
+        (publisher, node(publisher.0 % 3 + 1))
+    }
+
+    /// Lets time pass until the state of the first lane has a batch, and returns its events.
+    fn wait_for_batch(&mut self) -> Vec<LaneEvent> {
+        let batches = (0..5_000).map(|_| {
+            self.world.run_us(100);
+            self.lane_state(Lane(0)).events
+        });
+        let batch = { batches }.find(|events| !events.is_empty()).expect("a batch is appended");
+        batch.into_iter().map(|(event, _)| event).collect()
+    }
+
+    /// Tells the publisher of the first lane that the key "k" has events: these, or some that it must read.
+    fn offer_to_publisher(&mut self, events: Vec<LaneEvent>) {
+        let (publisher, from) = self.publisher_and_other();
+        let offer = Offer { table: self.table, lane: Lane(0), key: Some(key("k")), events };
+        self.world.pass_event(
+            publisher,
+            Event::Peer { from, request: 0, message: Box::new(offer).into() },
+        );
+    }
+
+    /// Writes the key "k".
+    fn put_at(&mut self, at: NodeId, value: &str) {
+        self.world.put(at, self.table, put("k", value)).expect("a majority runs");
+    }
+}
 
 #[test]
 fn each_write_that_changes_a_key_has_one_event_with_its_old_and_new_value() {
@@ -87,6 +135,109 @@ fn a_write_that_finds_an_expired_value_follows_its_expiry() {
     it.world.put(node(1), it.table, put("k", "b")).expect("all nodes run");
     it.world.run_ms(500);
     assert_eq!(it.shown_events(), ["put k:  -> a", "expire k: a -> ", "put k:  -> b"]);
+}
+
+#[test]
+fn an_expiry_and_the_write_after_it_may_be_in_two_batches() {
+    let mut it = Tracked::new(6, vec![feed(1)]);
+    // The event of its expiry is so large that the publisher reads it alone.
+    let large = Put { ttl_ms: Some(300), ..put("k", &"a".repeat(300_000)) };
+    it.world.put(node(1), it.table, large).expect("all nodes run");
+    it.world.run_ms(400);
+    it.put_at(node(1), "b");
+    it.world.run_ms(500);
+    let feed = it.tracking().feeds[0].id;
+    assert_eq!(it.lane_state(Lane(0)).next_number(feed), 4, "put, expire and put");
+}
+
+#[test]
+fn a_new_publisher_finishes_the_last_batch_and_trims_no_later_event() {
+    for is_trimmed in [false, true] {
+        let mut it = Tracked::new(7, vec![feed(1)]);
+        let (publisher, other) = it.publisher_and_other();
+        it.put_at(other, "a");
+        it.wait_for_batch();
+        // Both other nodes hold the batch after the shorter time, and no trim has been accepted.
+        it.world.run_us(if is_trimmed { 100_000 } else { 2_000 });
+        assert_eq!(it.outbox_length("k"), usize::from(!is_trimmed));
+        it.world.crash(publisher, false);
+        it.put_at(other, "b");
+        it.world.run_ms(500);
+        assert_eq!(it.shown_events(), ["put k:  -> a", "put k: a -> b"], "trimmed: {is_trimmed}");
+    }
+}
+
+#[test]
+fn a_publisher_that_was_away_replaces_no_batch_of_another_one() {
+    let mut it = Tracked::new(8, vec![feed(1)]);
+    let (publisher, other) = it.publisher_and_other();
+    it.put_at(other, "a");
+    it.world.run_ms(500);
+    it.world.isolate(publisher);
+    it.put_at(other, "b");
+    it.world.run_ms(500);
+    it.world.recover_all();
+    it.world.run_ms(100);
+    it.put_at(other, "c");
+    it.world.run_ms(3_000);
+    assert_eq!(it.shown_events(), ["put k:  -> a", "put k: a -> b", "put k: b -> c"]);
+}
+
+#[test]
+fn a_late_offer_of_a_published_event_makes_no_second_one() {
+    for restarts in [false, true] {
+        let mut it = Tracked::new(9, vec![feed(1)]);
+        let (publisher, other) = it.publisher_and_other();
+        it.put_at(other, "a");
+        let events = it.wait_for_batch();
+        it.world.run_ms(500);
+        if restarts {
+            it.world.crash(publisher, false);
+            it.world.start(publisher);
+            it.world.run_ms(500);
+        }
+        it.offer_to_publisher(events);
+        it.world.run_ms(1_000);
+        assert_eq!(it.shown_events(), ["put k:  -> a"], "restarted: {restarts}");
+    }
+}
+
+#[test]
+fn an_event_is_published_only_once_a_majority_holds_its_write() {
+    let mut it = Tracked::new(10, vec![feed(1)]);
+    let coordinator = it.first_coordinator(b"k");
+    it.world.seen = Some(Vec::new());
+    let request = it.world.send_put(coordinator, it.table, put("k", "a"));
+    it.world.run_until("the state is sent", |world| {
+        let mut effects = world.seen.iter().flatten();
+        effects
+            .any(|(_, it)| matches!(it, Effect::ToPeer { message: PeerMessage::AcceptKey(_), .. }))
+    });
+    it.world.isolate(coordinator);
+    assert!(it.world.written(request).is_err_and(|failure| failure.unknown));
+    it.world.recover_all();
+    it.world.run_ms(50);
+    let holders = |it: &mut Tracked| {
+        let holds = |id: &NodeId| {
+            it.world.stored(*id, it.table, "k").is_some_and(|set| set.ballot().is_some())
+        };
+        [1, 2, 3].map(node).into_iter().filter(holds).count()
+    };
+    assert_eq!(holders(&mut it), 1);
+    it.offer_to_publisher(Vec::new());
+    it.wait_for_batch();
+    assert!(holders(&mut it) >= 2, "a later round could continue without the write");
+}
+
+#[test]
+fn a_publisher_without_a_majority_pauses_between_its_attempts() {
+    let mut it = Tracked::new(11, vec![feed(1)]);
+    let (publisher, _) = it.publisher_and_other();
+    it.world.isolate(publisher);
+    it.offer_to_publisher(Vec::new());
+    it.world.run_ms(50);
+    let failures = it.world.core(publisher).counters().publisher_failures;
+    assert!((2..10).contains(&failures), "{failures} attempts in 50 ms");
 }
 
 #[test]
