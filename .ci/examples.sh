@@ -57,7 +57,7 @@ endpoint="http://127.0.0.1:$((port + 100))"
 with_sdk() {
     env -i PATH="$PATH" HOME="$scratch" AWS_EC2_METADATA_DISABLED=true QUOIT_ENDPOINT="$endpoint" "$@"
 }
-orders="order 2 is paid now order 2 is paid already order 3 has plums order 2 has pears"
+orders="order 2 is paid now order 2 is paid already order 3 has plums order 2 has pears pears are in order 2"
 
 first="$(<"$sdk_examples/python/first.py")"
 # shellcheck disable=SC2016

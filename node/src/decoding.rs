@@ -17,7 +17,7 @@ use crate::config::{Config, Resources};
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 24] = [
+pub const TARGETS: [(&str, Target); 25] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("cursors", quoit_protocol::decoding::cursors),
@@ -39,6 +39,7 @@ pub const TARGETS: [(&str, Target); 24] = [
     ("http_requests", http_requests),
     ("http_batches", http_batches),
     ("dynamodb_requests", quoit_dynamodb::decoding::requests),
+    ("dynamodb_iterators", quoit_dynamodb::decoding::iterators),
     ("imported_items", imported_items),
     ("signatures", quoit_signature::decoding::signatures),
     ("backups", quoit_backup::decoding::backups),

@@ -9,7 +9,7 @@ use crate::{AttributeType, AttributeValue, Condition, Item, Number, Path, Update
 
 mod condition;
 
-pub use condition::{KeyCondition, KeyConditionError, KeyRange};
+pub use condition::{KeyCondition, KeyConditionError, KeyRange, SortCondition};
 
 /// The types that a key attribute can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -62,7 +62,8 @@ pub use expression::{
 };
 pub use item::Item;
 pub use key::{
-    KeyAttribute, KeyBytes, KeyCondition, KeyConditionError, KeyError, KeyRange, KeySchema, KeyType,
+    KeyAttribute, KeyBytes, KeyCondition, KeyConditionError, KeyError, KeyRange, KeySchema,
+    KeyType, SortCondition,
 };
 pub use number::{Number, NumberError};
 pub use path::{Path, PathsError, Step};

@@ -1,9 +1,13 @@
 //! What answers report about the cost of an operation. Quoit computes it by AWS's formulas, and enforces nothing.
 
+use std::collections::BTreeMap;
+
+use quoit_client::tracking::IndexDefinition;
 use quoit_items::Item;
 use serde::Serialize;
 
 use crate::context::ItemTable;
+use crate::index::ItemIndex;
 use crate::model::Constraint::OneOf;
 use crate::model::structure;
 use crate::table_name::TableName;
@@ -32,11 +36,22 @@ structure! {
 pub(crate) struct ConsumedCapacity<'a> {
     table_name: &'a str,
     capacity_units: f64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    table: Option<Capacity>,
+    #[serde(flatten)]
+    parts: Option<Cost>,
 }
 
-#[derive(Debug, Serialize)]
+/// The units that an operation has taken from a table and from its indexes.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Cost {
+    table: Capacity,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    local_secondary_indexes: BTreeMap<String, Capacity>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    global_secondary_indexes: BTreeMap<String, Capacity>,
+}
+
+#[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Capacity {
     capacity_units: f64,
@@ -52,22 +67,71 @@ pub(crate) struct ItemCollectionMetrics {
 }
 
 impl CapacityRequest {
+    /// Whether the request asks for a report at all.
+    pub(crate) fn wants_report(&self) -> bool {
+        matches!(self.detail.as_deref(), Some("INDEXES" | "TOTAL"))
+    }
+
+    /// Whether the request asks for the units of each index.
+    pub(crate) fn wants_parts(&self) -> bool {
+        self.detail.as_deref() == Some("INDEXES")
+    }
+
     /// The report, if the request asks for one.
     pub(crate) fn report<'a>(
         &self,
         table: &'a TableName,
-        units: f64,
+        cost: impl Into<Cost>,
     ) -> Option<ConsumedCapacity<'a>> {
-        let of_table = match self.detail.as_deref()? {
-            "INDEXES" => Some(Capacity { capacity_units: units }),
-            "TOTAL" => None,
-            _ => return None,
-        };
+        let cost: Cost = self.wants_report().then(|| cost.into())?;
+        let indexes =
+            cost.local_secondary_indexes.values().chain(cost.global_secondary_indexes.values());
         Some(ConsumedCapacity {
             table_name: table.as_given(),
-            capacity_units: units,
-            table: of_table,
+            capacity_units: indexes.chain([&cost.table]).map(|part| part.capacity_units).sum(),
+            parts: self.wants_parts().then_some(cost),
         })
+    }
+}
+
+impl From<f64> for Cost {
+    fn from(table_units: f64) -> Self {
+        Self { table: Capacity { capacity_units: table_units }, ..Self::default() }
+    }
+}
+
+impl Cost {
+    pub(crate) fn add_to_table(&mut self, units: f64) {
+        self.table.capacity_units += units;
+    }
+
+    pub(crate) fn add_to_index(&mut self, index: &IndexDefinition, units: f64) {
+        let parts = match index.is_local() {
+            true => &mut self.local_secondary_indexes,
+            false => &mut self.global_secondary_indexes,
+        };
+        parts.entry(index.name.clone()).or_default().capacity_units += units;
+    }
+
+    /// Adds the cost of the entries that change when `new` replaces `old`.
+    pub(crate) fn add_entries(
+        &mut self,
+        table: &ItemTable,
+        old: Option<&Item>,
+        new: Option<&Item>,
+    ) {
+        for index in table.indexes().iter().map(|index| ItemIndex::new(&index.definition, table)) {
+            let entry =
+                |item: &Item| Some((index.keys.key_of_item(item).ok()?, index.entry_of(item)));
+            let units = |(_, entry): &(_, Item)| write_units(entry.size_bytes());
+            let units = match (old.and_then(entry), new.and_then(entry)) {
+                (old, new) if old == new => continue,
+                (Some(old), Some(new)) if old.0 == new.0 => units(&old).max(units(&new)),
+                // An entry with another key is deleted, and written anew.
+                (old, new) => old.iter().chain(&new).map(units).sum(),
+            };
+            self.add_to_index(index.definition, units);
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 
 use crate::error::Kind;
 use crate::operation::OPERATIONS;
+use crate::streams::ShardIterator;
 
 /// Maximum size of the answer to an invalid request. An error repeats only excerpts of the request.
 const ERROR_BYTES_MAX: usize = 256 << 10;
@@ -15,5 +16,17 @@ pub fn requests(body: &[u8]) {
             matches!(error.kind, Kind::Serialization | Kind::Validation | Kind::LimitExceeded);
         assert!(is_of_client, "{}: {error:?}", operation.name);
         assert!(error.to_json().len() <= ERROR_BYTES_MAX, "{}: {error:?}", operation.name);
+    }
+}
+
+/// Reads a shard iterator, also with the checksum that makes it valid. What is accepted is what the endpoint would write.
+pub fn iterators(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let fields = text.rsplit_once('|').map_or("", |(fields, _)| fields);
+    for text in [format!("{fields}|{:08x}", crc32fast::hash(fields.as_bytes())), text.to_string()] {
+        match ShardIterator::parse(&text) {
+            Ok(iterator) => assert_eq!(iterator.to_string(), text),
+            Err(error) => assert_eq!(error.kind, Kind::Validation),
+        }
     }
 }

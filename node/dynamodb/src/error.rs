@@ -51,6 +51,10 @@ pub(crate) enum Kind {
     TableNotFound,
     ResourceInUse,
     LimitExceeded,
+    /// A shard iterator is older than 15 minutes.
+    ExpiredIterator,
+    /// The records at a position of a stream have expired.
+    TrimmedDataAccess,
     MissingAuthenticationToken,
     IncompleteSignature,
     UnrecognizedClient,
@@ -128,6 +132,8 @@ impl Kind {
             Self::TableNotFound => "TableNotFoundException",
             Self::ResourceInUse => "ResourceInUseException",
             Self::LimitExceeded => "LimitExceededException",
+            Self::ExpiredIterator => "ExpiredIteratorException",
+            Self::TrimmedDataAccess => "TrimmedDataAccessException",
             Self::MissingAuthenticationToken => "MissingAuthenticationTokenException",
             Self::IncompleteSignature => "IncompleteSignatureException",
             Self::UnrecognizedClient => "UnrecognizedClientException",
@@ -157,6 +163,8 @@ impl Kind {
             | Self::TableNotFound
             | Self::ResourceInUse
             | Self::LimitExceeded
+            | Self::ExpiredIterator
+            | Self::TrimmedDataAccess
             | Self::InternalServer => "com.amazonaws.dynamodb.v20120810",
             Self::Serialization
             | Self::UnknownOperation

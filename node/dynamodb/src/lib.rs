@@ -28,8 +28,8 @@
 //! Declare its request with `structure!`, implement `Request` and `Operation`, and enter it in the list in `operation`.
 //! `items/get.rs` is the shortest example.
 //!
-//! **Absent by design:** state about tables and pages. Tables are in the cluster record, and a page continues from the key
-//! in its request, so any node can answer any request.
+//! **Absent by design:** state about tables, pages and streams. Tables are in the cluster record, and a page continues from the
+//! key or the iterator in its request, so any node can answer any request.
 
 mod attempt;
 mod capacity;
@@ -38,12 +38,14 @@ pub mod decoding;
 mod endpoint;
 mod error;
 mod expiry;
+mod index;
 mod items;
 mod model;
 mod operation;
 mod pages;
 mod parameters;
 mod reply;
+mod streams;
 mod table_name;
 mod tables;
 

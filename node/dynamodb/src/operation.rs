@@ -7,14 +7,15 @@ use crate::context::Context;
 use crate::error::{Error, Kind};
 use crate::model::{self, Structure};
 use crate::reply::Reply;
-use crate::{items, pages, tables};
+use crate::{items, pages, streams, tables};
 
 /// What precedes the name of an operation in the header `X-Amz-Target`.
 const TARGET_PREFIX: &str = "DynamoDB_20120810.";
+/// The same for the operations of DynamoDB Streams.
 const STREAMS_PREFIX: &str = "DynamoDBStreams_20120810.";
 
 /// All operations, the most frequent ones first.
-pub(crate) static OPERATIONS: [Entry; 21] = [
+pub(crate) static OPERATIONS: [Entry; 25] = [
     Entry::read::<items::GetItem>("GetItem"),
     Entry::write::<items::PutItem>("PutItem"),
     Entry::write::<items::UpdateItem>("UpdateItem"),
@@ -23,6 +24,10 @@ pub(crate) static OPERATIONS: [Entry; 21] = [
     Entry::read::<pages::Scan>("Scan"),
     Entry::read::<items::BatchGetItem>("BatchGetItem"),
     Entry::write::<items::BatchWriteItem>("BatchWriteItem"),
+    Entry::stream::<streams::GetRecords>("GetRecords"),
+    Entry::stream::<streams::GetShardIterator>("GetShardIterator"),
+    Entry::stream::<streams::DescribeStream>("DescribeStream"),
+    Entry::stream::<streams::ListStreams>("ListStreams"),
     Entry::write::<tables::CreateTable>("CreateTable"),
     Entry::write::<tables::UpdateTable>("UpdateTable"),
     Entry::write::<tables::DeleteTable>("DeleteTable"),
@@ -54,6 +59,7 @@ pub(crate) trait Operation: Send + 'static {
 
 /// An operation in [`OPERATIONS`].
 pub(crate) struct Entry {
+    prefix: &'static str,
     pub(crate) name: &'static str,
     /// Whether the operation changes items or tables.
     pub(crate) is_write: bool,
@@ -71,16 +77,20 @@ pub(crate) trait AnyOperation: Send {
 impl Entry {
     /// The operation with this value of `X-Amz-Target`.
     pub(crate) fn find(target: &str) -> Result<&'static Self, Error> {
-        let name = target.strip_prefix(TARGET_PREFIX);
-        OPERATIONS.iter().find(|entry| Some(entry.name) == name).ok_or_else(|| unknown(target))
+        let is_named = |entry: &&Self| target.strip_prefix(entry.prefix) == Some(entry.name);
+        OPERATIONS.iter().find(is_named).ok_or_else(|| unknown(target))
     }
 
     const fn read<R: Request>(name: &'static str) -> Self {
-        Self { name, is_write: false, validate: validate::<R> }
+        Self { prefix: TARGET_PREFIX, name, is_write: false, validate: validate::<R> }
     }
 
     const fn write<R: Request>(name: &'static str) -> Self {
-        Self { name, is_write: true, validate: validate::<R> }
+        Self { is_write: true, ..Self::read::<R>(name) }
+    }
+
+    const fn stream<R: Request>(name: &'static str) -> Self {
+        Self { prefix: STREAMS_PREFIX, ..Self::read::<R>(name) }
     }
 }
 
@@ -102,7 +112,6 @@ fn unknown(target: &str) -> Error {
         Some("ExecuteStatement" | "BatchExecuteStatement" | "ExecuteTransaction") => {
             "it has no PartiQL yet. Use GetItem, Query, Scan, PutItem, UpdateItem and DeleteItem"
         }
-        None if target.starts_with(STREAMS_PREFIX) => "it has no streams yet",
         _ => "its manual lists the operations in dynamodb.md",
     };
     let message = format!("Quoit does not support {}: {remedy}", excerpt(target));

@@ -14,7 +14,7 @@ use quoit_items::{Condition, ExpressionParameters, Item, KeyCondition, KeySchema
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
-use crate::capacity::{CapacityRequest, ConsumedCapacity, read_units};
+use crate::capacity::{CapacityRequest, ConsumedCapacity, Cost, read_units};
 use crate::context::{ItemTable, TIMEOUT};
 use crate::error::{Error, refuse_if};
 use crate::model::Constraint::OneOf;
@@ -24,6 +24,7 @@ use crate::reply::{JsonArray, Reply, end_object};
 use crate::table_name::TableName;
 use crate::tables::INDEX_NAME;
 
+mod index;
 mod query;
 mod scan;
 
@@ -58,6 +59,8 @@ struct Selection {
     filter: Option<Condition>,
     projection: Option<Projection>,
     counts_only: bool,
+    /// Whether the request asks for all attributes, and not only for those that its index projects.
+    wants_all: bool,
     is_consistent: bool,
     capacity: CapacityRequest,
 }
@@ -72,7 +75,7 @@ struct Page {
     examined_bytes: usize,
     /// The work of the filter. All other requests of the node wait during it.
     work_bytes: usize,
-    /// The key after which the next page begins.
+    /// In a table: the key after which the next page begins.
     last: Option<Key>,
 }
 
@@ -115,6 +118,7 @@ impl PageParameters {
             index: self.index.take(),
             limit: limit.map(i32::unsigned_abs),
             counts_only: self.select.as_deref() == Some("COUNT"),
+            wants_all: self.select.as_deref() == Some("ALL_ATTRIBUTES"),
             is_consistent: self.read.is_consistent(),
             capacity: std::mem::take(&mut self.capacity),
         })
@@ -157,22 +161,6 @@ impl PageParameters {
 }
 
 impl Selection {
-    /// Refuses a request for an index: with AWS's error if AWS has one, and otherwise because indexes have no entries.
-    fn refuse_index(&self, table: &ItemTable) -> Result<(), Error> {
-        let Some(index) = &self.index else { return Ok(()) };
-        let known = table.0.definition().index(index);
-        refuse_if! {
-            known.is_none() =>
-                "The table does not have the specified index: {index}",
-            self.is_consistent && known.is_some_and(|it| !it.definition.is_local()) =>
-                "Consistent reads are not supported on global secondary indexes",
-        }
-        Err(Error::invalid(format!(
-            "Quoit does not support reading from indexes yet; it only keeps the definition of {index}. \
-             Use Query or Scan without IndexName, with a FilterExpression"
-        )))
-    }
-
     fn check_paths(&self, table: &ItemTable) -> Result<(), Error> {
         table.check_paths(self.projection.iter().flat_map(Projection::paths))?;
         table.check_paths(self.filter.iter().flat_map(Condition::paths))
@@ -198,14 +186,17 @@ impl Selection {
                 let Some(value) = stored.siblings.first() else { continue };
                 self.examine(&Item::decode(&value.bytes)?, &mut page)?;
                 page.last = Some(stored.key);
-                if Some(page.examined_count) == self.limit
-                    || page.examined_bytes >= PAGE_BYTES_MAX
-                    || page.work_bytes >= WORK_BYTES_MAX
-                {
+                if self.is_full(&page) {
                     return Ok((page, End::Full));
                 }
             }
         }
+    }
+
+    fn is_full(&self, page: &Page) -> bool {
+        Some(page.examined_count) == self.limit
+            || page.examined_bytes >= PAGE_BYTES_MAX
+            || page.work_bytes >= WORK_BYTES_MAX
     }
 
     fn examine(&self, item: &Item, page: &mut Page) -> Result<(), Error> {
@@ -227,8 +218,8 @@ impl Selection {
         Ok(())
     }
 
-    fn reply(&self, keys: &KeySchema, page: Page, end: End) -> Result<Reply, Error> {
-        let last = match (end, page.last) {
+    fn reply(&self, keys: &KeySchema, mut page: Page, end: End) -> Result<Reply, Error> {
+        let last = match (end, page.last.take()) {
             (End::Exhausted, _) => None,
             (End::Interrupted(error), None) => return Err(error),
             (End::Interrupted(_) | End::Full, last) => last,
@@ -237,18 +228,22 @@ impl Selection {
         let decode =
             |key: Key| keys.decode_key(&key.partition, &key.sort).ok_or_else(Error::foreign_key);
         let units = read_units(page.examined_bytes, self.is_consistent);
+        Ok(self.answer(page, last.map(decode).transpose()?, units.into()))
+    }
+
+    fn answer(&self, page: Page, last: Option<Item>, cost: Cost) -> Reply {
         let summary = Summary {
             count: page.count,
             scanned_count: page.examined_count,
-            last_evaluated_key: last.map(decode).transpose()?,
-            consumed_capacity: self.capacity.report(&self.table, units),
+            last_evaluated_key: last,
+            consumed_capacity: self.capacity.report(&self.table, cost),
         };
         if self.counts_only {
-            return Ok(Reply::of(&summary));
+            return Reply::of(&summary);
         }
         let mut json = vec![b'{'];
         page.items.write_member(&mut json, "Items");
         end_object(&mut json, &summary);
-        Ok(Reply::of_json(json))
+        Reply::of_json(json)
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoit_client::tracking::{Feed, Index, Tracking, TrackingChange};
-use quoit_client::{Client, ClusterRecord, TableChangeError, TableId, TableSchema};
+use quoit_client::{Client, ClusterId, ClusterRecord, TableChangeError, TableId, TableSchema};
 use quoit_gateway::{ActionOutcome, Need};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -32,8 +32,10 @@ pub(crate) use create::CreateTable;
 pub(crate) use definitions::INDEX_NAME;
 pub(crate) use delete::{DeleteTable, Deletions};
 pub(crate) use describe::{DescribeContinuousBackups, DescribeTable, ListTables};
+pub(crate) use description::{describe_keys, remove_nulls, seconds};
 pub(crate) use service::{DescribeEndpoints, DescribeLimits};
 use settings::Settings;
+pub(crate) use stream::{View, stream_arn, stream_label};
 pub(crate) use tags::{ListTagsOfResource, TagResource, UntagResource};
 pub(crate) use time_to_live::{DescribeTimeToLive, UpdateTimeToLive};
 pub(crate) use update::UpdateTable;
@@ -48,7 +50,7 @@ const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
 const SPREAD_PAUSE: Duration = Duration::from_millis(5);
 
 /// The tables of the cluster at one moment.
-struct Catalog {
+pub(crate) struct Catalog {
     client: Client,
     record: Arc<ClusterRecord>,
 }
@@ -66,19 +68,48 @@ struct StoredTable {
 
 impl Catalog {
     /// Checks the client's right, and fetches the record.
-    async fn open(context: &Context<'_>, need: Need<'_>) -> Result<Self, Error> {
+    pub(crate) async fn open(context: &Context<'_>, need: Need<'_>) -> Result<Self, Error> {
         context.check(need)?;
         let client = context.requester.client(need, Instant::now() + TIMEOUT).await?;
         let record = client.refresh_record().await?;
         Ok(Self { client, record })
     }
 
-    async fn for_reading(context: &Context<'_>, name: &TableName) -> Result<Self, Error> {
+    pub(crate) async fn for_reading(
+        context: &Context<'_>,
+        name: &TableName,
+    ) -> Result<Self, Error> {
         Self::open(context, Need::Read(&name.in_record())).await
     }
 
     async fn for_changing(context: &Context<'_>, name: &TableName) -> Result<Self, Error> {
         Self::open(context, Need::Change(&name.in_record())).await
+    }
+
+    pub(crate) fn cluster(&self) -> ClusterId {
+        self.record.cluster
+    }
+
+    /// The tables that lists show to this client, with their full names.
+    pub(crate) fn readable_tables<'a>(
+        &'a self,
+        context: &'a Context<'_>,
+    ) -> impl Iterator<Item = (&'a str, Option<&'a Tracking>)> {
+        (self.record.tables.iter())
+            .filter(|table| context.requester.has_right(Need::Read(&table.name)))
+            .filter_map(|table| {
+                Some((table.schema.as_ref()?.full_name.as_str(), table.tracking.as_deref()))
+            })
+            // The commands can create tables with shorter names than requests may have.
+            .filter(|(name, _)| name.len() >= TableName::BYTES_MIN)
+    }
+
+    pub(crate) fn check_exists(
+        &self,
+        context: &Context<'_>,
+        name: &TableName,
+    ) -> Result<(), Error> {
+        self.table(context, name).map(drop)
     }
 
     fn find(&self, name: &TableName) -> Result<Option<StoredTable>, Error> {

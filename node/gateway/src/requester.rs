@@ -3,6 +3,7 @@
 //! The gateway connects with the node's certificate, so the cluster does not check the rights of the gateway's callers.
 //! This module does, before it gives out a table or the client.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -82,6 +83,22 @@ impl Requester {
             sizes.get(table.id).filter(|_| self.has_right(Need::Read(&table.name)))
         };
         tables.iter().map(size).collect()
+    }
+
+    /// The size of a table, and those of its global indexes by their names. A size is 0 where [`Requester::table_sizes`] has none.
+    pub async fn table_and_index_sizes<'t>(
+        &self,
+        client: &Client,
+        table: &'t TableDefinition,
+    ) -> (TableSize, BTreeMap<&'t str, TableSize>) {
+        let (sizes, may_read) =
+            (self.gateway.sizes.get(client).await, self.has_right(Need::Read(&table.name)));
+        let size = |id| sizes.get(id).filter(|_| may_read).unwrap_or_default();
+        let global = table.indexes().iter().filter(|index| !index.definition.is_local());
+        (
+            size(table.id),
+            global.map(|index| (index.definition.name.as_str(), size(index.id))).collect(),
+        )
     }
 
     /// Refuses an action for which the client lacks the right, and notes the refusal in the audit log.

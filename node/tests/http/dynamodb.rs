@@ -4,11 +4,13 @@
 mod bad_input;
 mod calls;
 mod expiry;
+mod indexes;
 mod items;
 mod native;
 mod pages;
 mod rights;
 mod sizes;
+mod streams;
 mod tables;
 
 use std::cell::Cell;
@@ -49,6 +51,10 @@ async fn programs_use_tables_and_items_through_any_node() {
     expiry::follows_the_setting_also_for_existing_items(&sdk).await;
     native::tables_are_served_too(&sdk).await;
     sizes::are_the_same_in_all_apis(&sdk).await;
+    indexes::are_read_like_tables(&sdk).await;
+    indexes::are_added_to_tables_with_items_by_any_client(&sdk).await;
+    streams::have_each_change_once(&sdk).await;
+    streams::show_the_images_of_their_views_in_all_shards(&sdk).await;
     bad_input::is_refused_and_changes_nothing(&sdk).await;
     bad_input::cannot_keep_a_node_busy(&sdk).await;
     // From the first token on, requests need one.
@@ -62,6 +68,24 @@ impl Sdk<'_> {
         let answer = self.send(self.next_node(), operation, input.to_string(), &[]).await;
         assert_eq!(answer.status, 200, "{operation}: {answer:?}");
         if answer.body.is_empty() { Value::Null } else { answer.json() }
+    }
+
+    /// Repeats an operation until its output is as wanted, and returns that output.
+    async fn until(
+        &self,
+        operation: &str,
+        input: Value,
+        is_wanted: impl Fn(&Value) -> bool,
+    ) -> Value {
+        let began = std::time::Instant::now();
+        loop {
+            let output = self.done(operation, input.clone()).await;
+            if is_wanted(&output) {
+                return output;
+            }
+            assert!(began.elapsed() < LIMIT, "{operation}: {output}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
     }
 
     /// The error of an operation that must be refused.
@@ -79,10 +103,16 @@ impl Sdk<'_> {
         headers: &[(&str, &str)],
     ) -> Answer {
         let address = self.nodes.address(node);
+        let api = match operation {
+            "ListStreams" | "DescribeStream" | "GetShardIterator" | "GetRecords" => {
+                "DynamoDBStreams"
+            }
+            _ => "DynamoDB",
+        };
         let request = client::request("POST", "/")
             .header("host", address.to_string())
             .header("content-type", "application/x-amz-json-1.0")
-            .header("x-amz-target", format!("DynamoDB_20120810.{operation}"));
+            .header("x-amz-target", format!("{api}_20120810.{operation}"));
         let request =
             headers.iter().fold(request, |request, (name, text)| request.header(*name, *text));
         let (mut head, ()) = request.body(()).expect("a request").into_parts();

@@ -3,6 +3,8 @@
 //! DynamoDB checks the form of a key condition before it looks for the table, and names and types afterwards. So
 //! there are two steps: [`KeyCondition::new`] and [`KeyCondition::range`].
 
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
+
 use super::{KeyAttribute, KeyBytes, KeyError, KeySchema, Part};
 use crate::value::INVALID;
 use crate::{AttributeValue, Comparator, Condition, Operand};
@@ -33,6 +35,15 @@ pub struct KeyRange {
     pub from: Vec<u8>,
     /// End of the sort keys, exclusive; `None` for no end.
     pub to: Option<Vec<u8>>,
+}
+
+/// The values of the sort key that a query reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SortCondition<'a> {
+    /// The values between two bounds.
+    Between(Bound<&'a AttributeValue>, Bound<&'a AttributeValue>),
+    /// The strings or binary values that begin with this one.
+    Prefix(&'a AttributeValue),
 }
 
 /// Why a condition selects no range of keys. DynamoDB answers with a `ValidationException` and this text.
@@ -160,6 +171,33 @@ impl KeyCondition {
             Test::NotIndexable => return Err(KeyConditionError::NotIndexable),
         };
         Ok(KeyRange { partition, from, to })
+    }
+
+    /// Like [`KeyCondition::range`], with values in place of bytes: that of the partition key, and those of the sort key.
+    pub fn values(
+        &self,
+        schema: &KeySchema,
+    ) -> Result<(&AttributeValue, Option<SortCondition<'_>>), KeyConditionError> {
+        self.range(schema)?;
+        let Test::Equal(partition) = self.test_for(&schema.partition)? else {
+            return Err(KeyConditionError::Unsupported);
+        };
+        let Some(test) = schema.sort.as_ref().and_then(|sort| self.test_for(sort).ok()) else {
+            return Ok((partition, None));
+        };
+        let (from, to) = match test {
+            Test::Equal(value) => (Included(value), Included(value)),
+            Test::Less(value) => (Unbounded, Excluded(value)),
+            Test::LessOrEqual(value) => (Unbounded, Included(value)),
+            Test::Greater(value) => (Excluded(value), Unbounded),
+            Test::GreaterOrEqual(value) => (Included(value), Unbounded),
+            Test::Between(low, high) => (Included(low), Included(high)),
+            Test::BeginsWith(prefix) => {
+                return Ok((partition, Some(SortCondition::Prefix(prefix))));
+            }
+            Test::NotIndexable => return Err(KeyConditionError::NotIndexable),
+        };
+        Ok((partition, Some(SortCondition::Between(from, to))))
     }
 
     fn test_for(&self, attribute: &KeyAttribute) -> Result<&Test, KeyConditionError> {

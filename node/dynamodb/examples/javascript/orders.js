@@ -1,4 +1,5 @@
-// A shop's orders, with the AWS SDK for JavaScript: a counter, a conditional update, and a query for the latest items.
+// A shop's orders, with the AWS SDK for JavaScript: a counter, a conditional update, a query for the latest items,
+// and an index.
 
 import { env } from "node:process";
 import {
@@ -30,6 +31,17 @@ await client.send(
     AttributeDefinitions: [
       { AttributeName: "customer", AttributeType: "S" },
       { AttributeName: "id", AttributeType: "N" },
+      { AttributeName: "fruit", AttributeType: "S" },
+    ],
+    LocalSecondaryIndexes: [
+      {
+        IndexName: "by-fruit",
+        KeySchema: [
+          { AttributeName: "customer", KeyType: "HASH" },
+          { AttributeName: "fruit", KeyType: "RANGE" },
+        ],
+        Projection: { ProjectionType: "KEYS_ONLY" },
+      },
     ],
     BillingMode: "PAY_PER_REQUEST",
   }),
@@ -92,6 +104,16 @@ const latest = await db.query({
 });
 for (const order of latest.Items ?? []) {
   console.log(`order ${order.id} has ${order.fruit}`);
+}
+
+const pears = await db.query({
+  TableName,
+  IndexName: "by-fruit",
+  KeyConditionExpression: "customer = :customer AND fruit = :fruit",
+  ExpressionAttributeValues: { ":customer": "ada", ":fruit": "pears" },
+});
+for (const order of pears.Items ?? []) {
+  console.log(`pears are in order ${order.id}`);
 }
 
 await client.send(new DeleteTableCommand({ TableName }));

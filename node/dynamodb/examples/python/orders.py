@@ -1,4 +1,4 @@
-"""A shop's orders, with boto3: a counter, a conditional update, and a query for the latest items."""
+"""A shop's orders, with boto3: a counter, a conditional update, a query for the latest items, and an index."""
 
 import os
 
@@ -22,6 +22,17 @@ orders = db.create_table(
     AttributeDefinitions=[
         {"AttributeName": "customer", "AttributeType": "S"},
         {"AttributeName": "id", "AttributeType": "N"},
+        {"AttributeName": "fruit", "AttributeType": "S"},
+    ],
+    LocalSecondaryIndexes=[
+        {
+            "IndexName": "by-fruit",
+            "KeySchema": [
+                {"AttributeName": "customer", "KeyType": "HASH"},
+                {"AttributeName": "fruit", "KeyType": "RANGE"},
+            ],
+            "Projection": {"ProjectionType": "KEYS_ONLY"},
+        },
     ],
     BillingMode="PAY_PER_REQUEST",
 )
@@ -62,6 +73,10 @@ for _ in range(2):
 latest = orders.query(KeyConditionExpression=Key("customer").eq("ada"), ScanIndexForward=False, Limit=2)
 for order in latest["Items"]:
     print("order", order["id"], "has", order["fruit"])
+
+pears = orders.query(IndexName="by-fruit", KeyConditionExpression=Key("customer").eq("ada") & Key("fruit").eq("pears"))
+for order in pears["Items"]:
+    print("pears are in order", order["id"])
 
 orders.delete()
 orders.wait_until_not_exists()

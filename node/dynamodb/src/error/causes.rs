@@ -1,5 +1,6 @@
 //! Which of AWS's errors each failure of the gateway, of the client library and of `quoit-items` becomes.
 
+use quoit_client::feed::WatchError;
 use quoit_client::{
     EditError, FailureCode, OperationError, ReadError, TableChangeError, TableError, WriteError,
     with_sources,
@@ -72,6 +73,22 @@ impl From<ReadError> for Error {
             _ => Kind::ServiceUnavailable,
         };
         Self::new(kind, with_sources(&cause))
+    }
+}
+
+impl From<WatchError> for Error {
+    fn from(cause: WatchError) -> Self {
+        match cause {
+            WatchError::Read(cause) => cause.into(),
+            WatchError::CursorExpired => Self::new(
+                Kind::TrimmedDataAccess,
+                "The operation attempted to read past the oldest stream record in a shard: its records have expired",
+            ),
+            WatchError::BeyondEnd => Self::invalid(
+                "Invalid ShardIterator: it is beyond the end of its shard, so the cluster may have lost records",
+            ),
+            other => Self::new(Kind::ServiceUnavailable, with_sources(&other)),
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use super::REPEATED_KEYS;
 use super::write::Change;
 use crate::attempt;
 use crate::capacity::{
-    CapacityRequest, CollectionRequest, ConsumedCapacity, ItemCollectionMetrics, write_units,
+    CapacityRequest, CollectionRequest, ConsumedCapacity, Cost, ItemCollectionMetrics,
 };
 use crate::context::{Context, ItemTable};
 use crate::error::{Error, Kind, refuse_if};
@@ -125,7 +125,8 @@ impl Operation for BatchWrite {
         let mut edits = Vec::with_capacity(writes.len());
         for (position, write) in writes.iter().enumerate() {
             let attempt = context.attempt.map(|batch| attempt::of_part(batch, position));
-            let (table, edit) = (&tables[write.part_at], write.change.edit());
+            let table = &tables[write.part_at];
+            let edit = write.change.edit(table, &self.capacity);
             edits.push(async move { context.edit(table, &write.key, edit, attempt).await });
         }
         let outcomes = join_all(edits).await;
@@ -163,25 +164,25 @@ impl BatchWrite {
         writes: &[Write<'_>],
         outcomes: &[Result<Edited, Error>],
     ) -> Output<'_> {
-        let (mut output, mut units) = (Output::default(), vec![0.0; tables.len()]);
+        let (mut output, mut costs) = (Output::default(), vec![Cost::default(); tables.len()]);
         for (Write { part_at, change, .. }, outcome) in writes.iter().zip(outcomes) {
             let (name, attributes) = (self.parts[*part_at].0.as_given(), change.attributes());
-            if outcome.is_err() {
+            let Ok(edited) = outcome else {
                 output.unprocessed_items.entry(name).or_default().push(match change {
                     Change::Put { item } => json!({ "PutRequest": { "Item": item } }),
                     _ => json!({ "DeleteRequest": { "Key": attributes } }),
                 });
                 continue;
-            }
-            units[*part_at] += write_units(change.size_bytes());
+            };
+            change.add_cost(&tables[*part_at], &self.capacity, edited, &mut costs[*part_at]);
             if let Some(metrics) = self.collection.report(&tables[*part_at], attributes) {
                 let known = output.item_collection_metrics.entry(name).or_default();
                 known.extend(Some(metrics).filter(|metrics| !known.contains(metrics)));
             }
         }
-        let reports = self.parts.iter().zip(units);
+        let reports = self.parts.iter().zip(costs);
         output.consumed_capacity =
-            reports.filter_map(|((table, _), units)| self.capacity.report(table, units)).collect();
+            reports.filter_map(|((table, _), cost)| self.capacity.report(table, cost)).collect();
         output
     }
 }

@@ -9,9 +9,9 @@ use quoit_items::{Action, Condition, ExpressionParameters, Item, KeyError, Updat
 use serde::Serialize;
 
 use crate::capacity::{
-    CapacityRequest, CollectionRequest, ConsumedCapacity, ItemCollectionMetrics, write_units,
+    CapacityRequest, CollectionRequest, ConsumedCapacity, Cost, ItemCollectionMetrics, write_units,
 };
-use crate::context::Context;
+use crate::context::{Context, ItemTable};
 use crate::error::{Error, refuse_if};
 use crate::model::Constraint::{OneOf, Required};
 use crate::model::{self, present, structure};
@@ -229,22 +229,24 @@ impl Operation for ItemWrite {
         if let Change::Update { update, .. } = &self.change {
             table.check_paths(update.actions().iter().map(Action::path))?;
         }
-        let edited = context.edit(&table, &key, self.edit(), context.attempt).await?;
-        let units = write_units(edited.size_bytes.max(self.change.size_bytes()));
+        let edited = context.edit(&table, &key, self.edit(&table), context.attempt).await?;
+        let mut cost = Cost::default();
+        self.change.add_cost(&table, &self.capacity, &edited, &mut cost);
         Ok(Reply::of(&Output {
             attributes: self.returned_attributes(edited),
-            consumed_capacity: self.capacity.report(&self.table, units),
+            consumed_capacity: self.capacity.report(&self.table, cost),
             item_collection_metrics: self.collection.report(&table, self.change.attributes()),
         }))
     }
 }
 
 impl ItemWrite {
-    fn edit(&self) -> Edit {
+    fn edit(&self, table: &ItemTable) -> Edit {
+        let edit = self.change.edit(table, &self.capacity);
         let mut edit = match self.returned {
-            Returned::Nothing => self.change.edit(),
-            Returned::AllOld | Returned::UpdatedOld => self.change.edit().returning_old(),
-            Returned::AllNew | Returned::UpdatedNew => self.change.edit().returning_new(),
+            Returned::Nothing => edit,
+            Returned::AllOld | Returned::UpdatedOld => edit.returning_old(),
+            Returned::AllNew | Returned::UpdatedNew => edit.returning_new(),
         };
         if let Some(condition) = &self.condition {
             edit = edit.only_if(condition);
@@ -256,8 +258,11 @@ impl ItemWrite {
     }
 
     fn returned_attributes(&self, edited: Edited) -> Option<Item> {
-        // The edit has asked for one of the two at most.
-        let item = edited.old.or(edited.new)?;
+        let item = match self.returned {
+            Returned::Nothing => None,
+            Returned::AllOld | Returned::UpdatedOld => edited.old,
+            Returned::AllNew | Returned::UpdatedNew => edited.new,
+        }?;
         match (self.returned, &self.change) {
             (Returned::UpdatedOld | Returned::UpdatedNew, Change::Update { update, .. }) => {
                 Some(update.updated_parts(&item)).filter(|parts| !parts.is_empty())
@@ -281,12 +286,36 @@ impl Change {
         }
     }
 
-    pub(super) fn edit(&self) -> Edit {
-        match self {
+    /// The cost by index needs the old and the new item. They are not fetched for a total, which some libraries ask for with
+    /// every write: a repeated call fails if its items are gone.
+    pub(super) fn edit(&self, table: &ItemTable, capacity: &CapacityRequest) -> Edit {
+        let needs_items = capacity.wants_parts() && !table.indexes().is_empty();
+        let edit = match self {
             Self::Put { item } => Edit::put(item),
+            Self::Update { update, .. } if needs_items => Edit::update(update).returning_new(),
             Self::Update { update, .. } => Edit::update(update),
             Self::Delete { .. } => Edit::delete(),
+        };
+        if needs_items { edit.returning_old() } else { edit }
+    }
+
+    /// Adds the cost of the change, as far as its items are known, if the request asks for it.
+    pub(super) fn add_cost(
+        &self,
+        table: &ItemTable,
+        capacity: &CapacityRequest,
+        edited: &Edited,
+        cost: &mut Cost,
+    ) {
+        if !capacity.wants_report() {
+            return;
         }
+        let new = match self {
+            Self::Put { item } => Some(item),
+            Self::Update { .. } | Self::Delete { .. } => edited.new.as_ref(),
+        };
+        cost.add_to_table(write_units(edited.size_bytes.max(new.map_or(0, Item::size_bytes))));
+        cost.add_entries(table, edited.old.as_ref(), new);
     }
 
     /// The item of a put, or else the key.
@@ -294,14 +323,6 @@ impl Change {
         match self {
             Self::Put { item } => item,
             Self::Update { key, .. } | Self::Delete { key } => key,
-        }
-    }
-
-    /// The size of the new item, if the request has that item; otherwise 0.
-    pub(super) fn size_bytes(&self) -> usize {
-        match self {
-            Self::Put { item } => item.size_bytes(),
-            Self::Update { .. } | Self::Delete { .. } => 0,
         }
     }
 }

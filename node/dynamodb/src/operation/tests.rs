@@ -7,7 +7,8 @@ use super::*;
 
 /// The error of a request: its type, a colon, and its message. `valid` if there is none.
 fn verdict(operation: &str, body: &[u8]) -> String {
-    let entry = Entry::find(&format!("{TARGET_PREFIX}{operation}"));
+    let find = |prefix: &str| Entry::find(&format!("{prefix}{operation}"));
+    let entry = find(TARGET_PREFIX).or_else(|_| find(STREAMS_PREFIX));
     match entry.and_then(|entry| (entry.validate)(body)) {
         Ok(_) => "valid".to_owned(),
         Err(error) => format!("{}: {}", error.kind.name(), error.message),
@@ -23,7 +24,7 @@ fn check(operation: &str, valid: &Value, cases: &[(Value, &str)]) {
         request.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
         let found = verdict(operation, request.to_string().as_bytes());
         assert!(
-            found.contains(expected),
+            if *expected == "valid" { found == "valid" } else { found.contains(expected) },
             "{operation} with {members}:\n{found}\nlacks\n{expected}"
         );
     }
@@ -64,7 +65,8 @@ fn operations_that_quoit_lacks_say_what_to_use() {
     for (target, remedy) in [
         ("DynamoDB_20120810.TransactGetItems", "no transactions yet"),
         ("DynamoDB_20120810.ExecuteStatement", "no PartiQL yet"),
-        ("DynamoDBStreams_20120810.GetRecords", "no streams yet"),
+        ("DynamoDBStreams_20120810.GetItem", "dynamodb.md"),
+        ("DynamoDB_20120810.GetRecords", "dynamodb.md"),
         ("DynamoDB_20120810.CreateBackup", "dynamodb.md"),
         ("DynamoDB_20111205.GetItem", "dynamodb.md"),
     ] {
@@ -328,6 +330,41 @@ fn an_update_of_a_table_changes_something_and_one_index_at_most() {
         ),
     ];
     check("UpdateTable", &json!({ "TableName": "orders", "TableClass": "STANDARD" }), &cases);
+}
+
+#[test]
+fn requests_for_streams_have_valid_names_and_positions() {
+    let arn = "arn:aws:dynamodb:local:1:table/orders/stream/2015-05-11T21:21:33.291";
+    let shard = "shardId-00000001431379293291-00000000";
+    let at =
+        |kind: &str, number: &str| json!({ "ShardIteratorType": kind, "SequenceNumber": number });
+    let cases = [
+        (
+            json!({ "StreamArn": null }),
+            "'streamArn' failed to satisfy constraint: Member must not be null",
+        ),
+        (
+            json!({ "StreamArn": "arn:aws:dynamodb:local:1:table/orders/index/a" }),
+            "Invalid StreamArn",
+        ),
+        (json!({ "ShardId": "0" }), "length greater than or equal to 28"),
+        (json!({ "ShardIteratorType": "OLDEST" }), "enum value set"),
+        (json!({ "ShardIteratorType": "AT_SEQUENCE_NUMBER" }), "Must specify a SequenceNumber"),
+        (json!({ "ShardIteratorType": "AT_TIMESTAMP" }), "Must specify a Timestamp"),
+        (json!({ "ShardIteratorType": "AT_TIMESTAMP", "Timestamp": 1.5 }), "valid"),
+        (at("LATEST", "100000000000000000000007"), "Must not specify a SequenceNumber"),
+        (at("AFTER_SEQUENCE_NUMBER", "100000000000000000000007"), "valid"),
+        (at("AFTER_SEQUENCE_NUMBER", "400000000000000000000007"), "Invalid SequenceNumber"),
+    ];
+    let valid = json!({ "StreamArn": arn, "ShardId": shard, "ShardIteratorType": "LATEST" });
+    check("GetShardIterator", &valid, &cases);
+
+    let iterator = include_str!("../../../fuzz/corpus/dynamodb_iterators/iterator");
+    let cases = [
+        (json!({ "Limit": 1_001 }), "less than or equal to 1000"),
+        (json!({ "ShardIterator": iterator.replace("042|", "043|") }), "Invalid ShardIterator"),
+    ];
+    check("GetRecords", &json!({ "ShardIterator": iterator }), &cases);
 }
 
 /// The JSON pointers to all parts of a value.

@@ -1,13 +1,17 @@
-//! Query: a page of the items with one partition key, in either direction.
+//! Query: a page of the items with one partition key of a table or an index, in either direction.
 
 use std::collections::BTreeMap;
 
 use quoit_client::ScanRange;
+use quoit_client::index::{FieldValue, Index, SortRange};
 use quoit_items::legacy::{self, Comparison};
-use quoit_items::{Item, KeyBytes, KeyCondition, KeyRange, KeySchema};
+use quoit_items::{
+    AttributeValue, Item, KeyAttribute, KeyBytes, KeyCondition, KeyRange, KeySchema, SortCondition,
+};
 
+use super::index::{IndexRead, Start};
 use super::{End, INVALID_START, Page, PageParameters, Selection};
-use crate::context::Context;
+use crate::context::{Context, ItemTable};
 use crate::error::{Error, refuse_if};
 use crate::model::Constraint::{AtLeast, Terse};
 use crate::model::{self, structure};
@@ -83,7 +87,9 @@ impl Operation for PartitionRead {
     async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
         let selection = &self.selection;
         let table = context.readable(&selection.table).await?;
-        selection.refuse_index(&table)?;
+        if let Some(index) = selection.find_index(&table).await? {
+            return self.read_index(&table, &index).await;
+        }
         let keys = table.rules().keys;
         let KeyRange { partition, from, to } = self.remaining_range(&keys)?;
         if let Some(filter) = &selection.filter {
@@ -103,6 +109,29 @@ impl Operation for PartitionRead {
 }
 
 impl PartitionRead {
+    async fn read_index(&self, table: &ItemTable, index: &Index) -> Result<Reply, Error> {
+        let read = IndexRead::new(&self.selection, table, index)?;
+        let (keys, start) = (&read.index.keys, read.start()?);
+        let range = self.key_condition.range(keys)?;
+        let (partition, sort) = self.key_condition.values(keys)?;
+        let pages = index.query(field(partition), sort.map_or(SortRange::All, sort_range));
+        let position = start.as_ref().map(|start| read.position_of(start, &pages)).transpose()?;
+        if let Some(Start::Keys(start)) = start {
+            let bytes = |key: &KeyAttribute| key.key_type.encode(start.get(&key.name)?);
+            let [partition, sort] = [Some(&keys.partition), keys.sort.as_ref()]
+                .map(|key| key.and_then(bytes).unwrap_or_default());
+            range.check_start(&KeyBytes { partition, sort })?;
+        }
+        read.check_query_filter(self.has_legacy_filter)?;
+        self.selection.check_paths(table)?;
+        let pages = if self.is_descending { pages.descending() } else { pages };
+        let mut pages = read.prepared(pages, position.clone());
+        let (page, end) = read.fill(&mut pages).await?;
+        read.reply(page, end, || {
+            pages.position().filter(|it| Some(*it) != position.as_ref()).cloned()
+        })
+    }
+
     /// The keys that fulfil the condition and come after the start key.
     fn remaining_range(&self, keys: &KeySchema) -> Result<KeyRange, Error> {
         let start =
@@ -117,6 +146,17 @@ impl PartitionRead {
         }
         Ok(range)
     }
+}
+
+fn sort_range(condition: SortCondition<'_>) -> SortRange {
+    match condition {
+        SortCondition::Between(from, to) => SortRange::Between(from.map(field), to.map(field)),
+        SortCondition::Prefix(prefix) => SortRange::Prefix(field(prefix)),
+    }
+}
+
+fn field(value: &AttributeValue) -> FieldValue {
+    FieldValue::of_attribute(value).expect("the value has the type of its key")
 }
 
 fn start_key(keys: &KeySchema, start: &Item) -> Result<KeyBytes, Error> {

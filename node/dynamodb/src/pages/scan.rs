@@ -1,13 +1,15 @@
-//! Scan: a page of a whole table, in the order of the ring. Segment i of n is the i-th part of the virtual nodes.
+//! Scan: a page of a whole table or index, in the order of the ring. Segment i of n is the i-th part of the virtual nodes.
 
 use std::collections::BTreeMap;
 
+use quoit_client::index::Index;
 use quoit_client::{Key, Table, VnodeIndex};
 use quoit_items::legacy::Comparison;
 use quoit_items::{KeySchema, KeyType, Number};
 
+use super::index::IndexRead;
 use super::{End, INVALID_START, PageParameters, Selection};
-use crate::context::Context;
+use crate::context::{Context, ItemTable};
 use crate::error::{Error, refuse_if};
 use crate::model::Constraint::{AtLeast, AtMost};
 use crate::model::{self, structure};
@@ -86,8 +88,11 @@ impl Operation for TableRead {
     async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
         let selection = &self.selection;
         let table = context.readable(&selection.table).await?;
-        selection.refuse_index(&table)?;
+        let index = selection.find_index(&table).await?;
         selection.check_paths(&table)?;
+        if let Some(index) = index {
+            return self.read_index(&table, &index).await;
+        }
         let (keys, table) = (table.rules().keys, &table.0);
         let start = self.start_key(table, &keys)?;
         let first = start.as_ref().map(|start| table.vnode_of(&start.partition));
@@ -97,28 +102,59 @@ impl Operation for TableRead {
         }
         let (mut page, end) = selection.fill(&keys, &mut pages).await?;
         if matches!(end, End::Interrupted(_)) && page.last.is_none() {
-            // Only empty virtual nodes were read. The next request must not begin with them again, or it may never get
-            // further. A key in the virtual node of the start key will not do: it could lie before that key.
-            let finished = pages.finished_vnodes().filter(|vnode| Some(*vnode) > first);
-            page.last = finished.and_then(|vnode| key_in(table, &keys, vnode));
-            page.last.take_if(|key| table.part_of(&key.partition, self.segments) != self.segment);
+            page.last = self.key_after_empty(table, &keys, first, pages.finished_vnodes());
         }
         selection.reply(&keys, page, end)
     }
 }
 
 impl TableRead {
+    async fn read_index(&self, table: &ItemTable, index: &Index) -> Result<Reply, Error> {
+        let read = IndexRead::new(&self.selection, table, index)?;
+        let (table, pages) = (&table.0, index.scan_part(self.segment, self.segments));
+        let start = read.start()?.map(|start| read.position_of(&start, &pages)).transpose()?;
+        start.as_ref().map(|start| self.check_segment(table, start)).transpose()?;
+        let first = start.as_ref().map(|start| table.vnode_of(&start.partition));
+        let mut pages = read.prepared(pages, start.clone());
+        let (page, end) = read.fill(&mut pages).await?;
+        read.reply(page, end, || {
+            let position = pages.position().filter(|it| Some(*it) != start.as_ref()).cloned();
+            position.or_else(|| {
+                self.key_after_empty(table, &read.index.table_keys, first, pages.finished_vnodes())
+            })
+        })
+    }
+
     fn start_key(&self, table: &Table, keys: &KeySchema) -> Result<Option<Key>, Error> {
-        let Self { segment, segments, selection } = self;
-        let Some(start) = &selection.start else { return Ok(None) };
+        let Some(start) = &self.selection.start else { return Ok(None) };
         let start = keys.encode_key(start);
-        let start = start.map_err(|error| Error::invalid(format!("{INVALID_START}: {error}")))?;
+        let start =
+            start.map_err(|error| Error::invalid(format!("{INVALID_START}: {error}")))?.into();
+        self.check_segment(table, &start)?;
+        Ok(Some(start))
+    }
+
+    fn check_segment(&self, table: &Table, start: &Key) -> Result<(), Error> {
+        let Self { segment, segments, .. } = self;
         refuse_if! {
             table.part_of(&start.partition, *segments) != *segment =>
                 "{INVALID_START}: Invalid ExclusiveStartKey. Please use ExclusiveStartKey with correct Segment. \
                  TotalSegments: {segments} Segment: {segment}",
         }
-        Ok(Some(start.into()))
+        Ok(())
+    }
+
+    /// Where to continue if only empty virtual nodes were read, from `first` up to `finished`. The next request must not begin with
+    /// them again, or it may never get further. A key in the virtual node of the start key will not do: it could lie before that key.
+    fn key_after_empty(
+        &self,
+        table: &Table,
+        keys: &KeySchema,
+        first: Option<VnodeIndex>,
+        finished: Option<VnodeIndex>,
+    ) -> Option<Key> {
+        let key = key_in(table, keys, finished.filter(|vnode| Some(*vnode) > first)?)?;
+        (table.part_of(&key.partition, self.segments) == self.segment).then_some(key)
     }
 }
 

@@ -87,15 +87,9 @@ impl Request for ListTables {
 impl Operation for ListTables {
     async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
         let catalog = Catalog::open(context, Need::Connect).await?;
-        let tables = catalog.record.tables.iter();
-        let mut names: Vec<&str> = tables
-            .filter(|table| context.requester.has_right(Need::Read(&table.name)))
-            .filter_map(|table| Some(table.schema.as_ref()?.full_name.as_str()))
-            // The commands can create tables with shorter names than requests may have.
-            .filter(|name| {
-                name.len() >= TableName::BYTES_MIN && Some(*name) > self.start.as_deref()
-            })
-            .collect();
+        let names = catalog.readable_tables(context).map(|(name, _)| name);
+        let mut names: Vec<&str> =
+            names.filter(|name| Some(*name) > self.start.as_deref()).collect();
         names.sort_unstable();
         let limit = self.limit.map_or(NAMES_MAX.into(), i32::unsigned_abs) as usize;
         Ok(Reply::of(&match names.len() > limit {

@@ -32,12 +32,19 @@ impl Catalog {
         context: &Context<'_>,
         table: &StoredTable,
     ) -> Value {
-        let definition = self.record.table_by_id(table.id).map(std::slice::from_ref);
-        let sizes = context.requester.table_sizes(&self.client, definition.unwrap_or_default());
-        let size: TableSize = sizes.await.pop().flatten().unwrap_or_default();
         let mut description = describe(table, &self.place(context));
+        let Some(definition) = self.record.table_by_id(table.id) else { return description };
+        let (size, of_indexes) =
+            context.requester.table_and_index_sizes(&self.client, definition).await;
         description["ItemCount"] = size.live_keys.into();
         description["TableSizeBytes"] = size.bytes.into();
+        let described = description.get_mut("GlobalSecondaryIndexes").and_then(Value::as_array_mut);
+        for index in described.into_iter().flatten() {
+            let size = index["IndexName"].as_str().and_then(|name| of_indexes.get(name));
+            let TableSize { live_keys, bytes, .. } = size.copied().unwrap_or_default();
+            index["ItemCount"] = live_keys.into();
+            index["IndexSizeBytes"] = bytes.into();
+        }
         description
     }
 }
@@ -71,7 +78,7 @@ pub(super) fn describe(table: &StoredTable, place: &Place<'_>) -> Value {
         "TableStatus": if is_updating(table) { "UPDATING" } else { "ACTIVE" },
         "CreationDateTime": seconds(settings.created_ms),
         "AttributeDefinitions": attributes.into_iter().map(attribute).collect::<Vec<_>>(),
-        "KeySchema": keys(&schema.keys),
+        "KeySchema": describe_keys(&schema.keys),
         "LocalSecondaryIndexes": indexes(true),
         "GlobalSecondaryIndexes": indexes(false),
         "StreamSpecification": stream,
@@ -139,7 +146,7 @@ fn attribute(key: &SchemaKey) -> Value {
     json!({ "AttributeName": key.name, "AttributeType": attribute_type })
 }
 
-fn keys(keys: &SchemaKeys) -> Value {
+pub(crate) fn describe_keys(keys: &SchemaKeys) -> Value {
     let elements = keys.iter().zip(["HASH", "RANGE"]);
     elements.map(|(key, role)| json!({ "AttributeName": key.name, "KeyType": role })).collect()
 }
@@ -156,7 +163,7 @@ fn index(index: &Index, table: &StoredTable, table_arn: &str) -> Value {
     let mut description = json!({
         "IndexName": definition.name,
         "IndexArn": format!("{table_arn}/index/{}", definition.name),
-        "KeySchema": keys(&definition.keys(&table.schema.keys)),
+        "KeySchema": describe_keys(&definition.keys(&table.schema.keys)),
         "Projection": projection,
         "ItemCount": 0,
         "IndexSizeBytes": 0,
@@ -199,12 +206,12 @@ fn uuid(table: &StoredTable, place: &Place<'_>) -> String {
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
 }
 
-fn seconds(time_ms: u64) -> f64 {
+pub(crate) fn seconds(time_ms: u64) -> f64 {
     time_ms as f64 / 1000.0
 }
 
 /// AWS leaves out the members that have no value.
-fn remove_nulls(value: &mut Value) {
+pub(crate) fn remove_nulls(value: &mut Value) {
     match value {
         Value::Object(members) => {
             members.retain(|_, member| !member.is_null());

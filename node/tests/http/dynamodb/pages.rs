@@ -9,7 +9,7 @@ fn entry(id: &str, day: i64) -> Value {
 }
 
 /// Follows `LastEvaluatedKey` to the end, and returns the items of each page.
-async fn all_pages(sdk: &Sdk<'_>, operation: &str, mut input: Value) -> Vec<Vec<Value>> {
+pub(super) async fn all_pages(sdk: &Sdk<'_>, operation: &str, mut input: Value) -> Vec<Vec<Value>> {
     let mut pages = Vec::new();
     loop {
         let mut page = sdk.done(operation, input.clone()).await;
@@ -23,7 +23,7 @@ async fn all_pages(sdk: &Sdk<'_>, operation: &str, mut input: Value) -> Vec<Vec<
     }
 }
 
-async fn put_all(sdk: &Sdk<'_>, table: &str, items: &[Value]) {
+pub(super) async fn put_all(sdk: &Sdk<'_>, table: &str, items: &[Value]) {
     for batch in items.chunks(25) {
         let writes: Value =
             batch.iter().map(|item| json!({ "PutRequest": { "Item": item } })).collect();

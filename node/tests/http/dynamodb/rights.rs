@@ -4,6 +4,7 @@ use super::*;
 
 pub(super) async fn are_those_of_the_token(anybody: &Sdk<'_>) {
     let data = anybody.nodes.directory.path().join("data");
+    let of_streams = streams::requests(anybody).await;
     let mut create = Command::new(PROGRAM);
     create
         .arg("--client")
@@ -24,10 +25,14 @@ pub(super) async fn are_those_of_the_token(anybody: &Sdk<'_>) {
         ("Scan", json!({ "TableName": "stock" })),
         ("DescribeTable", json!({ "TableName": "absent" })),
         ("DeleteTable", json!({ "TableName": "orders" })),
-    ] {
+    ]
+    .into_iter()
+    .chain(of_streams)
+    {
         let answer = shop.send(0, operation, input.to_string(), &[]).await;
         assert_begins(&error_of(&answer), "AccessDeniedException: shop may not");
     }
+    assert_eq!(shop.done("ListStreams", json!({})).await, json!({ "Streams": [] }));
     assert_eq!(shop.get("orders", "forbidden").await, Value::Null);
 
     // The client sees the size of its own table only. The web page shows all tables, so it is refused.

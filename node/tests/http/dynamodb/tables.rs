@@ -79,9 +79,6 @@ pub(super) async fn keep_the_definitions_of_indexes(sdk: &Sdk<'_>) {
     let item = with(key("a"), json!({ "price": { "S": "low" } }));
     let error = sdk.refused("PutItem", json!({ "TableName": "orders", "Item": item })).await;
     assert!(error.contains("Type mismatch for Index Key price"), "{error}");
-    let error =
-        sdk.refused("Scan", json!({ "TableName": "orders", "IndexName": "by-price" })).await;
-    assert_begins(&error, "ValidationException: Quoit does not support reading from indexes yet");
 
     for (path, key) in [("id.a", " Key: id"), ("price[0]", " IndexKey: price")] {
         let scan = json!({ "TableName": "orders", "ProjectionExpression": path });
