@@ -307,7 +307,7 @@ impl Inner {
         let made_ms = self.clock.wall().0;
         let frozen = self.freezer.freeze().map_err(|error| error.to_string())?;
         let manifest = Manifest {
-            format: Manifest::FORMAT,
+            format: Manifest::format_of(&record),
             program: format!("quoit {}", env!("CARGO_PKG_VERSION")),
             name,
             id,

@@ -13,8 +13,10 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// Name of the manifest's file.
 pub const MANIFEST_FILE: &str = "manifest.json";
-/// The format that this code writes. Raise it if an older program cannot read the folder any more.
-const FORMAT: u32 = 1;
+/// The newest format. Raise it if an older program cannot read the folder any more.
+const FORMAT: u32 = 2;
+/// The format of a snapshot without feeds and indexes, which all releases read.
+const FORMAT_UNTRACKED: u32 = 1;
 /// Maximum length of a manifest: room for the record of a large cluster and 100,000 files.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 /// Maximum length of a snapshot's name, which is also the name of its folder.
@@ -190,8 +192,11 @@ struct Format {
 }
 
 impl Manifest {
-    /// The number of the format that this program writes.
-    pub const FORMAT: u32 = FORMAT;
+    /// The format of a snapshot with this record. Earlier releases would take the keys of a tracked table for damaged ones.
+    pub fn format_of(record: &ClusterRecord) -> u32 {
+        let has_tracking = record.tables.iter().any(|table| table.tracking.is_some());
+        if has_tracking { FORMAT } else { FORMAT_UNTRACKED }
+    }
 
     /// The id of the node; `None` if the manifest has no valid one.
     pub fn node(&self) -> Option<NodeId> {
@@ -214,7 +219,7 @@ impl Manifest {
             ttl_ms: table.options.ttl_ms,
             sloppy: table.options.sloppy,
         };
-        record.tables.iter().map(policy).collect()
+        record.visible_tables().map(policy).collect()
     }
 
     /// Encodes the manifest's file.
@@ -261,7 +266,7 @@ impl Manifest {
         }
         let format: Format =
             serde_json::from_str(text).map_err(|error| damaged(error.to_string()))?;
-        if format.format != FORMAT {
+        if !(FORMAT_UNTRACKED..=FORMAT).contains(&format.format) {
             return Err(ManifestError::Newer { path: shown, found: format.format });
         }
         let manifest: Self =

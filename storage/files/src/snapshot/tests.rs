@@ -92,7 +92,7 @@ fn manifest(text: &str) -> Manifest {
         extension: None,
     };
     Manifest {
-        format: Manifest::FORMAT,
+        format: Manifest::format_of(&record),
         program: "test".to_owned(),
         name: name(text),
         id: None,
