@@ -1,11 +1,13 @@
 //! Feeds and indexes as an operator meets them: in the status, in the audit log, in restores and in exports. The checks share one
 //! cluster.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quoit_cli::Definitions;
+use quoit_client::feed::{Scope, Start};
 use quoit_client::tracking::{
     FeedOptions, IndexDefinition, IndexField, IndexKind, LaneCount, TrackingChange,
 };
@@ -96,6 +98,21 @@ fn check_copy(up: &Up, table: &str) {
     wait_for_index(up, table);
 }
 
+/// Checks that the feed of a copy begins with one event for each key.
+fn check_events(up: &Up, table: &str) {
+    let client = client(up);
+    let table = client.table(table).expect("it is there");
+    let read = async {
+        let mut watch =
+            table.inner().watch(Scope::Table, Start::Oldest).await.expect("it has a feed");
+        let mut keys = BTreeSet::new();
+        for _ in 0..=KEYS {
+            assert!(keys.insert(watch.next().await.expect("the node is up").key));
+        }
+    };
+    client.wait(async { tokio::time::timeout(LIMIT, read).await }).expect("no event is missing");
+}
+
 fn check_status_and_audit(up: &Up) {
     let status = up.json(&["status"]);
     let orders = &status["tracked_tables"][0];
@@ -130,6 +147,9 @@ fn check_restore(up: &Up) {
     let into = |table| vec!["restore", &folder, "--table", "orders", "--into", table];
     up.fails(&into("copy"), 0, "copy has a new feed");
     check_copy(up, "copy");
+    check_events(up, "copy");
+    let cursor = up.run(&["watch", "orders", "--limit", "0"]);
+    up.fails(&["watch", "copy", "--from", cursor.trim(), "--limit", "0"], 2, "another table");
     // This is what an interrupted restore leaves behind, or one that was asked for the data only.
     up.run(&[into("later"), vec!["--untracked"]].concat());
     assert!(definitions(up, "later").is_empty());
@@ -159,6 +179,7 @@ fn check_export(up: &Up, scratch: &Path) {
         up.run(&import("imported"));
     }
     check_copy(up, "imported");
+    check_events(up, "imported");
     up.fails(
         &[import("wrong"), vec!["--policy", "latest"]].concat(),
         2,
