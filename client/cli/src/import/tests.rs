@@ -406,5 +406,5 @@ fn the_definitions_in_an_export_are_no_item_and_count_as_a_line() {
     check_refused("a", damaged.as_bytes(), "--restore", "line 1 has no valid definitions");
     check_keys("a", &damaged, "--restore --skip-lines 1", &["k"]);
     let endless = format!("{}{}}}}}", &first[..first.len() - 2], " ".repeat(5 << 20));
-    check_refused("a", endless.as_bytes(), "--restore", "no complete JSON object");
+    check_refused("a", endless.as_bytes(), "--restore", "line 1 has no valid definitions");
 }

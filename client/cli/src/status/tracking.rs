@@ -60,7 +60,7 @@ mod tests {
         assert_eq!(
             render(&tracked_view(true, answers, &[])),
             "TABLE     LAG     SIZE  FEED    INDEXES\n\
-             orders  30 ms  4.5 KiB  active  1 active, by-day: filling 42 %\n\n"
+             orders  30 ms  3.0 KiB  active  1 active, by-day: filling 42 %\n\n"
         );
     }
 }

@@ -25,12 +25,12 @@ fn the_status_has_the_greatest_lag_the_phases_and_the_sizes() {
         "table": "orders",
         "lag_ms": 250,
         "sweep_permille": 425,
-        "feed": { "phase": "active", "bytes_estimate": 3_072 },
+        "feed": { "phase": "active", "bytes_estimate": 2_048 },
         "indexes": [
-            { "name": "by-user", "local": false, "phase": "active", "bytes_estimate": 1_536 },
+            { "name": "by-user", "local": false, "phase": "active", "bytes_estimate": 1_024 },
             { "name": "by-day", "local": true, "phase": "filling", "bytes_estimate": null },
         ],
-        "bytes_estimate": 4_608,
+        "bytes_estimate": 3_072,
     }]);
     assert_eq!(json["tracked_tables"], expected);
     assert_eq!(json["nodes"][2]["counters"], json!({}), "lag and progress count nothing");
