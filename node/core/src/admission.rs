@@ -178,6 +178,7 @@ pub(crate) fn admit_get(
 ) -> Result<ReadParts, Failure> {
     let Admitted { options, routing, deadline } = admit(&get.head, turn)?;
     let level = level_of(get.head.level.unwrap_or(options.read_level), &options);
+    let tally_of = if origin.is_for_states() { strict_tally } else { tally_of };
     let tally = tally_of(routing, &options, level, turn.cluster)?;
     Ok(ReadParts {
         id,

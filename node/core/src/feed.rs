@@ -11,10 +11,12 @@
 //! | [`watch`] | serves the readers of lanes |
 //! | [`due`] | reports the keys whose work is overdue, and measures the lag |
 //! | [`sweep`] | takes feeds and indexes through their phases |
+//! | [`states`] | makes the events of `latest` and `siblings` tables |
 
 pub(crate) mod due;
 pub mod lane;
 pub mod outbox;
 pub(crate) mod publisher;
+pub(crate) mod states;
 pub(crate) mod sweep;
 pub(crate) mod watch;

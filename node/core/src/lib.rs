@@ -120,7 +120,7 @@ pub use coordinator::{operation, quorum};
 pub use event::{
     ConnectionId, Effect, Effects, Event, HintChanges, StorageAnswer, StorageRequest, Tag,
 };
-pub use messages::{context, decoding, handshake, peer, tasks};
+pub use messages::{context, decoding, flags, handshake, peer, tasks};
 pub use node::{NodeCore, Recovered};
 pub use observer::counters::{Counters, HintCounters};
 pub use observer::trace::{FinishedTrace, Spent, TracedOperation, TracedRequest};

@@ -6,6 +6,7 @@
 pub mod context;
 pub mod decoding;
 pub(crate) mod document;
+pub mod flags;
 pub mod handshake;
 pub(crate) mod parts;
 pub mod peer;

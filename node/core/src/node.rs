@@ -274,6 +274,7 @@ impl NodeCore {
             self.shard.publishers.next_deadline(),
             self.shard.watches.next_deadline(),
             self.shard.due.next_deadline(),
+            self.shard.state_tasks.next_deadline(),
         ];
         let wakes = [consensus, continuity, Some(self.cluster.process.next_ping)]
             .into_iter()

@@ -46,6 +46,7 @@ use crate::config::CoreConfig;
 use crate::coordinator::unacknowledged::UnacknowledgedWrites;
 use crate::feed::due::DueJob;
 use crate::feed::publisher::Publishers;
+use crate::feed::states::StateTasks;
 use crate::feed::sweep::Sweeps;
 use crate::feed::sweep::member::SweepQuestions;
 use crate::feed::watch::Watches;
@@ -104,6 +105,7 @@ pub(crate) struct Shard {
     pub(crate) sweep_questions: SweepQuestions,
     /// The accepted losses that wait until the record has interrupted their tracked tables. `None` stands for all virtual nodes.
     pub(crate) waiting_losses: BTreeSet<Option<VnodeIndex>>,
+    pub(crate) state_tasks: StateTasks,
 
     // Repair and moves.
     pub(crate) anti_entropy: AntiEntropy,
@@ -146,6 +148,7 @@ impl Shard {
             pending: Pending::default(),
             watches: Watches::default(),
             due: DueJob::default(),
+            state_tasks: StateTasks::default(),
             register_keys: RegisterKeys::default(),
             hedge_delays: HedgeDelays::new(config),
             floors: RaisedFloors::default(),

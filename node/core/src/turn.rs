@@ -18,8 +18,9 @@ pub(crate) mod relays;
 pub(crate) mod silences;
 pub(crate) mod storage_queue;
 
-use quoit_protocol::{ClientResponse, Failure, FailureCode, StageKind, Traced};
+use quoit_protocol::{ClientResponse, Failure, FailureCode, Got, StageKind, Traced};
 use quoit_ring::{HybridTime, NodeId};
+use quoit_storage::version::SiblingSet;
 
 use self::disk_watch::DISK_HANGS;
 use self::outbox::Outbox;
@@ -28,6 +29,7 @@ use crate::cluster::Cluster;
 use crate::coordinator::expiry;
 use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Effect, StorageRequest, Tag};
+use crate::feed::states::event::KeyState;
 use crate::messages::peer::{ChangeForwarded, EditForwarded, Forwarded, Refusal, TaskDone};
 use crate::observer::Observer;
 use crate::repair::hints::Hints;
@@ -235,6 +237,25 @@ impl Turn<'_> {
                     Failure { unknown: true, ..not_done(FailureCode::Unavailable, reason) },
                 );
             }
+        }
+    }
+
+    /// Answers a read for the feed of a `latest` or `siblings` table. `got` has the values that are live at the time `at`.
+    pub(crate) fn report_state(
+        &mut self,
+        origin: Origin,
+        set: SiblingSet,
+        got: Got,
+        at: HybridTime,
+    ) {
+        let may_expire = set.versions().iter().any(|version| version.expires.is_some());
+        match (origin, self.cluster.clocks.problem.clone().filter(|_| may_expire)) {
+            (_, Some(problem)) => self.refuse(origin, not_done(FailureCode::NotServing, problem)),
+            (Origin::Own { job, request }, None) => {
+                let state = Box::new(KeyState { set, siblings: got.siblings, at });
+                self.outbox.tell_own(OwnMessage::Answer(job, request, OwnAnswer::State(state)));
+            }
+            (_, None) => self.reply(origin, got.into()),
         }
     }
 

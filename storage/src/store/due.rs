@@ -130,11 +130,9 @@ fn due_key(at: &Bytes) -> Option<(HybridTime, StoredKey)> {
 }
 
 impl Writer {
-    /// Takes a step through each of these due lists, and forgets the fronts of all others. Removes the entries that it finds
-    /// outdated, and the flags that their table does not want any more, with the next commit.
+    /// Takes a step through each of these due lists. Removes the entries that it finds outdated, and the
+    /// flags that their table does not want any more, with the next commit.
     pub fn due(&mut self, searches: &[DueSearch]) -> Vec<DueKeys> {
-        let tables: BTreeSet<TableId> = searches.iter().map(|search| search.table).collect();
-        self.due_fronts.0.retain(|table, _| tables.contains(table));
         let is_derived = self.check_writable().is_ok() && self.continue_deriving().unwrap_or(false);
         let is_deriving = !is_derived && super::lock(&self.shared.underived).is_some();
         let step = |search: &DueSearch| {

@@ -2,9 +2,11 @@
 
 mod compare;
 mod damage;
+mod derived;
 mod distrust;
 mod faults;
 mod figures;
+mod flags;
 mod floors;
 mod frozen;
 mod full_disk;

@@ -28,6 +28,9 @@ pub(super) fn admit_task(
         KeyTask::Trim(last) => RegisterTask::Upkeep(Upkeep::Trim(last.into())),
         KeyTask::Settle(ballot) => RegisterTask::Upkeep(Upkeep::Settle(ballot.into())),
         KeyTask::Refresh(_) => RegisterTask::Upkeep(Upkeep::Refresh),
+        KeyTask::Clear(_) => {
+            return Err(not_done(FailureCode::Invalid, "keys of register tables have no flags"));
+        }
         KeyTask::Put { value, expires, condition } => {
             let table = turn.cluster.record()?.table_by_id(routed.routing.table);
             if !table.is_some_and(|table| table.is_hidden()) {
@@ -61,8 +64,10 @@ fn time_to_exceed(task: &KeyTask) -> HybridTime {
         KeyTask::Refresh(time) | KeyTask::Put { condition: PutCondition::Before(time), .. } => {
             *time
         }
-        KeyTask::Read | KeyTask::Collect | KeyTask::Trim(_) | KeyTask::Put { .. } => {
-            HybridTime::ZERO
-        }
+        KeyTask::Read
+        | KeyTask::Collect
+        | KeyTask::Trim(_)
+        | KeyTask::Clear(_)
+        | KeyTask::Put { .. } => HybridTime::ZERO,
     }
 }

@@ -43,6 +43,14 @@ pub enum Origin {
     Nobody,
 }
 
+impl Origin {
+    /// Whether the request is a read for the feed of a `latest` or `siblings` table. Such a read asks no fallbacks, and is answered
+    /// with the whole set.
+    pub(crate) fn is_for_states(self) -> bool {
+        matches!(self, Self::Own { job: Job::States, .. })
+    }
+}
+
 /// The background jobs that make requests for keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Job {
@@ -54,6 +62,8 @@ pub enum Job {
     Due,
     /// The sweeps of tables.
     Sweep,
+    /// The tasks for keys of `latest` and `siblings` tables.
+    States,
 }
 
 /// Whether an operation goes on after an event.

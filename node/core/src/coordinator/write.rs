@@ -35,6 +35,7 @@ use super::operation::{OperationId, Origin, Progress, Routing, not_done};
 use super::quorum::Tally;
 use super::unacknowledged::UnacknowledgedWrite;
 use super::{SET_BYTES_MAX, describe_refusal, is_of_other_record, shortage_of};
+use crate::feed::states::offer_write;
 use crate::messages::peer::Refusal;
 use crate::repair::hints::Hints;
 use crate::replica::{self, ReplicaAnswer};
@@ -433,6 +434,7 @@ impl WriteOperation {
                 turn.reply(origin, written.clone().into());
             }
             turn.observer.slow_keys.note(&self.stored_key, true, self.began, turn.now.instant);
+            offer_write(self.routing.table, &self.key, self.stored_key.token(), turn);
             self.written = Some(written);
             return Progress::Done;
         }

@@ -178,13 +178,13 @@ impl DueJob {
     fn go_on(&mut self, turn: &mut Turn<'_>) {
         let Some(record) = turn.cluster.consensus.current() else { return };
         while self.running.len() < RUNNING_MAX
-            && let Some(DueKey { key, ballot, .. }) = self.waiting.pop_front()
+            && let Some(DueKey { key, due, ballot, .. }) = self.waiting.pop_front()
         {
             // A round offers the events of a key, but not those of a lane's state.
             if record.table_by_id(key.table()).is_some_and(Table::is_hidden) {
                 offer(&key, record, turn);
             }
-            let ballot = ballot.map_or(WireDot(HybridTime::ZERO, 0), WireDot::from);
+            let ballot = ballot.map_or(WireDot(due, 0), WireDot::from);
             let request = OwnRequest {
                 table: key.table(),
                 key: client_key(&key),

@@ -45,6 +45,7 @@ pub fn events_of(key: &Key, version: &Version, out_of_line: Option<&Bytes>) -> V
             epoch: event.epoch,
             is_refresh,
             event: published,
+            published: None,
         });
         if !is_refresh {
             new = old;

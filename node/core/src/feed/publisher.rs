@@ -80,7 +80,7 @@ impl Publishers {
         let Some((lane, purpose)) = self.tasks.purposes.remove(&number) else { return };
         let done = match answer {
             OwnAnswer::Task(done) => Some(*done),
-            OwnAnswer::Response(_) => None,
+            OwnAnswer::State(_) | OwnAnswer::Response(_) => None,
         };
         // The next date must be later than the ballots that this publisher has met, however far ahead they are.
         turn.outbox.clock.observe(done.as_ref().map(|done| done.time).unwrap_or_default());

@@ -125,6 +125,7 @@ impl Sweeps {
         let result = match answer {
             OwnAnswer::Task(done) => Ok(&**done),
             OwnAnswer::Response(response) => Err(waits::reason_of(response)),
+            OwnAnswer::State(_) => unreachable!("sweeps make no reads"),
         };
         self.step(
             |walk| walk.awaits(number),

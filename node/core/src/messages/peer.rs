@@ -16,6 +16,7 @@ pub use crate::cluster::record::messages::{
     Accept, Accepted, AskRecord, Ballot, Decided, NotMember, Prepare, Promise,
 };
 pub use crate::index::messages::{PeerRows, RowRange, RowsAnswer, WireIndexRow};
+pub use crate::messages::flags::{AskFlag, FlagAnswer};
 pub use crate::messages::handshake::{PeerHello, PeerWelcome};
 pub use crate::messages::parts::{
     Refusal, WireRow, WireSet, WireValue, out_of_line_values, wire_values,
@@ -369,6 +370,8 @@ quoit_protocol::messages! {
         RowsAnswer(RowsAnswer) = 179,
         SweepQuestion(Box<SweepQuestion>) = 182,
         SweepAnswer(Box<SweepAnswer>) = 183,
+        AskFlag(Box<AskFlag>) = 187,
+        FlagAnswer(Box<FlagAnswer>) = 188,
     }
 }
 
@@ -411,6 +414,8 @@ impl PeerMessage {
             | Self::Task(_)
             | Self::TaskDone(_)
             | Self::Offer(_)
+            | Self::AskFlag(_)
+            | Self::FlagAnswer(_)
             | Self::Relay(_)
             | Self::Relayed(_) => Class::Foreground,
             Self::Hello(_)
@@ -465,6 +470,7 @@ impl PeerMessage {
                 | Self::MergeAnswer(_)
                 | Self::PageAnswer(_)
                 | Self::RowsAnswer(_)
+                | Self::FlagAnswer(_)
                 | Self::Forwarded(_)
                 | Self::Promise(_)
                 | Self::Accepted(_)

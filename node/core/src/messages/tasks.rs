@@ -8,6 +8,8 @@ use quoit_ring::{Epoch, HybridTime, TableId};
 use quoit_storage::version::{Actor, Dot, EventId};
 use serde::{Deserialize, Serialize};
 
+use super::flags::Published;
+
 /// A dot as messages carry it: its time, then its actor. The order is that of dots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WireDot(pub HybridTime, pub u64);
@@ -27,7 +29,8 @@ pub struct PeerTask {
     pub task: KeyTask,
 }
 
-/// What a node wants done with a key. All tasks may be repeated.
+/// What a node wants done with a key. All tasks may be repeated. For keys of `latest` and `siblings` tables, see
+/// `feed::states`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyTask {
     /// Return the value and the stamp of a key in a hidden table.
@@ -45,11 +48,14 @@ pub enum KeyTask {
     Collect,
     /// Remove the events up to this one from the outbox, and return the next ones.
     Trim(WireEventId),
-    /// A replica holds a state with this ballot. Decide that state, or replace it at all replicas.
+    /// A replica holds a state with this ballot. Decide that state, or replace it at all replicas. In a `latest` or `siblings`
+    /// table, the time of the dot is that of the replica's flag.
     Settle(WireDot),
     /// Write the state again under a ballot after this time, with its due time and its rows of local indexes, and with an event
     /// for the global ones.
     Refresh(HybridTime),
+    /// The feed has an event for this key of a `latest` or `siblings` table. Clear the flags that the event covers.
+    Clear(Published),
 }
 
 /// The condition of a [`KeyTask::Put`].
@@ -105,6 +111,9 @@ pub struct LaneEvent {
     pub is_refresh: bool,
     /// What readers get.
     pub event: FeedEvent,
+    /// Only in `latest` and `siblings` tables: what the replicas need to clear their flags.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub published: Option<Published>,
 }
 
 impl LaneEvent {

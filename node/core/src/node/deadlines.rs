@@ -33,6 +33,7 @@ impl NodeCore {
         self.shard.publishers.on_deadline(&mut turn);
         self.shard.watches.on_deadline(&mut turn);
         self.shard.due.on_deadline(&mut turn);
+        self.shard.state_tasks.on_deadline(&mut turn);
         let mut events = Vec::new();
         self.cluster.consensus.on_deadline(now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);

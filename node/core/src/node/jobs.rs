@@ -1,7 +1,7 @@
 //! Handlers for what the background jobs of feeds and indexes ask of this node and of its peers.
 
 use quoit_protocol::{Failure, FailureCode, Get, Head, Key, Scan, Seen};
-use quoit_ring::{NodeId, TableId};
+use quoit_ring::{ConflictPolicy, NodeId, TableId};
 use quoit_storage::layout::StoredKey;
 
 use super::clients::overloaded;
@@ -10,7 +10,9 @@ use crate::admission::{self, KeyMessage};
 use crate::coordinator::operation::{Job, OperationId, Origin, Progress, Routing, not_done};
 use crate::event::{Effect, Effects};
 use crate::feed::lane::LaneId;
+use crate::feed::states;
 use crate::messages::handshake::EXTENSION_SINCE;
+use crate::messages::peer::PeerMessage;
 use crate::messages::tasks::{Offer, PeerTask, TaskDone};
 use crate::shard::operations::Operation;
 use crate::time::Now;
@@ -28,6 +30,7 @@ impl NodeCore {
                 match job {
                     Job::Publisher => self.shard.publishers.on_answer(request, answer, &mut turn),
                     Job::Watch => self.shard.watches.on_answer(request, answer, &mut turn),
+                    Job::States => self.shard.state_tasks.on_read(request, answer, &mut turn),
                     Job::Due => self.shard.due.on_answer(request, &mut turn),
                     Job::Sweep => {
                         self.shard.sweeps.on_answer(request, &answer, &mut turn, &self.shard.pacing)
@@ -35,7 +38,10 @@ impl NodeCore {
                 }
             }
             OwnMessage::Sweep(request, message) => {
-                self.on_sweep_message((self.cluster.own(), request), *message, now, effects)
+                self.on_sweep_message((self.cluster.own(), request), *message, now, effects);
+            }
+            OwnMessage::Flag(request, message) => {
+                self.on_flag_message(self.cluster.config.node, request, message, now, effects);
             }
             OwnMessage::Offer(offer) => self.pass_offer(offer, now, effects),
             OwnMessage::Appended(lane, state) => {
@@ -91,7 +97,31 @@ impl NodeCore {
     }
 
     fn begin_task(&mut self, origin: Origin, task: Box<PeerTask>, now: Now, effects: &mut Effects) {
-        self.begin_change(origin, KeyMessage::Task(task), now, effects);
+        let table = self.record().and_then(|record| record.table_by_id(task.head.table));
+        if table.is_none_or(|table| table.options.policy == ConflictPolicy::Register) {
+            return self.begin_change(origin, KeyMessage::Task(task), now, effects);
+        }
+        let number = self.shard.operations.new_id().number();
+        self.shard.state_tasks.begin(number, origin, *task, &mut turn!(self, now, effects));
+    }
+
+    /// A question about the flag of a key, or its answer.
+    pub(super) fn on_flag_message(
+        &mut self,
+        from: NodeId,
+        request: u64,
+        message: PeerMessage,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let mut turn = turn!(self, now, effects);
+        match message {
+            PeerMessage::AskFlag(it) => states::replica::on_question(from, request, *it, &mut turn),
+            PeerMessage::FlagAnswer(it) => {
+                self.shard.state_tasks.on_flag(from, request, *it, &mut turn)
+            }
+            other => unreachable!("{other:?} is not about a flag"),
+        }
     }
 
     /// The coordinator of a key has carried out a task that this node has forwarded.

@@ -113,6 +113,9 @@ impl NodeCore {
             PeerMessage::Offer(offer) => {
                 self.shard.publishers.on_offer(*offer, &mut turn!(self, now, effects))
             }
+            PeerMessage::AskFlag(_) | PeerMessage::FlagAnswer(_) => {
+                self.on_flag_message(from, request, message, now, effects);
+            }
             PeerMessage::Stages(stages) => self.observer.traces.on_stages(from, request, stages),
             PeerMessage::Forwarded(forwarded) => {
                 let result = forwarded.result.map(ClientResponse::from);
@@ -167,7 +170,9 @@ impl NodeCore {
             }
             PeerMessage::AskPromise(ask) => {
                 self.adopt_peer_time(ask.time, now);
+                // A change that a feed lacks delays the promise as a write in progress does.
                 let oldest_dot = self.shard.operations.oldest_dot();
+                let oldest_dot = oldest_dot.into_iter().chain(self.shard.due.earliest_flag()).min();
                 let mut turn = turn!(self, now, effects);
                 self.shard.settling.on_ask_promise(
                     (from, request),

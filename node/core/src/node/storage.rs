@@ -5,6 +5,7 @@ use quoit_storage::store::MutationOutcome;
 use super::{NodeCore, turn};
 use crate::coordinator::operation::{OperationId, Progress};
 use crate::event::{CoreTask, Effect, Effects, StatusDetail, StorageAnswer, Tag};
+use crate::feed::states;
 use crate::repair::anti_entropy::{Wanted, serve};
 use crate::replica;
 use crate::shard::operations::Operation;
@@ -291,6 +292,10 @@ impl NodeCore {
             }
             (CoreTask::Due, StorageAnswer::Due(found)) => {
                 self.shard.due.on_found(found, &mut turn!(self, now, effects));
+            }
+            (CoreTask::Flag { from, request, is_active }, answer) => {
+                let mut turn = turn!(self, now, effects);
+                states::replica::on_storage((from, request), is_active, answer, &mut turn);
             }
             // A failure needs no retry: the next pass of the scrub finds the same keys again.
             (

@@ -117,8 +117,6 @@ pub(crate) struct Settling {
     /// Virtual nodes that have caught up for every placement, with the floor to raise them to.
     caught_up: BTreeMap<VnodeIndex, HybridTime>,
     collection: GarbageCollection,
-    /// This node promises no time at or after this one.
-    earliest_flag: Option<HybridTime>,
 }
 
 /// A request to the storage worker or to a peer that is not answered yet.
@@ -152,7 +150,6 @@ impl Settling {
             catching_up: BTreeMap::new(),
             caught_up: BTreeMap::new(),
             collection: GarbageCollection::new(now),
-            earliest_flag: None,
         }
     }
 
@@ -181,7 +178,6 @@ impl Settling {
         leftover_vnodes: &LeftoverVnodes,
     ) {
         let now = turn.instant();
-        self.earliest_flag = earliest_flag;
         self.raise_caught_up(oldest_dot, turn);
         if turn.cluster.config.repair_interval_ms == 0 {
             // Without periodic exchanges no round can end. But exchanges that an operator has started may let floors
@@ -190,7 +186,8 @@ impl Settling {
             return;
         }
         self.renew_round(turn);
-        self.ask_promises(oldest_dot, turn, hints, leftover_vnodes);
+        let unsettled = oldest_dot.into_iter().chain(earliest_flag).min();
+        self.ask_promises(unsettled, turn, hints, leftover_vnodes);
         if self.announce_at <= now {
             self.announce_at = now.plus_ms(CHECK_MS);
             self.announce_settled(turn);

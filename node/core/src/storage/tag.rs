@@ -88,6 +88,7 @@ impl Tag {
                 | CoreTask::ScrubRead
                 | CoreTask::Recount
                 | CoreTask::Due
+                | CoreTask::Flag { .. }
                 | CoreTask::FireAndForget,
             ) => false,
         }
@@ -136,6 +137,15 @@ pub enum CoreTask {
     Recount,
     /// Searches the due lists.
     Due,
+    /// Reads or changes the flag of a key.
+    Flag {
+        /// The node that has asked.
+        from: NodeId,
+        /// Its request id.
+        request: u64,
+        /// Whether the table's feed was active when the request arrived.
+        is_active: bool,
+    },
     /// Deletes keys of dropped tables or of virtual nodes that were handed over, corrects derived entries, names the
     /// flagged tables, or confirms a reported loss. Nothing depends on the answer.
     FireAndForget,

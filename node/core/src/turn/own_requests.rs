@@ -9,6 +9,7 @@ use quoit_ring::{Level, TableId};
 
 use crate::coordinator::operation::Job;
 use crate::feed::lane::{LaneId, LaneState};
+use crate::feed::states::event::KeyState;
 use crate::messages::peer::PeerMessage;
 use crate::messages::tasks::{KeyTask, Offer, TaskDone};
 use crate::time::Instant;
@@ -38,6 +39,8 @@ pub(crate) enum OwnAction {
 #[derive(Debug)]
 pub(crate) enum OwnAnswer {
     Task(Box<TaskDone>),
+    /// The answer to a read of [`Job::States`].
+    State(Box<KeyState>),
     /// The answer to a read or a scan, or the failure of any request.
     Response(ClientResponse),
 }
@@ -52,6 +55,8 @@ pub(crate) enum OwnMessage {
     Offer(Offer),
     /// A question of a sweep to this node as a member, or the answer, with the number of the question.
     Sweep(u64, Box<PeerMessage>),
+    /// A question about a flag of this replica, or its answer, with the number of the request.
+    Flag(u64, PeerMessage),
     /// This node has appended a batch to a lane.
     Appended(LaneId, Arc<LaneState>),
 }

@@ -1,5 +1,6 @@
 //! The encoding of the messages between nodes. No bytes from a peer cause a panic.
 
+mod flags;
 mod tasks;
 
 use bytes::{Bytes, BytesMut};
@@ -248,6 +249,7 @@ fn samples() -> Vec<PeerMessage> {
     ];
     samples.extend(refusals.map(|refusal| MergeAnswer { time, merged: Err(refusal) }.into()));
     samples.extend(tasks::samples());
+    samples.extend(flags::samples());
     samples
 }
 
@@ -266,7 +268,11 @@ fn every_message_is_decoded_to_itself() {
         assert_eq!(PeerMessage::read(&frame), Ok(message.clone()));
         kinds.insert(message.kind());
     }
-    assert_eq!(kinds, (129..=145).chain(158..=173).collect(), "each kind has a sample here");
+    assert_eq!(
+        kinds,
+        (129..=145).chain(158..=173).chain(187..=188).collect(),
+        "each kind has a sample here"
+    );
     assert!(!kinds.contains(&KIND_GOSSIP));
 }
 

@@ -1,6 +1,8 @@
 //! Tracked tables: their events, the publishers of their lanes, and their indexes.
 
+mod overdue;
 mod publishing;
+mod states;
 mod sweeps;
 mod watching;
 

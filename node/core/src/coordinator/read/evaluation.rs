@@ -186,18 +186,18 @@ impl ReadOperation {
             ConflictPolicy::Register => self.sources.len() + self.answers.len(),
             ConflictPolicy::Latest | ConflictPolicy::Siblings => self.sources.len(),
         };
+        let at = expiry::judging_time(self.policy, turn);
         let got = Got {
             time: HybridTime::ZERO,
-            siblings: live_siblings(
-                returned,
-                &self.values,
-                expiry::judging_time(self.policy, turn),
-            ),
+            siblings: live_siblings(returned, &self.values, at),
             context: turn.cluster.seal_context(&self.stored_key, &seen),
             answered: u8::try_from(answered).unwrap_or(u8::MAX),
             repaired,
         };
-        turn.reply(self.origin, got.into());
+        match self.origin.is_for_states() {
+            true => turn.report_state(self.origin, set, got, at),
+            false => turn.reply(self.origin, got.into()),
+        }
         self.merged_answers.clear();
         self.phase = Phase::Answered { merged };
         self.late_answers_until = self.deadline.min(turn.instant().plus_ms(LATE_ANSWERS_MS));

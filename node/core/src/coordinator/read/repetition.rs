@@ -30,7 +30,9 @@ impl ReadOperation {
     /// # Errors
     /// The failure for the client.
     pub(crate) fn again(self, id: OperationId, turn: &Turn<'_>) -> Result<ReadParts, Failure> {
-        let (routing, tally) = admission::reroute(self.routing, self.level, turn.cluster)?;
+        let reroute =
+            if self.origin.is_for_states() { admission::reroute_scan } else { admission::reroute };
+        let (routing, tally) = reroute(self.routing, self.level, turn.cluster)?;
         Ok(ReadParts {
             id,
             origin: self.origin,

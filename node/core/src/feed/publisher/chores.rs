@@ -12,6 +12,7 @@ use quoit_ring::tracking::{FeedId, Index, Phase};
 use quoit_ring::{HybridTime, RingKey, Table, TableId};
 
 use crate::feed::lane::{LaneId, LaneState};
+use crate::messages::flags::Published;
 use crate::messages::tasks::{KeyTask, LaneEvent, PutCondition, WireEventId};
 
 /// The value of an entry, and when its item expires. The entry expires then too, so queries need not wait for the event.
@@ -26,6 +27,8 @@ pub(super) enum Chore {
     Entry(TableId, Key, Option<EntryValue>),
     /// Remove the events of a key up to this one.
     Trim(Key, WireEventId),
+    /// Clear the flags of a key in a `latest` or `siblings` table.
+    Clear(Key, Published),
 }
 
 /// The chores of a batch that are not done.
@@ -63,6 +66,7 @@ impl Chore {
                 (index, key, KeyTask::Put { value, expires: expires.flatten(), condition })
             }
             Self::Trim(key, last) => (lane.table, key, KeyTask::Trim(last)),
+            Self::Clear(key, published) => (lane.table, key, KeyTask::Clear(published)),
         }
     }
 
@@ -75,7 +79,12 @@ impl Chores {
     /// The chores of the batch in a lane's state.
     pub(super) fn of(state: &LaneState, table: &Table, ring_key: RingKey) -> Self {
         let (mut trims, mut entries) = (BTreeMap::new(), BTreeMap::new());
+        let mut clears = Vec::new();
         for (event, _) in &state.events {
+            if let Some(published) = &event.published {
+                clears.push(Chore::Clear(event.event.key.clone(), published.clone()));
+                continue;
+            }
             trims.insert(event.event.key.clone(), event.id);
             note_entries(event, table, ring_key, &mut entries);
         }
@@ -90,7 +99,7 @@ impl Chores {
         let entries =
             entries.into_iter().map(|((index, key), value)| Chore::Entry(index, key, value));
         Self {
-            waiting: trims.chain(entries).chain(store).collect(),
+            waiting: trims.chain(clears).chain(entries).chain(store).collect(),
             failed: Vec::new(),
             entries: count,
         }
@@ -107,7 +116,7 @@ impl Chores {
         self.waiting.append(&mut self.failed);
         self.waiting.retain(|chore| match chore {
             Chore::Entry(id, ..) => table.indexes().iter().any(|index| index.id == *id),
-            Chore::Store { .. } | Chore::Trim(..) => true,
+            Chore::Store { .. } | Chore::Trim(..) | Chore::Clear(..) => true,
         });
         self.waiting.sort_by_key(|chore| !matches!(chore, Chore::Trim(..)));
         self.entries = self.waiting.iter().filter(|chore| chore.is_entry()).count();

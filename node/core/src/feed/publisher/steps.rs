@@ -185,7 +185,7 @@ impl Publisher {
                 if let Some(chores) = &mut self.chores {
                     chores.on_answer(&chore, done.is_some());
                 }
-                if let (Chore::Trim(key, _), Some(done)) = (chore, done) {
+                if let (Chore::Trim(key, _) | Chore::Clear(key, _), Some(done)) = (chore, done) {
                     self.backlog.on_read(key, done);
                 }
                 self.finish(around);

@@ -97,8 +97,7 @@ impl Settling {
         oldest_dot: Option<HybridTime>,
         turn: &mut Turn<'_>,
     ) -> Result<(), Refusal> {
-        let is_published = self.earliest_flag.is_none_or(|flag| flag > until);
-        if !is_published || !may_promise(until, oldest_dot, turn) {
+        if !may_promise(until, oldest_dot, turn) {
             return Err(Refusal::Overloaded);
         }
         // First the clock, so that no further dot is at or before `until`. Then the barrier, which makes the writes

@@ -24,7 +24,13 @@ fn event() -> FeedEvent {
 }
 
 fn lane_event() -> LaneEvent {
-    LaneEvent { id: WireEventId(DOT, 1), epoch: Epoch(2), is_refresh: false, event: event() }
+    LaneEvent {
+        id: WireEventId(DOT, 1),
+        epoch: Epoch(2),
+        is_refresh: false,
+        event: event(),
+        published: None,
+    }
 }
 
 fn task(task: KeyTask) -> PeerMessage {

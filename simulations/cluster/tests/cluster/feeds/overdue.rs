@@ -1,0 +1,136 @@
+//! The due job: it finds the work that no message announces, and measures the lag.
+
+use bytes::Bytes;
+use quoit_core::event::Event;
+use quoit_core::feed::lane::LaneId;
+use quoit_core::peer::PeerMessage;
+use quoit_core::tasks::{KeyTask, PeerTask, PutCondition};
+use quoit_core::{Effect, StorageRequest};
+use quoit_protocol::feed::{EventKind, lag_entry};
+use quoit_ring::tracking::Lane;
+use quoit_ring::{ConflictPolicy, NodeId};
+
+use super::{Tracked, feed};
+use crate::world::{Put, World, named, node, options, put};
+
+impl Tracked {
+    /// The lag in the status of each running node.
+    pub(super) fn lags_ms(&mut self) -> Vec<u64> {
+        let (world, name) = (&mut self.world, lag_entry(self.table));
+        let running: Vec<NodeId> =
+            world.ids().into_iter().filter(|id| world.is_running(*id)).collect();
+        let lag = |id| {
+            let now = world.machine(id).now(world.time_us());
+            let counters = world.core_mut(id).status(Default::default(), now).counters;
+            counters.into_iter().find(|(it, _)| *it == name).expect("the table is tracked").1
+        };
+        running.into_iter().map(lag).collect()
+    }
+
+    /// Stops a lane without events, by a state that no publisher can read; or lets the lane go on.
+    pub(super) fn set_lane_stopped(&mut self, lane: Lane, is_stopped: bool) {
+        let key = LaneId { table: self.table, lane }.state_key();
+        let head = self.world.head(node(1), self.tracking().log, &key.partition);
+        let value = is_stopped.then(|| Bytes::from_static(b"\0 no state"));
+        let task = KeyTask::Put { value, expires: None, condition: PutCondition::Any };
+        let message = Box::new(PeerTask { head, key, task }).into();
+        self.world.pass_event(node(1), Event::Peer { from: node(2), request: 0, message });
+        self.world.run_ms(100);
+    }
+
+    fn lane_of(&self, name: &str) -> Lane {
+        self.tracking().lanes.lane_of(self.world.record(node(1)).token(name.as_bytes()))
+    }
+}
+
+#[test]
+fn a_mass_expiry_is_published_once_and_each_key_is_settled_by_one_replica() {
+    const KEYS: usize = 400;
+    let mut it = Tracked::new(1, vec![feed(2)]);
+    let write = |number| Put { ttl_ms: Some(3_000), ..put(named(number), "v") };
+    for first in (0..KEYS).step_by(50) {
+        let send = |number| it.world.send_put(node(1), it.table, write(number));
+        for request in (first..first + 50).map(send).collect::<Vec<_>>() {
+            it.world.written(request).expect("all nodes run");
+        }
+    }
+    it.world.run_ms(2_000);
+    assert_eq!(it.lags_ms(), [0; 3], "a value that will expire is no lag");
+    let rounds =
+        |world: &World| (1..=3).map(|id| world.core(node(id)).counters().rounds).sum::<u64>();
+    let before = rounds(&it.world);
+    it.world.run_ms(4_000);
+    let expired = it.stored_events().into_iter().filter(|event| event.kind == EventKind::Expire);
+    assert_eq!((expired.count(), it.lags_ms()), (KEYS, vec![0; 3]));
+    // Each key needs one round for its expiry, and one for its trim.
+    assert!(rounds(&it.world) - before < 3 * KEYS as u64, "{}", rounds(&it.world) - before);
+}
+
+#[test]
+fn events_are_published_although_every_node_crashes_at_any_moment_after_the_write() {
+    for delay_us in (0..12_000).step_by(1_500) {
+        let mut it = Tracked::new(2, vec![feed(1)]);
+        it.world.put(node(1), it.table, put("k", "a")).expect("all nodes run");
+        it.world.run_us(delay_us);
+        (1..=3).for_each(|id| it.world.crash(node(id), false));
+        it.world.recover_all();
+        it.world.run_ms(9_000);
+        assert_eq!(it.shown_events(), ["put k:  -> a"], "{delay_us}");
+        assert_eq!((it.lane_state(Lane(0)).events.len(), it.lags_ms()), (0, vec![0; 3]));
+    }
+}
+
+#[test]
+fn a_lane_that_is_stuck_shows_as_lag_and_hides_no_other_lane() {
+    let mut it = Tracked::new(3, vec![feed(2)]);
+    it.set_lane_stopped(Lane(0), true);
+    let (stuck, free): (Vec<_>, Vec<_>) =
+        (0..40).map(named).partition(|name| it.lane_of(name) == Lane(0));
+    for name in &stuck {
+        it.world.put(node(1), it.table, put(name, "v")).expect("all nodes run");
+    }
+    let expiring = Put { ttl_ms: Some(100), ..put(free[0], "v") };
+    it.world.put(node(1), it.table, expiring).expect("all nodes run");
+    it.world.run_ms(4_000);
+    let feed = it.tracking().feeds[0].id;
+    assert_eq!(it.lane_state(Lane(1)).next_number(feed), 3, "the put and the expiry");
+    assert!(it.lags_ms().iter().all(|lag| (3_400..4_500).contains(lag)), "{:?}", it.lags_ms());
+    it.set_lane_stopped(Lane(0), false);
+    it.world.run_ms(5_000);
+    assert_eq!((it.stored_events().len(), it.lags_ms()), (stuck.len() + 2, vec![0; 3]));
+}
+
+#[test]
+fn a_replica_that_has_missed_a_trim_leaves_the_due_list_without_repair() {
+    let mut it = Tracked::new(4, vec![feed(1)]);
+    it.set_lane_stopped(Lane(0), true);
+    for number in 0..6 {
+        it.world.put(node(1), it.table, put(named(number), "v")).expect("all nodes run");
+    }
+    it.world.run_ms(100);
+    it.world.isolate(node(3));
+    it.set_lane_stopped(Lane(0), false);
+    it.world.run_ms(8_000);
+    assert!(matches!(it.lags_ms()[..], [0, 0, lag] if lag > 7_000), "{:?}", it.lags_ms());
+    it.world.recover_all();
+    it.world.run_ms(8_000);
+    assert_eq!((it.stored_events().len(), it.lags_ms()), (6, vec![0; 3]));
+}
+
+#[test]
+fn a_cluster_without_a_tracked_table_searches_no_due_list_and_offers_nothing() {
+    let (mut world, table) = World::with_table(5, 3, options(ConflictPolicy::Latest));
+    world.seen = Some(Vec::new());
+    world.put(node(1), table, put("k", "a")).expect("all nodes run");
+    world.run_ms(3_000);
+    for (_, effect) in world.seen.take().expect("set above") {
+        let is_for_feeds = matches!(
+            effect,
+            Effect::ToStorage {
+                request: StorageRequest::Due(_) | StorageRequest::FlagTables(_),
+                ..
+            } | Effect::ToPeer { message: PeerMessage::Offer(_) | PeerMessage::AskFlag(_), .. }
+        );
+        assert!(!is_for_feeds, "{effect:?}");
+    }
+}
