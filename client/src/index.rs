@@ -22,6 +22,7 @@
 //! take effect. A **local** index is as consistent as a read of each key. Both need the right to read the table.
 
 mod pages;
+mod verify;
 
 use std::sync::Arc;
 
@@ -35,6 +36,7 @@ use quoit_ring::{ClusterRecord, HybridTime, RingKey, TableId};
 use quoit_session::Trail;
 
 pub use self::pages::{IndexPage, IndexPages};
+pub use self::verify::{Fault, FaultKind, Verification, Verifier, VerifyError, VerifyEvent};
 use crate::items::{Item, KeySchema, KeyType};
 use crate::{Client, ReadError, Table};
 

@@ -15,11 +15,13 @@
 //! | [`Changes`] | the staged changes of members, and the progress of the running plan |
 //! | [`KeyChange`] | a write that depends on what a key holds |
 //! | [`Notation`], [`WrittenEdit`] | keys, items and edits of a table with a schema, as users write them |
+//! | [`WrittenIndex`], [`WrittenQuery`] | the definition and a query of an index, as users write them |
 
 mod advice;
 pub mod command;
 mod feeds;
 mod hints;
+mod indexes;
 mod item_edit;
 mod json;
 mod key_change;
@@ -38,6 +40,9 @@ mod text;
 pub use advice::{advise_for, certificate_advice};
 pub use feeds::{create_plain_table, event_kind_text, feed_json};
 pub use hints::{hint_json, hint_kind_text, hint_seconds_left};
+pub use indexes::{
+    WrittenIndex, WrittenQuery, field_text, index_json, index_row_json, parse_field_type,
+};
 pub use item_edit::{WrittenAction, WrittenEdit};
 pub use json::{datacenters_json, holder_json, put_bytes, put_size, size_json};
 pub use key_change::{ChangeDone, KeyChange};

@@ -19,7 +19,8 @@ pub enum CommandError {
     /// Exit code 1: the key is absent. Nothing changed.
     #[error("{0}")]
     NotFound(String),
-    /// Exit code 1: the condition of a write is false, and nothing changed; or somebody has replaced the plan of `resize`.
+    /// Exit code 1: the condition of a write is false, and nothing changed; or somebody has replaced the plan of `resize`;
+    /// or an index differs from its table.
     #[error("{0}")]
     ConditionFalse(String),
     /// Exit code 2: the input is invalid and will always be refused. The request was not carried out.

@@ -7,7 +7,7 @@
 //! | code | meaning |
 //! |---|---|
 //! | 0 | done |
-//! | 1 | the key is absent (`get`), or the condition of a write is false; nothing changed |
+//! | 1 | the key is absent (`get`), the condition of a write is false, or an index differs from its table; nothing changed |
 //! | 2 | the input is invalid and will always be refused; the request was not carried out |
 //! | 3 | the request was certainly not carried out; it may succeed later (nodes down, too few replicas, overload) |
 //! | 4 | it is unknown whether the request was carried out |
@@ -32,6 +32,7 @@ mod failure;
 mod help;
 mod hints;
 mod import;
+mod index;
 mod interrupt;
 mod items;
 mod keys;
@@ -77,6 +78,7 @@ pub use hints::HintsArguments;
 pub use import::{
     Column, ColumnError, Delimiter, Format, ImportArguments, OnError, ParseDelimiterError,
 };
+pub use index::IndexArguments;
 pub use interrupt::{is_signal_ignored, remove_when_interrupted};
 pub use items::{DeleteArguments, GetArguments, PutArguments, ScanArguments};
 pub use keys::KeysArguments;
@@ -117,6 +119,8 @@ pub enum DataCommand {
     Watch(WatchArguments),
     #[command(visible_alias = "ls", alias = "table")]
     Tables(TablesArguments),
+    #[command(alias = "indexes")]
+    Index(IndexArguments),
     Import(ImportArguments),
     Export(ExportArguments),
 }
@@ -151,6 +155,7 @@ impl DataCommand {
             Self::Keys(arguments) => keys::list(&client, arguments, output).await,
             Self::Watch(arguments) => watch::run(&client, arguments, output).await,
             Self::Tables(arguments) => tables::run(&client, arguments, output).await,
+            Self::Index(arguments) => index::run(&client, arguments, output).await,
             Self::Import(arguments) => import::run(&client, arguments, options, of_change).await,
             Self::Export(arguments) => export::run(&client, arguments, options, output).await,
         };

@@ -201,7 +201,7 @@ impl IndexPages {
     }
 
     /// The next page as a node has sent it.
-    async fn next_entries(&mut self) -> Result<Option<index::IndexPage>, ReadError> {
+    pub(super) async fn next_entries(&mut self) -> Result<Option<index::IndexPage>, ReadError> {
         let (table, reads_table) = (&self.index.table, self.reads_table());
         let limit = u32::try_from(self.left).unwrap_or(u32::MAX).min(self.page_items);
         match &mut self.source {

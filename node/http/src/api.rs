@@ -17,7 +17,7 @@ use crate::rights::{self, bearer_token};
 use crate::route::{DataRoute, Route};
 use crate::tag::{self, Preconditions, Unmet};
 use crate::{
-    addition, batch, edit, health, items, keys, listing, owners, partition, tables, watch,
+    addition, batch, edit, health, indexes, items, keys, listing, owners, partition, tables, watch,
 };
 
 /// Deadline for the beginning of an answer, whatever the request. Each route has a shorter deadline of its own; this
@@ -208,14 +208,14 @@ async fn dispatch(
         true => Preconditions::of_headers(request.headers())?,
         false => Preconditions::default(),
     };
+    let action = rights::action(&route, request.method());
     let response = match route {
         DataRoute::Tables => tables::list(&requester, received.take()).await?,
         DataRoute::Table { table, full_name }
             if matches!(*received.request().method(), Method::PUT | Method::PATCH) =>
         {
-            let method = received.request().method().clone();
             let changed = tables::serve(&requester, &full_name, received.take()).await;
-            rights::note_change(&requester, &method, &table, &changed);
+            rights::note_change(&requester, action, &table, &changed);
             changed?
         }
         DataRoute::Table { full_name, .. } => {
@@ -244,6 +244,13 @@ async fn dispatch(
             // Only the opening counts as a request in progress. Watches have a limit of their own.
             let _opening = permit.take();
             watch::serve((gateway, caller), &requester, &table, received.take()).await?
+        }
+        DataRoute::Indexes { table, route } => {
+            let answered = indexes::serve(&requester, &table, route, received.take()).await;
+            if !is_read {
+                rights::note_change(&requester, action, &table, &answered);
+            }
+            answered?
         }
         DataRoute::Batch { table } => {
             let admitted = batch::admit(&requester, &table, received.request()).await?;

@@ -22,8 +22,9 @@ const HEADERS: [HeaderName; 6] = [ACCEPT, AUTHORIZATION, HOST, IF_MATCH, IF_NONE
 const TRACE_HEADERS: [&str; 2] = ["traceparent", "x-amzn-trace-id"];
 
 /// Checks the decoders of paths, parameters and headers. The first input line is the request target; each other line
-/// is a header: a byte that chooses its name, then its value.
+/// is a header: a byte that chooses its name, then its value. The whole input is also read as the definition of an index.
 pub fn requests(bytes: &[u8]) {
+    let _ = crate::indexes::written_index(bytes);
     let mut lines = bytes.split(|byte| *byte == b'\n');
     let Some(Ok(uri)) = lines.next().map(Uri::try_from) else { return };
     check_path(uri.path());

@@ -14,13 +14,16 @@
 //! GET    /v1/tables/{table}/keys/{key}/owners      the nodes that hold the key
 //! POST   /v1/tables/{table}/batch                  many gets and writes, as JSON lines
 //! GET    /v1/tables/{table}/watch                  the table's feed, as server-sent events
+//! GET    /v1/tables/{table}/indexes                the indexes of the table
+//! GET    /v1/tables/{table}/indexes/{index}        PUT creates one, and DELETE drops it
+//! GET    /v1/tables/{table}/indexes/{index}/keys/{key}/items    a query, as JSON lines
 //! ```
 //!
 //! The API is an endpoint of [`quoit_gateway`], which has the connections, the limits and the cluster's client. A request
 //! passes these modules:
 //!
 //! 1. `api` finds the route (`route`), and has the gateway authenticate the client and check its rights (`rights`).
-//! 2. `keys`, `addition`, `edit`, `listing`, `items`, `owners`, `batch`, `watch` or `tables` serves the route.
+//! 2. `keys`, `addition`, `edit`, `listing`, `items`, `owners`, `batch`, `watch`, `indexes` or `tables` serves the route.
 //! 3. If that fails, `failure` converts the error into a problem document (`problem`).
 //!
 //! `node/examples/http.lua` measures the throughput of reads.
@@ -36,6 +39,7 @@ pub mod decoding;
 mod edit;
 mod failure;
 mod health;
+mod indexes;
 mod items;
 mod keys;
 mod lines;

@@ -127,18 +127,18 @@ fn lines(listing: Listing, first: String) -> impl Stream<Item = Result<Frame<Byt
 }
 
 /// The cursor of a listing that continues after a key: the length of its sort key, its sort key and its partition key.
-fn cursor_of(key: &Key) -> String {
-    let length = u16::try_from(key.sort.len()).expect("a stored key has at most 4,096 bytes");
+pub(crate) fn cursor_of(key: &Key) -> String {
+    let length = u16::try_from(key.sort.len()).expect("a stored key has less than 64 KiB");
     URL_SAFE_NO_PAD.encode([&length.to_be_bytes()[..], &key.sort, &key.partition].concat())
 }
 
 /// Reads the text of [`cursor_of`].
-fn key_of(cursor: &[u8]) -> Result<Key, Problem> {
+pub(crate) fn key_of(cursor: &[u8]) -> Result<Key, Problem> {
     let bytes = from_cursor(cursor)?;
     let end = bytes.first_chunk().map(|length| 2 + usize::from(u16::from_be_bytes(*length)));
     match end.filter(|end| *end < bytes.len()) {
         Some(end) => Ok(Key { partition: bytes.slice(end..), sort: bytes.slice(2..end) }),
-        None => Err(Problem::new(Kind::CannotBeHad, "no list of keys has returned this cursor")),
+        None => Err(Problem::new(Kind::CannotBeHad, "no answer has returned this cursor")),
     }
 }
 

@@ -34,6 +34,12 @@ pub(crate) enum Kind {
     NoSuchPath,
     /// The cluster has no such table.
     UnknownTable,
+    /// The table has no index with this name.
+    UnknownIndex,
+    /// An index with this name has another definition.
+    IndexDiffers,
+    /// The index does not answer queries yet.
+    IndexNotActive,
     /// The key has no value.
     Absent,
     /// The path does not support the method.
@@ -95,6 +101,13 @@ impl Kind {
             Self::ForeignHost => (S::MISDIRECTED_REQUEST, "foreign-host", "Host name not accepted"),
             Self::NoSuchPath => (S::NOT_FOUND, "no-such-path", "No such path"),
             Self::UnknownTable => (S::NOT_FOUND, "unknown-table", "No such table"),
+            Self::UnknownIndex => (S::NOT_FOUND, "unknown-index", "No such index"),
+            Self::IndexDiffers => {
+                (S::CONFLICT, "index-differs", "The index exists with another definition")
+            }
+            Self::IndexNotActive => {
+                (S::CONFLICT, "index-not-active", "The index is not active yet")
+            }
             Self::Absent => (S::NOT_FOUND, "absent", "The key has no value"),
             Self::MethodNotAllowed => {
                 (S::METHOD_NOT_ALLOWED, "method-not-allowed", "Method not allowed")

@@ -21,7 +21,7 @@ pub(crate) fn check(
     method: &Method,
 ) -> Result<(), Refusal> {
     match need(route, method) {
-        need @ Need::Change(_) => requester.check_action(need, change(method)),
+        need @ Need::Change(_) => requester.check_action(need, action(route, method)),
         need => requester.check(need),
     }
 }
@@ -29,7 +29,7 @@ pub(crate) fn check(
 /// Notes the result of creating or altering a table in the audit log.
 pub(crate) fn note_change<T>(
     requester: &Requester,
-    method: &Method,
+    action: &'static str,
     table: &str,
     result: &Result<T, Problem>,
 ) {
@@ -38,7 +38,7 @@ pub(crate) fn note_change<T>(
         Err(problem) if problem.is_unknown() => ActionOutcome::Unknown(problem.detail()),
         Err(problem) => ActionOutcome::NotDone(problem.detail()),
     };
-    requester.audit(change(method), Some(table), outcome);
+    requester.audit(action, Some(table), outcome);
 }
 
 /// The right that a request needs. Each line of a batch that writes needs the right to write as well.
@@ -46,7 +46,9 @@ fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
     let is_read = matches!(*method, Method::GET | Method::HEAD);
     match route {
         DataRoute::Tables => Need::Connect,
-        DataRoute::Table { table, .. } if !is_read => Need::Change(table),
+        DataRoute::Table { table, .. } | DataRoute::Indexes { table, .. } if !is_read => {
+            Need::Change(table)
+        }
         DataRoute::Key { table, .. } | DataRoute::Items { table, .. } if !is_read => {
             Need::Write(table)
         }
@@ -57,13 +59,15 @@ fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
         | DataRoute::Items { table, .. }
         | DataRoute::Owners { table, .. }
         | DataRoute::Watch { table }
+        | DataRoute::Indexes { table, .. }
         | DataRoute::Batch { table } => Need::Read(table),
     }
 }
 
 /// The audit log's name for a change of a table.
-fn change(method: &Method) -> &'static str {
-    if *method == Method::PATCH { "alter_table" } else { "create_table" }
+pub(crate) fn action(route: &DataRoute, method: &Method) -> &'static str {
+    let alters = *method == Method::PATCH || matches!(route, DataRoute::Indexes { .. });
+    if alters { "alter_table" } else { "create_table" }
 }
 
 #[cfg(test)]

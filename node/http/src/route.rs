@@ -5,6 +5,7 @@ use hyper::Method;
 use quoit_admin::stored_name;
 
 use crate::assets::Asset;
+use crate::indexes::IndexRoute;
 use crate::problem::{Kind, Problem};
 
 /// The route of a request.
@@ -76,6 +77,13 @@ pub(crate) enum DataRoute {
         /// The table's name.
         table: String,
     },
+    /// `/v1/tables/{table}/indexes`, and the paths below it
+    Indexes {
+        /// The table's name.
+        table: String,
+        /// The rest of the path.
+        route: IndexRoute,
+    },
     /// `/v1/tables/{table}/batch`
     Batch {
         /// The table's name.
@@ -95,6 +103,11 @@ impl DataRoute {
             Self::Items { .. } => "/v1/tables/{table}/keys/{key}/items",
             Self::Owners { .. } => "/v1/tables/{table}/keys/{key}/owners",
             Self::Watch { .. } => "/v1/tables/{table}/watch",
+            Self::Indexes { route, .. } => match route {
+                IndexRoute::All => "/v1/tables/{table}/indexes",
+                IndexRoute::One(_) => "/v1/tables/{table}/indexes/{index}",
+                IndexRoute::Items(..) => "/v1/tables/{table}/indexes/{index}/keys/{key}/items",
+            },
             Self::Batch { .. } => "/v1/tables/{table}/batch",
         }
     }
@@ -110,6 +123,7 @@ impl DataRoute {
             | Self::Add { .. }
             | Self::Items { .. }
             | Self::Watch { .. }
+            | Self::Indexes { .. }
             | Self::Batch { .. } => true,
         }
     }
@@ -123,6 +137,7 @@ impl DataRoute {
             | Self::Key { table, .. }
             | Self::Add { table, .. }
             | Self::Items { table, .. }
+            | Self::Indexes { table, .. }
             | Self::Owners { table, .. }
             | Self::Watch { table }
             | Self::Batch { table } => Some(table),
@@ -172,6 +187,9 @@ impl Route {
                 let partition = decode(key, false)?;
                 Self::Data(DataRoute::Owners { table: table(name)?, partition })
             }
+            ["v1", "tables", name, "indexes", rest @ ..] => {
+                Self::Data(DataRoute::Indexes { table: table(name)?, route: index_route(rest)? })
+            }
             _ => {
                 return Err(no_such_path());
             }
@@ -193,8 +211,24 @@ impl Route {
                 }
                 DataRoute::Add { .. } | DataRoute::Batch { .. } => &[Method::POST],
                 DataRoute::Owners { .. } | DataRoute::Watch { .. } => GET,
+                DataRoute::Indexes { route: IndexRoute::One(_), .. } => {
+                    &[Method::GET, Method::HEAD, Method::PUT, Method::DELETE]
+                }
+                DataRoute::Indexes { .. } => GET,
             },
         }
+    }
+}
+
+fn index_route(parts: &[&str]) -> Result<IndexRoute, Problem> {
+    let name =
+        |text: &str| decode(text, false).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    match parts {
+        [] => Ok(IndexRoute::All),
+        [index] if !index.is_empty() => name(index).map(IndexRoute::One),
+        // The empty string is a possible value of a field.
+        [index, "keys", key, "items"] => Ok(IndexRoute::Items(name(index)?, decode(key, false)?)),
+        _ => Err(no_such_path()),
     }
 }
 

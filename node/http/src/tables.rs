@@ -249,7 +249,7 @@ async fn alter(
 
 /// The problem of a change that a node has refused. Usually a table with this name has other options (`differs`).
 /// Otherwise no `register` table can have these options, or a node is too old for such tables.
-fn refusal(error: TableChangeError, differs: bool) -> Problem {
+pub(crate) fn refusal(error: TableChangeError, differs: bool) -> Problem {
     let differs = differs || error == TableChangeError::Exists;
     let mut problem = Problem::from(error);
     if problem.kind == Kind::TableDiffers && !differs {
@@ -283,7 +283,7 @@ fn check_exists(
 }
 
 /// Accepts only JSON. This also keeps out web pages of other sites, which cannot send this type: see `access`.
-fn check_json(request: &Request<Incoming>) -> Result<(), Problem> {
+pub(crate) fn check_json(request: &Request<Incoming>) -> Result<(), Problem> {
     match body::media_type(request.headers()) {
         None => Ok(()),
         Some(given) if given.eq_ignore_ascii_case("application/json") => Ok(()),

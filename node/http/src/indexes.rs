@@ -1,0 +1,196 @@
+//! `/v1/tables/{table}/indexes`: lists, shows, creates and drops the indexes of a table. `query` reads one.
+
+mod query;
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::{Method, Request, StatusCode};
+use quoit_admin::{WrittenIndex, index_json};
+use quoit_client::index::IndexError;
+use quoit_client::tracking::{IndexProjection, TrackingChange, TrackingError};
+use quoit_client::{Client, ClusterRecord, TableChangeError};
+use quoit_gateway::{Need, Requester, TableDefinition};
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use tokio::time::Instant;
+
+use crate::problem::{Kind, Problem, WriteOutcome};
+use crate::query::{Query, TIMEOUT};
+use crate::response::{self, Response};
+use crate::tag::Preconditions;
+use crate::{body, tables};
+
+/// What follows `/v1/tables/{table}/indexes` in a path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum IndexRoute {
+    /// Nothing.
+    All,
+    /// `/{index}`
+    One(String),
+    /// `/{index}/keys/{key}/items`
+    Items(String, Bytes),
+}
+
+/// The definition in a request body.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DefinitionJson {
+    partition: Option<String>,
+    sort: Option<String>,
+    #[serde(default)]
+    local: bool,
+    projection: Option<Json>,
+}
+
+/// Answers a request for the indexes of a table.
+pub(crate) async fn serve(
+    requester: &Requester,
+    table: &str,
+    route: IndexRoute,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    let name = match route {
+        IndexRoute::Items(name, partition) => {
+            return query::serve(requester, table, &name, partition, request).await;
+        }
+        IndexRoute::One(name) => Some(name),
+        IndexRoute::All => None,
+    };
+    Query::parse(request.uri().query(), &[])?;
+    match (name, request.method().clone()) {
+        (Some(name), Method::PUT) => create(requester, table, &name, request).await,
+        (Some(name), Method::DELETE) => drop_index(requester, table, name, request).await,
+        (name, _) => show(requester, table, name.as_deref()).await,
+    }
+}
+
+async fn show(requester: &Requester, table: &str, name: Option<&str>) -> Result<Response, Problem> {
+    let client = requester.client(Need::Read(table), Instant::now() + TIMEOUT).await?;
+    let record = client.refresh_record().await?;
+    let unknown =
+        || Problem::new(Kind::UnknownTable, format!("the cluster has no table {table:?}"));
+    let table = record.table(table).ok_or_else(unknown)?;
+    let document = match name {
+        Some(name) => index_json(table.index(name).ok_or_else(|| unknown_index(name))?),
+        None => json!({ "indexes": table.indexes().iter().map(index_json).collect::<Vec<_>>() }),
+    };
+    Ok(response::json(StatusCode::OK, &document))
+}
+
+async fn create(
+    requester: &Requester,
+    table: &str,
+    name: &str,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    body::check_headers(request.headers())?;
+    tables::check_json(&request)?;
+    let preconditions = Preconditions::of_headers(request.headers())?;
+    let client = requester.client(Need::Change(table), Instant::now() + TIMEOUT).await?;
+    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
+    let written = written_index(&held.bytes).map_err(|reason| not_done(Kind::Invalid, reason))?;
+    let record = client.refresh_record().await?;
+    let known = find_table(&record, table)?;
+    let definition = written.definition(name, known)?;
+    let existing = known.index(name);
+    check_exists(&preconditions, existing.is_some())?;
+    if existing.is_some_and(|index| index.definition != definition) {
+        return Err(not_done(
+            Kind::IndexDiffers,
+            TrackingError::IndexExists(name.to_owned()).to_string(),
+        ));
+    }
+    let changed = change(&client, table, TrackingChange::CreateIndex(definition)).await?;
+    let Some(index) = changed.table(table).and_then(|table| table.index(name)) else {
+        let detail = "the index was created, but another client has dropped it since";
+        return Err(Problem::new(Kind::UnknownOutcome, detail).with_outcome(WriteOutcome::Unknown));
+    };
+    let status = if existing.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+    Ok(response::json(status, &index_json(index)))
+}
+
+async fn drop_index(
+    requester: &Requester,
+    table: &str,
+    name: String,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    let preconditions = Preconditions::of_headers(request.headers())?;
+    let client = requester.client(Need::Change(table), Instant::now() + TIMEOUT).await?;
+    let record = client.refresh_record().await?;
+    if find_table(&record, table)?.index(&name).is_none() {
+        return Err(unknown_index(&name).with_outcome(WriteOutcome::NotDone));
+    }
+    check_exists(&preconditions, true)?;
+    change(&client, table, TrackingChange::DropIndex(name)).await?;
+    Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+async fn change(
+    client: &Client,
+    table: &str,
+    change: TrackingChange,
+) -> Result<std::sync::Arc<ClusterRecord>, Problem> {
+    client.change_tracking(table, [change]).await.map_err(|error| tables::refusal(error, false))
+}
+
+fn find_table<'a>(
+    record: &'a ClusterRecord,
+    name: &str,
+) -> Result<&'a TableDefinition, TableChangeError> {
+    record.table(name).ok_or_else(|| TableChangeError::UnknownTable { table: name.to_owned() })
+}
+
+/// Checks `If-Match` and `If-None-Match`. Indexes have no entity tags, so only `*` matches one.
+fn check_exists(preconditions: &Preconditions, exists: bool) -> Result<(), Problem> {
+    let detail =
+        if exists { "the index exists, and has no entity tag" } else { "there is no such index" };
+    preconditions
+        .check_untagged(exists)
+        .map_err(|_| not_done(Kind::PreconditionFailed, detail.to_owned()))
+}
+
+/// Reads a definition. The error is the reason for the client.
+pub(crate) fn written_index(bytes: &[u8]) -> Result<WrittenIndex, String> {
+    let wrong =
+        |error: serde_json::Error| format!("the body is no definition of an index: {error}");
+    let object: serde_json::Map<String, Json> = serde_json::from_slice(bytes).map_err(wrong)?;
+    let given: DefinitionJson = serde_json::from_value(object.into()).map_err(wrong)?;
+    let projection = match given.projection {
+        None => IndexProjection::All,
+        Some(word) if word == "all" => IndexProjection::All,
+        Some(word) if word == "keys" => IndexProjection::Keys,
+        Some(fields) => IndexProjection::Fields(
+            serde_json::from_value(fields)
+                .map_err(|_| "projection must be \"all\", \"keys\" or a list of fields")?,
+        ),
+    };
+    Ok(WrittenIndex {
+        partition: given.partition,
+        sort: given.sort,
+        is_local: given.local,
+        projection,
+    })
+}
+
+fn unknown_index(name: &str) -> Problem {
+    Problem::new(
+        Kind::UnknownIndex,
+        TrackingError::UnknownIndex(name.chars().take(80).collect()).to_string(),
+    )
+}
+
+fn not_done(kind: Kind, detail: String) -> Problem {
+    Problem::new(kind, detail).with_outcome(WriteOutcome::NotDone)
+}
+
+impl From<IndexError> for Problem {
+    fn from(error: IndexError) -> Self {
+        match error {
+            IndexError::Read(error) => error.into(),
+            IndexError::Unknown { name, .. } => unknown_index(&name),
+            IndexError::NotActive { .. } => Self::new(Kind::IndexNotActive, error.to_string()),
+            _ => Self::new(Kind::Internal, error.to_string()),
+        }
+    }
+}
