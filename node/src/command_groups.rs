@@ -7,7 +7,10 @@ use clap::{Command, Subcommand};
 /// The headings of `quoit help`, each with its commands. A test requires that each visible command is in one group.
 pub const GROUPS: [(&str, &[&str]); 8] = [
     ("Run nodes", &["up", "serve", "init", "ready", "reload"]),
-    ("Read and write", &["tables", "put", "get", "delete", "add", "edit", "scan", "keys", "watch"]),
+    (
+        "Read and write",
+        &["tables", "put", "get", "delete", "add", "edit", "scan", "keys", "index", "watch"],
+    ),
     ("Copy and back up data", &["import", "export", "snapshot", "backup", "restore"]),
     ("Watch and measure", &["status", "top", "ring", "bench"]),
     (

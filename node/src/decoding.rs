@@ -22,6 +22,7 @@ pub const TARGETS: [(&str, Target); 25] = [
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("cursors", quoit_protocol::decoding::cursors),
     ("seen", quoit_protocol::decoding::seen),
+    ("index_entries", quoit_protocol::decoding::index_entries),
     ("peer_messages", quoit_core::decoding::peer_messages),
     ("contexts", quoit_core::decoding::contexts),
     ("documents", quoit_core::decoding::documents),

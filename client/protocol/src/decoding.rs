@@ -4,11 +4,14 @@
 //! The product does not call these functions. Each one panics if a decoder violates its property.
 
 use bytes::{Buf, Bytes, BytesMut};
+use quoit_ring::RingKey;
+use quoit_ring::tracking::{IndexDefinition, IndexField, IndexKind, IndexProjection};
 
 use crate::feed::{Cursor, cursor};
 use crate::founding::FoundingMessage;
 use crate::frame::{BODY_BYTES_MAX, Frame, FrameError, HEADER_BYTES, put_frame, take_frame};
-use crate::{ClientRequest, ClientResponse, Seen};
+use crate::index::{BOUND_BYTES_MAX, EntryContent, IndexedValue};
+use crate::{ClientRequest, ClientResponse, Key, Seen};
 
 /// Maximum length of a body in the stream of [`frames`].
 const STREAM_BODY_BYTES_MAX: usize = 1 << 10;
@@ -85,6 +88,30 @@ pub fn cursors(bytes: &[u8]) {
         );
         assert_eq!(cursor.to_string().parse(), Ok(cursor), "what is written reads back");
     }
+}
+
+/// Derives the entry of a document. The first line has pointers, with blanks between them: the partition field, the sort field and
+/// the projected fields. The rest is the value. Its projection must have the same entry, however the document is read.
+pub fn index_entries(bytes: &[u8]) {
+    let all = Bytes::copy_from_slice(bytes);
+    assert!(EntryContent::decode(all.clone()).is_none_or(|it| it.encode() == all), "one form");
+    let Some(end) = bytes.iter().take(256).position(|byte| *byte == b'\n') else { return };
+    let line = String::from_utf8_lossy(&bytes[..end]);
+    let mut pointers = line.split(' ').filter(|it| it.starts_with('/')).map(str::to_owned);
+    let kind = pointers.next().map(IndexField::Pointer).map_or(IndexKind::Local, IndexKind::Global);
+    let mut index = IndexDefinition::new("i", kind, pointers.next().map(IndexField::Pointer));
+    index.projection = IndexProjection::Fields(pointers.collect());
+    let (key, value) = (Key { partition: "p".into(), sort: "s".into() }, all.slice(end + 1..));
+    let read = |value| IndexedValue::new(&key, value, false, RingKey(1, 2));
+    let (entry, prepared) = (read(&value).entry_key(&index), read(&value).for_indexes([&index]));
+    assert_eq!(prepared.entry_key(&index), entry, "one pass finds what two find");
+    let Ok(entry) = entry else { return };
+    assert!(!entry.partition.is_empty() && entry.sort.len() < BOUND_BYTES_MAX, "the key fits");
+    let content =
+        EntryContent::decode(prepared.entry_value(&index)).expect("what is put reads back");
+    assert_eq!((&content.key, &content.value), (&key, &read(&value).projected(&index)));
+    assert_eq!(read(&content.value).entry_key(&index), Ok(entry), "a projection keeps the fields");
+    assert_eq!(read(&content.value).projected(&index), content.value, "it needs no second one");
 }
 
 /// Makes a frame from the input of a fuzz target: its kind, then its body.

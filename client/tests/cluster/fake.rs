@@ -5,6 +5,7 @@
 
 // The example `cost` includes this file by its path, which changes where modules are looked for.
 #[path = "fake/registers.rs"]
+mod indexes;
 mod registers;
 
 use std::collections::BTreeMap;
@@ -137,6 +138,8 @@ struct State {
     outdated: Mutex<Vec<ClusterRecord>>,
     items: Mutex<BTreeMap<(TableId, Key), Sibling>>,
     registers: Mutex<Registers>,
+    /// The lag that pages of the index show.
+    lag_ms: std::sync::atomic::AtomicU64,
     react: React,
 }
 
@@ -167,6 +170,7 @@ impl FakeCluster {
             outdated: Mutex::default(),
             items: Mutex::default(),
             registers: Mutex::default(),
+            lag_ms: 0.into(),
             react: Arc::new(react),
         });
         for (id, endpoint) in (1..).zip(&endpoints) {
@@ -385,6 +389,15 @@ impl State {
         if let Some(record) = self.record_of_register(&request) {
             return self.registers.lock().unwrap().serve(request, &record);
         }
+        match request {
+            ClientRequest::QueryIndex(_) | ClientRequest::ExportIndex(_) => {
+                self.serve_index(node, request)
+            }
+            _ => self.serve_items(node, request),
+        }
+    }
+
+    fn serve_items(&self, node: NodeId, request: ClientRequest) -> ClientResponse {
         let time = HybridTime(7);
         let context = context();
         match request {

@@ -2,6 +2,7 @@
 
 mod conditional;
 mod fake;
+mod indexes;
 mod large;
 mod members;
 mod pages;

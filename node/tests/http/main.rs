@@ -14,6 +14,7 @@ mod conditions;
 mod datacenters;
 mod dynamodb;
 mod examples;
+mod indexes;
 mod keys;
 mod page;
 mod schemas;

@@ -2,6 +2,7 @@
 
 mod changes;
 mod edits;
+mod indexes;
 mod members;
 mod pages;
 mod requests;
