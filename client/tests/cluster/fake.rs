@@ -4,8 +4,9 @@
 #![expect(clippy::unwrap_used, reason = "this is a part of tests; clippy cannot tell")]
 
 // The example `cost` includes this file by its path, which changes where modules are looked for.
-#[path = "fake/registers.rs"]
+#[path = "fake/indexes.rs"]
 mod indexes;
+#[path = "fake/registers.rs"]
 mod registers;
 
 use std::collections::BTreeMap;

@@ -15,16 +15,26 @@ impl FakeCluster {
         let mut record = self.state.record.lock().unwrap();
         record.epoch = Epoch(record.epoch.0 + 1);
         // These nodes have pages only for tables with another policy.
-        let policy = std::mem::replace(&mut record.tables[0].options.policy, ConflictPolicy::Register);
-        record.change_tracking(TableId(1), &[TrackingChange::CreateIndex(definition)], true, WallTime(0)).unwrap();
+        let policy =
+            std::mem::replace(&mut record.tables[0].options.policy, ConflictPolicy::Register);
+        record
+            .change_tracking(
+                TableId(1),
+                &[TrackingChange::CreateIndex(definition)],
+                true,
+                WallTime(0),
+            )
+            .unwrap();
         record.tables[0].options.policy = policy;
     }
 
     /// Writes the entry that an item with this value would have.
     pub(crate) fn add_entry(&self, key: &Key, value: &Bytes) {
         let record = self.state.record.lock().unwrap().clone();
-        let (index, indexed) = (&record.tables[0].indexes()[0], IndexedValue::new(key, value, false, record.ring_key));
-        let (key, value) = (indexed.entry_key(&index.definition).unwrap(), indexed.entry_value(&index.definition));
+        let (index, indexed) =
+            (&record.tables[0].indexes()[0], IndexedValue::new(key, value, false, record.ring_key));
+        let (key, value) =
+            (indexed.entry_key(&index.definition).unwrap(), indexed.entry_value(&index.definition));
         let checksum = value_checksum(record.token(&key.partition), &value);
         let entry = Sibling { value, checksum, expires: None, written: HybridTime(7) };
         self.state.items.lock().unwrap().insert((index.id, key), entry);
@@ -41,7 +51,10 @@ impl State {
             ClientRequest::QueryIndex(mut query) => {
                 query.scan.head.table = query.index;
                 let scan = query.scan.clone();
-                self.serve_items(node, if query.is_descending { ScanDescending(scan).into() } else { scan.into() })
+                self.serve_items(
+                    node,
+                    if query.is_descending { ScanDescending(scan).into() } else { scan.into() },
+                )
             }
             ClientRequest::ExportIndex(mut asked) => {
                 asked.export.head.table = asked.index;
