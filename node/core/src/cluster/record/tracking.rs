@@ -30,9 +30,10 @@ impl TrackingRequest {
         changed.map_err(|error| ChangeResult::Invalid(error.to_string()))
     }
 
-    /// Whether a table has all that the changes ask for.
+    /// Whether a table has all that the changes ask for. One request may drop an index and create another one with its name.
     pub(super) fn is_met_by(&self, table: &Table) -> bool {
-        self.changes.iter().all(|change| match change {
+        self.changes.iter().enumerate().all(|(at, change)| match change {
+            _ if self.changes[at + 1..].iter().any(|later| supersedes(later, change)) => true,
             TrackingChange::EnableFeed(options) => table.feed().is_some_and(|feed| {
                 feed.last.is_none() && options.retention_ms.is_none_or(|it| it == feed.retention_ms)
             }),
@@ -40,12 +41,24 @@ impl TrackingRequest {
             TrackingChange::CreateIndex(definition) => {
                 table.index(&definition.name).is_some_and(|index| index.definition == *definition)
             }
-            TrackingChange::DropIndex(name) => table.index(name).is_none(),
+            TrackingChange::DropIndex(name) => {
+                table.index(name).is_none_or(|index| Some(index.id) >= self.table_id_next)
+            }
             TrackingChange::DiscardEvents => table
                 .tracking
                 .as_ref()
                 .is_none_or(|tracking| Some(tracking.log) >= self.table_id_next),
         })
+    }
+}
+
+/// Whether a later change of a request leaves no trace of an earlier one in the table.
+fn supersedes(later: &TrackingChange, earlier: &TrackingChange) -> bool {
+    use TrackingChange::{CreateIndex, DisableFeed, DropIndex, EnableFeed};
+    match (earlier, later) {
+        (CreateIndex(created), DropIndex(dropped)) => created.name == *dropped,
+        (EnableFeed(_) | DisableFeed, EnableFeed(_) | DisableFeed) => true,
+        _ => false,
     }
 }
 

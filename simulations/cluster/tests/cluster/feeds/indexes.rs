@@ -198,7 +198,8 @@ fn only_an_active_index_of_the_named_table_answers() {
     let code = |it: &mut Tracked, query| it.queried(node(1), query).map_err(|failure| failure.code);
     // The right to read one table opens neither its log, nor the indexes of another table.
     let (log, mut other) = (it.tracking().log, query.clone());
-    other.scan.head.table = it.world.table("other", Default::default());
+    let other_table = it.world.table("other", Default::default());
+    other.scan.head.table = other_table;
     assert_eq!(code(&mut it, other), Err(FailureCode::Invalid));
     assert_eq!(
         code(&mut it, QueryIndex { index: log, ..query.clone() }),
@@ -217,8 +218,10 @@ fn only_an_active_index_of_the_named_table_answers() {
     let change =
         TableChange::Track { name: "t".into(), tracking, since: it.world.record(node(1)).epoch };
     let request = it.world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
-    assert!(matches!(it.world.wait(request), ClientResponse::Record(_)));
+    let response = it.world.wait(request);
+    assert!(matches!(response, ClientResponse::Record(_)), "{response:?}");
     let index = it.index_id();
+    assert_eq!(index.0, other_table.0 + 1, "the index is replaced once");
     assert_eq!(code(&mut it, query.clone()), Err(FailureCode::Invalid));
     assert_eq!(code(&mut it, QueryIndex { index, ..query }), Err(FailureCode::NotServing));
 }
