@@ -148,8 +148,13 @@ impl Verifier {
             // A query checks each row against its item, so entries can only be missing.
             comparison.walk_table(true, |_| true).await?;
         } else {
-            comparison.walk_table(true, |entry| sums.toggle(entry)).await?;
-            comparison.walk_index(|entry| sums.toggle(entry)).await?;
+            // No entry is doubted before the sums are complete.
+            let mut sum_up = |entry: &Entry| {
+                sums.toggle(entry);
+                false
+            };
+            comparison.walk_table(true, &mut sum_up).await?;
+            comparison.walk_index(&mut sum_up).await?;
             if sums.buckets.iter().any(|sum| *sum != 0) {
                 comparison.walk_table(false, |entry| sums.differs_at(entry)).await?;
                 comparison.walk_index(|entry| sums.differs_at(entry)).await?;
@@ -246,11 +251,10 @@ impl Entry {
 }
 
 impl Sums {
-    /// Adds an entry, or takes it out again. Returns `false`: no entry is doubted before the sums are complete.
-    fn toggle(&mut self, entry: &Entry) -> bool {
+    /// Adds an entry, or takes it out again.
+    fn toggle(&mut self, entry: &Entry) {
         let bucket = self.bucket_of(entry);
         self.buckets[bucket] ^= self.hasher.hash_one(entry);
-        false
     }
 
     fn differs_at(&self, entry: &Entry) -> bool {

@@ -1,6 +1,7 @@
 //! The encoding of the messages between nodes. No bytes from a peer cause a panic.
 
 mod flags;
+mod rows;
 mod tasks;
 
 use bytes::{Bytes, BytesMut};
@@ -250,6 +251,7 @@ fn samples() -> Vec<PeerMessage> {
     samples.extend(refusals.map(|refusal| MergeAnswer { time, merged: Err(refusal) }.into()));
     samples.extend(tasks::samples());
     samples.extend(flags::samples());
+    samples.extend(rows::samples());
     samples
 }
 
@@ -270,7 +272,7 @@ fn every_message_is_decoded_to_itself() {
     }
     assert_eq!(
         kinds,
-        (129..=145).chain(158..=173).chain(187..=188).collect(),
+        (129..=145).chain(158..=173).chain(178..=179).chain(187..=188).collect(),
         "each kind has a sample here"
     );
     assert!(!kinds.contains(&KIND_GOSSIP));
