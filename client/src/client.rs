@@ -24,7 +24,7 @@ use crate::{
 
 /// If a table is unknown, the client asks again after each of these pauses, in milliseconds. If the table has just been
 /// created, some nodes do not have the record that names it yet, and one of them may have answered.
-const NEW_TABLE_PAUSES_MS: [u64; 3] = [20, 80, 300];
+pub(crate) const NEW_TABLE_PAUSES_MS: [u64; 3] = [20, 80, 300];
 
 /// The result of an operation, from the driver.
 #[derive(Debug)]

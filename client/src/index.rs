@@ -25,6 +25,7 @@ mod pages;
 mod verify;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_protocol::index::{EntryContent, FIELDS_BYTES_MAX, IndexedValue};
@@ -34,9 +35,11 @@ use quoit_protocol::{FailureCode, Key};
 use quoit_ring::tracking::{IndexDefinition, IndexField, IndexProjection, Phase};
 use quoit_ring::{ClusterRecord, HybridTime, RingKey, TableId};
 use quoit_session::Trail;
+use tokio::time::sleep;
 
 pub use self::pages::{IndexPage, IndexPages};
 pub use self::verify::{Fault, FaultKind, Verification, Verifier, VerifyError, VerifyEvent};
+use crate::client::NEW_TABLE_PAUSES_MS;
 use crate::items::{Item, KeySchema, KeyType};
 use crate::{Client, ReadError, Table};
 
@@ -105,8 +108,15 @@ impl Table {
         if let Ok(index) = self.index_in(&self.driver.record(), name) {
             return Ok(index);
         }
-        let record = Client::of_table(self).refresh_record().await?;
-        self.index_in(&record, name)
+        let client = Client::of_table(self);
+        for pause_ms in NEW_TABLE_PAUSES_MS {
+            match self.index_in(&*client.refresh_record().await?, name) {
+                // Another client may have been told that the index is active, before the node that was asked has heard of it.
+                Err(IndexError::NotActive { .. }) => sleep(Duration::from_millis(pause_ms)).await,
+                found => return found,
+            }
+        }
+        self.index_in(&*client.refresh_record().await?, name)
     }
 
     fn index_in(&self, record: &ClusterRecord, name: &str) -> Result<Index, IndexError> {
