@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::names::{SequenceNumber, ShardIterator, StreamArn};
 use super::{ITERATOR_LIFE_MS, Stream};
-use crate::context::{Context, TIMEOUT};
+use crate::context::Context;
 use crate::error::{Error, Kind, refuse_if};
 use crate::model::Constraint::{AtLeast, AtMost, LengthAtLeast, LengthAtMost, Required};
 use crate::model::{self, present, structure};
@@ -22,6 +22,10 @@ use crate::tables::View;
 
 /// Maximum number of records in one answer.
 const RECORDS_MAX: u32 = 1_000;
+/// Size of the JSON with which an answer is full.
+const ANSWER_BYTES_FULL: usize = 1 << 20;
+/// How long one request goes on reading a shard that has more events.
+const READING_MAX: Duration = Duration::from_secs(2);
 /// How long a reader waits in all if it asks each shard of an idle stream in turn. An event is published moments after its write
 /// is confirmed, and many programs take the first empty answer for the end of their writes.
 const ROUND_WAIT: Duration = Duration::from_secs(1);
@@ -116,38 +120,48 @@ impl Operation for ShardRead {
 }
 
 impl ShardRead {
-    /// Returns the next records and whether the shard has ended, and advances the iterator. Reads on while all events are
-    /// skipped, because an empty answer looks as if the reader had caught up.
+    /// Returns the next records and whether the shard has ended, and advances the iterator. Reads on until the answer is full or
+    /// the lane has no more: one read may end with a batch or have only skipped events, and readers take a short answer for the end.
     async fn read(
         &mut self,
         stream: &Stream,
         format: &Format<'_>,
     ) -> Result<(JsonArray, bool), Error> {
-        let (began, mut records) = (Instant::now(), JsonArray::default());
+        let (began, mut records, mut room) = (Instant::now(), JsonArray::default(), self.limit);
         let patience = (ROUND_WAIT / u32::from(stream.lanes.get())).max(WAIT_MIN);
         let ShardIterator { next, since_ms, .. } = &mut self.iterator;
         loop {
+            let has_records = room < self.limit;
+            let wait =
+                if has_records { Duration::ZERO } else { patience.saturating_sub(began.elapsed()) };
             // A search for a time skips many events, so the client's limit would make it slow.
-            let limit = if *since_ms > 0 { RECORDS_MAX } else { self.limit };
-            let wait = patience.saturating_sub(began.elapsed());
-            let read = stream
+            let limit = if *since_ms > 0 { RECORDS_MAX } else { room };
+            let read = match stream
                 .handle()
                 .read_lane(stream.feed.id, next.lane, next.number, limit, wait)
-                .await?;
-            let mut count = 0;
-            for event in &read.events {
-                if count == self.limit {
+                .await
+            {
+                Ok(read) => read,
+                // If the failure lasts, the next request gets it.
+                Err(_) if has_records => return Ok((records, false)),
+                Err(error) => return Err(error.into()),
+            };
+            for event in read.events.iter().filter(|event| !changes_nothing(event)) {
+                if room == 0 || records.len_bytes() >= ANSWER_BYTES_FULL {
                     next.number = event.number;
                     return Ok((records, false));
                 }
-                if event.time.0 >= *since_ms && !changes_nothing(event) {
-                    *since_ms = 0;
+                if event.time.0 >= *since_ms {
+                    (*since_ms, room) = (0, room - 1);
                     records.push(&format.record(event)?);
-                    count += 1;
                 }
             }
             next.number = read.next;
-            if count > 0 || read.has_ended || read.events.is_empty() || began.elapsed() >= TIMEOUT {
+            if room == 0
+                || read.has_ended
+                || read.events.is_empty()
+                || began.elapsed() >= READING_MAX
+            {
                 return Ok((records, read.has_ended));
             }
         }

@@ -142,6 +142,10 @@ async fn check_local_queries(sdk: &Sdk<'_>) {
         let found = all_pages(sdk, "Query", with(bars.clone(), selection)).await.concat();
         assert_eq!(found, [4, 2, 0].map(|day| part_of(&score("ann", day), names)));
     }
+    // A page that is interrupted before its first row ends with such a position. This one is before all entries of "ann".
+    let position = json!({ "quoit:partition": { "B": "YW5u" }, "quoit:sort": { "B": "" } });
+    let continued = with(bars.clone(), json!({ "ExclusiveStartKey": position }));
+    assert_eq!(all_pages(sdk, "Query", continued).await.concat().len(), 3);
     let fetching = json!({ "Select": "ALL_ATTRIBUTES", "ReturnConsumedCapacity": "INDEXES" });
     let cost = sdk.done("Query", with(bars, fetching)).await["ConsumedCapacity"].take();
     let parts = [&cost["Table"], &cost["LocalSecondaryIndexes"]["by-place"], &cost];

@@ -108,6 +108,9 @@ async fn check_positions(sdk: &Sdk<'_>, shard: &Value, records: &[Value]) {
         let mut iterator = iterator(sdk, shard, place).await;
         assert_eq!(read(sdk, &mut iterator, records.len() - first).await, records[first..]);
     }
+    // The records were published in several batches, and one answer has them all.
+    let from_oldest = json!({ "ShardIterator": iterator(sdk, shard, json!({})).await });
+    assert_eq!(sdk.done("GetRecords", from_oldest).await["Records"], json!(records));
     for place in [
         at("AT_SEQUENCE_NUMBER", &json!("100000000000000000000099")),
         at("AT_SEQUENCE_NUMBER", &json!("100100000000000000000001")),
