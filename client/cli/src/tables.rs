@@ -7,8 +7,8 @@ mod schemas;
 
 use clap::{Args, Subcommand};
 use quoit_admin::{
-    ClusterView, bytes_text, count_text, datacenters_json, feed_json, list_text, put_size,
-    schema_json, stored_name,
+    ClusterView, bytes_text, count_text, datacenters_json, feed_json, index_json, list_text,
+    put_size, schema_json, stored_name,
 };
 use quoit_client::{
     Client, DefaultTtl, Level, TableAlteration, TableError, TableOptions, TableSizes,
@@ -342,6 +342,9 @@ fn table_json(table: &Table) -> Value {
     }
     if let Some(feed) = feed_json(table) {
         object["feed"] = feed;
+    }
+    if !table.indexes().is_empty() {
+        object["indexes"] = table.indexes().iter().map(index_json).collect();
     }
     object
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use quoit_admin::{
-    NewItemTable, create_plain_table, datacenters_json, feed_json, schema_json,
+    NewItemTable, create_plain_table, datacenters_json, feed_json, index_json, schema_json,
     set_expiry_attribute, size_json, stored_name,
 };
 use quoit_client::tracking::TrackingChange;
@@ -96,6 +96,8 @@ struct TableJson<'a> {
     /// Absent unless the table has a feed.
     #[serde(skip_serializing_if = "Option::is_none")]
     feed: Option<Json>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    indexes: Vec<Json>,
     /// Absent unless the request asks for it, and the client may read the table.
     #[serde(flatten)]
     size: Option<serde_json::Map<String, Json>>,
@@ -116,6 +118,7 @@ impl<'a> TableJson<'a> {
             datacenters: datacenters_json(table),
             schema: schema_json(table),
             feed: feed_json(table),
+            indexes: table.indexes().iter().map(index_json).collect(),
             size: None,
         }
     }

@@ -69,6 +69,9 @@ fn a_watch_prints_each_change_once_through_signals_and_the_kill_of_a_node() {
     );
     assert!(up.run(&["tables"]).contains("orders  active      8  2h"));
 
+    up.run(&["index", "create", "orders", "by-user", "--partition", "/user"]);
+    assert_eq!(up.json(&["tables"])["tables"][0]["indexes"][0]["phase"], "active");
+
     events_are_lines_with_old_and_new_values(&up);
     a_watch_continues_after_ctrl_c_and_after_a_kill(&up, scratch.path());
     a_revoked_role_gets_no_further_event(&up, scratch.path(), port);
