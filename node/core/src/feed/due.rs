@@ -17,7 +17,7 @@ use quoit_protocol::Key;
 use quoit_ring::tracking::Phase;
 use quoit_ring::{ClusterRecord, ConflictPolicy, Epoch, HybridTime, Table, TableId};
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{DueKey, DueKeys};
+use quoit_storage::store::{DueKey, DueKeys, DueSearch};
 
 use self::list::{List, Report};
 use super::lane::LaneId;
@@ -73,12 +73,11 @@ impl DueJob {
         self.flagged.keys().filter_map(|table| self.lists.get(table)?.earliest()).min()
     }
 
-    /// Whether the feed of a `latest` or `siblings` table is draining, and this replica has no flag left that the feed wants.
-    #[allow(dead_code)]
-    pub(crate) fn is_drained(&self, table: TableId) -> bool {
-        let until = self.flagged.get(&table).filter(|until| **until != FOR_EVER);
-        let both = until.zip(self.lists.get(&table));
-        both.is_some_and(|(until, list)| list.earliest().is_none_or(|earliest| earliest > *until))
+    /// If the feed of a `latest` or `siblings` table is draining: the latest due time of a flag that the feed wants, and the search
+    /// for this replica's earliest flag.
+    pub(crate) fn draining(&self, table: TableId) -> Option<(HybridTime, DueSearch)> {
+        let until = self.flagged.get(&table).filter(|until| **until != FOR_EVER)?;
+        Some((*until, self.lists.get(&table)?.search(table, 0)))
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {

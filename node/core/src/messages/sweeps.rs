@@ -10,8 +10,9 @@ use super::tasks::WireDot;
 /// A question of a sweep. Answered by [`SweepAnswer`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SweepQuestion {
-    /// Follow this version of the record or a later one, and finish all writes that were admitted under earlier ones.
-    Fence(Epoch),
+    /// Follow this version of the record or a later one, and finish all writes that were admitted under earlier ones. The table is
+    /// that of the sweep.
+    Fence(Epoch, TableId),
     /// List keys.
     List(KeyRange),
 }
@@ -79,8 +80,10 @@ pub enum Obstacle {
     OtherRecord,
     /// The member is starting, or data of the range is lost or damaged there.
     Untrusted,
-    /// The member is searching for data that it has to hand over.
+    /// The member is searching for data that it has to hand over, or holds writes as a fallback.
     Leftovers,
+    /// The feed of a `latest` or `siblings` table is draining, and the replica has changes that are not published.
+    Flags,
     /// The member's disk is overloaded or has failed.
     Disk,
 }

@@ -5,6 +5,7 @@ use quoit_ring::{NodeId, Table, TableId, VnodeIndex};
 
 use super::{NodeCore, turn};
 use crate::event::{Effect, Effects, StorageAnswer};
+use crate::feed::sweep::member::Holdings;
 use crate::messages::peer::PeerMessage;
 use crate::messages::sweeps::SweepQuestion;
 use crate::time::Now;
@@ -49,12 +50,13 @@ impl NodeCore {
     ) {
         match message {
             PeerMessage::SweepQuestion(question) => {
-                if matches!(*question, SweepQuestion::Fence(epoch) if epoch > self.epoch()) {
+                if matches!(*question, SweepQuestion::Fence(epoch, _) if epoch > self.epoch()) {
                     self.ask_for_later_record(from.0, now, effects);
                 }
                 self.shard.sweep_questions.on_question(
                     from,
                     *question,
+                    &self.shard.due,
                     &mut turn!(self, now, effects),
                 );
             }
@@ -88,7 +90,11 @@ impl NodeCore {
             number,
             answer,
             &mut turn,
-            &self.shard.leftover_vnodes,
+            &Holdings {
+                due: &self.shard.due,
+                hints: &self.shard.hints,
+                leftover_vnodes: &self.shard.leftover_vnodes,
+            },
             &self.shard.pacing,
         );
     }

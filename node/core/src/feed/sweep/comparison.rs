@@ -90,10 +90,11 @@ fn task_for(
     kind: SweepKind,
     policy: ConflictPolicy,
 ) -> Option<KeyTask> {
-    if policy != ConflictPolicy::Register {
-        return None;
-    }
     let ballot = latest.ballot.unwrap_or(WireDot(HybridTime::ZERO, 0));
+    if policy != ConflictPolicy::Register {
+        // A replica flags whatever it merges later, so replicas may differ.
+        return latest.needs_round.then_some(KeyTask::Refresh(ballot.0));
+    }
     let is_needed = latest.needs_round || differs;
     match kind {
         SweepKind::Prepare | SweepKind::Drain => is_needed.then_some(KeyTask::Settle(ballot)),

@@ -84,7 +84,9 @@ impl KeySearch {
             let extension = version.extension.as_deref();
             listed.needs_round = match self.range.sweep.kind {
                 SweepKind::Prepare => false,
-                SweepKind::Feed => version.expires.is_some() && version.due().is_none(),
+                SweepKind::Feed => {
+                    set.versions().iter().any(|it| it.expires.is_some() && it.due().is_none())
+                }
                 SweepKind::Indexes => self.lacks_entries(row, version, &mut listed.omitted_from),
                 SweepKind::Drain => {
                     let oldest = extension.and_then(|it| it.outbox.first());

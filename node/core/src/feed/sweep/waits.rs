@@ -51,6 +51,9 @@ impl Wait {
                     "{node}, which is starting, or has lost data and is not refilled yet; {way_out}"
                 )
             }
+            Self::Refused(node, Obstacle::Flags) => {
+                format!("the changes of {node} to be published; {way_out}")
+            }
             Self::Refused(node, Obstacle::Disk) => {
                 format!("{node}, whose disk is overloaded or has failed")
             }

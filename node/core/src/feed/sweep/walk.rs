@@ -222,7 +222,7 @@ impl Walk {
         let Some(record) = around.turn.cluster.consensus.current_shared() else { return };
         let (clearance, question) = (
             Clearance::new(record.clone()),
-            SweepQuestion::Fence(record.epoch.max(self.progress.began)),
+            SweepQuestion::Fence(record.epoch.max(self.progress.began), around.table.id),
         );
         match around.ask_members(around.members().map(|node| (node, question.clone())).collect()) {
             Ok(asked) => {

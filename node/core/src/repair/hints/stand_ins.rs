@@ -23,7 +23,7 @@ pub(super) struct StandInState {
 
 impl Hints {
     /// When the oldest stand-in was stored; `None` if there is none. Zero if damage may hide some.
-    pub(in crate::repair) fn oldest_stand_in(&self) -> Option<HybridTime> {
+    pub(crate) fn oldest_stand_in(&self) -> Option<HybridTime> {
         if self.hides_stand_ins {
             return Some(HybridTime::ZERO);
         }

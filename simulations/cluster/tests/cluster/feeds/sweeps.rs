@@ -12,7 +12,7 @@ use quoit_protocol::index::IndexedValue;
 use quoit_protocol::status::NodeStatus;
 use quoit_protocol::{AskStatus, ChangeTables, ClientResponse, FailureCode, Key, TableChange};
 use quoit_ring::tracking::{IndexDefinition, IndexField, IndexKind, Phase, TrackingChange};
-use quoit_ring::{ConflictPolicy, Epoch, NodeId, TableOptions};
+use quoit_ring::{ConflictPolicy, Epoch, Level, NodeId, TableOptions};
 
 use super::{Tracked, feed};
 use crate::membership::{move_seat, others, vnode_of};
@@ -351,6 +351,30 @@ fn a_feed_ends_after_its_last_event_and_leaves_the_record_after_its_retention() 
         it.world.ids().into_iter().for_each(|id| it.world.skew(id, hours * 3_600_000));
         it.world.run_ms(65_000);
         assert_eq!(it.tracking().feeds.len(), feeds);
+    }
+}
+
+#[test]
+fn a_feed_of_states_has_the_expiries_of_earlier_values_and_the_last_change_of_each_replica() {
+    for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
+        let mut it = untracked(World::with(10, 3, without_repair), options(policy));
+        it.world.put(node(1), it.table, put("stays", "v")).expect("all nodes run");
+        it.world
+            .put(node(1), it.table, Put { ttl_ms: Some(2_000), ..put("expires", "v") })
+            .expect("all nodes run");
+        track(&mut it, node(1), feed(1));
+        finish_sweeps(&mut it);
+        it.world.run_ms(6_000);
+        assert_eq!(it.shown_events(), ["expire expires:  -> "]);
+        it.world.isolate(node(3));
+        it.world
+            .put(node(3), it.table, Put { level: Some(Level::One), ..put("last", "v") })
+            .expect("one is enough");
+        track(&mut it, node(1), TrackingChange::DisableFeed);
+        it.world.recover_all();
+        finish_sweeps(&mut it);
+        it.world.run_ms(500);
+        assert_eq!(it.shown_events().last().map(String::as_str), Some("put last:  -> v"));
     }
 }
 

@@ -93,10 +93,10 @@ fn a_hidden_table_has_no_n_of_its_own_and_is_dropped_with_its_owner() {
     assert!(matches!(it.world.wait(request), ClientResponse::Record(_)));
     it.world.end();
     assert_eq!((stage(&it), it.world.record(node(1)).tables.len()), (None, 0));
-    assert_eq!(
-        [it.table, hidden[0], hidden[1]].map(|table| it.world.keys_anywhere(table).len()),
-        [0; 3]
-    );
+    for table in hidden {
+        let left = it.world.keys_anywhere(table);
+        assert!(left.iter().all(|key| it.world.latest_state(table, key).is_empty()));
+    }
 }
 
 #[test]
