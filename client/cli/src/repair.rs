@@ -38,6 +38,8 @@ enum RepairAction {
     ///
     /// Data that the other replicas have lost too is then gone for good. If members were removed from the cluster
     /// before, make sure that they are off.
+    ///
+    /// The feeds of the tables concerned end, and their indexes are built anew.
     AcceptLoss(AcceptLossArguments),
 }
 

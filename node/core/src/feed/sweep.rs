@@ -20,7 +20,7 @@ mod clearance;
 mod comparison;
 pub(crate) mod listing;
 pub(crate) mod member;
-mod progress;
+pub(crate) mod progress;
 mod rounds;
 mod waits;
 mod walk;

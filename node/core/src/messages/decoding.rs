@@ -11,6 +11,7 @@ use quoit_storage::layout::StoredKey;
 use crate::cluster::continuity::ContinuityState;
 use crate::cluster::record::RecordState;
 use crate::feed::lane::{Batch, LaneState};
+use crate::feed::sweep::progress;
 use crate::messages::context;
 use crate::messages::document::write_file;
 use crate::messages::peer::PeerMessage;
@@ -33,8 +34,10 @@ pub fn peer_messages(bytes: &[u8]) {
     let (_, _) = (message.class(), message.is_answer());
 }
 
-/// Checks a value in the log of a tracked table: as the state of a lane and, after 8 bytes for its sort key, as a stored batch.
+/// Checks a value in the log of a tracked table: as the progress of a sweep, as the state of a lane and, after 8 bytes for its sort
+/// key, as a stored batch.
 pub fn lanes(bytes: &[u8]) {
+    progress::check_decoding(bytes);
     if let Some(state) = LaneState::decode(Some(bytes)) {
         let encoded = state.encode();
         assert_eq!(

@@ -69,7 +69,12 @@ impl KeySearch {
         let is_empty = |(id, held): &(TableId, TableFigures)| {
             *id != self.table.id || *held == TableFigures::default()
         };
-        figures.tables.iter().all(is_empty) && figures.distrusted == 0 && figures.damage.is_none()
+        let is_listed = |vnode| self.range.vnodes.binary_search_by_key(&vnode, |it| it.0).is_ok();
+        let mut distrusted = reader.distrusted().into_iter();
+        figures.tables.iter().all(is_empty)
+            && figures.damage.is_none()
+            && !distrusted
+                .any(|(vnode, it)| it.concerns(self.table.placement()) && is_listed(vnode))
     }
 
     /// What the sweeper is told of a key, and the size of the key with its state.

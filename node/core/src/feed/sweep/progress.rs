@@ -56,6 +56,15 @@ impl Progress {
     }
 }
 
+/// Checks a value in a log as the progress of a sweep, for [`crate::messages::decoding`].
+pub(crate) fn check_decoding(value: &[u8]) {
+    let Ok(progress) = decode::<Progress>(value) else { return };
+    let again = Progress::decode(&progress.encode(), progress.sweep);
+    let is_possible = progress.began >= progress.sweep.since;
+    assert_eq!(again.as_ref().map(Progress::token), is_possible.then(|| progress.token()));
+    assert_eq!(again, is_possible.then_some(progress), "what is written reads back");
+}
+
 /// The partition key of the progress of a table's sweeps. It is shorter than those of lanes and batches.
 pub(super) fn partition(table: TableId) -> Bytes {
     Bytes::copy_from_slice(&table.0.to_be_bytes())

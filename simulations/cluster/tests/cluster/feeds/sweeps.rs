@@ -399,6 +399,23 @@ fn the_rows_of_a_local_index_come_and_go_without_a_change_of_contexts() {
 }
 
 #[test]
+fn the_id_of_a_local_index_is_not_taken_for_a_table_that_was_dropped() {
+    let mut world = World::new(11, 3);
+    world.form();
+    let local = IndexDefinition::new("local", IndexKind::Local, Some(pointer("a")));
+    let requests = ["first", "second"].map(|name| {
+        let (name, options) = (name.to_owned(), options(ConflictPolicy::Register));
+        let tracking = vec![TrackingChange::CreateIndex(local.clone())];
+        let change =
+            TableChange::CreateTracked { name, options, datacenters: Vec::new(), tracking };
+        world.send(node(1), ChangeTables { change, deadline_ms: 10_000 })
+    });
+    for response in requests.map(|request| world.wait(request)) {
+        assert!(matches!(response, ClientResponse::Record(_)), "{response:?}");
+    }
+}
+
+#[test]
 fn the_first_feed_needs_all_members_connected_and_upgraded() {
     let (mut world, _) = World::with_table(9, 3, options(ConflictPolicy::Register));
     let refusal = |world: &mut World| match request_change(world, node(1), "t", vec![feed(1)]) {
