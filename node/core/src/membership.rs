@@ -305,6 +305,11 @@ impl Membership {
         self.transfers.take_merged()
     }
 
+    /// Returns the placements in which moves have given up damaged keys since the last call.
+    pub(crate) fn take_given_up(&mut self) -> BTreeSet<Placement> {
+        std::mem::take(&mut self.transfers.given_up)
+    }
+
     /// What this node has copied for moves, at the time of the last look.
     pub(crate) fn copying(&self, config: &CoreConfig) -> CopyingStatus {
         self.transfers.copying(config, self.looked_at)

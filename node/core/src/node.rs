@@ -235,8 +235,8 @@ impl NodeCore {
         self.on_vnodes_merged(now);
         self.trust_refilled_vnodes(now, effects);
         self.end_relabelling(now);
-        self.advance_membership(now, effects);
         self.advance_sweeps(now, effects);
+        self.advance_membership(now, effects);
         self.finish_event(now, effects);
     }
 
@@ -254,6 +254,7 @@ impl NodeCore {
                 self.shard.anti_entropy.note_compared(merged);
             }
         }
+        self.note_given_up(now);
     }
 
     /// For each other replica of a virtual node, for tables with this N: the start of the last exchange that has made

@@ -31,7 +31,7 @@ pub(crate) mod two_step_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{HybridClock, HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{HybridClock, HybridTime, NodeId, Placement, VnodeIndex};
 
 use self::dots::Dots;
 use self::hedge_delay::HedgeDelays;
@@ -106,6 +106,8 @@ pub(crate) struct Shard {
     /// The accepted losses that wait until the record has interrupted their tracked tables. `None` stands for all virtual nodes.
     pub(crate) waiting_losses: BTreeSet<Option<VnodeIndex>>,
     pub(crate) state_tasks: StateTasks,
+    /// The placements in which moves have given up damaged keys, until the record has interrupted their tracked tables.
+    pub(crate) given_up: BTreeSet<Placement>,
 
     // Repair and moves.
     pub(crate) anti_entropy: AntiEntropy,
@@ -166,6 +168,7 @@ impl Shard {
             sweeps: Sweeps::default(),
             sweep_questions: SweepQuestions::default(),
             waiting_losses: BTreeSet::new(),
+            given_up: BTreeSet::new(),
             removal: None,
             refill_at: now.plus_ms(FIRST_REFILL_MS),
         }

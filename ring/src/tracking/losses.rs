@@ -3,9 +3,9 @@
 //! The lost data may include events, index entries and the states of lanes. A lane whose state has gone back would give its numbers
 //! a second time. So the loss **interrupts** the table: its feed ends, and its indexes are built anew under other ids.
 //!
-//! Invariant: the record has the interruption before the replicas that are left count as a majority. There are three such losses:
-//! an operator lets a replica count that was not refilled (`quoit-core`), a move replaces a dead majority, and the cluster is
-//! recovered.
+//! Invariant: the record has the interruption before the replicas that are left count as a majority. This module sees to that if a
+//! move replaces a dead majority, and if the cluster is recovered. A node proposes the interruption if an operator lets a replica
+//! count that was not refilled, or lets a move give up damaged keys.
 
 use std::sync::Arc;
 

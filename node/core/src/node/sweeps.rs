@@ -35,9 +35,24 @@ impl NodeCore {
                 self.shard.waiting_losses.insert(vnode);
             }
         }
+        let given_up = std::mem::take(&mut self.shard.given_up);
+        let tables = self.cluster.consensus.current().into_iter().flat_map(|record| &record.tables);
+        for table in tables.filter(|it| is_publishing(it) && given_up.contains(&it.placement())) {
+            steps.push((table.id, TrackingStep::Interrupt));
+            self.shard.given_up.insert(table.placement());
+        }
         let mut events = Vec::new();
         self.cluster.consensus.set_own_steps(steps, now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);
+    }
+
+    /// Has the tracked tables interrupted in which moves have given up damaged keys. That comes before the end of these moves, because
+    /// a node proposes its steps before its changes of owners.
+    pub(super) fn note_given_up(&mut self, now: Now) {
+        for placement in self.shard.membership.take_given_up() {
+            self.shard.given_up.insert(placement);
+            self.wake_sweeps(now);
+        }
     }
 
     /// Handles a question or an answer of a sweep. The sender may be this node.
@@ -133,9 +148,13 @@ impl NodeCore {
                     && record.is_primary(own, vnode, table.placement())
             })
         };
-        let is_publishing =
-            |table: &&Table| table.tracking.as_ref().is_some_and(|it| it.is_publishing());
-        record.tables.iter().filter(is_publishing).filter(is_lost).map(|table| table.id).collect()
+        record
+            .tables
+            .iter()
+            .filter(|it| is_publishing(it))
+            .filter(is_lost)
+            .map(|table| table.id)
+            .collect()
     }
 
     /// Why sweeps or an accepted loss cannot go on, and what to do, as texts for operators.
@@ -151,4 +170,8 @@ impl NodeCore {
         }
         waits
     }
+}
+
+fn is_publishing(table: &Table) -> bool {
+    table.tracking.as_ref().is_some_and(|tracking| tracking.is_publishing())
 }

@@ -312,7 +312,7 @@ impl<O: Clone> RecordConsensus<O> {
         }
         if self.may_propose(now)
             && let Some(record) =
-                self.record_with_own_changes().or_else(|| self.record_with_own_steps())
+                self.record_with_own_steps().or_else(|| self.record_with_own_changes())
         {
             self.propose(record, None, now, effects);
             self.drain_loopback(now, effects);

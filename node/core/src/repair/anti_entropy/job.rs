@@ -66,6 +66,8 @@ pub(super) struct Job {
     has_met_damage: bool,
     /// Whether an operator has accepted that nobody can rebuild damaged keys. What is left of them is merged all the same.
     pub(super) is_damage_accepted: bool,
+    /// Whether a trusted replica, this one or the peer, has damaged or incomplete keys.
+    pub(super) has_seen_damage: bool,
     /// Keys that need a rebuild at one of the two replicas, and whether that is the peer. They are incomplete there, or
     /// a promise keeps the replica from merging them.
     pub(super) unknown: Vec<(bool, StoredKey)>,
@@ -209,6 +211,7 @@ impl Job {
             has_incomplete: false,
             has_met_damage: false,
             is_damage_accepted: false,
+            has_seen_damage: false,
             unknown: Vec::new(),
             is_blocked: false,
             transferred: Transferred::default(),

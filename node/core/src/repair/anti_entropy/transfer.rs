@@ -17,7 +17,7 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quoit_protocol::members::CopyingStatus;
 use quoit_ring::{ConfigurationNumber, HybridTime, NodeId, Placement, VnodeIndex};
@@ -106,6 +106,8 @@ pub(crate) struct Transfers {
     /// Reports that [`Transfers::take_ended`] has not returned yet.
     ended: Vec<Ended>,
     copied: Copied,
+    /// The placements in which transfers go on without damaged keys, because an operator has accepted their loss. The node takes them.
+    pub(crate) given_up: BTreeSet<Placement>,
 }
 
 struct Transfer {
@@ -426,6 +428,8 @@ impl Transfers {
             return Err(Failure::Malformed("an answer that was not asked for"));
         };
         let step = on_answer(job, &JobContext { record, head, bytes_max })?;
+        self.given_up
+            .extend((job.is_damage_accepted && job.has_seen_damage).then_some(id.placement));
         let unknown = std::mem::take(&mut job.unknown);
         if transfer.purpose == Purpose::Close {
             // Both are replicas, so a read with a rebuild repairs the key. The next comparison finds it equal.

@@ -70,6 +70,7 @@ impl Job {
         if self.role != Role::FormerOwner {
             let is_whole = survey.unknown.keys.is_empty() && !survey.unknown.hides_keys;
             self.result.is_scattered &= survey.is_trusted && (is_whole || self.is_damage_accepted);
+            self.has_seen_damage |= survey.is_trusted && !is_whole;
         }
         self.authority = (survey.is_trusted && self.role == Role::Owner).then_some(survey.floor);
         self.has_incomplete = !survey.unknown.keys.is_empty();
@@ -119,6 +120,8 @@ impl Job {
         let is_whole = (differences.unknown.is_empty() || self.role == Role::Learner)
             && !differences.hides_keys;
         self.has_met_damage |= !is_whole && !self.is_damage_accepted;
+        self.has_seen_damage |=
+            differences.is_trusted && (differences.hides_keys || !differences.unknown.is_empty());
         let unknown: BTreeSet<Bytes> = differences.unknown.into_iter().collect();
         let unknown_keys = unknown.iter().filter_map(|key| StoredKey::from_bytes(key.clone()).ok());
         self.unknown.extend(unknown_keys.map(|key| (true, key)));

@@ -92,6 +92,24 @@ fn only_the_removal_of_a_majority_of_the_replicas_interrupts_a_table() {
 }
 
 #[test]
+fn a_move_that_gives_up_a_damaged_key_interrupts_its_table() {
+    let lonely = TableOptions { policy: ConflictPolicy::Register, ..single() };
+    let mut it = untracked(World::with(6, 3, often), lonely);
+    let before = track_documents(&mut it);
+    let name = (0..20)
+        .map(named)
+        .find(|name| it.world.primaries(it.table, name) == [node(3)])
+        .expect("n3 has some");
+    it.world.damage(node(3), it.table, name);
+    it.world.put(node(3), it.table, put(name, "v")).expect_err("the key is damaged");
+    begin(&mut it.world, 1, vec![Staged::Leave(node(3))]);
+    it.world.run_ms(5_000);
+    assert_eq!(it.tracking(), before);
+    finish(&mut it.world, 1, |world| accept_losses(world, &[1, 2]));
+    check_interrupted(&mut it, &before);
+}
+
+#[test]
 fn the_recovery_of_a_cluster_interrupts_its_tables() {
     let wide = TableOptions { replication: 1, ..options(ConflictPolicy::Register) };
     let mut it = untracked(World::with(4, 3, often), wide);
