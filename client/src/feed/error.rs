@@ -22,7 +22,7 @@ pub enum WatchError {
         /// The phase of the feed.
         phase: Phase,
     },
-    /// The next event is not kept any more. Copy the table again, and watch from a new cursor.
+    /// The next event is not kept any more, or a loss of data has ended the feed. Copy the table again, and watch from a new cursor.
     #[error(
         "the cursor has expired: its next event is not kept any more; take a new cursor, and read the table again"
     )]

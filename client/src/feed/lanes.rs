@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use quoit_protocol::ClientResponse;
 use quoit_protocol::feed::{LaneOutcome, LanePage, LanePosition, ReadLane};
-use quoit_ring::tracking::{FeedId, Lane};
+use quoit_ring::tracking::{FeedId, Lane, Phase};
 use quoit_session::feed::LaneRefusal;
 use quoit_session::{Answer, Request};
 use tokio::time::Instant;
 
 use super::{Event, WatchError};
-use crate::{Profile, ReadError, Table};
+use crate::{Client, Profile, ReadError, Table};
 
 /// The first pause before a failed read is repeated. It doubles with each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -80,7 +80,13 @@ impl Table {
     ) -> Result<LanePage, WatchError> {
         let (mut failing_since, mut pause) = (None, PAUSE_MIN);
         loop {
-            match self.lane_page(request.clone()).await {
+            let page = match self.lane_page(request.clone()).await {
+                Ok(page) if page.outcome == LaneOutcome::Ended => {
+                    self.check_end(request.feed, page).await
+                }
+                result => result,
+            };
+            match page {
                 Err(error)
                     if error.is_transient()
                         && failing_since.get_or_insert_with(Instant::now).elapsed() < patience =>
@@ -91,6 +97,22 @@ impl Table {
                 }
                 result => return result,
             }
+        }
+    }
+
+    /// Checks the last page of a lane. If a loss of data has ended the feed, the page must not tell a watch that it has all events.
+    async fn check_end(&self, feed: FeedId, page: LanePage) -> Result<LanePage, WatchError> {
+        let mut record = self.driver.record();
+        if record.epoch < page.epoch {
+            record = Client::of_table(self).refresh_record().await?;
+        }
+        let tracking = record.table_by_id(self.definition.id).and_then(|it| it.tracking.as_ref());
+        let feed = tracking.and_then(|tracking| tracking.feed_by_id(feed));
+        match feed.map(|feed| (feed.phase, feed.is_interrupted)) {
+            Some((_, true)) if page.events.is_empty() => Err(WatchError::CursorExpired),
+            None | Some((Phase::Ended, false)) => Ok(page),
+            // The next read decides: events are left, or the record is that of a node which is behind.
+            Some(_) => Ok(LanePage { outcome: LaneOutcome::Open, ..page }),
         }
     }
 

@@ -108,6 +108,9 @@ fn events_are_lines_with_old_and_new_values(up: &Up) {
     );
     up.fails(&["watch", "stock", "--from", cursor.trim()], 2, "another table");
     up.fails(&["watch", "orders", "--from", &cursor[..20]], 2, "cut or changed");
+    let discarded = up.run(&["watch", "stock", "--limit", "0"]);
+    up.run(&["tables", "alter", "stock", "--feed", "discard"]);
+    up.fails(&["watch", "stock", "--from", discarded.trim()], 2, "has expired");
 }
 
 fn a_watch_continues_after_ctrl_c_and_after_a_kill(up: &Up, scratch: &Path) {

@@ -115,7 +115,8 @@ async fn send(
     options: TableOptions,
 ) -> Result<Arc<ClusterRecord>, CommandError> {
     let (name, datacenters) = (&arguments.name, arguments.datacenters());
-    let feed = arguments.feed.change()?.filter(|change| *change != TrackingChange::DisableFeed);
+    let feed =
+        arguments.feed.change()?.filter(|change| matches!(change, TrackingChange::EnableFeed(_)));
     let tracking = Vec::from_iter(feed);
     let created = if let Some(partition) = arguments.key.clone() {
         NewItemTable::check_options(&options)?;

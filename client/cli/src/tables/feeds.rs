@@ -13,8 +13,9 @@ use crate::render::Grid;
 
 #[derive(Debug, Default, Args)]
 pub(super) struct FeedArguments {
-    /// Whether the table has a change feed, which `quoit watch` reads.
-    #[arg(long, value_name = "on|off", hide_possible_values = true)]
+    /// Whether the table has a change feed, which `quoit watch` reads. If lost keys stop the feed or an index, `discard` gives
+    /// up all events at once, and builds the indexes anew.
+    #[arg(long, value_name = "on|off|discard", hide_possible_values = true)]
     feed: Option<Switch>,
     /// How long the feed keeps its events: 1h to 30d [default: 24h].
     #[arg(long, value_name = "DURATION", requires = "feed")]
@@ -29,6 +30,7 @@ pub(super) struct FeedArguments {
 enum Switch {
     On,
     Off,
+    Discard,
 }
 
 fn parse_lanes(text: &str) -> Result<LaneCount, String> {
@@ -45,12 +47,11 @@ impl FeedArguments {
         match self.feed {
             None => Ok(None),
             Some(Switch::On) => Ok(Some(TrackingChange::EnableFeed(options))),
-            Some(Switch::Off) if options == FeedOptions::default() => {
-                Ok(Some(TrackingChange::DisableFeed))
-            }
-            Some(Switch::Off) => {
+            Some(_) if options != FeedOptions::default() => {
                 Err(CommandError::BadInput("--retention and --lanes need --feed on".to_owned()))
             }
+            Some(Switch::Off) => Ok(Some(TrackingChange::DisableFeed)),
+            Some(Switch::Discard) => Ok(Some(TrackingChange::DiscardEvents)),
         }
     }
 }
@@ -63,7 +64,7 @@ pub(super) async fn alter(
 ) -> Result<(), CommandError> {
     let name = stored_name(name);
     let awaited = match change {
-        TrackingChange::DisableFeed => Awaited::EndOfFeed,
+        TrackingChange::DisableFeed | TrackingChange::DiscardEvents => Awaited::EndOfFeed,
         _ => Awaited::Feed,
     };
     client.change_tracking(&name, [change]).await?;

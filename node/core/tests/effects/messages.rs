@@ -2,6 +2,7 @@
 
 mod flags;
 mod rows;
+mod sweeps;
 mod tasks;
 
 use bytes::{Bytes, BytesMut};
@@ -252,6 +253,7 @@ fn samples() -> Vec<PeerMessage> {
     samples.extend(tasks::samples());
     samples.extend(flags::samples());
     samples.extend(rows::samples());
+    samples.extend(sweeps::samples());
     samples
 }
 

@@ -24,8 +24,14 @@ fn encodings() -> [(PeerMessage, &'static [u8]); 5] {
     let list = KeyList { keys: vec![key], until: None };
     [
         (Box::new(SweepQuestion::Fence(Epoch(2), TableId(1))).into(), b"\x81\xa5Fence\x92\x02\x01"),
-        (Box::new(SweepQuestion::List(range)).into(), b"\x81\xa4List\x95\x01\x92\xa5Drain\x02\x03\x91\x92\x04\x05\xc4\x01f"),
-        (Box::new(SweepAnswer::Fenced { leftovers: vec![VnodeIndex(4)] }).into(), b"\x81\xa6Fenced\x91\x91\x04"),
+        (
+            Box::new(SweepQuestion::List(range)).into(),
+            b"\x81\xa4List\x95\x01\x92\xa5Drain\x02\x03\x91\x92\x04\x05\xc4\x01f",
+        ),
+        (
+            Box::new(SweepAnswer::Fenced { leftovers: vec![VnodeIndex(4)] }).into(),
+            b"\x81\xa6Fenced\x91\x91\x04",
+        ),
         (
             Box::new(SweepAnswer::Listed { list, share_percent: 20 }).into(),
             b"\x81\xa6Listed\x92\x92\x91\x94\xc4\x01k\x92\x05\x07\xc3\x91\x09\xc0\x14",
