@@ -174,6 +174,7 @@ pub fn index_json(index: &tracking::Index) -> Value {
             IndexProjection::Fields(fields) => json!(fields),
         },
         "phase": index.phase.to_string(),
+        "omitted": index.omitted,
     })
 }
 

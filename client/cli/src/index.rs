@@ -139,6 +139,7 @@ async fn create(
         return output.json(&index_json(index));
     }
     let (quoit, table) = (command::client(), command::word(&arguments.index.table));
+    note_omitted(index);
     note(&match index.phase {
         Phase::Active => format!(
             "the index {name} is active; query it with `{quoit} index query {table} {name} VALUE`"
@@ -206,7 +207,18 @@ async fn list(client: &Client, table: Option<&str>, output: Output) -> Result<()
         ));
         return Ok(());
     }
+    indexes.iter().for_each(|(_, index)| note_omitted(index));
     output.text(&render(&indexes))
+}
+
+/// Says how many values the backfill has left out, if it has left out any.
+fn note_omitted(index: &tracking::Index) {
+    if index.omitted > 0 {
+        let (name, count) = (&index.definition.name, index.omitted);
+        note(&format!(
+            "values that were beyond the limits of the index {name} when it was filled, and got no entry: {count}"
+        ));
+    }
 }
 
 fn render(indexes: &[(&str, &tracking::Index)]) -> String {
