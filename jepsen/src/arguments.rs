@@ -107,6 +107,9 @@ pub(crate) struct AllArguments {
     /// Run only the tests in which members, datacenters or N change, datacenters are cut off, or a disk hangs.
     #[arg(long)]
     pub(crate) changes: bool,
+    /// Run only the workloads with feeds and indexes, but with every nemesis.
+    #[arg(long)]
+    pub(crate) tracked: bool,
     /// The `quoit` program of an earlier version. Without it no test upgrades nodes.
     #[arg(long, value_name = "PATH")]
     pub(crate) old: Option<PathBuf>,

@@ -5,19 +5,26 @@ mod append;
 mod availability;
 mod convergence;
 mod counter;
+mod feed;
 mod growth;
+mod index;
 mod keyed;
 mod latest;
 mod linearizable;
+mod observed;
 mod session;
 mod set_full;
 mod siblings;
 mod verdict;
 
-use crate::history::{HistoryError, Operation, Process, calls};
+use crate::history::{Call, HistoryError, Operation, Process, calls};
 
+pub(crate) use self::feed::ENDED;
+use self::feed::Reports;
 pub(crate) use self::keyed::REPLICA_READ;
 use self::keyed::by_key;
+use self::observed::Writes;
+pub(crate) use self::observed::{EXPORT, FEED_ACTIVE, LOSS_ACCEPTED, QUERY, WATCH, is_observation};
 pub(crate) use self::verdict::{Anomaly, Verdict};
 
 /// Name of the nemesis operation after which no fault is active any more and every key is read once
@@ -27,6 +34,15 @@ pub(crate) const FINAL: &str = "final";
 pub(crate) const AVAILABLE: &str = "available";
 /// Name of the nemesis operation from which on requests may fail again, also those that are in progress.
 pub(crate) const EXCUSED: &str = "excused";
+/// The anomalies that a feed or an index also shows while it lags behind its table.
+const LAGGING: [&str; 6] = [
+    "lost event",
+    "feed differs from table",
+    "watcher behind",
+    "row without effect",
+    "missing row",
+    "surplus row",
+];
 
 /// The consistency model that a history is checked against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -53,6 +69,24 @@ pub(crate) enum Model {
     /// `append` of unique elements to a list and `read` of the whole list: every read is a prefix of all
     /// later ones.
     Append,
+    /// Like `register`, with `watch`: each write that took effect has one event, in the order of the key's writes, and all
+    /// watchers get the same events.
+    Feed,
+    /// Like `latest`, with `watch`: the events of a key never go back, and the last one is what the table holds.
+    LatestFeed,
+    /// Like `feed`, with `query`: indexes show only values that took effect, and in the end what the table implies.
+    Index,
+}
+
+impl Model {
+    /// What the feed reports; `None` if the table has no feed.
+    fn reports(self) -> Option<Reports> {
+        match self {
+            Self::Feed | Self::Index => Some(Reports::Writes),
+            Self::LatestFeed => Some(Reports::States),
+            _ => None,
+        }
+    }
 }
 
 /// Checks a history.
@@ -60,7 +94,7 @@ pub(crate) enum Model {
 /// # Errors
 /// [`HistoryError`] if the operations are out of order or do not belong to the model.
 pub(crate) fn check(model: Model, history: &[Operation]) -> Result<Verdict, HistoryError> {
-    let calls = calls(history)?;
+    let (observations, calls) = split_calls(model, history)?;
     let mut verdict = Verdict::default();
     let read = calls.iter().filter(|call| call.is_ok() && call.invoke.f == "read").count();
     verdict.notes.push(format!("{} operations, {read} reads that were answered", calls.len()));
@@ -79,13 +113,16 @@ pub(crate) fn check(model: Model, history: &[Operation]) -> Result<Verdict, Hist
             Model::Set => set_full::check(key, &calls, &mut verdict)?,
             Model::Siblings => siblings::check(key, &calls, 0, &mut verdict)?,
             Model::Sloppy => siblings::check(key, &calls, final_from, &mut verdict)?,
-            Model::Latest => latest::check(key, &calls, &mut verdict)?,
+            Model::Latest | Model::LatestFeed => latest::check(key, &calls, &mut verdict)?,
             Model::Counter => counter::check(key, &calls, &mut verdict)?,
             Model::Session => session::check(key, &calls, final_from, &mut verdict)?,
-            Model::Register => linearizable::check(key, &calls, false, &mut verdict)?,
+            Model::Register | Model::Feed | Model::Index => {
+                linearizable::check(key, &calls, false, &mut verdict)?
+            }
             Model::Append => append::check(key, &calls, &mut verdict)?,
         }
     }
+    check_observations(model, history, &observations, &calls, &mut verdict)?;
     availability::check(&calls, history, &mut verdict);
     convergence::check(&calls, &mut verdict)?;
     if verdict.never_read > 0 {
@@ -101,6 +138,42 @@ pub(crate) fn check(model: Model, history: &[Operation]) -> Result<Verdict, Hist
         ));
     }
     Ok(verdict)
+}
+
+/// Whether the feed, its watchers and the indexes have caught up with the last export, so that waiting cannot change the
+/// verdict.
+pub(crate) fn has_caught_up(model: Model, history: &[Operation]) -> bool {
+    let mut verdict = Verdict::default();
+    let checked = split_calls(model, history).and_then(|(observations, calls)| {
+        check_observations(model, history, &observations, &calls, &mut verdict)
+    });
+    // A malformed history stays so, and `check` reports it.
+    checked.is_err() || verdict.counts.keys().all(|(name, _)| !LAGGING.contains(name))
+}
+
+/// The operations of the observers, and those of the workload.
+fn split_calls(
+    model: Model,
+    history: &[Operation],
+) -> Result<(Vec<Call<'_>>, Vec<Call<'_>>), HistoryError> {
+    let is_observed = model.reports().is_some();
+    Ok(calls(history)?.into_iter().partition(|call| is_observed && is_observation(&call.invoke.f)))
+}
+
+fn check_observations(
+    model: Model,
+    history: &[Operation],
+    observations: &[Call<'_>],
+    calls: &[Call<'_>],
+    verdict: &mut Verdict,
+) -> Result<(), HistoryError> {
+    let Some(reports) = model.reports() else { return Ok(()) };
+    let writes = Writes::parse(calls)?;
+    let feed = feed::check(reports, history, observations, &writes, verdict)?;
+    match model {
+        Model::Index => index::check(observations, &writes, feed.as_ref(), verdict),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]

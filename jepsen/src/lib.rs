@@ -90,6 +90,10 @@
 //! its attempts. It has failed only if all attempts were refused, or if its condition was false. An error that no fault
 //! justifies, such as an unknown table or access key, fails the test. The verdict has the counts of the calls.
 //!
+//! **Feeds and indexes.** The workloads `watch`, `watch-latest` and `index` have observers beside their processes
+//! (`observers`): three watchers that stop and continue from their cursors, and queries of four indexes (`indexes`). At
+//! the end they compare the feed and the indexes with an export. `all --tracked` runs them with every nemesis.
+//!
 //! `stories` plays what operators and clients do with several datacenters, step by step (`stories`).
 //!
 //! # What is checked
@@ -111,6 +115,9 @@
 //! | `dynamodb-add` | UpdateItem with `ADD` | as `add`: an acknowledged call counts once, a refused one never, any other at most once |
 //! | `dynamodb-claim` | PutItem with `attribute_not_exists` | linearizable: one put wins, and is never told that its condition was false |
 //! | `dynamodb-item` | conditional updates, plain puts that are sent once; GetItem, Query in both directions, Scan | linearizable, whichever operation reads the item |
+//! | `watch` | `register` with a feed; writes, and compare-and-sets that replace or delete | linearizable; each write that took effect has one event, in order and with its old value; each watcher gets every number of a lane once, and all get the same events |
+//! | `watch-latest` | `latest` with a feed | as `latest`; the same numbers; the events of a key never go back, and the last one is what the table holds |
+//! | `index` | as `watch`, with global and local indexes | as `watch`; queries show only values that took effect; local indexes are consistent; in the end each index equals the table |
 //!
 //! A false condition tells what the key held, so it counts as a read.
 //!
@@ -148,8 +155,10 @@ pub mod cli;
 mod cluster;
 mod datacenters;
 mod history;
+mod indexes;
 mod matrix;
 mod nemesis;
+mod observers;
 mod planted;
 mod recorder;
 mod relay;

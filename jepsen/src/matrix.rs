@@ -5,6 +5,8 @@ use std::error::Error;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use clap::ValueEnum;
+
 use crate::arguments::{AllArguments, CommonArguments};
 use crate::cluster::{Disk, DiskKind, NetworkKind};
 use crate::nemesis::Nemesis;
@@ -18,11 +20,13 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Set, Nemesis::Mix),
     (Workload::Latest, Nemesis::Partition),
     (Workload::DynamodbAdd, Nemesis::Kill),
+    (Workload::Index, Nemesis::Kill),
     (Workload::Cas, Nemesis::Partition),
     (Workload::Delete, Nemesis::Wipe),
     (Workload::Add, Nemesis::Pause),
     (Workload::Counter, Nemesis::Pause),
     (Workload::DynamodbItem, Nemesis::Partition),
+    (Workload::Watch, Nemesis::Partition),
     (Workload::Register, Nemesis::Members),
     (Workload::Cas, Nemesis::Addresses),
     (Workload::Cas, Nemesis::Replication),
@@ -33,6 +37,8 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Cas, Nemesis::DiskHang),
     (Workload::Lock, Nemesis::Mix),
     (Workload::DynamodbClaim, Nemesis::Pause),
+    (Workload::WatchLatest, Nemesis::Mix),
+    (Workload::Index, Nemesis::Members),
     (Workload::Insert, Nemesis::Corrupt),
     (Workload::Sloppy, Nemesis::Partition),
     (Workload::Append, Nemesis::Wipe),
@@ -55,6 +61,8 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Sloppy, Nemesis::Hints),
     (Workload::Add, Nemesis::Mix),
     (Workload::DynamodbClaim, Nemesis::Kill),
+    (Workload::Watch, Nemesis::PowerCut),
+    (Workload::Index, Nemesis::Mix),
     (Workload::Set, Nemesis::Kill),
     (Workload::Set, Nemesis::Addresses),
     (Workload::Delete, Nemesis::Replication),
@@ -67,6 +75,9 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Scan, Nemesis::DiskFull),
     (Workload::Append, Nemesis::Partition),
     (Workload::DynamodbItem, Nemesis::Members),
+    (Workload::WatchLatest, Nemesis::Members),
+    (Workload::Index, Nemesis::DatacenterLoss),
+    (Workload::Index, Nemesis::Upgrade),
     (Workload::Latest, Nemesis::Mix),
     (Workload::Counter, Nemesis::Mix),
     (Workload::Sloppy, Nemesis::Mix),
@@ -123,7 +134,7 @@ pub(crate) fn run(
     seed: u64,
     arguments: &AllArguments,
 ) -> Result<bool, Box<dyn Error>> {
-    let AllArguments { first, changes, old, common, .. } = arguments;
+    let AllArguments { first, changes, tracked, old, common, .. } = arguments;
     let began = Instant::now();
     let has_root = common.network == NetworkKind::Namespaces;
     let volatile_disks = Disk::check();
@@ -135,14 +146,13 @@ pub(crate) fn run(
         DiskKind::Small => has_root,
         DiskKind::Volatile => has_root && volatile_disks.is_ok(),
     };
-    let tests: Vec<_> = MATRIX
-        .iter()
-        .copied()
+    let tests: Vec<_> = combinations(*tracked)
+        .into_iter()
         .filter(|(_, nemesis)| is_possible(nemesis.disks()))
         .filter(|(_, nemesis)| *nemesis != Nemesis::Addresses || has_root)
         .filter(|(_, nemesis)| *nemesis != Nemesis::Upgrade || old.is_some())
         .filter(|(_, nemesis)| !changes || is_about_changes(*nemesis))
-        .take(first.unwrap_or(MATRIX.len()))
+        .take(first.unwrap_or(usize::MAX))
         .collect();
     let mut overhead = OVERHEAD;
     let mut lines = Vec::new();
@@ -192,6 +202,20 @@ pub(crate) fn run(
     }
 }
 
+/// The matrix, or the tests of `all --tracked`: those of the matrix first, and then the other nemeses. `index` checks all
+/// that `watch` checks, so it stands for both.
+fn combinations(is_tracked: bool) -> Vec<(Workload, Nemesis)> {
+    let mut tests = MATRIX.to_vec();
+    if is_tracked {
+        tests.retain(|(workload, _)| workload.is_tracked());
+        for nemesis in Nemesis::value_variants() {
+            let pair = [Workload::Index, Workload::WatchLatest].map(|it| (it, *nemesis));
+            tests.extend(pair.into_iter().filter(|test| !MATRIX.contains(test)));
+        }
+    }
+    tests
+}
+
 /// The arguments of `test` for each story of the matrix.
 pub(crate) fn stories() -> impl Iterator<Item = String> {
     MATRIX.iter().filter(|(_, nemesis)| nemesis.is_story()).map(|(workload, nemesis)| {
@@ -211,6 +235,8 @@ fn is_about_changes(nemesis: Nemesis) -> bool {
 fn placing(workload: Workload, nemesis: Nemesis) -> &'static [&'static str] {
     // Each story is played with two datacenters and with three, for `register` tables and for `latest` ones.
     match nemesis {
+        // A `register` table ignores levels. With three datacenters, two of them keep a majority.
+        Nemesis::DatacenterCut if workload.is_register_table() => &["--datacenters", "3"],
         Nemesis::DatacenterCut => &["--datacenters", "2", "--levels", "local-quorum"],
         Nemesis::DatacenterBurn => &["--datacenters", "3"],
         Nemesis::DatacenterJoin | Nemesis::DatacenterLoss => match workload {
@@ -232,7 +258,7 @@ pub(crate) fn run_test(
     extra_arguments: &[String],
 ) -> Result<Option<i32>, Box<dyn Error>> {
     let mut command = Command::new(std::env::current_exe()?);
-    let network = clap::ValueEnum::to_possible_value(&common.network);
+    let network = common.network.to_possible_value();
     command
         .args(["test", "--workload", workload.name(), "--nemesis", &nemesis.name()])
         .args(["--time", &time.as_secs().to_string(), "--seed", &seed.to_string()])
@@ -252,11 +278,30 @@ pub(crate) fn run_test(
 
 #[cfg(test)]
 mod tests {
-    use clap::{Parser, ValueEnum};
+    use clap::Parser;
     use quoit_client::ConflictPolicy;
 
     use super::*;
     use crate::arguments::{Arguments, Command};
+
+    #[test]
+    fn feeds_and_indexes_meet_every_nemesis_with_valid_arguments() {
+        let tests = combinations(true);
+        for nemesis in Nemesis::value_variants() {
+            for workload in [Workload::Index, Workload::WatchLatest] {
+                assert_eq!(tests.iter().filter(|it| **it == (workload, *nemesis)).count(), 1);
+                let line =
+                    ["j", "test", "--workload", workload.name(), "--nemesis", &nemesis.name()]
+                        .into_iter()
+                        .chain(placing(workload, *nemesis).iter().copied())
+                        .collect::<Vec<_>>()
+                        .join(" ");
+                let parsed = Arguments::try_parse_from(line.split(' ')).expect(&line);
+                let Command::Test(test) = parsed.command else { panic!("{line}") };
+                test.datacenters().expect(&line);
+            }
+        }
+    }
 
     #[test]
     fn each_story_is_played_with_register_tables_and_with_latest_ones() {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
+use crate::checker::is_observation;
 use crate::history::{Dot, Kind, OPERATIONS_MAX, Operation, Process, Value};
 
 /// Name of the nemesis operation that records the offsets of the nodes' clocks, in milliseconds.
@@ -19,7 +20,7 @@ pub(crate) struct Recorder {
 #[derive(Debug, Default)]
 struct Inner {
     history: Vec<Operation>,
-    /// Number of client lines by kind.
+    /// Number of the workload's lines by kind.
     counts: BTreeMap<&'static str, u64>,
     /// Description of the active fault.
     fault: String,
@@ -69,7 +70,7 @@ impl Recorder {
         }
         let Details { error, written, dot, node, actors } = details;
         let (index, time) = (inner.history.len(), self.now_ns());
-        if process != Process::Nemesis {
+        if process != Process::Nemesis && !is_observation(f) {
             *inner.counts.entry(kind.name()).or_default() += 1;
         }
         let f = f.to_owned();
@@ -108,7 +109,7 @@ impl Recorder {
         self.record(Process::Nemesis, Kind::Info, CLOCKS, offsets, Details::default());
     }
 
-    /// The number of client lines by kind, and the active fault.
+    /// The number of the workload's lines by kind, and the active fault.
     pub(crate) fn progress(&self) -> (BTreeMap<&'static str, u64>, String) {
         let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         (inner.counts.clone(), inner.fault.clone())

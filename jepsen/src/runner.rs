@@ -1,6 +1,8 @@
 //! Runs one test: starts a cluster, lets client processes work while the nemesis causes faults, heals
 //! everything and reads every key once more.
 
+mod final_reads;
+
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,34 +12,27 @@ use fastrand::Rng;
 use quoit_client::{Client, Level, Table, TableError};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::time::{Instant, interval, sleep};
 
-use crate::checker::{self, AVAILABLE, FINAL, REPLICA_READ};
+use self::final_reads::read_everything;
+use crate::checker::{self, AVAILABLE};
 use crate::cluster::{Cluster, ClusterError, ClusterOptions, NetworkKind, Program};
 use crate::datacenters::Datacenters;
 use crate::history::{Kind, Operation, Process, Value, not_met};
 use crate::nemesis::{self, Nemesis};
+use crate::observers::{Observers, Setting, initial_tracking};
 use crate::recorder::{Details, Recorder};
 use crate::sdk::Sdk;
-use crate::workload::{Completion, Items, Memory, Plan, ReplicaState, Request, Workload, name};
+use crate::workload::{Completion, Items, Memory, Plan, Request, Workload};
 
 /// Number of clients that the processes share. Each has connections of its own.
 const CLIENTS: usize = 4;
 /// Deadline for a new table to be known to the node that a client asks.
 const TABLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of final reads at a time.
-const FINAL_READS: usize = 16;
+/// Pause between two questions for such a table.
+const TABLE_PAUSE: Duration = Duration::from_millis(250);
 /// Interval between checks of the history so far, in a test that ends at the first anomaly.
 const FOUND_PAUSE: Duration = Duration::from_secs(2);
-/// Maximum number of attempts of a final read, with a pause between two attempts.
-const FINAL_TRIES: usize = 20;
-const FINAL_PAUSE: Duration = Duration::from_millis(250);
-/// Deadline for all final reads together. After it no read is tried again.
-const FINAL_TIMEOUT: Duration = Duration::from_secs(90);
-/// Timeout of a read from a single replica.
-const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
-/// Process number of the first final read, above the numbers of all other processes.
-const FINAL_PROCESS: i64 = 1_000_000_000;
 
 /// The parameters of a test.
 #[derive(Debug, Clone)]
@@ -70,6 +65,25 @@ impl TestOptions {
     /// each key belongs to one datacenter.
     fn are_levels_local(&self) -> bool {
         self.levels == Some(Level::LocalQuorum)
+    }
+
+    fn cluster(&self) -> ClusterOptions {
+        ClusterOptions {
+            nodes: self.nodes,
+            initial_members: self.initial_members(),
+            datacenters: self.datacenters,
+            network: self.network,
+            program: self.program.clone(),
+            old_program: self.old_program.clone(),
+            directory: self.directory.clone(),
+            disks: self.nemesis.disks(),
+            repair_interval_seconds: self.nemesis.repair_interval_seconds(),
+            seed: self.seed,
+            plant: self.plant.clone(),
+            is_network_disturbed: self.nemesis.disturbs_packets(),
+            has_host_names: self.nemesis.changes_addresses(),
+            serves_dynamodb: self.workload.uses_dynamodb(),
+        }
     }
 
     fn initial_members(&self) -> u16 {
@@ -109,23 +123,7 @@ pub(crate) async fn run(
     options: &TestOptions,
     mut interrupt: watch::Receiver<bool>,
 ) -> Result<TestRun, ClusterError> {
-    let mut cluster = Cluster::prepare(&ClusterOptions {
-        nodes: options.nodes,
-        initial_members: options.initial_members(),
-        datacenters: options.datacenters,
-        network: options.network,
-        program: options.program.clone(),
-        old_program: options.old_program.clone(),
-        directory: options.directory.clone(),
-        disks: options.nemesis.disks(),
-        repair_interval_seconds: options.nemesis.repair_interval_seconds(),
-        seed: options.seed,
-        plant: options.plant.clone(),
-        is_network_disturbed: options.nemesis.disturbs_packets(),
-        has_host_names: options.nemesis.changes_addresses(),
-        serves_dynamodb: options.workload.uses_dynamodb(),
-    })
-    .await?;
+    let mut cluster = Cluster::prepare(&options.cluster()).await?;
     cluster.start_all()?;
     let client = cluster.client().await?;
     cluster.wait_until_recovered(&client).await?;
@@ -136,7 +134,15 @@ pub(crate) async fn run(
         recorder.nemesis(AVAILABLE, "no request may fail", "");
     }
     let (stop, stopping) = watch::channel(false);
-    let workers = start_workers(options, &cluster, &plan, &recorder, &stopping).await?;
+    let tables = connect_clients(options, &cluster).await?;
+    let mut observers = None;
+    if options.workload.is_tracked() {
+        let TestOptions { workload, time, seed, .. } = *options;
+        let (client, tables, plan, recorder) = (&client, tables.clone(), &plan, &recorder);
+        let setting = Setting { workload, client, tables, plan, recorder, time, seed };
+        observers = Some(Observers::start(setting, &stopping).await);
+    }
+    let workers = start_workers(options, tables, &plan, &recorder, &stopping);
     let progress = tokio::spawn(show_progress(recorder.clone(), options.clone()));
 
     let mut random = Rng::with_seed(options.seed ^ 0x6e65_6d65);
@@ -156,9 +162,16 @@ pub(crate) async fn run(
     // The workers stop first, so that nothing is written during the final reads.
     stop.send_replace(true);
     workers.join_all().await;
+    let end = async {
+        read_everything(options, &mut cluster, &client, &plan, &recorder).await?;
+        match observers {
+            Some(observers) => observers.catch_up().await,
+            None => Ok(()),
+        }
+    };
     let ended = match disturbed {
         Ok(()) if has_found => Ok(()),
-        Ok(()) => read_everything(options, &mut cluster, &client, &plan, &recorder).await,
+        Ok(()) => end.await,
         Err(error) => Err(error),
     };
     progress.abort();
@@ -215,7 +228,12 @@ async fn make_table(client: &Client, options: &TestOptions) -> Result<(), Cluste
         None => (table.read_level, table.write_level),
     };
     let table = quoit_client::TableOptions { replication, read_level, write_level, ..table };
-    let made = client.create_table(options.workload.name(), table).await;
+    let (workload, name) = (options.workload, options.workload.name());
+    // Old nodes cannot track a table. After an upgrade, the observers turn the feed on.
+    let made = match workload.is_tracked() && options.old_program.is_none() {
+        true => client.create_tracked_table(name, table, initial_tracking(workload)).await,
+        false => client.create_table(name, table).await,
+    };
     made.map(drop).map_err(|error| ClusterError::Program(error.to_string()))
 }
 
@@ -228,26 +246,35 @@ async fn table_of(client: &Client, options: &TestOptions) -> Result<Table, Clust
             Err(error @ TableError::Unknown { .. }) if Instant::now() > until => {
                 return Err(ClusterError::Program(error.to_string()));
             }
-            Err(TableError::Unknown { .. }) => sleep(FINAL_PAUSE).await,
+            Err(TableError::Unknown { .. }) => sleep(TABLE_PAUSE).await,
             Err(error) => return Err(ClusterError::Program(error.to_string())),
         }
     }
 }
 
-/// Starts the client processes. Together they do `options.rate` operations a second.
-async fn start_workers(
+/// The table through each of the clients that the processes share. The clients are in the datacenters in turn.
+async fn connect_clients(
     options: &TestOptions,
     cluster: &Cluster,
-    plan: &Arc<Plan>,
-    recorder: &Recorder,
-    stopping: &watch::Receiver<bool>,
-) -> Result<JoinSet<()>, ClusterError> {
+) -> Result<Vec<Table>, ClusterError> {
     let datacenters = options.client_datacenters();
     let mut tables = Vec::new();
     for at in 0..CLIENTS.max(datacenters).min(options.concurrency.into()) {
         let client = cluster.client_in(at % datacenters).await?;
         tables.push(table_of(&client, options).await?);
     }
+    Ok(tables)
+}
+
+/// Starts the client processes. Together they do `options.rate` operations a second.
+fn start_workers(
+    options: &TestOptions,
+    tables: Vec<Table>,
+    plan: &Arc<Plan>,
+    recorder: &Recorder,
+    stopping: &watch::Receiver<bool>,
+) -> JoinSet<()> {
+    let datacenters = options.client_datacenters();
     let mut workers = JoinSet::new();
     let pause = Duration::from_secs_f64(f64::from(options.concurrency) / options.rate);
     for number in 0..options.concurrency {
@@ -264,7 +291,7 @@ async fn start_workers(
         };
         workers.spawn(worker.run(stopping.clone()));
     }
-    Ok(workers)
+    workers
 }
 
 /// A client process, and its successors after unknown outcomes.
@@ -344,123 +371,6 @@ async fn perform(
             false
         }
     }
-}
-
-/// Heals all faults, waits until the cluster has recovered, and reads every key: first from each replica alone, then by
-/// quorum, in each datacenter. The order matters, because read repair in a quorum read would hide differences between
-/// the replicas. Keys of a `register` table are read by quorum only.
-async fn read_everything(
-    options: &TestOptions,
-    cluster: &mut Cluster,
-    client: &Client,
-    plan: &Arc<Plan>,
-    recorder: &Recorder,
-) -> Result<(), ClusterError> {
-    recorder.nemesis("heal", "all", "waiting until all is whole");
-    nemesis::heal_all(cluster).await?;
-    if options.nemesis.changes_members() {
-        // An anomaly or a signal may have ended the test while members were changing.
-        cluster.finish_changes(client).await?;
-    }
-    cluster.wait_until_recovered(client).await?;
-    if options.nemesis.repair_interval_seconds() > 0 {
-        cluster.repair().await?;
-    }
-    if !options.workload.is_register_table() {
-        recorder.nemesis("replicas", "each is read alone", "replicas are read");
-        for at in cluster.inside() {
-            read_single_replica(options, cluster, at, plan, recorder).await?;
-        }
-        cluster.wait_until_recovered(client).await?;
-    }
-    recorder.nemesis(FINAL, "everything is read", "final reads");
-    let deadline = Instant::now() + FINAL_TIMEOUT;
-    let keys = plan.keys_used();
-    let mut tables = vec![table_of(client, options).await?];
-    let (places, inside) = (cluster.places(), cluster.inside());
-    let has_members = |datacenter: &usize| inside.iter().any(|at| places[*at] == *datacenter);
-    for datacenter in options.datacenters.all().skip(1).filter(has_members) {
-        tables.push(table_of(&cluster.client_in(datacenter).await?, options).await?);
-    }
-    let mut reads = JoinSet::new();
-    let everywhere = tables.iter().flat_map(|table| keys.iter().map(move |key| (table, *key)));
-    for (number, (table, key)) in (FINAL_PROCESS..).zip(everywhere) {
-        if reads.len() >= FINAL_READS {
-            reads.join_next().await;
-        }
-        let (plan, table, recorder) = (Arc::clone(plan), table.clone(), recorder.clone());
-        reads.spawn(async move {
-            let mut memory = Memory::new(number);
-            for _ in 0..FINAL_TRIES {
-                let read = Request::read(key);
-                let is_done = perform(&plan, &read, &table, &mut memory, &recorder).await;
-                if is_done || Instant::now() > deadline {
-                    return;
-                }
-                sleep(FINAL_PAUSE).await;
-            }
-        });
-    }
-    reads.join_all().await;
-    Ok(())
-}
-
-/// Reads from one node all keys of which it is a primary replica. All other nodes are stopped meanwhile,
-/// so no other replica can answer.
-async fn read_single_replica(
-    options: &TestOptions,
-    cluster: &mut Cluster,
-    at: usize,
-    plan: &Arc<Plan>,
-    recorder: &Recorder,
-) -> Result<(), ClusterError> {
-    let node = cluster.nodes[at].id();
-    for other in (0..cluster.nodes.len()).filter(|other| *other != at) {
-        cluster.nodes[other].pause();
-    }
-    // Connect only after the others are stopped, so that this client has no connection to another node.
-    let client = cluster.client_of(at).await?;
-    let table = table_of(&client, options).await?;
-    let record = client.record();
-    let replication = table.definition().replicas_max();
-    let is_held = |key: &i64| {
-        let vnode = record.vnodes.vnode_of(record.token(name(*key).as_bytes()));
-        record.is_primary(node, vnode, replication)
-    };
-    let keys: Vec<i64> = plan.keys_used().into_iter().filter(is_held).collect();
-    let table = table.with_read_level(Level::One).with_timeout(REPLICA_TIMEOUT);
-    let mut reads = JoinSet::new();
-    let number = i64::try_from(at + 1).unwrap_or(i64::MAX);
-    // Each node has a range of process numbers of its own, above those of the quorum reads.
-    let first = FINAL_PROCESS * (number + 1);
-    for (process, key) in (first..).zip(keys) {
-        if reads.len() >= FINAL_READS {
-            reads.join_next().await;
-        }
-        let (plan, table, recorder) = (Arc::clone(plan), table.clone(), recorder.clone());
-        reads.spawn(async move {
-            let record = |kind, value, details| {
-                let details = Details { node: Some(number), ..details };
-                let process = Process::Client(process);
-                recorder.record(process, kind, REPLICA_READ, Value::pair(key, value), details);
-            };
-            record(Kind::Invoke, Value::Nil, Details::default());
-            match plan.replica_state(key, &table).await {
-                Ok(ReplicaState { siblings, actors }) => {
-                    record(Kind::Ok, siblings, Details { actors, ..Details::default() });
-                }
-                Err(error) => record(Kind::Fail, Value::Nil, Details::of(error.to_string())),
-            }
-        });
-    }
-    reads.join_all().await;
-    for node in &mut cluster.nodes {
-        node.resume();
-    }
-    // Wait a little for the connections to close. Dropping the client would close them too, but in the
-    // background.
-    let _ = timeout(REPLICA_TIMEOUT, client.close()).await;
-    Ok(())
 }
 
 /// Prints the progress once a second on a terminal, and every 10 s elsewhere.

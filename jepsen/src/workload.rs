@@ -7,6 +7,7 @@ mod append;
 mod cas;
 mod change;
 mod counter;
+mod documents;
 mod dynamodb;
 mod elements;
 mod encoding;
@@ -29,6 +30,7 @@ use crate::history::Value;
 
 use self::allocation::Allocation;
 use self::cas::LastValues;
+pub(crate) use self::documents::{held, key_number, value_number};
 pub(crate) use self::dynamodb::Items;
 pub(crate) use self::encoding::name;
 pub(crate) use self::memory::Memory;
@@ -79,6 +81,12 @@ pub(crate) enum Workload {
     DynamodbClaim,
     /// Like `cas`, through the DynamoDB endpoint, with reads by GetItem, Query and Scan.
     DynamodbItem,
+    /// Documents in a register table with a feed: watchers that stop and resume get each write once, and in order.
+    Watch,
+    /// Like `latest`, with a feed: the events of a key never go back, and end with what the table holds.
+    WatchLatest,
+    /// Like `watch`, with global and local indexes, some of them created during the test: in the end they equal the table.
+    Index,
 }
 
 impl Workload {
@@ -102,6 +110,9 @@ impl Workload {
             Self::DynamodbAdd => "dynamodb-add",
             Self::DynamodbClaim => "dynamodb-claim",
             Self::DynamodbItem => "dynamodb-item",
+            Self::Watch => "watch",
+            Self::WatchLatest => "watch-latest",
+            Self::Index => "index",
         }
     }
 
@@ -115,6 +126,9 @@ impl Workload {
             Self::Session => Model::Session,
             Self::Cas | Self::Lock | Self::DynamodbClaim | Self::DynamodbItem => Model::Register,
             Self::Append => Model::Append,
+            Self::Watch => Model::Feed,
+            Self::WatchLatest => Model::LatestFeed,
+            Self::Index => Model::Index,
         }
     }
 
@@ -127,7 +141,7 @@ impl Workload {
     /// The options of the table that the workload uses.
     pub(crate) fn table(self) -> TableOptions {
         let policy = match self {
-            Self::Insert | Self::Scan | Self::Latest => ConflictPolicy::Latest,
+            Self::Insert | Self::Scan | Self::Latest | Self::WatchLatest => ConflictPolicy::Latest,
             Self::Set
             | Self::Blind
             | Self::Register
@@ -141,7 +155,9 @@ impl Workload {
             | Self::Lock
             | Self::DynamodbAdd
             | Self::DynamodbClaim
-            | Self::DynamodbItem => ConflictPolicy::Register,
+            | Self::DynamodbItem
+            | Self::Watch
+            | Self::Index => ConflictPolicy::Register,
         };
         TableOptions { policy, sloppy: self == Self::Sloppy, ..TableOptions::default() }
     }
@@ -155,6 +171,11 @@ impl Workload {
     /// Whether the operations go through the DynamoDB endpoint.
     pub(crate) fn uses_dynamodb(self) -> bool {
         matches!(self, Self::DynamodbAdd | Self::DynamodbClaim | Self::DynamodbItem)
+    }
+
+    /// Whether the table has a feed, and so [observers](crate::observers).
+    pub(crate) fn is_tracked(self) -> bool {
+        matches!(self, Self::Watch | Self::WatchLatest | Self::Index)
     }
 
     /// Whether the model holds if all reads and writes have this level.
@@ -180,6 +201,8 @@ impl Workload {
             // The puts of a key follow each other closely, so that they compete.
             Self::DynamodbClaim => 1,
             Self::Lock => 20,
+            // Several keys in each lane, so that batches have events of more than one.
+            Self::Watch | Self::WatchLatest | Self::Index => 16,
             _ => KEYS_ACTIVE,
         }
     }
@@ -198,6 +221,9 @@ impl Workload {
             | Self::Lock
             | Self::DynamodbItem => 150,
             Self::DynamodbClaim => 6,
+            // A later write of a key would hide a stuck event or a missing entry. So many keys get their last write
+            // during a fault.
+            Self::Watch | Self::WatchLatest | Self::Index => 60,
             // A key may have 32 siblings, and each write adds one.
             Self::Blind => 30,
             Self::Delete
@@ -247,7 +273,7 @@ pub(crate) struct Plan {
     workload: Workload,
     /// The shares of the keys and values, at least one.
     allocations: Vec<Allocation>,
-    /// Only for [`Workload::Cas`] and [`Workload::DynamodbItem`].
+    /// Only for the workloads with compare-and-sets.
     last_values: LastValues,
     /// The table of a workload that [uses the DynamoDB endpoint](Workload::uses_dynamodb).
     pub(crate) items: Option<Items>,
@@ -285,7 +311,10 @@ impl Plan {
             Workload::Insert => elements::next_insert(allocation, random),
             Workload::Register | Workload::Sloppy => register::next(allocation, memory, 10, random),
             Workload::Delete => register::next(allocation, memory, 35, random),
-            Workload::Latest => latest::next(allocation, random),
+            Workload::Latest | Workload::WatchLatest => latest::next(allocation, random),
+            Workload::Watch | Workload::Index => {
+                documents::next(allocation, &self.last_values, random)
+            }
             Workload::Counter | Workload::Add | Workload::DynamodbAdd => {
                 counter::next(allocation, random)
             }
@@ -313,7 +342,10 @@ impl Plan {
             Workload::Register | Workload::Delete | Workload::Sloppy => {
                 register::perform(request, table, memory).await
             }
-            Workload::Latest => latest::perform(request, table).await,
+            Workload::Latest | Workload::WatchLatest => latest::perform(request, table).await,
+            Workload::Watch | Workload::Index => {
+                documents::perform(request, table, &self.last_values).await
+            }
             Workload::Counter => counter::perform(request, table, memory).await,
             Workload::Session => session::perform(request, table, memory).await,
             Workload::Cas => cas::perform(request, table, &self.last_values).await,

@@ -71,7 +71,7 @@ impl TestArguments {
             let workload = workload.name();
             return Err(format!(
                 "{workload} cannot be checked at the level {level}: choose local-quorum, quorum, each-quorum or all \
-                 with set, insert, scan, blind, register, delete, latest or counter"
+                 with set, insert, scan, blind, register, delete, latest, counter or watch-latest"
             ));
         }
         Ok(Datacenters { count, distance_ms: distance.unwrap_or(DISTANCE_MS) })

@@ -10,7 +10,7 @@ use quoit_client::{Client, Level, NodeId};
 use tokio::time::sleep;
 
 use super::{NOTICE, process};
-use crate::checker::{AVAILABLE, EXCUSED};
+use crate::checker::{AVAILABLE, EXCUSED, LOSS_ACCEPTED};
 use crate::cluster::{Cluster, ClusterError, Standing};
 use crate::recorder::Recorder;
 
@@ -86,7 +86,10 @@ pub(super) async fn lose(
     note(recorder, &format!("{name} is removed"));
     match can_decide {
         true => cluster.remove(&hosts).await?,
-        false => cluster.recover_without(&hosts).await?,
+        false => {
+            recorder.nemesis(LOSS_ACCEPTED, "feeds end, and indexes are built anew", "recovery");
+            cluster.recover_without(&hosts).await?;
+        }
     }
     cluster.apply().await?;
     cluster.finish_changes(client).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::text::milliseconds;
-use crate::checker::{FINAL, REPLICA_READ};
+use crate::checker::{FINAL, REPLICA_READ, is_observation};
 use crate::history::{Kind, Operation, Process, Value};
 use crate::recorder::CLOCKS;
 
@@ -53,7 +53,8 @@ impl Timeline {
         let mut timeline = Self::default();
         let mut open: BTreeMap<i64, u64> = BTreeMap::new();
         let worked = history.iter().take_while(|operation| operation.f != FINAL);
-        for operation in worked.filter(|operation| operation.f != REPLICA_READ) {
+        let is_work = |f: &str| f != REPLICA_READ && !is_observation(f);
+        for operation in worked.filter(|operation| is_work(&operation.f)) {
             timeline.end = operation.time;
             match operation.process {
                 Process::Nemesis => timeline.on_nemesis(operation),

@@ -24,7 +24,7 @@ const WRITES_PERCENT: u8 = 15;
 pub(super) struct LastValues(Mutex<BTreeMap<i64, i64>>);
 
 impl LastValues {
-    fn get(&self, key: i64) -> Option<i64> {
+    pub(super) fn get(&self, key: i64) -> Option<i64> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&key).copied()
     }
 
