@@ -5,6 +5,7 @@ mod waiting;
 use std::sync::Arc;
 
 use quoit_protocol::TableChange;
+pub use quoit_protocol::feed::lag_entry;
 pub use quoit_ring::tracking::{
     Feed, FeedId, FeedOptions, Index, IndexDefinition, IndexField, IndexKind, IndexProjection,
     Lane, LaneCount, Phase, Tracking, TrackingChange, TrackingError,

@@ -11,6 +11,7 @@ use crate::compare::CompareArguments;
 use crate::keys::Distribution;
 use crate::parameters::{Parameters, SECONDS_DEFAULT};
 use crate::store::Api;
+use crate::watch::WatchArguments;
 use crate::workload::Workload;
 
 /// Default of `--warm-up`, in seconds.
@@ -32,13 +33,22 @@ pub struct BenchArguments {
     workload: Option<Workload>,
     /// The table, which is created if it does not exist [default: bench, bench-scans for workload e,
     /// bench-siblings for f, bench-counters for add, bench-registers for cas and update; with another
-    /// --policy, its name is added; with --api dynamodb: bench-items, bench-items-scans or bench-items-counters].
+    /// --policy, its name is added, and so are -feed and -index; with --api dynamodb: bench-items, bench-items-scans or bench-items-counters].
     #[arg(long, value_name = "NAME")]
     table: Option<String>,
-    /// The conflict policy of the table: latest, siblings or register [default: register for add, cas and update, siblings
+    /// The conflict policy of the table: latest, siblings or register [default: register for add, cas, update and --index, siblings
     /// for f, otherwise latest].
     #[arg(long, value_name = "POLICY")]
     policy: Option<ConflictPolicy>,
+    /// Turn the table's feed on, and report its lag.
+    #[arg(long)]
+    feed: bool,
+    /// Give the table a global index of the field /user, and report its lag. Implies --documents.
+    #[arg(long)]
+    index: bool,
+    /// Write JSON documents with a random field "user", instead of random bytes.
+    #[arg(long)]
+    documents: bool,
     /// The API by which requests are sent.
     #[arg(long, default_value = "quoit")]
     api: Api,
@@ -177,6 +187,7 @@ pub struct BenchArguments {
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchAction {
     Compare(CompareArguments),
+    Watch(WatchArguments),
     /// One of several measuring processes. Reads its plan from standard input.
     #[command(hide = true)]
     Worker {
@@ -211,14 +222,24 @@ impl BenchArguments {
 
     /// Returns the default of `--table`.
     fn default_table(&self, workload: Workload) -> String {
-        match (self.api, self.policy.filter(|policy| *policy != workload.default_policy())) {
-            (Api::Quoit, None) => workload.default_table().to_owned(),
-            (Api::Quoit, Some(policy)) => format!("{}-{policy}", workload.default_table()),
-            // A table of items has a schema, so these names must differ from those above.
-            (Api::Dynamodb, _) if workload.scans() => "bench-items-scans".to_owned(),
-            (Api::Dynamodb, _) if workload == Workload::Add => "bench-items-counters".to_owned(),
-            (Api::Dynamodb, _) => "bench-items".to_owned(),
-        }
+        let name =
+            match (self.api, self.policy().filter(|policy| *policy != workload.default_policy())) {
+                (Api::Quoit, None) => workload.default_table().to_owned(),
+                (Api::Quoit, Some(policy)) => format!("{}-{policy}", workload.default_table()),
+                // A table of items has a schema, so these names must differ from those above.
+                (Api::Dynamodb, _) if workload.scans() => "bench-items-scans".to_owned(),
+                (Api::Dynamodb, _) if workload == Workload::Add => {
+                    "bench-items-counters".to_owned()
+                }
+                (Api::Dynamodb, _) => "bench-items".to_owned(),
+            };
+        // A feed or an index stays, and would slow down later runs that do not ask for it.
+        name + if self.feed { "-feed" } else { "" } + if self.index { "-index" } else { "" }
+    }
+
+    /// Returns the conflict policy that the table must have; `None` if the workload decides.
+    fn policy(&self) -> Option<ConflictPolicy> {
+        self.policy.or(self.index.then_some(ConflictPolicy::Register))
     }
 
     /// Returns all settings, with defaults for those that the command line leaves out.
@@ -236,7 +257,10 @@ impl BenchArguments {
             workload,
             api: self.api,
             endpoints: self.endpoints.clone(),
-            policy: self.policy.map(|policy| policy.to_string()),
+            policy: self.policy().map(|policy| policy.to_string()),
+            feed: self.feed,
+            index: self.index,
+            documents: self.documents || self.index,
             table: self.table.clone().unwrap_or_else(|| self.default_table(workload)),
             keys: self.keys,
             distribution: self.distribution.unwrap_or(workload.default_distribution()),
@@ -298,6 +322,8 @@ mod tests {
             "quoit bench --workload add --keys 1 --in-flight 64",
             "quoit bench --workload cas --value-bytes 100",
             "quoit bench --workload update --keys 1 --in-flight 64",
+            "quoit bench --workload put --feed --index --documents",
+            "quoit bench watch --operations 10 --pause-ms 0",
             "quoit bench compare a.json b.json c.json --json",
         ] {
             if let Err(error) = parse(line) {

@@ -14,6 +14,7 @@ use crate::measured::PackedHistogram;
 use crate::parameters::Parameters;
 use crate::results::{Interval, KindResults, OpenResults, Results};
 use crate::shares::Shares;
+use crate::tracking::Lag;
 
 /// Value of the field `format`, which identifies such a file.
 const FORMAT: &str = "quoit-bench";
@@ -93,6 +94,9 @@ pub(crate) struct ResultsDocument {
     /// How evenly the clients of a closed loop were served. Results of older programs do not have this field.
     #[serde(default)]
     clients: Option<Shares>,
+    /// Set if the table has a feed or an index.
+    #[serde(default)]
+    lag: Option<Lag>,
 }
 
 /// The results of one kind of operation.
@@ -269,6 +273,7 @@ impl ResultsDocument {
             update_rounds_more: results.rounds_more,
             open_loop: results.open.as_ref().map(OpenDocument::new),
             clients: results.clients,
+            lag: results.lag,
         }
     }
 }
@@ -319,7 +324,7 @@ impl IntervalDocument {
     }
 }
 
-fn latencies(histogram: &Histogram<u64>) -> BTreeMap<String, f64> {
+pub(crate) fn latencies(histogram: &Histogram<u64>) -> BTreeMap<String, f64> {
     let mut latencies: BTreeMap<String, f64> = PERCENTILES
         .iter()
         .map(|(name, at)| ((*name).to_owned(), histogram.value_at_quantile(*at) as f64))

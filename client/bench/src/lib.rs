@@ -6,6 +6,8 @@
 //! $ quoit bench --workload a --rate 5000 --output results/a    # an open loop, with logs and plots
 //! $ quoit bench --workload b --processes 2 --repeat 5 --output results/b
 //! $ quoit bench --workload a --api dynamodb --endpoint http://127.0.0.1:7201
+//! $ quoit bench --workload put --index                         # with a global index, and its lag
+//! $ quoit bench watch                                          # from the acknowledgement of a put to its event
 //! $ quoit bench compare results/old/result.json results/new/result.json
 //! ```
 //!
@@ -21,6 +23,9 @@
 //!
 //! **The DynamoDB API.** With `--api dynamodb`, the same workloads are calls of `PutItem`, `GetItem`, `UpdateItem` and
 //! `Query`, to Quoit or to any other server. `--policy register` measures the same kind of table natively.
+//!
+//! **Feeds and indexes.** `--feed` and `--index` give the table a feed and a global index. If the table has either, its
+//! lag is sampled four times a second. No watcher reads the feed; `quoit bench watch` measures one.
 //!
 //! **Closed loop.** Each slot starts its next operation as soon as the last one has ended, so a slow cluster
 //! receives fewer requests. The percentiles describe the operations that were done, not a steady stream of
@@ -66,6 +71,9 @@ mod shares;
 mod slots;
 mod stopper;
 mod store;
+mod tracking;
+mod values;
+mod watch;
 mod worker;
 mod workload;
 mod zipfian;
@@ -113,6 +121,12 @@ async fn execute(
     if let Some(BenchAction::Worker { .. }) = arguments.action {
         return worker::run(options, output).await;
     }
+    if let Some(BenchAction::Watch(arguments)) = &arguments.action {
+        let client = options.connect().await?;
+        let result = watch::run(&client, arguments, output).await;
+        client.close().await;
+        return result;
+    }
     let parameters = arguments.parameters()?;
     let servers = Servers::connect(&parameters, options).await?;
     let result = benchmark(&servers, parameters, arguments, options).await;
@@ -146,9 +160,16 @@ async fn benchmark(
     let stopper = Stopper::on_interrupt();
     for repetition in 0..parameters.repeat {
         let started = SystemTime::now();
-        let parts = measure(&table, &parameters, options, repetition, &stopper).await?;
-        let results = Results::new(&parts, parameters.interval_ms, parameters.rate.is_some())
+        let run = measure(&table, &parameters, options, repetition, &stopper);
+        let (parts, lag) = match (servers, &table) {
+            (Servers::Quoit(client), Store::Quoit(table)) if table.definition().is_tracked() => {
+                tracking::sample_lag(client, table.definition().id, run).await
+            }
+            _ => (run.await, None),
+        };
+        let results = Results::new(&parts?, parameters.interval_ms, parameters.rate.is_some())
             .map_err(|error| CommandError::NotDone(error.to_string()))?;
+        let results = Results { lag, ..results };
         if stopper.is_stopped() {
             if results.kinds.is_empty() {
                 return Err(CommandError::NotDone(
@@ -229,13 +250,13 @@ fn progress(label: &'static str, limit: Limit) -> impl FnMut(Tally) + Send + 'st
     move |tally| live.show(tally)
 }
 
-/// Whether a sample of the keys, including the first and the last one, have values of the right length.
+/// Whether a sample of the keys, including the first and the last one, have values of the right form and length.
 async fn is_loaded(table: &Store, parameters: &Parameters) -> Result<bool, CommandError> {
     let (keys, layout) = (parameters.keys, parameters.layout());
     for probe in 0..PROBES.min(keys) {
         let last_probe = PROBES.min(keys) - 1;
         let number = if probe == last_probe { keys - 1 } else { keys * probe / PROBES };
-        if !table.has_value(layout.key(number), parameters.value_bytes as usize).await? {
+        if !table.has_value(layout.key(number), parameters.values()).await? {
             return Ok(false);
         }
     }

@@ -10,6 +10,7 @@ use crate::keys::{Insert, Keys};
 use crate::measured::{OperationCounts, OperationResult};
 use crate::random::Random;
 use crate::store::Store;
+use crate::values::Values;
 use crate::workload::{Kind, Workload};
 
 /// Maximum number of items of a scan in YCSB. The numbers are uniformly distributed from 1.
@@ -40,7 +41,7 @@ impl Operation {
     pub(crate) fn draw(
         workload: Workload,
         keys: &Keys,
-        value_bytes: usize,
+        values: Values,
         random: &mut Random,
     ) -> (Kind, Self) {
         let kind = workload.draw(random);
@@ -48,18 +49,18 @@ impl Operation {
         let number = insert.map_or_else(|| keys.choose(random), |insert| insert.number);
         let work = match kind {
             Kind::Get => Work::Get,
-            Kind::Put | Kind::Insert => Work::Write { value: random.bytes(value_bytes) },
+            Kind::Put | Kind::Insert => Work::Write { value: values.draw(random) },
             Kind::Scan => Work::Scan { items: 1 + random.below(SCAN_ITEMS_MAX) },
-            Kind::ReadModifyWrite => Work::ReadModifyWrite { value: random.bytes(value_bytes) },
+            Kind::ReadModifyWrite => Work::ReadModifyWrite { value: values.draw(random) },
             Kind::Add => Work::Add,
-            Kind::Cas => Work::PutIfPresent { value: random.bytes(value_bytes) },
+            Kind::Cas => Work::PutIfPresent { value: values.draw(random) },
         };
         (kind, Self { key: keys.key(number), work, insert })
     }
 
     /// Returns the operation that writes a record while keys are loaded.
-    pub(crate) fn load(keys: &Keys, number: u64, value_bytes: usize, random: &mut Random) -> Self {
-        let work = Work::Write { value: random.bytes(value_bytes) };
+    pub(crate) fn load(keys: &Keys, number: u64, values: Values, random: &mut Random) -> Self {
+        let work = Work::Write { value: values.draw(random) };
         Self { key: keys.key(number), work, insert: None }
     }
 
@@ -184,7 +185,8 @@ mod tests {
         let mut random = Random::new(1, 0);
         let (mut scans, mut inserts) = (0, 0);
         for _ in 0..2_000 {
-            let (kind, operation) = Operation::draw(Workload::E, &keys, 10, &mut random);
+            let (kind, operation) =
+                Operation::draw(Workload::E, &keys, Values::Bytes(10), &mut random);
             match (kind, &operation.work, operation.insert) {
                 (Kind::Scan, Work::Scan { items }, None) => {
                     assert!((1..=SCAN_ITEMS_MAX).contains(items));

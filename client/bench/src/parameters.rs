@@ -9,6 +9,8 @@ use crate::keys::{Distribution, KeySpace, Layout};
 use crate::measured::INTERVALS_MAX;
 use crate::plan::{Limit, Plan, Task};
 use crate::store::Api;
+use crate::tracking::Wanted;
+use crate::values::{DOCUMENT_BYTES_MIN, Values};
 use crate::workload::Workload;
 
 /// Maximum total size of the values in flight, in bytes.
@@ -24,7 +26,7 @@ pub(crate) const SECONDS_DEFAULT: u64 = 10;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Parameters {
     pub(crate) workload: Workload,
-    /// Results of older programs do not have this field, nor the next two.
+    /// Results of older programs do not have this field, nor the next five.
     #[serde(default)]
     pub(crate) api: Api,
     /// The URLs of the DynamoDB API.
@@ -33,6 +35,15 @@ pub(crate) struct Parameters {
     /// The conflict policy that the table must have; `None` if the workload decides.
     #[serde(default)]
     pub(crate) policy: Option<String>,
+    /// Whether the table must have a feed.
+    #[serde(default)]
+    pub(crate) feed: bool,
+    /// Whether the table must have a global index.
+    #[serde(default)]
+    pub(crate) index: bool,
+    /// Whether the values are JSON.
+    #[serde(default)]
+    pub(crate) documents: bool,
     pub(crate) table: String,
     pub(crate) keys: u64,
     pub(crate) distribution: Distribution,
@@ -68,6 +79,7 @@ impl Parameters {
             );
         }
         self.check_api()?;
+        self.check_tracking()?;
         let processes = self.processes;
         if self.in_flight < processes {
             return bad(format!(
@@ -103,6 +115,10 @@ impl Parameters {
             (Api::Dynamodb, _) if self.endpoints.is_empty() => {
                 "--api dynamodb needs --endpoint URL, such as http://127.0.0.1:7201".to_owned()
             }
+            (Api::Dynamodb, _) if self.feed || self.documents => {
+                "--feed, --index and --documents are not for --api dynamodb: leave them out"
+                    .to_owned()
+            }
             (Api::Dynamodb, _) if is_native => {
                 "the DynamoDB API has no --w, --r, --idempotent and --policy: leave them out"
                     .to_owned()
@@ -110,6 +126,31 @@ impl Parameters {
             _ => return Ok(()),
         };
         Err(CommandError::BadInput(text))
+    }
+
+    fn check_tracking(&self) -> Result<(), CommandError> {
+        let text = match self.policy()? {
+            Some(policy) if self.index && policy != ConflictPolicy::Register => {
+                format!("only register tables have indexes: leave --policy {policy} out")
+            }
+            _ if self.documents && self.workload == Workload::Add => {
+                "workload add writes numbers: leave --index and --documents out".to_owned()
+            }
+            _ if self.documents && self.value_bytes < DOCUMENT_BYTES_MIN => {
+                format!("a document has at least {DOCUMENT_BYTES_MIN} bytes: raise --value-bytes")
+            }
+            _ => return Ok(()),
+        };
+        Err(CommandError::BadInput(text))
+    }
+
+    pub(crate) fn tracking(&self) -> Wanted {
+        Wanted { feed: self.feed, index: self.index }
+    }
+
+    pub(crate) fn values(&self) -> Values {
+        let length = self.value_bytes as usize;
+        if self.documents { Values::Documents(length) } else { Values::Bytes(length) }
     }
 
     /// Returns the conflict policy that the table must have.
@@ -145,7 +186,7 @@ impl Parameters {
                 workers,
                 layout: self.layout(),
             },
-            value_bytes: self.value_bytes as usize,
+            values: self.values(),
             in_flight: part(self.in_flight.into()) as usize,
             limit,
             open_loop,
@@ -185,6 +226,9 @@ pub(crate) mod tests {
             api: Api::Quoit,
             endpoints: Vec::new(),
             policy: None,
+            feed: false,
+            index: false,
+            documents: false,
             table: "bench".to_owned(),
             keys: 1_000,
             distribution: Distribution::Zipfian,
@@ -256,6 +300,19 @@ pub(crate) mod tests {
                 "--policy latest",
             ),
             (Parameters { value_bytes: 16 << 20, in_flight: 100, ..parameters() }, "1 GiB"),
+            (Parameters { feed: true, ..dynamodb() }, "not for --api dynamodb"),
+            (
+                Parameters { index: true, policy: Some("latest".into()), ..parameters() },
+                "only register",
+            ),
+            (
+                Parameters { documents: true, workload: Workload::Add, ..parameters() },
+                "writes numbers",
+            ),
+            (
+                Parameters { documents: true, value_bytes: 27, ..parameters() },
+                "raise --value-bytes",
+            ),
             (Parameters { processes: 9, ..parameters() }, "fewer than --processes 9"),
             (
                 Parameters { processes: 2, operations: Some(1), ..parameters() },

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::arrivals::OpenLoop;
 use crate::keys::KeySpace;
+use crate::values::Values;
 use crate::workload::Workload;
 
 /// The plan of a run in one process.
@@ -11,7 +12,7 @@ use crate::workload::Workload;
 pub(crate) struct Plan {
     pub(crate) task: Task,
     pub(crate) keys: KeySpace,
-    pub(crate) value_bytes: usize,
+    pub(crate) values: Values,
     pub(crate) in_flight: usize,
     pub(crate) limit: Limit,
     /// The settings of an open loop; `None` in a closed loop.

@@ -7,6 +7,7 @@ use crate::document::ResultsDocument;
 use crate::parameters::Parameters;
 use crate::results::{OpenResults, Results, Summary};
 use crate::shares::Shares;
+use crate::tracking::Lag;
 
 /// Returns settings and results as one JSON object.
 pub(crate) fn json(parameters: &Parameters, results: &Results) -> Value {
@@ -59,6 +60,10 @@ pub(crate) fn render(results: &Results) -> String {
     }
     if let Some(clients) = results.clients.filter(|clients| clients.count > 1) {
         text.push_str(&render_clients(clients));
+    }
+    if let Some(Lag { max_ms, last_ms }) = results.lag {
+        let (max, last) = (count_text(max_ms), count_text(last_ms));
+        text.push_str(&format!("the lag was at most {max} ms, and {last} ms in the end\n"));
     }
     if let Some(open) = &results.open {
         text.push_str(&render_open(open));

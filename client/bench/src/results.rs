@@ -6,6 +6,7 @@ use hdrhistogram::Histogram;
 
 use crate::measured::{Measured, PackedHistogram, UnpackError, histogram};
 use crate::shares::Shares;
+use crate::tracking::Lag;
 use crate::workload::Kind;
 
 /// Name of the entry that combines all kinds of operations.
@@ -25,6 +26,8 @@ pub(crate) struct Results {
     pub(crate) open: Option<OpenResults>,
     /// Set in a closed loop. In an open loop, the slots take operations from a common backlog, so they are no clients.
     pub(crate) clients: Option<Shares>,
+    /// `None` unless the table has a feed or an index.
+    pub(crate) lag: Option<Lag>,
     pub(crate) interval_ms: u64,
     pub(crate) series: Vec<Interval>,
 }
@@ -127,6 +130,7 @@ impl Results {
             rounds_more: sum(|part| part.rounds_more),
             open,
             clients: if is_open { None } else { Shares::new(done_by_slot) },
+            lag: None,
             interval_ms,
             series: series(parts, interval_ms, seconds)?,
         })

@@ -208,12 +208,12 @@ async fn run_slot(shared: Arc<Shared>, clock: Clock, slot: usize) -> u64 {
     while let Some(begun) = next_start(&shared, clock).await {
         let (kind, operation) = match shared.plan.task {
             Task::Load => {
-                let bytes = shared.plan.value_bytes;
-                let operation = Operation::load(&shared.keys, begun.number, bytes, &mut random);
+                let values = shared.plan.values;
+                let operation = Operation::load(&shared.keys, begun.number, values, &mut random);
                 (Kind::Insert, operation)
             }
             Task::Workload(workload) => {
-                Operation::draw(workload, &shared.keys, shared.plan.value_bytes, &mut random)
+                Operation::draw(workload, &shared.keys, shared.plan.values, &mut random)
             }
         };
         // The value already exists here, so creating it does not count as latency in a closed loop.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::document::Environment;
 use crate::dynamodb::{Endpoints, ItemTable};
 use crate::parameters::Parameters;
+use crate::values::Values;
 
 /// The API by which the requests are sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
@@ -110,15 +111,17 @@ impl Store {
         }
     }
 
-    /// Whether the key has a value, and all its values have this length.
-    pub(crate) async fn has_value(&self, key: Key, bytes: usize) -> Result<bool, CommandError> {
+    /// Whether the key has a value, and all its values are of this kind.
+    pub(crate) async fn has_value(&self, key: Key, values: Values) -> Result<bool, CommandError> {
         match self {
             Self::Quoit(table) => {
                 let siblings = table.get(key).await?.siblings;
                 Ok(!siblings.is_empty()
-                    && siblings.iter().all(|value: &Value| value.bytes.len() == bytes))
+                    && siblings.iter().all(|value: &Value| values.includes(&value.bytes)))
             }
-            Self::Dynamodb(table) => Ok(table.value_bytes(&key).await? == Some(bytes)),
+            Self::Dynamodb(table) => {
+                Ok(table.value_bytes(&key).await?.map(Values::Bytes) == Some(values))
+            }
         }
     }
 }
@@ -132,7 +135,10 @@ async fn prepare_table(client: &Client, parameters: &Parameters) -> Result<Table
             let defaults = default_table_options(client.record().members.len());
             let options = TableOptions { policy: wanted, ..defaults };
             note(&format!("making the table {name} with N={}", options.replication));
-            client.create_table(name, options).await?;
+            match parameters.tracking().changes() {
+                changes if changes.is_empty() => client.create_table(name, options).await?,
+                changes => client.create_tracked_table(name, options, changes).await?,
+            };
             client.table(name).await?
         }
         other => other?,
@@ -151,5 +157,6 @@ async fn prepare_table(client: &Client, parameters: &Parameters) -> Result<Table
             quoit = command::client()
         )));
     }
+    parameters.tracking().turn_on(client, name).await?;
     Ok(table)
 }

@@ -101,7 +101,10 @@ def run(command: list[str], timeout: float | None = None, **variables: str) -> s
 class Cluster:
     """The nodes of `quoit up`. They stop, and their data is deleted, with `stack`."""
 
-    def __init__(self, stack: ExitStack, program: Path, data: Path, port: int) -> None:
+    def __init__(
+        self, stack: ExitStack, program: Path, data: Path, port: int, **variables: str
+    ) -> None:
+        self.variables = variables
         self.stack, self.program, self.port = stack, str(program), port
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=data)))
         self.nodes_folder = self.folder / "nodes"
@@ -120,7 +123,7 @@ class Cluster:
             stdout=log,
             stderr=log,
             text=True,
-            env=ENVIRONMENT,
+            env=ENVIRONMENT | self.variables,
         )
         self.stack.callback(stop, process)
         return process
@@ -220,6 +223,11 @@ class Cluster:
             time.sleep(POLL_SECONDS)
             if self.processor_seconds() - before < IDLE_CORES * POLL_SECONDS:
                 return
+
+    def reset_peak_memory(self) -> None:
+        """Lets the peak of each initial node begin again at its present memory."""
+        for folder, _ in self.nodes():
+            (folder / "clear_refs").write_text("5")
 
     def peak_memory_mib(self) -> int:
         """The greatest resident memory that one of the initial nodes has had."""

@@ -178,6 +178,63 @@ def api_calls(part: Part, _: Results) -> str:
     return table("call | median", rows)
 
 
+def tracked_rates(part: Part, _: Results) -> str:
+    sizes, untracked = part["sizes"], part["rows"][0]
+    rows = [
+        [
+            row["name"],
+            rate(row["per_second"]),
+            f"{row['per_second'] / untracked['per_second']:.2f}",
+            milliseconds(row["p99_us"]),
+            *(
+                f"{row['lag'][name]:,} ms" if row["lag"] else ""
+                for name in ("max_ms", "last_ms")
+            ),
+        ]
+        for row in part["rows"]
+    ]
+    headings = "the table has | puts/s | ratio | p99 | greatest lag | lag in the end"
+    return (
+        f"Profile `release`, {sizes['keys']:,} keys, 128 in flight, "
+        f"{sizes['warm_up']} s of warm-up, {sizes['seconds']} s measured. "
+        f"{failures(part['rows'])}\n\n"
+    ) + table(headings, rows)
+
+
+def watch(part: Part, _: Results) -> str:
+    names = {"put": "a put", "event": "from its acknowledgement to its event"}
+    rows = [
+        [
+            names[row["name"]],
+            milliseconds(row["p50_us"]),
+            milliseconds(row["p99_us"]),
+            f"{row['p50_us'] / part['rows'][0]['p50_us']:.1f}",
+        ]
+        for row in part["rows"]
+    ]
+    return (
+        f"Profile `release`, {part['sizes']['watch_puts']:,} puts into a `register` "
+        "table with a feed, one at a time.\n\n"
+    ) + table("time | p50 | p99 | ratio of p50", rows)
+
+
+def backfill(part: Part, _: Results) -> str:
+    rows = [
+        [
+            f"{row['keys']:,}",
+            f"{row['seconds']:.1f} s",
+            f"{row['memory_before_mib']:,} MiB",
+            f"{row['memory_mib']:,} MiB",
+        ]
+        for row in part["rows"]
+    ]
+    limit = part["sizes"]["backfill_memory_mib"]
+    headings = "items | until the index is active | memory of a node before | its peak"
+    return (
+        f"Profile `release`, one global index, `limits.memory_mib = {limit}`.\n\n"
+    ) + table(headings, rows)
+
+
 def plot(part: Part) -> str:
     """A bar for each store, grouped by whether the store syncs its writes."""
     left, width, step = 300, 400, 28
@@ -227,6 +284,9 @@ TABLES: dict[str, Callable[[Part, Results], str]] = {
     "peers": peers,
     "api-rates": api_rates,
     "api-calls": api_calls,
+    "tracked-rates": tracked_rates,
+    "watch": watch,
+    "backfill": backfill,
 }
 
 

@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 import dynamodb
+import tracking
 from cluster import Cluster, MeasurementError, run
 from results import Row, Sizes
 
@@ -47,9 +48,11 @@ class Setup:
     data: Path
     port: int
 
-    def cluster(self, stack: ExitStack, name: str = "release") -> Cluster:
+    def cluster(
+        self, stack: ExitStack, name: str = "release", **variables: str
+    ) -> Cluster:
         port = self.port + PORT_STEP * list(self.programs).index(name)
-        return Cluster(stack, self.programs[name], self.data, port)
+        return Cluster(stack, self.programs[name], self.data, port, **variables)
 
     def times(self) -> str:
         return f"--warm-up={self.sizes.warm_up} --seconds={self.sizes.seconds}"
@@ -192,6 +195,23 @@ def api_calls(setup: Setup) -> Iterator[Row]:
         yield from dynamodb.calls(stack, setup.cluster(stack), setup.sizes)
 
 
+def tracked_rates(setup: Setup) -> Iterator[Row]:
+    return tracking.rates(setup.cluster, setup.sizes)
+
+
+def watch(setup: Setup) -> Iterator[Row]:
+    with ExitStack() as stack:
+        yield from tracking.watch(setup.cluster(stack), setup.sizes)
+
+
+def backfill(setup: Setup) -> Iterator[Row]:
+    limit = str(setup.sizes.backfill_memory_mib)
+    for keys in setup.sizes.backfill_keys:
+        with ExitStack() as stack:
+            cluster = setup.cluster(stack, QUOIT_LIMITS_MEMORY_MIB=limit)
+            yield tracking.backfill(cluster, keys)
+
+
 PARTS: dict[str, Callable[[Setup], Iterator[Row]]] = {
     "quoit": quoit,
     "profiles": profiles,
@@ -199,4 +219,7 @@ PARTS: dict[str, Callable[[Setup], Iterator[Row]]] = {
     "peers": peers,
     "api-rates": api_rates,
     "api-calls": api_calls,
+    "tracked-rates": tracked_rates,
+    "watch": watch,
+    "backfill": backfill,
 }

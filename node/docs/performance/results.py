@@ -23,6 +23,11 @@ class Sizes:
     seconds: int = 8
     join_seconds_max: int = 60
     growth_keys: tuple[int, ...] = (100_000, 1_000_000)
+    watch_puts: int = 500
+    backfill_keys: tuple[int, ...] = (20_000, 200_000)
+    # Even the smaller backfill fills the caches of this limit. Otherwise the peaks
+    # would only show how full the caches are.
+    backfill_memory_mib: int = 128
     turn: int = 2
     turns: int = 18
     # Few keys, because Garage with syncs takes long to load them.
@@ -36,6 +41,7 @@ class Sizes:
             warm_up=self.warm_up * factor,
             seconds=self.seconds * factor,
             join_seconds_max=self.join_seconds_max * factor,
+            watch_puts=self.watch_puts * factor,
             turns=self.turns * factor,
             peer_warm_up=self.peer_warm_up * factor,
             peer_seconds=self.peer_seconds * factor,
@@ -48,6 +54,8 @@ TRIAL_SIZES = Sizes(
     seconds=1,
     join_seconds_max=5,
     growth_keys=(1_000, 3_000),
+    watch_puts=20,
+    backfill_keys=(200, 2_000),
     turn=1,
     turns=2,
     peer_keys=200,

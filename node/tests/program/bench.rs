@@ -114,6 +114,13 @@ fn every_workload_measures_its_kinds_of_operations() {
     up.fails("--workload a --in-flight 1 --processes 2", 2, "--processes 2");
     up.fails("--workload a --output /proc/nowhere", 3, "/proc/nowhere cannot be written");
 
+    let tracked = "--workload put --keys 20 --operations 40 --idempotent --feed --index --json";
+    let report: Value = serde_json::from_str(&up.run(tracked)).expect("JSON");
+    assert_eq!(report["table"], "bench-register-feed-index");
+    assert_eq!(done(&report["results"], "put"), 40, "{report}");
+    let report = up.run("watch --operations 5 --pause-ms 0 --json");
+    assert_eq!(serde_json::from_str::<Value>(&report).expect("JSON")["done"], 5, "{report}");
+
     // The DynamoDB API needs no client directory.
     up.client = scratch.path().join("nowhere");
     let [first, second] = [100, 101].map(|at| format!("http://127.0.0.1:{}", up.base_port + at));

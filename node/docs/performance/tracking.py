@@ -1,0 +1,58 @@
+"""Measures feeds and indexes: the cost for puts, the wait for events, and backfills."""
+
+import json
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import asdict
+
+from cluster import Cluster, Figures, run
+from results import Row, Sizes
+
+# The name of each row, and its options for `quoit bench`.
+KINDS = [("neither", ""), ("a feed", "--feed"), ("one global index", "--index")]
+DOCUMENTS = "--workload=put --table=documents --policy=register --documents"
+LOAD = "--load --operations=1 --idempotent"
+BACKFILL_TIMEOUT_SECONDS = 1800
+
+
+def rates(start: Callable[[ExitStack], Cluster], sizes: Sizes) -> Iterator[Row]:
+    """Measures each kind of table in a new cluster, without others' compactions."""
+    for name, tracking in KINDS:
+        options = f"{DOCUMENTS} --keys={sizes.keys} {tracking}"
+        with ExitStack() as stack:
+            cluster = start(stack)
+            # After the load, each put has an old value, and an old entry to delete.
+            cluster.bench(f"{options} {LOAD}")
+            cluster.wait_until_idle()
+            times = f"--warm-up={sizes.warm_up} --seconds={sizes.seconds}"
+            output = run(cluster.bench_command(f"{options} --in-flight=128 {times}"))
+        lag = json.loads(output)["results"]["lag"]
+        yield {"name": name, "lag": lag, **asdict(Figures.parse(output))}
+
+
+def watch(cluster: Cluster, sizes: Sizes) -> Iterator[Row]:
+    cluster.wait_until_idle()
+    puts = f"--operations={sizes.watch_puts}"
+    times = json.loads(run([*cluster.client, "--json", "bench", "watch", puts]))
+    for name in ("put", "event"):
+        own = times[f"{name}_us"]
+        yield {"name": name, "p50_us": own["p50"], "p99_us": own["p99"]}
+
+
+def backfill(cluster: Cluster, keys: int) -> Row:
+    """Creates a global index of a table that has this number of items."""
+    cluster.bench(f"{DOCUMENTS} --keys={keys} {LOAD}")
+    cluster.wait_until_idle()
+    cluster.reset_peak_memory()
+    before = cluster.peak_memory_mib()
+    began = time.monotonic()
+    # The command returns when the index is active.
+    index = ["index", "create", "documents", "by-user", "--partition=/user"]
+    run([*cluster.client, *index], BACKFILL_TIMEOUT_SECONDS)
+    return {
+        "keys": keys,
+        "seconds": round(time.monotonic() - began, 1),
+        "memory_before_mib": before,
+        "memory_mib": cluster.peak_memory_mib(),
+    }
