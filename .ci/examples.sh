@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the examples for `register` tables while each node in turn is killed, and checks that their counts are exact.
-# Then runs the examples for the DynamoDB endpoint, with the real SDKs.
+# The example `mirror` is killed too, and its copy must be exact. Then runs the examples for the DynamoDB endpoint, with the real SDKs.
 #
 # Usage: .ci/examples.sh [FOLDER]. FOLDER has the program `quoit` and the folder `examples`. Without it, they are built.
 set -euo pipefail
@@ -32,6 +32,42 @@ expect() {
     [ "$2" = "$3" ] || { echo "but it should be $2"; exit 1; }
 }
 
+# Starts the example `mirror`, after it has killed the one that runs.
+restart_mirror() {
+    [ -z "${mirror:-}" ] || { kill -9 "$mirror"; wait "$mirror" 2>/dev/null || [ $? = 137 ]; }
+    "$built/examples/mirror" "$QUOIT_CLIENT" mirrored "$scratch/mirror.db" >>"$scratch/mirror" &
+    mirror=$!
+}
+
+# Inserts, replaces and deletes items of the mirrored table for some seconds. Most keys are written once, so that a later
+# write does not hide a lost event. Writes may fail while a node is down: the copy must be exact anyway.
+change_mirrored() {
+    local bench=("$program" bench --workload put --table mirrored --keys 2000 --documents --value-bytes 40)
+    "${bench[@]}" --seed "$RANDOM" --rate 150 --warm-up 0 --seconds 2 >/dev/null 2>&1 &
+    for key in $("$program" keys mirrored --limit 10 2>/dev/null); do
+        "$program" delete mirrored "$key" >/dev/null 2>&1 || true
+    done
+    wait $!
+}
+
+# Waits until the example `mirror` has made this number of copies, and then until its file equals the table.
+expect_mirror() {
+    for _ in $(seq 600); do
+        [ "$(grep -c copied "$scratch/mirror")" -lt "$2" ] || break
+        sleep 0.1
+    done
+    expect "the mirror $1" exact "$(.ci/mirror.py "$program" mirrored "$scratch/mirror.db")"
+    expect "its copies of the whole table" "$2" "$(grep -c copied "$scratch/mirror")"
+}
+
+"$program" tables create mirrored --policy register --feed on >/dev/null
+: >"$scratch/mirror"
+change_mirrored & running=($!)
+sleep 1
+restart_mirror
+wait "${running[@]}"
+expect_mirror "that began during writes" 1
+
 # The first runs create the tables.
 example counter
 example seats
@@ -41,8 +77,13 @@ for node in n1 n2 n3; do
     ten_times seats & running+=($!)
     example leader & running+=($!)
     example leader & running+=($!)
+    change_mirrored & running+=($!)
     sleep 0.3
     kill -9 "$(process_of "$node")"
+    for _ in 1 2 3; do
+        sleep 0.4
+        restart_mirror
+    done
     for process in "${running[@]}"; do wait "$process"; done
     start_again "$node"
 done
@@ -51,6 +92,13 @@ expect "visits of 31 runs" 620 "$("$program" get counters visits)"
 expect "buyers with a seat" 93 "$(grep -c 'has the seat' "$scratch/seats")"
 expect "seats that are sold" 93 "$("$program" export --table seats 2>/dev/null | wc -l)"
 expect "tokens of the leaders" "1 2 3 4 5 6 7" "$(grep -oP 'with token \K[0-9]+' "$scratch/leader" | sort -n | xargs)"
+
+expect_mirror "after the kills" 1
+# The changes while the feed is off have no events.
+"$program" tables alter mirrored --feed off >/dev/null
+change_mirrored
+"$program" tables alter mirrored --feed on >/dev/null
+expect_mirror "after its feed has ended" 2
 
 endpoint="http://127.0.0.1:$((port + 100))"
 # Runs a program without the user's own settings for AWS and for proxies.
