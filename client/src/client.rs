@@ -357,7 +357,7 @@ impl Client {
         }
     }
 
-    async fn ask_node<R: Describe + Into<ClientRequest>>(
+    pub(crate) async fn ask_node<R: Describe + Into<ClientRequest>>(
         &self,
         node: NodeId,
         request: R,

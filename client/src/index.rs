@@ -116,7 +116,7 @@ impl Table {
                 found => return found,
             }
         }
-        self.index_in(&*client.refresh_record().await?, name)
+        self.index_in(&*client.newest_record().await?, name)
     }
 
     fn index_in(&self, record: &ClusterRecord, name: &str) -> Result<Index, IndexError> {

@@ -163,7 +163,7 @@ impl Definitions {
             let mut tables = view.tracked_tables();
             tables.retain(|it| it.is_changing() && names.contains(&it.table.name.as_str()));
             if tables.is_empty() {
-                return;
+                return client.wait_for_members(&view.record).await;
             }
             match tables.iter().find_map(|it| view.sweep_wait(&it.table.name)) {
                 Some(why)

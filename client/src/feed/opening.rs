@@ -36,6 +36,12 @@ impl Table {
             if self.plan(&record, filter.as_ref(), &start).is_err() {
                 record = Client::of_table(self).refresh_record().await?;
             }
+            // Another client may have been told that the feed is active, before the node that was asked has heard of it.
+            if let Err(WatchError::NotActive { .. } | WatchError::NoFeed { .. }) =
+                self.plan(&record, filter.as_ref(), &start)
+            {
+                record = Client::of_table(self).newest_record().await?;
+            }
             let plan = self.plan(&record, filter.as_ref(), &start)?;
             let pages = self.first_pages(&plan, filter.as_ref()).await;
             let is_in_doubt = match &pages {

@@ -56,6 +56,8 @@ quoit_ring::debug_as_sentence!(WaitError);
 impl Client {
     /// Waits until a feed or an index of a table is active, and reports the progress about twice a second. There is no deadline,
     /// because a sweep waits for replicas that are down. Drop the future to stop waiting.
+    ///
+    /// In the end it waits for up to 5 s until all reachable members know the new phase, so that other clients see it too.
     pub async fn wait_for(
         &self,
         table: &str,
@@ -68,6 +70,7 @@ impl Client {
             let dropped = || WaitError::Withdrawn(format!("the cluster has no table {table:?}"));
             let table = record.table(table).ok_or_else(dropped)?;
             let Some(phase) = open_phase(table, awaited).map_err(WaitError::Withdrawn)? else {
+                self.wait_for_members(&record).await;
                 return Ok(());
             };
             report(SweepProgress { phase, permille: self.sweep_permille(&record, table.id).await });
