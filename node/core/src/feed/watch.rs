@@ -16,6 +16,7 @@
 mod memory;
 mod read;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
@@ -138,6 +139,7 @@ impl Watches {
     pub(crate) fn on_read(&mut self, read: LaneRead, is_publisher: bool, turn: &mut Turn<'_>) {
         self.number += 1;
         let (id, lane) = (self.number, read.lane);
+        self.forget_if_discarded(lane, turn);
         self.lanes.entry(lane).or_insert_with(|| WatchedLane::new(read.log)).is_publisher =
             is_publisher;
         self.of_client.entry(read.client.0).or_default().insert(id);
@@ -155,6 +157,7 @@ impl Watches {
 
     /// This node has appended a batch.
     pub(crate) fn on_appended(&mut self, id: LaneId, state: &LaneState, turn: &mut Turn<'_>) {
+        self.forget_if_discarded(id, turn);
         let Some(lane) = self.lanes.get_mut(&id) else { return };
         lane.is_published_elsewhere = false;
         if lane.tail.as_ref().is_none_or(|tail| tail.sequence < state.sequence) {
@@ -167,6 +170,9 @@ impl Watches {
 
     pub(crate) fn on_answer(&mut self, number: u64, answer: OwnAnswer, turn: &mut Turn<'_>) {
         let OwnAnswer::Response(response) = answer else { unreachable!("watches give no tasks") };
+        if let Some(&lane) = self.state_reads.get(&number) {
+            self.forget_if_discarded(lane, turn);
+        }
         if let Some(lane) = self.state_reads.remove(&number) {
             self.on_state(lane, response, turn);
             self.tend(lane, turn);
@@ -238,6 +244,9 @@ impl Watches {
 
     fn on_batches(&mut self, id: u64, response: ClientResponse, turn: &mut Turn<'_>) {
         let Some(read) = self.reads.get_mut(&id) else { return };
+        if is_discarded(read.lane.table, read.log, turn) {
+            return self.answer_empty(id, LaneOutcome::Expired, turn);
+        }
         let page = match response {
             ClientResponse::Page(page) => page,
             failure => return self.answer(id, failure, turn),
@@ -257,6 +266,9 @@ impl Watches {
     fn resume(&mut self, id: u64, turn: &mut Turn<'_>) {
         let Some(read) = self.reads.get(&id) else { return };
         let (lane, log) = (read.lane, read.log);
+        if is_discarded(lane.table, log, turn) {
+            return self.answer_empty(id, LaneOutcome::Expired, turn);
+        }
         // The tail may have been forgotten during a long scan.
         self.lanes.entry(lane).or_insert_with(|| WatchedLane::new(log)).parked.remove(&id);
         self.advance(id, turn);
@@ -302,6 +314,7 @@ impl Watches {
 
     /// Reads the state of a lane if that is due, sets the lane's timer, or forgets the lane.
     fn tend(&mut self, id: LaneId, turn: &mut Turn<'_>) {
+        self.forget_if_discarded(id, turn);
         let (now, Some(lane)) = (turn.instant(), self.lanes.get_mut(&id)) else { return };
         if let Some(at) = lane.timer.take() {
             self.timers.remove(&(at, Timer::Lane(id)));
@@ -325,6 +338,28 @@ impl Watches {
             self.queued_lanes.push_back(id);
             self.read_states(turn);
         }
+    }
+
+    /// Forgets a lane and ends its reads if its table has got a new log, in which the lane begins anew.
+    fn forget_if_discarded(&mut self, id: LaneId, turn: &mut Turn<'_>) {
+        let Entry::Occupied(entry) = self.lanes.entry(id) else { return };
+        if !is_discarded(id.table, entry.get().log, turn) {
+            return;
+        }
+        if let Some(at) = entry.remove().timer {
+            self.timers.remove(&(at, Timer::Lane(id)));
+        }
+        let reads = self.reads.iter().filter(|(_, read)| read.lane == id);
+        for read in Vec::from_iter(reads.map(|(number, _)| *number)) {
+            self.answer_empty(read, LaneOutcome::Expired, turn);
+        }
+        self.queued_lanes.retain(|lane| *lane != id);
+        // The answer is then ignored, like that to the scan of a read that has ended.
+        self.state_reads.retain(|_, lane| *lane != id);
+        if self.lanes.is_empty() {
+            self.batches = RecentBatches::default();
+        }
+        self.read_states(turn);
     }
 
     fn read_states(&mut self, turn: &mut Turn<'_>) {
@@ -407,6 +442,13 @@ impl WatchedLane {
 fn ended_feed(table: TableId, turn: &Turn<'_>) -> Option<FeedId> {
     let tracking = turn.cluster.consensus.current()?.table_by_id(table)?.tracking.as_ref()?;
     tracking.feeds.iter().rfind(|feed| feed.phase == Phase::Ended).map(|feed| feed.id)
+}
+
+/// Whether a table has another log than this one now, because its events were discarded.
+fn is_discarded(table: TableId, log: TableId, turn: &Turn<'_>) -> bool {
+    let Ok(record) = turn.cluster.record() else { return false };
+    let tracking = record.table_by_id(table).and_then(|table| table.tracking.as_ref());
+    tracking.is_some_and(|tracking| tracking.log != log)
 }
 
 fn damaged() -> Failure {

@@ -136,6 +136,28 @@ fn a_node_with_an_outdated_tail_reads_the_state_before_it_refuses_a_number() {
 }
 
 #[test]
+fn discarded_events_end_their_reads_and_the_next_feed_is_read_at_once() {
+    let mut it = Tracked::new(11, vec![feed(1)]);
+    it.write_apart(0..3);
+    let (nodes, read) = (it.publishers_in_order(), waiting(it.lane_read(LanePosition::Number(4))));
+    let parked = it.send_read(nodes[0], read);
+    // This node keeps the tail, and has no reason to read the state again.
+    assert_eq!(it.read_page(nodes[1], it.lane_read(LanePosition::End)).first, 4);
+    for change in [TrackingChange::DiscardEvents, feed(1)] {
+        let (name, since) = ("t".to_owned(), it.world.record(node(1)).epoch);
+        let change = TableChange::Track { name, tracking: vec![change], since };
+        let request = it.world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
+        assert!(matches!(it.world.wait(request), ClientResponse::Record(_)));
+        it.world.run_ms(2_000);
+    }
+    assert_eq!(it.lane_page(parked).map(|page| page.outcome), Ok(LaneOutcome::Expired));
+    it.write_apart(3..4);
+    for at in nodes {
+        assert_eq!(numbers(&it.read_page(at, it.lane_read(LanePosition::Oldest))), [1]);
+    }
+}
+
+#[test]
 fn a_publisher_that_is_cut_off_sends_its_readers_to_other_nodes() {
     let mut it = Tracked::new(5, vec![feed(1)]);
     let (nodes, read) = (it.publishers_in_order(), waiting(it.lane_read(LanePosition::Number(1))));
