@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use crate::cluster::ClusterClient;
 use crate::sizes::RecentSizes;
 use crate::{
-    Authentication, BodyMemory, Caller, GatewaySettings, Host, HttpRequest, Refusal, Requester,
-    TraceParent,
+    Authentication, BodyMemory, Caller, EventMemory, GatewaySettings, Host, HttpRequest, Refusal,
+    Requester, TraceParent,
 };
 
 /// Maximum number of watches of feeds, if the limit on connections allows as many.
@@ -28,6 +28,7 @@ pub struct Gateway {
     watches: Arc<Semaphore>,
     watches_max: usize,
     shared_reads: SharedReads,
+    event_memory: EventMemory,
     stop: watch::Receiver<bool>,
     pub(crate) body_memory: BodyMemory,
     pub(crate) sizes: Arc<RecentSizes>,
@@ -51,6 +52,7 @@ impl Gateway {
             watches: Arc::new(Semaphore::new(watches_max)),
             watches_max,
             shared_reads: SharedReads::default(),
+            event_memory: EventMemory::new(),
             stop,
             body_memory: BodyMemory::new(),
             sizes: Arc::default(),
@@ -101,6 +103,11 @@ impl Gateway {
     /// The requests that all watches of this gateway share.
     pub fn shared_reads(&self) -> &SharedReads {
         &self.shared_reads
+    }
+
+    /// The memory that all watches of this gateway share for large events.
+    pub fn event_memory(&self) -> &EventMemory {
+        &self.event_memory
     }
 
     /// Completes when answers without an end of their own must end: the server stops, or the tables that were given out so far

@@ -9,7 +9,7 @@
 //!    of the cluster does.
 //!
 //! Memory is limited before it is used: by the number of connections, by the number of requests in progress
-//! ([`Gateway::admit`]), and by the size of request bodies ([`BodyMemory`]).
+//! ([`Gateway::admit`]), by the size of request bodies ([`BodyMemory`]), and by that of large events ([`EventMemory`]).
 //!
 //! **Absent by design:** the node's core and its drivers, of which the gateway knows only [`Host`]; and the format of
 //! errors, since each endpoint converts a [`Refusal`] into an answer of its own kind.
@@ -20,6 +20,7 @@ mod body;
 mod cluster;
 mod connections;
 mod endpoint;
+mod event_memory;
 mod gateway;
 mod host;
 mod log_target;
@@ -40,6 +41,7 @@ pub use authentication::{Authentication, AuthenticationError, Caller};
 pub use body::{BodyMemory, WholeBody, discard_body};
 pub use cluster::{GatewayIdentity, client_builder};
 pub use endpoint::{Endpoint, HttpRequest};
+pub use event_memory::{EventMemory, EventRoom};
 pub use gateway::Gateway;
 pub use host::{
     ActionOutcome, AuditedAction, FinishedOperation, FinishedRequest, Health, Host, TracedCall,

@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::fmt::Write;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use hyper::body::Frame;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue};
 use quoit_admin::Notation;
 use quoit_client::feed::{Event, Scope, Start, Watch, WatchError};
-use quoit_gateway::{Caller, Gateway, HttpRequest, Need, Requester, holding};
+use quoit_gateway::{Caller, EventRoom, Gateway, HttpRequest, Need, Requester, holding};
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -34,6 +35,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const RECONNECT_MS: u64 = 1_000;
 /// Size from which on the messages of events that have arrived together are sent.
 const CHUNK_BYTES: usize = 32 << 10;
+/// By how much JSON enlarges a value at most: a control character becomes `\u0000`.
+const TEXT_GROWTH_MAX: usize = 6;
 /// Size of the events that one watch reads ahead.
 const READ_AHEAD_BYTES: usize = 512 << 10;
 /// How long a client may take no chunk before its watch frees the events that it has read ahead.
@@ -120,28 +123,73 @@ fn event_stream(mut chunks: mpsc::Receiver<Bytes>) -> Response {
     response
 }
 
+/// The size of an event's key and values.
+fn size_bytes(event: &Event) -> usize {
+    let values = event.old.iter().chain(&event.new);
+    event.key.size_bytes() + values.map(|value| value.bytes.len()).sum::<usize>()
+}
+
+/// Whether the text of an event counts against the memory that all watches share.
+fn is_large(event: &Event) -> bool {
+    size_bytes(event) > CHUNK_BYTES
+}
+
 impl Sending {
     async fn run(mut self, sender: &mpsc::Sender<Bytes>) {
         // The first message has an id, so a browser that reconnects before the first event does not begin at a later `now`.
-        let mut chunk = format!("retry: {RECONNECT_MS}\n");
-        self.put_message(&mut chunk, Some("progress"), &json!({}));
+        let mut first = format!("retry: {RECONNECT_MS}\n");
+        self.put_message(&mut first, Some("progress"), &json!({}));
         let (mut progress_at, mut goes_on) = (Instant::now() + PROGRESS_INTERVAL, true);
-        while sender.send(chunk.into()).await.is_ok() && goes_on {
+        let (mut chunk, mut held) = (Bytes::from(first), None);
+        while sender.send(chunk).await.is_ok() && goes_on {
             if timeout(STALL, sender.reserve()).await.is_err() {
                 self.watch.pause();
                 drop(sender.reserve().await);
             }
-            let next = timeout_at(progress_at, self.watch.next()).await.ok();
-            if next.is_none() {
-                progress_at = Instant::now() + PROGRESS_INTERVAL;
-            }
-            (chunk, goes_on) = self.chunk(next);
+            let next = match held.take() {
+                Some(event) => Some(Ok(event)),
+                None => timeout_at(progress_at, self.watch.next()).await.ok(),
+            };
+            let room = match &next {
+                Some(Ok(event)) => self.room_for(event).await,
+                Some(Err(_)) => None,
+                None => {
+                    progress_at = Instant::now() + PROGRESS_INTERVAL;
+                    None
+                }
+            };
+            let text;
+            (text, goes_on) = self.chunk(next, &mut held);
+            chunk = match room {
+                Some(room) => room.fill(text),
+                None => text.into(),
+            };
         }
+    }
+
+    /// Waits for the memory for the text of an event; `None` if the event is small.
+    async fn room_for(&mut self, event: &Event) -> Option<EventRoom> {
+        if !is_large(event) {
+            return None;
+        }
+        let bytes = size_bytes(event).saturating_mul(TEXT_GROWTH_MAX) + CHUNK_BYTES;
+        let mut room = pin!(self.gateway.event_memory().reserve(bytes));
+        if let Ok(room) = timeout(STALL, &mut room).await {
+            return Some(room);
+        }
+        self.watch.pause();
+        Some(room.await)
     }
 
     /// The messages for a result of the watch and for those that have arrived with it, and whether the watch goes on. `None`
     /// stands for the time of a `progress`.
-    fn chunk(&mut self, mut next: Option<Result<Event, WatchError>>) -> (String, bool) {
+    ///
+    /// A large event needs room first. So one that has arrived with the result is put into `held`, and must begin the next chunk.
+    fn chunk(
+        &mut self,
+        mut next: Option<Result<Event, WatchError>>,
+        held: &mut Option<Event>,
+    ) -> (String, bool) {
         let mut chunk = String::new();
         if let Err(problem) = self.check_rights() {
             // Without an id, because the cursor has passed an event that is not sent.
@@ -156,6 +204,7 @@ impl Sending {
         while let Some(Ok(event)) = &next {
             self.put_message(&mut chunk, None, &self.notation.event_json(event));
             next = (chunk.len() < CHUNK_BYTES).then(|| self.watch.next().now_or_never()).flatten();
+            *held = next.take_if(|it| it.as_ref().is_ok_and(is_large)).and_then(Result::ok);
         }
         let Some(Err(error)) = next else { return (chunk, true) };
         let goes_on = error.is_transient();
