@@ -307,7 +307,8 @@ fn render(view: &ClusterView) -> String {
             bytes,
         ]);
     }
-    grid.render() + &schemas::render(&view.record.tables) + &feeds::render(&view.record.tables)
+    let tables = &view.record.tables;
+    grid.render() + &schemas::render(tables) + &feeds::render(tables, &sizes)
 }
 
 fn list_json(view: &ClusterView) -> Value {
@@ -315,6 +316,10 @@ fn list_json(view: &ClusterView) -> Value {
     let tables = view.record.tables.iter().map(|table| {
         let mut object = table_json(table);
         put_size(&mut object, sizes.get(table.id).unwrap_or_default());
+        if table.is_tracked() {
+            object["tracking_bytes_estimate"] =
+                sizes.of_tracking(table).map(|size| size.bytes()).into();
+        }
         object
     });
     json!({

@@ -1,9 +1,9 @@
 //! The parts of `quoit tables` for feeds.
 
 use clap::{Args, ValueEnum};
-use quoit_admin::{count_of, stored_name};
-use quoit_client::Client;
+use quoit_admin::{bytes_text, count_of, stored_name};
 use quoit_client::tracking::{Awaited, FeedOptions, LaneCount, SweepProgress, TrackingChange};
+use quoit_client::{Client, TableSizes};
 use quoit_ring::Table;
 
 use crate::duration::{TimeToLive, compact};
@@ -92,11 +92,11 @@ pub(super) fn feed_text(table: &Table) -> Option<String> {
 }
 
 /// The feeds and indexes of tables as a table of their own, after an empty line; empty if no table has any.
-pub(super) fn render(tables: &[Table]) -> String {
+pub(super) fn render(tables: &[Table], sizes: &TableSizes) -> String {
     if !tables.iter().any(Table::is_tracked) {
         return String::new();
     }
-    let mut grid = Grid::new(&["TABLE", "FEED", "LANES", "RETENTION", "INDEXES"], &[2]);
+    let mut grid = Grid::new(&["TABLE", "FEED", "LANES", "RETENTION", "BYTES", "INDEXES"], &[2, 4]);
     for table in tables.iter().filter(|table| table.is_tracked()) {
         let indexes = table.indexes().iter();
         let indexes: Vec<String> =
@@ -106,6 +106,7 @@ pub(super) fn render(tables: &[Table]) -> String {
             table.feed().map(|feed| feed.phase.to_string()),
             table.tracking.as_ref().map(|tracking| tracking.lanes.get().to_string()),
             table.feed().map(|feed| compact(feed.retention_ms)),
+            sizes.of_tracking(table).map(|size| bytes_text(size.bytes())),
             Some(indexes.join(", ")).filter(|text| !text.is_empty()),
         ];
         grid.row(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
