@@ -88,6 +88,21 @@ impl Sdk<'_> {
         }
     }
 
+    /// Like [`Sdk::until`], until each of the nodes has given a wanted output.
+    async fn until_all(
+        &self,
+        operation: &str,
+        input: Value,
+        is_wanted: impl Fn(&Value) -> bool,
+    ) -> Value {
+        let in_a_row = Cell::new(0);
+        let are_all_wanted = |output: &Value| {
+            in_a_row.set(if is_wanted(output) { in_a_row.get() + 1 } else { 0 });
+            in_a_row.get() == 3
+        };
+        self.until(operation, input, are_all_wanted).await
+    }
+
     /// The error of an operation that must be refused.
     async fn refused(&self, operation: &str, input: Value) -> String {
         let answer = self.send(self.next_node(), operation, input.to_string(), &[]).await;

@@ -37,6 +37,26 @@ async fn indexes_are_created_queried_verified_and_dropped() {
 /// Runs a command whose words have no blanks, checks its exit code, and returns its output and then its messages.
 #[track_caller]
 fn quoit(nodes: &Nodes, words: &str, code: i32) -> String {
+    let (ended, text) = run(nodes, words);
+    assert_eq!(ended, Some(code), "{words}: {text}");
+    text
+}
+
+/// Repeats a query until it succeeds with the wanted text, because an index may lag. Returns that text.
+#[track_caller]
+fn query_until(nodes: &Nodes, words: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+    let began = std::time::Instant::now();
+    loop {
+        let (code, text) = run(nodes, &format!("index query {words}"));
+        if code == Some(0) && is_wanted(&text) {
+            return text;
+        }
+        assert!(began.elapsed() < LIMIT, "{words}: {code:?}: {text}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn run(nodes: &Nodes, words: &str) -> (Option<i32>, String) {
     let mut command = Command::new(PROGRAM);
     command
         .arg("--client")
@@ -44,8 +64,7 @@ fn quoit(nodes: &Nodes, words: &str, code: i32) -> String {
         .args(["--timeout-ms", "60000"]);
     let output = command.args(words.split(' ')).output().expect("it runs");
     let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
-    assert_eq!(output.status.code(), Some(code), "{words}: {text}");
-    text
+    (output.status.code(), text)
 }
 
 async fn check_definitions(nodes: &Nodes) {
@@ -86,12 +105,13 @@ fn check_commands(nodes: &Nodes) {
     }
     assert!(quoit(nodes, "index list", 0).contains("(local)"));
     let latest =
-        quoit(nodes, "index query orders by-day o --descending --limit 2 --to 20 --sort-type N", 0);
+        query_until(nodes, "orders by-day o --descending --limit 2 --to 20 --sort-type N", |_| {
+            true
+        });
     assert_eq!(latest, "o\t3\t{\"day\":15}\no\t2\t{\"day\":10}\n2 items\n");
-    assert!(quoit(nodes, "index query orders by-user 42", 0).contains("add --type N"));
-    let row: Value =
-        serde_json::from_str(&quoit(nodes, "index query orders by-user 42.0 --type N --json", 0))
-            .expect("one line");
+    let row = query_until(nodes, "orders by-user 42.0 --type N --json", |text| !text.is_empty());
+    let row: Value = serde_json::from_str(&row).expect("one line");
+    query_until(nodes, "orders by-user 42", |text| text.contains("add --type N"));
     assert!(row["sort"] == "1" && row["lag_ms"].is_u64(), "{row}");
     for index in ["by-user", "by-day"] {
         let verified = quoit(nodes, &format!("index verify orders {index}"), 0);
@@ -143,7 +163,7 @@ fn check_schema(nodes: &Nodes) {
     quoit(nodes, r#"put items a {"size":{"N":"7"},"note":{"S":"n"}}"#, 0);
     assert!(quoit(nodes, "index create items by-size --partition /size", 2).contains("id:S"));
     quoit(nodes, "index create items by-size --partition size:N --keys-only", 0);
-    let found = quoit(nodes, "index query items by-size 7.0", 0);
+    let found = query_until(nodes, "items by-size 7.0", |text| text.contains("1 item"));
     assert!(
         found.starts_with("a\t\t{\"id\":{\"S\":\"a\"},\"size\":{\"N\":\"7\"}}\n1 item; lag"),
         "{found}"

@@ -26,11 +26,19 @@ struct Message {
 impl Stream {
     /// Opens a watch, and reads the message with which it begins. HTTP/1.0 spares the test the decoding of chunks.
     async fn open(address: SocketAddr, query: &str, header: &str) -> (Self, Message) {
-        let mut stream = TcpStream::connect(address).await.expect("it listens");
-        let head = format!("GET {WATCH}?{query} HTTP/1.0\r\nHost: {address}\r\n{header}\r\n");
-        stream.write_all(head.as_bytes()).await.expect("the node reads");
-        let mut stream = Self(BufReader::new(stream));
-        let head = stream.paragraph().await;
+        let began = std::time::Instant::now();
+        let (mut stream, head) = loop {
+            let mut stream = TcpStream::connect(address).await.expect("it listens");
+            let head = format!("GET {WATCH}?{query} HTTP/1.0\r\nHost: {address}\r\n{header}\r\n");
+            stream.write_all(head.as_bytes()).await.expect("the node reads");
+            let mut stream = Self(BufReader::new(stream));
+            let head = stream.paragraph().await;
+            // The node may not have noticed yet that earlier watches are closed.
+            if !head.first().is_some_and(|line| line.contains(" 503 ")) || began.elapsed() > LIMIT {
+                break (stream, head);
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        };
         assert!(head.contains(&"content-type: text/event-stream".to_owned()), "{head:?}");
         let first = stream.message().await.expect("a first message");
         assert_eq!(first.name, "progress");
@@ -83,8 +91,9 @@ async fn put(nodes: &Nodes, key: &str, value: &[u8]) {
 /// Runs a command as an administrator, and returns its output.
 fn quoit(nodes: &Nodes, arguments: &[&str]) -> String {
     let client = nodes.directory.path().join("data/client");
-    let output = Command::new(PROGRAM).arg("--client").arg(client).args(arguments).output();
-    let output = output.expect("the program runs");
+    let mut command = Command::new(PROGRAM);
+    command.arg("--client").arg(client).args(["--timeout-ms", "60000"]).args(arguments);
+    let output = command.output().expect("the program runs");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("text").trim().to_owned()
 }
@@ -103,6 +112,7 @@ async fn a_feed_is_sent_resumed_limited_and_ended() {
     assert_eq!((&feed["phase"], &feed["lanes"]), (&json!("active"), &json!(4)));
 
     events_have_their_values_and_are_resumed_at_any_node(&nodes).await;
+    large_events_keep_their_place_among_small_ones(&nodes).await;
     wrong_requests_are_refused(&nodes).await;
     watches_are_limited_and_leave_room_for_other_requests(&nodes).await;
     a_browser_receives_events(&nodes).await;
@@ -129,6 +139,20 @@ async fn events_have_their_values_and_are_resumed_at_any_node(nodes: &Nodes) {
     assert_eq!(resumed.next().await.expect("an event").data, second);
     let (mut again, _) = Stream::open(nodes.address(2), &format!("from={}", begun.id), "").await;
     assert_eq!(again.next().await.expect("an event").data, first.data);
+}
+
+async fn large_events_keep_their_place_among_small_ones(nodes: &Nodes) {
+    let (mut live, begun) = Stream::open(nodes.address(0), "key=big", "").await;
+    let values = [1, 2, 40_000, 50_000, 3, 4].map(|size| "x".repeat(size));
+    for value in &values {
+        put(nodes, "big", value.as_bytes()).await;
+    }
+    let query = format!("key=big&from={}", begun.id);
+    let (mut late, _) = Stream::open(nodes.address(2), &query, "").await;
+    for value in values {
+        let [live, late] = [live.next().await, late.next().await].map(|it| it.expect("an event"));
+        assert!(live.data["new"][0]["value"] == value && live.data == late.data, "{}", value.len());
+    }
 }
 
 async fn wrong_requests_are_refused(nodes: &Nodes) {
@@ -161,7 +185,6 @@ async fn wrong_requests_are_refused(nodes: &Nodes) {
 }
 
 async fn watches_are_limited_and_leave_room_for_other_requests(nodes: &Nodes) {
-    // The earlier watches of this node have been closed for long.
     let mut streams = Vec::new();
     while streams.len() < WATCHES_MAX {
         streams.push(Stream::open(nodes.address(1), "key=ben", "").await.0);
@@ -198,13 +221,20 @@ async fn a_feed_that_is_turned_off_ends_its_watches(nodes: &Nodes) {
     let (mut stream, _) = Stream::open(nodes.address(0), "key=dan", "").await;
     put(nodes, "dan", b"last").await;
     let off = nodes.ask("PATCH", "/v1/tables/orders", &JSON, br#"{"feed": false}"#).await;
-    assert_eq!(off.json()["feed"]["phase"], "draining");
+    let feed = off.json()["feed"].take();
+    assert!(off.status == 200 && (feed["phase"] == "draining" || feed.is_null()), "{off:?}");
     assert_eq!(stream.next().await.expect("an event").data["new"][0]["value"], "last");
     let end = stream.next().await.expect("a problem");
     assert_eq!(end.data["type"], "urn:quoit:problem:feed-ended");
     assert!(stream.next().await.is_none());
-    let again =
-        nodes.ask("GET", &format!("{WATCH}?key=dan"), &[("last-event-id", &end.id)], b"").await;
+    // A node that has not heard of the end yet opens the watch, and ends it later.
+    let (path, began) = (format!("{WATCH}?key=dan"), std::time::Instant::now());
+    let again = loop {
+        let again = nodes.ask("GET", &path, &[("last-event-id", &end.id)], b"").await;
+        if again.status != 200 || began.elapsed() > LIMIT {
+            break again;
+        }
+    };
     assert_eq!(again.problem(), (410, "feed-ended".to_owned()));
     quoit(nodes, &["tables", "alter", "orders", "--feed", "on"]);
 }

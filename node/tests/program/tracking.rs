@@ -114,12 +114,17 @@ fn check_events(up: &Up, table: &str) {
 }
 
 fn check_status_and_audit(up: &Up) {
-    let status = up.json(&["status"]);
-    let orders = &status["tracked_tables"][0];
-    assert!(
-        orders["lag_ms"].is_u64() && orders["feed"]["bytes_estimate"].as_u64() > Some(5_000),
-        "{orders}"
-    );
+    let began = Instant::now();
+    loop {
+        let orders = up.json(&["status"])["tracked_tables"][0].take();
+        let listed = up.json(&["tables"])["tables"][0].take();
+        let sizes = [&orders["feed"]["bytes_estimate"], &listed["tracking_bytes_estimate"]];
+        if orders["lag_ms"].is_u64() && sizes.iter().all(|it| it.as_u64() > Some(5_000)) {
+            break;
+        }
+        assert!(began.elapsed() < LIMIT, "{orders} {listed}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
     assert!(up.run(&["status"]).contains("active  1 active\n"));
     assert_eq!(up.json(&["top"])["nodes"][0]["live_keys"], KEYS + 1);
     up.run(&["snapshot", "create", "s"]);

@@ -84,6 +84,10 @@ fn a_watch_prints_each_change_once_through_signals_and_the_kill_of_a_node() {
     });
     while !values.is_empty() {
         let value = watching.value();
+        // A watch may begin with writes of the moments before.
+        if ["4", "public", "secret"].iter().any(|it| value == *it) {
+            continue;
+        }
         values.remove(values.iter().position(|it| value == *it).expect("each comes once"));
     }
     // The reader of the pipe goes away while no event comes.

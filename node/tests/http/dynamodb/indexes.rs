@@ -70,7 +70,7 @@ pub(super) async fn are_read_like_tables(sdk: &Sdk<'_>) {
     put_all(sdk, TABLE, &scores()).await;
     // This item is in neither index.
     sdk.put(TABLE, part_of(&score("ann", 7), &["id", "day", "game"])).await;
-    sdk.until("Query", query("by-points", "", json!({})), |page| page["Count"] == 12).await;
+    sdk.until_all("Query", query("by-points", "", json!({})), |page| page["Count"] == 12).await;
 
     check_global_queries(sdk).await;
     check_local_queries(sdk).await;
@@ -257,19 +257,23 @@ pub(super) async fn are_added_to_tables_with_items_by_any_client(sdk: &Sdk<'_>) 
         indexes.len() == 3
             && indexes.iter().all(|it| it["IndexStatus"] == "ACTIVE" && it["Backfilling"].is_null())
     };
-    let table = sdk.until("DescribeTable", json!({ "TableName": TABLE }), are_active).await;
+    let table = sdk.until_all("DescribeTable", json!({ "TableName": TABLE }), are_active).await;
     let native = &table["Table"]["GlobalSecondaryIndexes"][2];
     assert_eq!(
         &with(native.clone(), index("by-day", &["day"], json!({ "ProjectionType": "ALL" }))),
         native
     );
     for (name, limit, count) in [("by-note", 1, 13), ("by-day", 100, 14)] {
-        let scan = json!({ "TableName": TABLE, "IndexName": name, "Limit": limit });
+        let whole = json!({ "TableName": TABLE, "IndexName": name });
+        sdk.until_all("Scan", whole.clone(), |page| page["Count"] == count).await;
+        let scan = with(whole, json!({ "Limit": limit }));
         assert_eq!(all_pages(sdk, "Scan", scan).await.concat().len(), count, "{name}");
     }
 
     let deletion = json!({ "TableName": TABLE, "GlobalSecondaryIndexUpdates": [{ "Delete": { "IndexName": "by-day" } }] });
     sdk.done("UpdateTable", deletion).await;
+    let is_gone = |it: &Value| it["Table"]["GlobalSecondaryIndexes"][2].is_null();
+    sdk.until_all("DescribeTable", json!({ "TableName": TABLE }), is_gone).await;
     let error = sdk.refused("Scan", json!({ "TableName": TABLE, "IndexName": "by-day" })).await;
     assert!(error.ends_with("does not have the specified index: by-day"), "{error}");
     sdk.done("DeleteTable", json!({ "TableName": TABLE })).await;
