@@ -66,13 +66,13 @@ impl Table {
         let wait_ms =
             u32::try_from(wait.as_millis()).unwrap_or(u32::MAX).min(ReadLane::WAIT_MS_MAX);
         let request = ReadLane::new(self.definition.id, feed, lane, LanePosition::Number(from));
-        let page = self.lane_page(ReadLane { limit, wait_ms, ..request }).await?;
+        let page = self.checked_lane_page(ReadLane { limit, wait_ms, ..request }).await?;
         let events = page.events.into_iter().map(|(number, it)| Event::new(lane, number, it));
         let has_ended = page.outcome == LaneOutcome::Ended;
         Ok(LaneEvents { events: events.collect(), next: page.next, has_ended })
     }
 
-    /// Like [`Table::lane_page`], but repeats the request until its failures have lasted for `patience`.
+    /// Like [`Table::checked_lane_page`], but repeats the request until its failures have lasted for `patience`.
     pub(super) async fn lane_page_patiently(
         &self,
         request: ReadLane,
@@ -80,13 +80,7 @@ impl Table {
     ) -> Result<LanePage, WatchError> {
         let (mut failing_since, mut pause) = (None, PAUSE_MIN);
         loop {
-            let page = match self.lane_page(request.clone()).await {
-                Ok(page) if page.outcome == LaneOutcome::Ended => {
-                    self.check_end(request.feed, page).await
-                }
-                result => result,
-            };
-            match page {
+            match self.checked_lane_page(request.clone()).await {
                 Err(error)
                     if error.is_transient()
                         && failing_since.get_or_insert_with(Instant::now).elapsed() < patience =>
@@ -100,8 +94,13 @@ impl Table {
         }
     }
 
-    /// Checks the last page of a lane. If a loss of data has ended the feed, the page must not tell a watch that it has all events.
-    async fn check_end(&self, feed: FeedId, page: LanePage) -> Result<LanePage, WatchError> {
+    /// Reads a page. If a loss of data has ended the feed, the last page must not tell a reader that it has all events.
+    async fn checked_lane_page(&self, request: ReadLane) -> Result<LanePage, WatchError> {
+        let feed = request.feed;
+        let page = self.lane_page(request).await?;
+        if page.outcome != LaneOutcome::Ended {
+            return Ok(page);
+        }
         let mut record = self.driver.record();
         if record.epoch < page.epoch {
             record = Client::of_table(self).refresh_record().await?;
