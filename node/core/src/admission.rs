@@ -151,6 +151,11 @@ fn stored_key_of(routing: Routing, key: &Key, cluster: &Cluster) -> Result<Store
             ),
         ));
     }
+    held_key_of(routing, key, cluster)
+}
+
+/// Like [`stored_key_of`], for a key that a background job has found. It may have been written under a higher limit.
+fn held_key_of(routing: Routing, key: &Key, cluster: &Cluster) -> Result<StoredKey, Failure> {
     let record = cluster.record()?;
     let token = record.token(&key.partition);
     if record.vnodes.vnode_of(token) != routing.vnode {
@@ -180,13 +185,14 @@ pub(crate) fn admit_get(
     let level = level_of(get.head.level.unwrap_or(options.read_level), &options);
     let tally_of = if origin.is_for_states() { strict_tally } else { tally_of };
     let tally = tally_of(routing, &options, level, turn.cluster)?;
+    let key_of = if let Origin::Own { .. } = origin { held_key_of } else { stored_key_of };
     Ok(ReadParts {
         id,
         origin,
         deadline,
         routing,
         policy: options.policy,
-        stored_key: stored_key_of(routing, &get.key, turn.cluster)?,
+        stored_key: key_of(routing, &get.key, turn.cluster)?,
         key: get.key,
         at_least: context::of_session(get.at_least)?,
         rebuild_required: rebuild_required(routing, turn.cluster)?,
@@ -223,15 +229,35 @@ pub(crate) fn admit_rebuild(
     Ok(parts)
 }
 
-/// Determines the routing of a write or a change.
+/// Determines the routing of a write.
 pub(crate) fn route_write(
     head: &Head,
     key: &Key,
     turn: &mut Turn<'_>,
 ) -> Result<RoutedWrite, Failure> {
+    route(head, key, false, turn)
+}
+
+/// Determines the routing of a request for the coordinator of a key.
+pub(crate) fn route_message(
+    message: &KeyMessage,
+    turn: &mut Turn<'_>,
+) -> Result<RoutedWrite, Failure> {
+    route(message.head(), message.key(), matches!(message, KeyMessage::Task(_)), turn)
+}
+
+fn route(
+    head: &Head,
+    key: &Key,
+    is_task: bool,
+    turn: &mut Turn<'_>,
+) -> Result<RoutedWrite, Failure> {
     let Admitted { options, routing, deadline } = admit(head, turn)?;
     let level = level_of(head.level.unwrap_or(options.write_level), &options);
-    let stored_key = stored_key_of(routing, key, turn.cluster)?;
+    let stored_key = match is_task {
+        true => held_key_of(routing, key, turn.cluster)?,
+        false => stored_key_of(routing, key, turn.cluster)?,
+    };
     let table = turn.cluster.record()?.table_by_id(routing.table);
     let schema = table.and_then(|table| table.schema.clone());
     Ok(RoutedWrite { deadline, level, options, schema, routing, stored_key })

@@ -59,7 +59,7 @@ pub fn events_of(key: &Key, version: &Version, out_of_line: Option<&Bytes>) -> V
 pub(crate) fn first_events(events: &[LaneEvent], bytes_max: usize) -> &[LaneEvent] {
     let mut bytes = 0;
     let fits = |it: &&LaneEvent| {
-        bytes += it.event.size_bytes();
+        bytes += it.size_bytes();
         bytes <= bytes_max
     };
     &events[..events.iter().take_while(fits).count()]

@@ -36,6 +36,8 @@ const RUNNING_MAX: usize = 512;
 const TASK_MS: u64 = 5_000;
 /// Maximum size of the keys and events that wait in all lanes together. Further offers are dropped, and due lists repeat them.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// Size up to which a lane takes offers in any case, so that lanes which are stopped cannot stop the others.
+const LANE_BYTES_MIN: usize = 16 << 10;
 
 /// All publishers of a node.
 pub(crate) struct Publishers {
@@ -71,8 +73,10 @@ impl Publishers {
     pub(crate) fn on_offer(&mut self, offer: Offer, turn: &mut Turn<'_>) {
         let Offer { table, lane, key, events } = offer;
         let lane = LaneId { table, lane };
-        let key = key.filter(|_| self.backlog_bytes < BACKLOG_BYTES_MAX);
-        self.lanes.entry(lane).or_insert_with(|| Publisher::new(turn.instant()));
+        let publisher = self.lanes.entry(lane).or_insert_with(|| Publisher::new(turn.instant()));
+        if self.backlog_bytes >= BACKLOG_BYTES_MAX && publisher.backlog_bytes() >= LANE_BYTES_MIN {
+            return;
+        }
         self.step(lane, turn, |publisher, around| publisher.on_offer(key, events, around));
     }
 
@@ -111,6 +115,7 @@ impl Publishers {
             }
             if around.is_none() || publisher.has_ended() {
                 self.lanes.remove(&lane);
+                self.tasks.forget(lane);
             } else {
                 self.backlog_bytes += publisher.backlog_bytes();
                 self.wakes.extend(publisher.wake_at().map(|at| (at, lane)));
@@ -125,6 +130,12 @@ impl Tasks {
         self.number += 1;
         self.purposes.insert(self.number, (lane, purpose));
         self.waiting.push_back((self.number, table, key, task));
+    }
+
+    /// Forgets the tasks of a publisher that was removed, so that no later one gets their answers.
+    fn forget(&mut self, lane: LaneId) {
+        self.purposes.retain(|_, (other, _)| *other != lane);
+        self.waiting.retain(|(number, ..)| self.purposes.contains_key(number));
     }
 
     fn begin_waiting(&mut self, turn: &mut Turn<'_>) {

@@ -121,6 +121,11 @@ impl LaneEvent {
     pub fn made_at(&self) -> HybridTime {
         self.id.0.0
     }
+
+    /// An estimate of the bytes that the event takes in a message.
+    pub fn size_bytes(&self) -> usize {
+        self.event.size_bytes() + self.published.as_ref().map_or(0, |it| 16 + it.dots.len())
+    }
 }
 
 impl From<Dot> for WireDot {

@@ -43,7 +43,7 @@ impl NodeCore {
     ) {
         let id = self.new_id(origin);
         let mut turn = turn!(self, now, effects);
-        let routed = match admission::route_write(change.head(), change.key(), &mut turn) {
+        let routed = match admission::route_message(&change, &mut turn) {
             Ok(routed) if routed.is_register() => routed,
             Ok(routed) => {
                 return turn.refuse(origin, admission::no_conditions_in(&routed, turn.cluster));
@@ -312,9 +312,10 @@ impl NodeCore {
         // Most requests find their key idle. They need no place in its queue.
         let is_alone =
             now.instant < asked.request.deadline && self.shard.key_queues.begin_alone(&asked);
-        // Writes that wait for room in the outbox must not keep out the trim that makes it.
-        let is_trim = matches!(asked.request.task, RegisterTask::Upkeep(Upkeep::Trim(_)));
-        if !is_alone && !is_trim && self.shard.key_queues.is_full(&asked.stored_key) {
+        // Writes that wait for room in the outbox must not keep out the publisher, which makes it.
+        let is_publishing =
+            matches!(asked.request.task, RegisterTask::Upkeep(Upkeep::Collect | Upkeep::Trim(_)));
+        if !is_alone && !is_publishing && self.shard.key_queues.is_full(&asked.stored_key) {
             let reason = "the maximum number of requests waits for this key: try again later";
             let failure = not_done(FailureCode::Overloaded, reason);
             return self.refuse_request(&asked.request, failure, now, effects);

@@ -13,7 +13,7 @@ use quoit_protocol::Key;
 use quoit_ring::tracking::Tracking;
 use quoit_ring::{Epoch, HybridTime};
 
-use super::batch::Room;
+use super::batch::{BATCH_BYTES_MAX, Room};
 use crate::feed::lane::LaneState;
 use crate::messages::tasks::{LaneEvent, TaskDone, WireEventId};
 
@@ -95,14 +95,19 @@ impl Backlog {
         self.ready.entries.values_mut().for_each(|(_, known)| known.is_read = false);
     }
 
-    /// Forgets the offered events that a batch may have had, so that their keys are read. Returns the number of keys to read.
+    /// Forgets the offered events that a batch may have had, so that their keys are read. Returns the number of keys to read
+    /// for the next batch: none while the events that were read fill one.
     pub(super) fn sort_out(&mut self) -> usize {
         let doubtful = self.ready.entries.values().filter(|(_, known)| !self.is_sure(known));
         for key in doubtful.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.remove(&key);
             self.unread.push(key, ());
         }
-        self.unread.places.len()
+        let read = self.ready.entries.values().filter(|(_, known)| known.is_read);
+        match read.map(|(_, known)| known.bytes()).sum::<usize>() {
+            BATCH_BYTES_MAX.. => 0,
+            _ => self.unread.places.len(),
+        }
     }
 
     pub(super) fn take_unread(&mut self) -> Option<Key> {
@@ -156,7 +161,7 @@ impl Backlog {
 
 impl Known {
     fn bytes(&self) -> usize {
-        self.events.iter().map(|it| it.event.size_bytes()).sum()
+        self.events.iter().map(LaneEvent::size_bytes).sum()
     }
 }
 
@@ -189,5 +194,43 @@ impl<T> Queue<T> {
         let place = self.places.remove(key)?;
         self.bytes -= KEY_OVERHEAD_BYTES + key.size_bytes();
         self.entries.remove(&place).map(|(_, value)| value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quoit_protocol::feed::{EventKind, FeedEvent};
+    use quoit_ring::WallTime;
+
+    use super::*;
+    use crate::messages::tasks::WireDot;
+
+    /// A key, and its event of a whole batch's size.
+    fn large(number: u8) -> (Key, Vec<LaneEvent>) {
+        let key = Key { partition: vec![number; BATCH_BYTES_MAX].into(), sort: Default::default() };
+        let (kind, time, stamp) = (EventKind::Delete, WallTime(0), Default::default());
+        let event = FeedEvent {
+            key: key.clone(),
+            kind,
+            time,
+            old: None,
+            new: Vec::new(),
+            stamp,
+            is_cut: false,
+        };
+        let id = WireEventId(WireDot(HybridTime(number.into()), 1), 0);
+        (key, vec![LaneEvent { id, epoch: Epoch(1), is_refresh: false, event, published: None }])
+    }
+
+    #[test]
+    fn keys_are_read_beside_offered_events_but_not_beside_a_batch_that_was_read() {
+        let mut backlog = Backlog::default();
+        backlog.on_offer(large(1).0, Vec::new());
+        let (key, events) = large(2);
+        backlog.on_offer(key, events);
+        assert_eq!(backlog.sort_out(), 1);
+        let (key, events) = large(3);
+        backlog.on_read(key, TaskDone { events, ..TaskDone::default() });
+        assert_eq!(backlog.sort_out(), 0);
     }
 }

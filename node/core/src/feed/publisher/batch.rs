@@ -26,7 +26,7 @@ impl Room {
 
     /// Takes the room for an event. If it does not fit, the batch is full.
     pub(super) fn take(&mut self, event: &LaneEvent) -> bool {
-        let bytes = event.event.size_bytes();
+        let bytes = event.size_bytes();
         if self.is_full() || (bytes > self.bytes && !self.is_empty) {
             self.events = 0;
             return false;

@@ -252,3 +252,19 @@ fn clients_cannot_reach_the_hidden_tables() {
     );
     assert_eq!(it.world.record(node(1)).for_clients().tables.len(), 1);
 }
+
+#[test]
+fn a_key_that_a_lower_limit_would_refuse_is_still_published() {
+    let mut it = Tracked::new(6, vec![feed(1)]);
+    it.world
+        .put(node(1), it.table, Put { ttl_ms: Some(500), ..put("long", "a") })
+        .expect("all nodes run");
+    for id in it.world.ids() {
+        let limits = quoit_protocol::Limits { key_bytes_max: 1, ..Default::default() };
+        it.world.core_mut(id).set_limits(limits, 1_000, 1_000);
+    }
+    it.world.run_ms(4_000);
+    it.world.put(node(1), it.table, put("k", "b")).expect("the key is short enough");
+    it.world.run_ms(500);
+    assert_eq!(it.shown_events(), ["put long:  -> a", "expire long: a -> ", "put k:  -> b"]);
+}
