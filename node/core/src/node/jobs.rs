@@ -168,7 +168,8 @@ impl NodeCore {
     pub(super) fn publisher_of(&self, lane: LaneId, now: Now) -> Option<NodeId> {
         let log = self.record()?.table_by_id(lane.table)?.tracking.as_ref()?.log;
         let (routing, key) = self.routing_of(log, &lane.state_key()).ok()?;
-        self.coordinator_of(routing, &key, Origin::Nobody, EXTENSION_SINCE, now).ok()
+        let origin = Origin::Own { job: Job::Publisher, request: 0 };
+        self.coordinator_of(routing, &key, origin, EXTENSION_SINCE, now).ok()
     }
 
     fn routing_of(&self, table: TableId, key: &Key) -> Result<(Routing, StoredKey), Failure> {

@@ -242,13 +242,17 @@ impl NodeCore {
                           them first";
             return Err(not_done(FailureCode::Protocol, reason));
         }
+        // A job stays with a coordinator that is merely slow. At another one, its rounds would compete with those of the clients,
+        // and would end the key's reservation, which puts hybrid time seconds ahead.
+        let silences = &self.shard.pending.silences;
+        let penalty = |node: NodeId| match matches!(origin, Origin::Own { .. }) {
+            true => silences.job_penalty(node, now.instant, liveness),
+            false => silences.penalty(node, now.instant, &self.cluster),
+        };
         // The first one that answers and serves or, if none seems to, the first one.
         let may_serve = |node: &NodeId| match *node == own {
             true => self.coordination_problem().is_none(),
-            false => {
-                self.shard.pending.silences.penalty(*node, now.instant, &self.cluster) == 0
-                    && !self.is_avoided(*node, now)
-            }
+            false => penalty(*node) == 0 && !self.is_avoided(*node, now),
         };
         let serving = nodes.iter().copied().find(may_serve);
         serving.or(nodes.first().copied()).ok_or_else(|| {

@@ -13,6 +13,8 @@ use crate::time::Instant;
 
 /// Response time in milliseconds after which a peer counts as slow.
 const SLOW_AFTER_MS: u64 = 40;
+/// The same for the tasks of background jobs, for which no client waits.
+const JOB_SLOW_AFTER_MS: u64 = 1_000;
 
 /// The peers that owe an answer.
 #[derive(Debug, Default)]
@@ -43,6 +45,11 @@ impl Silences {
     /// [`Silences::penalty`] as if the peer were in this datacenter.
     pub(crate) fn near_penalty(&self, node: NodeId, now: Instant, liveness: &Liveness) -> u8 {
         self.penalty_after(SLOW_AFTER_MS, node, now, liveness)
+    }
+
+    /// [`Silences::penalty`] for a background job.
+    pub(crate) fn job_penalty(&self, node: NodeId, now: Instant, liveness: &Liveness) -> u8 {
+        self.penalty_after(JOB_SLOW_AFTER_MS, node, now, liveness)
     }
 
     fn penalty_after(

@@ -241,6 +241,23 @@ fn a_publisher_without_a_majority_pauses_between_its_attempts() {
 }
 
 #[test]
+fn trims_stay_with_a_coordinator_that_is_merely_slow() {
+    let mut it = Tracked::new(12, vec![feed(1)]);
+    let (_, coordinator) = it.publisher_and_other();
+    let mut names = (0..).map(named);
+    let name =
+        names.find(|name| it.first_coordinator(name.as_bytes()) == coordinator).expect("some key");
+    it.world.set_delay_us(80_000);
+    for number in 0..20 {
+        it.world.put(coordinator, it.table, put(name, &number.to_string())).expect("all nodes run");
+        it.world.run_ms(300);
+    }
+    it.world.run_ms(1_000);
+    let refused = [1, 2, 3].map(|number| it.world.core(node(number)).counters().older);
+    assert_eq!((it.stored_events().len(), refused), (20, [0; 3]), "no two nodes compete for a key");
+}
+
+#[test]
 fn clients_cannot_reach_the_hidden_tables() {
     let mut it = Tracked::new(5, vec![feed(1)]);
     let log = it.tracking().log;
