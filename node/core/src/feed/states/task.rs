@@ -153,7 +153,8 @@ impl StateTask {
         let now = corrected_time(turn);
         match (&mut self.step, answer) {
             (Step::Collecting(collection), FlagAnswer::Read(replica)) => {
-                collection.flags.add(replica)
+                collection.flags.add(replica);
+                self.hurry(turn);
             }
             (Step::Clearing(has_more), FlagAnswer::Changed(flag)) => {
                 *has_more |= flag.is_some_and(|flag| flag.is_changed);
@@ -267,7 +268,14 @@ impl StateTask {
 
     /// Shortens the wait for the other replicas, if a majority has answered.
     fn hurry(&mut self, turn: &Turn<'_>) {
-        if 2 * self.answered > self.primaries.len() || matches!(self.step, Step::Collecting(_)) {
+        // A replica in another datacenter is always later than the others. If it alone has a flag, it would never be heard.
+        let is_on_its_way =
+            |node: &NodeId| turn.cluster.is_far(*node) && is_responsive(*node, turn);
+        let has_enough = match &self.step {
+            Step::Collecting(it) => it.state.is_some() && !self.awaited.iter().any(is_on_its_way),
+            _ => 2 * self.answered > self.primaries.len(),
+        };
+        if has_enough {
             self.patience = self.patience.min(turn.instant().plus_ms(STRAGGLER_MS));
         }
     }
@@ -283,9 +291,7 @@ impl StateTask {
     }
 
     fn are_all_responsive(&self, turn: &Turn<'_>) -> bool {
-        let penalty = |node| turn.outbox.silences().penalty(node, turn.instant(), turn.cluster);
-        let is_responsive = |node| turn.cluster.is_reachable(node) && penalty(node) == 0;
-        self.primaries.iter().all(|&node| node == turn.own() || is_responsive(node))
+        self.primaries.iter().all(|&node| node == turn.own() || is_responsive(node, turn))
     }
 
     fn offer(&self, turn: &mut Turn<'_>) {
@@ -296,6 +302,11 @@ impl StateTask {
             turn.outbox.offer(Offer { table: self.table, lane, key, events: Vec::new() });
         }
     }
+}
+
+fn is_responsive(node: NodeId, turn: &Turn<'_>) -> bool {
+    let penalty = turn.outbox.silences().penalty(node, turn.instant(), turn.cluster);
+    turn.cluster.is_reachable(node) && penalty == 0
 }
 
 fn feed_of<'a>(table: TableId, turn: &Turn<'a>) -> Option<&'a Feed> {

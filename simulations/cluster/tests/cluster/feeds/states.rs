@@ -3,6 +3,7 @@
 use quoit_core::Effect;
 use quoit_core::event::Event;
 use quoit_core::peer::{AskPromise, PeerMessage};
+use quoit_core::tasks::Offer;
 use quoit_protocol::feed::EventKind;
 use quoit_protocol::{ChangeTables, ClientResponse, TableChange};
 use quoit_ring::tracking::Lane;
@@ -11,7 +12,7 @@ use quoit_ring::{ConflictPolicy, HybridTime, Level, TableOptions};
 use super::{Tracked, feed};
 use crate::closings::{finish, often};
 use crate::removals::begin_joining;
-use crate::world::{Put, World, delete, named, node, options, put};
+use crate::world::{Put, World, delete, key, named, node, options, put};
 
 const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
 
@@ -51,6 +52,28 @@ fn each_write_is_published_at_once_and_only_once() {
         it.world.end();
         assert_eq!((it.stored_events().len(), it.lags_ms()), (3, vec![0; 3]));
     }
+}
+
+#[test]
+fn a_publisher_waits_for_the_flag_of_a_replica_in_another_datacenter() {
+    let world = World::placed(20, &["west", "west", "west", "east"], 8, |_| {});
+    let mut it = Tracked::in_world(world, ConflictPolicy::Latest, vec![feed(1)]);
+    it.world.move_away(node(4), 30_000);
+    it.world.isolate(node(4));
+    let write = Put { level: Some(Level::One), ..put("k", "v") };
+    it.world.put(node(4), it.table, write).expect("one replica is enough");
+    // The restart ends the node's own attempts to publish the write.
+    it.world.crash(node(4), false);
+    it.world.recover_all();
+    it.world.run_ms(300);
+    let offer = Offer { table: it.table, lane: Lane(0), key: Some(key("k")), events: Vec::new() };
+    it.world.pass_event(
+        node(1),
+        Event::Peer { from: node(4), request: 0, message: Box::new(offer).into() },
+    );
+    // No due job reports the key yet.
+    it.world.run_ms(650);
+    assert_eq!(it.shown_events(), ["put k:  -> v"]);
 }
 
 #[test]

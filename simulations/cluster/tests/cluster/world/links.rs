@@ -11,6 +11,12 @@ impl World {
         self.cluster.network_mut().delay_us_mean = delay_us / 2;
     }
 
+    /// Delays all messages between one node and the others.
+    pub fn move_away(&mut self, id: NodeId, distance_us: u64) {
+        self.machine_mut(id).layout.datacenter = 1;
+        self.cluster.network_mut().distance_us = distance_us;
+    }
+
     /// Sets the rate at which messages arrive that have a stream of their own.
     pub fn set_large_bytes_per_second(&mut self, rate: u64) {
         self.cluster.network_mut().large_bytes_per_second = Some(rate);
