@@ -11,7 +11,7 @@ mod pairs;
 use quoit_ring::{ConflictPolicy, Level};
 
 pub use self::pairs::Pairs;
-use crate::plan::{Action, Command, Fault, Rarities, Schedule, Table, TableAction, stream};
+use crate::plan::{Action, Command, Fault, Rarities, Schedule, Switch, Table, TableAction, stream};
 use crate::report::Report;
 
 /// Size from which a value is stored out of line, in bytes.
@@ -129,6 +129,10 @@ features! {
     Items = 35,
     /// The N of a table changes.
     Rescaling = 25,
+    /// Tables have change feeds, which programs watch. Runs with feeds or indexes take more than twice as long, so they are few.
+    Feeds = 6,
+    /// The table with a schema has a global and a local index.
+    Indexes = 4,
 }
 
 impl Feature {
@@ -146,6 +150,7 @@ impl Feature {
         let change =
             |is_it: fn(TableAction) -> bool| schedule.changes.iter().any(|it| is_it(it.action));
         let fault = || schedule.faults.iter().any(|it| Self::of_fault(&it.fault) == Some(self));
+        let mut switches = schedule.extras.tracking.iter().flat_map(|it| it.switches());
         let mut commands = schedule.membership.commands.iter();
         let datacenters = schedule.datacenters.as_ref();
         match self {
@@ -189,6 +194,8 @@ impl Feature {
             ),
             Self::Revocations => !schedule.extras.revocations_ms.is_empty(),
             Self::Items => schedule.extras.items.is_some(),
+            Self::Feeds => switches.any(|(_, it)| it == Switch::EnableFeed),
+            Self::Indexes => switches.any(|(_, it)| matches!(it, Switch::CreateIndex(_))),
             Self::TimedSteps => schedule.extras.step_us.is_some(),
             Self::ExpiringCounters => {
                 schedule.extras.counter_ttl_ms.is_some() && action(|it| it == Action::AddOne)
@@ -225,6 +232,8 @@ impl Feature {
                 | Self::LostDisks
                 | Self::Damage
                 | Self::Rescaling
+                | Self::Feeds
+                | Self::Indexes
         );
         self.is_planned(&report.schedule)
             && (!may_be_left_out || report.tally.features.contains(&self))

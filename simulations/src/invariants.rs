@@ -15,17 +15,22 @@ pub(crate) mod crashes;
 pub(crate) mod cuts;
 pub(crate) mod digests;
 pub(crate) mod dots;
+pub(crate) mod events;
 pub(crate) mod expiry;
 pub(crate) mod floors;
 pub(crate) mod fsyncs;
+pub(crate) mod global_indexes;
 pub(crate) mod hints;
 pub(crate) mod items;
 pub(crate) mod lines;
 pub(crate) mod lists;
+pub(crate) mod local_indexes;
 pub(crate) mod losses;
 pub(crate) mod merges;
 pub(crate) mod monotonic;
 pub(crate) mod moves;
+pub(crate) mod numbers;
+pub(crate) mod outboxes;
 pub(crate) mod owners;
 pub(crate) mod progress;
 pub(crate) mod promises;
@@ -35,6 +40,8 @@ pub(crate) mod refused;
 pub(crate) mod retries;
 pub(crate) mod revocations;
 pub(crate) mod settling;
+pub(crate) mod stamps;
+pub(crate) mod states;
 pub(crate) mod sums;
 pub(crate) mod tables;
 
@@ -121,6 +128,13 @@ pub(crate) struct Checks {
     pub(crate) progress: Verdict,
     pub(crate) revocations: revocations::Revocations,
     pub(crate) items: items::ItemHistory,
+    pub(crate) events: Verdict,
+    pub(crate) numbers: numbers::Numbers,
+    pub(crate) outboxes: Verdict,
+    pub(crate) global_indexes: Verdict,
+    pub(crate) local_indexes: Verdict,
+    pub(crate) states: Verdict,
+    pub(crate) stamps: Verdict,
 }
 
 impl Checks {
@@ -157,11 +171,18 @@ impl Checks {
             progress: Verdict::default(),
             revocations: revocations::Revocations::default(),
             items: items::ItemHistory::default(),
+            events: Verdict::default(),
+            numbers: numbers::Numbers::default(),
+            outboxes: Verdict::default(),
+            global_indexes: Verdict::default(),
+            local_indexes: Verdict::default(),
+            states: Verdict::default(),
+            stamps: Verdict::default(),
         }
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 30] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 37] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -193,6 +214,13 @@ impl Checks {
             (29, "an acknowledged revocation reaches every member", &self.revocations.verdict),
             (30, "a call takes effect once, and each item is linearizable", &self.items.calls),
             (31, "after a pass, each item expires as its schema says", &self.items.expiry),
+            (32, "a key's events are its writes, each once and in order", &self.events),
+            (33, "a number of a lane names one event, without gaps", &self.numbers.verdict),
+            (34, "after the faults, no event waits and no sweep is left", &self.outboxes),
+            (35, "a global index equals its table, nothing invented", &self.global_indexes),
+            (36, "a local query returns every item that does not change", &self.local_indexes),
+            (37, "the states in a feed never go back, and miss no write", &self.states),
+            (38, "background rounds change no context", &self.stamps),
         ]
     }
 

@@ -16,6 +16,7 @@ mod lines;
 mod places;
 mod reads;
 mod sessions;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,7 @@ use quoit_protocol::{Seen, Written};
 use quoit_ring::{ConflictPolicy, HybridTime};
 use quoit_storage::version::{Actor, Dot};
 
+pub(crate) use self::writes::PastWrite;
 use crate::invariants::{Checks, monotonic, refused};
 use crate::plan::{Action, Operation, Place, Schedule, Table};
 use crate::workloads;

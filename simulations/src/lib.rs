@@ -19,6 +19,7 @@
 //! - `world`: plays a schedule in the simulated cluster (`quoit-simulated-cluster`), and shows the checkers what happens;
 //! - [`workloads`]: which operations clients make;
 //! - `ledger`: the history of a run, as clients saw it;
+//! - `decisions`: the states that majorities of replicas have held;
 //! - [`invariants`]: the checkers, one file for each invariant of the design;
 //! - [`run`], [`report`], [`shrink`]: plays a run, reports it, and reduces a failing one;
 //! - [`experiments`]: measurements of the ring at sizes that no single machine could run.
@@ -58,5 +59,6 @@ pub mod run;
 pub mod shrink;
 pub mod workloads;
 
+mod decisions;
 mod ledger;
 mod world;

@@ -20,6 +20,7 @@ mod members;
 mod moments;
 mod profile;
 mod swarm;
+mod tracking;
 mod wide;
 
 use quoit_ring::{ConflictPolicy, TableAlteration};
@@ -34,6 +35,7 @@ pub use moments::{Moment, MoveFault, Role, Strike};
 pub use profile::Profile;
 pub use quoit_simulated_cluster::stream;
 pub use swarm::draw;
+pub use tracking::{PlannedQuery, PlannedSwitch, Switch, Tracked, Tracking};
 
 pub use crate::workloads::Action;
 
@@ -109,6 +111,9 @@ pub struct Extras {
     /// A further table, which has a schema, with its own operations.
     #[serde(default)]
     pub items: Option<Items>,
+    /// Feeds and indexes, with their watchers and queries.
+    #[serde(default)]
+    pub tracking: Option<Tracking>,
 }
 
 /// Default of [`Schedule::bucket_ends_ms`]: early enough for floors to rise during a run of half a

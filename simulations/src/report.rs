@@ -20,6 +20,8 @@ pub struct Tally {
     pub outcomes: BTreeMap<&'static str, u64>,
     /// Number of calls of SDKs, by their last answer, and of other events in the table with a schema.
     pub calls: BTreeMap<&'static str, u64>,
+    /// Number of events that feeds have had and watchers have read, and of queries of indexes.
+    pub tracking: BTreeMap<&'static str, u64>,
     /// Number of faults, by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// Number of commands that the operator has begun, by kind.
@@ -131,6 +133,14 @@ impl fmt::Display for Report {
             writeln!(f, "table       with a schema, N={} {:?}", items.replication, items.numbers)?;
             write!(f, "calls      ")?;
             self.tally.calls.iter().try_for_each(|(name, count)| write!(f, " {count} {name};"))?;
+            writeln!(f)?;
+        }
+        if schedule.extras.tracking.is_some() {
+            write!(f, "tracking   ")?;
+            self.tally
+                .tracking
+                .iter()
+                .try_for_each(|(name, count)| write!(f, " {count} {name};"))?;
             writeln!(f)?;
         }
         if let (all, exposed @ 1..) = self.tally.tables {

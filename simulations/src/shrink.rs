@@ -41,6 +41,7 @@ pub fn shrink(schedule: &Schedule, runs_max: u32) -> Option<Shrunk> {
         shrinker.cut_keys();
         shrinker.cut_operations();
         shrinker.cut_item_operations();
+        shrinker.cut_tracking();
         shrinker.cut_machines();
         if shrinker.size() == before || shrinker.runs >= runs_max {
             return Some(Shrunk { report: shrinker.best, runs: shrinker.runs });
@@ -61,6 +62,7 @@ impl Shrinker {
             + schedule.changes.len()
             + schedule.membership.commands.len()
             + schedule.membership.faults.len()
+            + schedule.extras.tracking.as_ref().map_or(0, |it| it.changes.len() + it.queries.len())
             + schedule.machines.len()
     }
 
@@ -140,6 +142,17 @@ impl Shrinker {
         self.cut(
             |it| it.item_operations().to_vec(),
             |it, left| it.extras.items.iter_mut().for_each(|it| it.operations.clone_from(&left)),
+        );
+    }
+
+    fn cut_tracking(&mut self) {
+        self.cut(
+            |it| it.extras.tracking.as_ref().map_or(Vec::new(), |it| it.changes.clone()),
+            |it, left| it.extras.tracking.iter_mut().for_each(|it| it.changes.clone_from(&left)),
+        );
+        self.cut(
+            |it| it.extras.tracking.as_ref().map_or(Vec::new(), |it| it.queries.clone()),
+            |it, left| it.extras.tracking.iter_mut().for_each(|it| it.queries.clone_from(&left)),
         );
     }
 

@@ -6,6 +6,7 @@
 pub mod changes;
 pub mod counters;
 pub mod deletions;
+pub(crate) mod indexes;
 pub mod items;
 pub mod registers;
 pub mod scans;

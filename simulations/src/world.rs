@@ -15,6 +15,7 @@
 //! - `load`, `requests`, `conditions`, `changes`, `tables`: operations, conditional puts, changes of
 //!   keys in `register` tables, and changes of tables;
 //! - `items`: the table with a schema, its SDKs and gateways;
+//! - `tracking`: feeds and indexes, their watchers and queries;
 //! - `access`, `bursts`: changes of the access rules, and requests that only keep nodes busy;
 //! - `faults`, `removal`: planned faults, and the removal of the damage that they leave;
 //! - `members`, `operator`, `moments`, `moves`: machines that join and leave, the commands for that,
@@ -60,6 +61,7 @@ mod rescaling;
 mod responses;
 mod storage;
 mod tables;
+mod tracking;
 mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,6 +105,7 @@ pub(crate) struct World {
     record: Option<Box<ClusterRecord>>,
     tables: Tables,
     items: items::ItemUsers,
+    tracking: tracking::TrackingUsers,
     /// Conditional puts in progress, by operation number.
     conditions: BTreeMap<u32, conditions::Condition>,
     /// Changes of keys in `register` tables without a result, by operation number.
@@ -150,6 +153,7 @@ impl World {
             record: None,
             tables: Tables::default(),
             items: items::ItemUsers::default(),
+            tracking: tracking::TrackingUsers::default(),
             conditions: BTreeMap::new(),
             key_changes: BTreeMap::new(),
             begun_us: 0,

@@ -18,6 +18,7 @@ use quoit_protocol::edit::{EditVerdict, Edited};
 
 use super::Verdict;
 use super::lines::{self, Held, NEVER_US, Step};
+use crate::ledger::PastWrite;
 use crate::workloads::items::{self, Effect, Guard, Intent};
 
 /// What clients have asked and were told in the table with a schema. Times are virtual, in microseconds.
@@ -142,6 +143,24 @@ impl ItemHistory {
     /// The changes of a key.
     pub(crate) fn intents(&self, key: u32) -> impl Iterator<Item = &Intent> {
         self.changes.values().map(|change| &change.intent).filter(move |it| it.key == key)
+    }
+
+    /// The changes of a key that write an item. `is_excused` tells which of them may take effect any number of times.
+    pub(crate) fn past_writes(
+        &self,
+        key: u32,
+        is_excused: impl Fn(&Intent) -> bool,
+    ) -> Vec<PastWrite> {
+        let writes = |it: &&Change| it.intent.key == key && it.intent.call.effect != Effect::Delete;
+        let past = self.changes.values().filter(writes).map(|change| PastWrite {
+            id: change.intent.id,
+            began_us: change.began_us,
+            acknowledged_us: change.done_us,
+            is_refused: change.is_refused,
+            is_excused: is_excused(&change.intent),
+            ..PastWrite::default()
+        });
+        past.collect()
     }
 
     /// Looks for a contradiction in the history of a key. The `excused` calls may take effect any number of times, so

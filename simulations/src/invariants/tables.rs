@@ -43,7 +43,7 @@ impl Tables {
         }
         self.epoch = record.epoch;
         let now: BTreeMap<TableId, Table> =
-            record.tables.iter().map(|table| (table.id, table.clone())).collect();
+            record.visible_tables().map(|table| (table.id, table.clone())).collect();
         let recoveries = record.layout.as_ref().map_or(0, |layout| layout.recovered.len());
         if std::mem::replace(&mut self.recoveries, recoveries) != recoveries {
             // Creations and drops that only the lost voters knew are undone.

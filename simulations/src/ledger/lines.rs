@@ -55,7 +55,7 @@ fn held(siblings: &[Sibling]) -> Option<Held> {
 
 impl Ledger {
     /// Whether clients add to the number that this key holds.
-    pub(super) fn is_counter(&self, table_key: TableKey) -> bool {
+    pub(crate) fn is_counter(&self, table_key: TableKey) -> bool {
         self.lines.counters.contains_key(&table_key)
     }
 

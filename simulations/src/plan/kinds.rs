@@ -10,6 +10,7 @@ mod copies;
 mod datacenters;
 mod days;
 mod expiry;
+mod feeds;
 mod items;
 mod long_values;
 mod members;
@@ -55,11 +56,13 @@ pub enum Kind {
     Datacenters,
     /// SDKs edit a few items of a table with a schema at once, and repeat their calls at any gateway.
     Items,
+    /// Tables have feeds and indexes, which come and go, while their publishers are interrupted.
+    Feeds,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Conditions,
         Self::Expiry,
         Self::Tables,
@@ -72,6 +75,7 @@ impl Kind {
         Self::Registers,
         Self::Datacenters,
         Self::Items,
+        Self::Feeds,
     ];
 
     /// The kinds that the swarm draws. Each has the seeds that leave the second number as the remainder
@@ -134,6 +138,7 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
         Kind::Registers => registers::plan_run(&mut schedule),
         Kind::Datacenters => datacenters::plan_run(&mut schedule),
         Kind::Items => items::plan_run(&mut schedule),
+        Kind::Feeds => feeds::plan_run(&mut schedule),
     }
     schedule.put_in_order();
     schedule

@@ -17,7 +17,10 @@ use quoit_core::random::Random;
 use super::cluster::{draw_hints, draw_machine, draw_network, draw_rarities};
 use super::items::{Items, Load};
 use super::kinds::synchronise_clocks;
-use super::{Bounds, Datacenters, Extras, Membership, Rarities, Schedule, narrow, stream};
+use super::tracking::Wanted;
+use super::{
+    Bounds, Datacenters, Extras, Membership, Rarities, Schedule, Tracked, Tracking, narrow, stream,
+};
 use crate::features::Feature;
 
 /// Maximum error of an expiry while all clocks are nearly right, in milliseconds. Expiry follows hybrid time by up to
@@ -194,8 +197,24 @@ fn draw_extras(run: &mut Run) {
         revocations_ms: times_ms.filter(|_| run.has(Feature::Revocations)).collect(),
         step_us: run.has(Feature::TimedSteps).then(|| pick(&[200, 2_000, 8_000], &mut random)),
         counter_ttl_ms: run.has(Feature::ExpiringCounters).then_some(COUNTER_TTL_MS),
-        items: run.has(Feature::Items).then(|| draw_items(run)),
+        items: (run.has(Feature::Items) || run.has(Feature::Indexes)).then(|| draw_items(run)),
+        tracking: None,
     };
+    if run.has(Feature::Feeds) || run.has(Feature::Indexes) {
+        run.schedule.extras.tracking = Some(draw_tracking(run));
+    }
+}
+
+/// Gives a feed to one table, and to each other one in half of the runs. Only the table with a schema gets indexes, because the
+/// values of the others have no fields.
+fn draw_tracking(run: &Run) -> Tracking {
+    let (schedule, mut random) = (&run.schedule, run.random("tracked tables"));
+    let mut feeds = Vec::from_iter((0..narrow(schedule.tables.len() as u64)).map(Tracked::Table));
+    feeds.extend(schedule.extras.items.as_ref().map(|_| Tracked::Items));
+    let certain = pick(&feeds, &mut random);
+    feeds.retain(|table| run.has(Feature::Feeds) && (*table == certain || random.below(2) == 0));
+    let has_indexes = run.has(Feature::Indexes);
+    Tracking::draw(schedule.seed, &Wanted { length_ms: run.length_ms, feeds, has_indexes })
 }
 
 /// Draws a table with a schema. It has the replicas of another table that exists from the start, so the planned changes of

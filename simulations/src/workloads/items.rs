@@ -279,6 +279,11 @@ pub(crate) fn trail_of(item: &Item) -> Option<Vec<u32>> {
     values.iter().map(id_of).collect()
 }
 
+/// The operation that has written an encoded item last; `None` if the value is no item of a run.
+pub(crate) fn writer_of(value: &[u8]) -> Option<u32> {
+    trail_of(&Item::decode(value).ok()?)?.pop()
+}
+
 /// The values of the expiry attributes after these changes, in milliseconds since 1970.
 pub(crate) fn ends_after(changes: &[&Intent]) -> Option<[u64; 2]> {
     changes.iter().rev().find_map(|change| change.ends_ms)

@@ -54,6 +54,7 @@ impl World {
     /// Runs the final phase.
     pub(crate) fn end(&mut self, cluster: &mut SimulatedCluster) {
         self.end_all_faults(cluster);
+        self.stop_watchers();
         self.wait_for_item_users(cluster);
         let have_ended = self.wait_for_clients(cluster, OPERATIONS_END_US);
         if self.checks.is_violated() {
@@ -109,15 +110,18 @@ impl World {
             let left = self.wait_for_trust(cluster);
             self.check_trust(left);
         }
+        self.wait_for_publishers(cluster);
         self.read_all(cluster, &keys, false);
         self.run_for(cluster, 2_000_000);
         self.read_all(cluster, &keys, true);
         self.run_for(cluster, 2_000_000);
-        if !self.checks.is_violated() {
-            self.check_stores(cluster, &keys);
-            self.check_copies(cluster, &keys);
-            self.check_labels(cluster);
+        self.wait_for_publishers(cluster);
+        if self.checks.is_violated() {
+            return;
         }
+        self.check_stores(cluster, &keys);
+        self.check_copies(cluster, &keys);
+        self.check_labels(cluster);
         let members: Vec<usize> =
             (0..self.histories.len()).filter(|node| self.is_member(*node)).collect();
         for node in members {
@@ -131,13 +135,14 @@ impl World {
             });
         }
         self.end_items(cluster);
+        self.end_tracking(cluster);
         if self.schedule.bounds.judges_quiet_period && !self.checks.is_violated() {
             self.check_quiet_period(cluster);
         }
     }
 
     /// Whether a loss has struck a table whose keys have a single replica, so that nobody can replace them.
-    fn is_lost_with_one_replica(&self, table: u32) -> bool {
+    pub(super) fn is_lost_with_one_replica(&self, table: u32) -> bool {
         let record = self.record.as_ref().expect("the cluster has a record");
         let is_single = record.replica_count(VnodeIndex(0), self.tables.placement(table)) == 1;
         is_single && self.ledger.may_have_lost(table)

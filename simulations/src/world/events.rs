@@ -4,6 +4,7 @@ use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
 use super::items::ItemEvent;
+use super::tracking::TrackingEvent;
 
 /// Number of events after which a run looks for a violation.
 const CHECKED_EVERY: u64 = 512;
@@ -34,6 +35,8 @@ pub(super) enum Event {
     LoseVoters(Vec<u32>),
     /// A user of the table with a schema acts.
     Items(ItemEvent),
+    /// A user of a feed or an index acts.
+    Tracking(TrackingEvent),
     FaultBegins(usize),
     FaultEnds(usize),
 }
@@ -102,6 +105,7 @@ impl World {
             Event::Operate { request } => self.on_operator_waited(cluster, request),
             Event::LoseVoters(voters) => self.lose_voters(cluster, &voters),
             Event::Items(event) => self.on_item_event(cluster, event),
+            Event::Tracking(event) => self.on_tracking_event(cluster, event),
             Event::FaultBegins(at) => self.begin_fault(cluster, at),
             Event::FaultEnds(at) => self.end_fault(cluster, at),
         }

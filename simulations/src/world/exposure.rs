@@ -18,8 +18,8 @@ use super::World;
 use super::operator::has_moves;
 use crate::features::Feature;
 use crate::ledger::Harm;
-use crate::plan::Place;
 use crate::plan::levels::Held;
+use crate::plan::{Place, Table};
 
 /// Time after its start from which a replica that has lost its power may count without the replicas that it cannot
 /// reach: 10 s on a clock that may be fast.
@@ -148,16 +148,25 @@ impl World {
     }
 
     fn expose(&mut self, cluster: &mut SimulatedCluster, table: u32, loss: Loss) {
-        if let Some(harm) = self.harm(table, loss)
+        let (plan, levels) = (self.tables.plan(table), self.levels_of_table(table));
+        // Hidden tables have the replicas of their owner, but always ask a majority.
+        let hidden = Table { policy: ConflictPolicy::Register, sloppy: false, ..plan.clone() };
+        if self.harm((table, &hidden), (Level::Quorum, Level::Quorum), loss).is_some() {
+            self.tracking.exposed.insert(table);
+        }
+        if let Some(harm) = self.harm((table, plan), levels, loss)
             && self.ledger.expose(table, harm)
         {
             cluster.log(|| format!("table {table} is exposed by {loss:?}: {harm:?}"));
         }
     }
 
-    fn harm(&self, table: u32, loss: Loss) -> Option<Harm> {
-        let (read, write) = self.levels_of_table(table);
-        let plan = self.tables.plan(table);
+    fn harm(
+        &self,
+        (table, plan): (u32, &Table),
+        (read, write): (Level, Level),
+        loss: Loss,
+    ) -> Option<Harm> {
         let is_enough = |level: Level| match loss {
             // A fallback counts for a primary in any datacenter.
             Loss::Datacenter(_) if plan.sloppy => true,

@@ -224,10 +224,12 @@ impl World {
     }
 
     /// The stored form of a key of the table that clients use now, by the table's position in the
-    /// schedule. If there is a table with a schema, odd numbers mean its keys.
+    /// schedule. If there is a table with a schema, odd numbers mean its keys. In a table with lanes, half of the numbers
+    /// mean the state of a lane.
     fn planned_key(&self, table: u32, key: u32) -> Option<StoredKey> {
         let of_items = self.items.table.filter(|_| key % 2 == 1);
-        self.stored_key(of_items.or(self.tables.current(table))?, key)
+        let table = of_items.or(self.tables.current(table))?;
+        self.lane_key(table).filter(|_| key % 4 >= 2).or_else(|| self.stored_key(table, key))
     }
 
     /// Damages what the sorted tables hold of a key.

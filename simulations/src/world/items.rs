@@ -27,17 +27,15 @@ use quoit_storage::store::{Change, Mutation};
 use self::gateways::{Attempt, Gateway, Reply};
 use self::pass::{Pass, Settled};
 use self::sdks::Sdk;
+use super::load::CREATIONS_MAX;
 use super::requests::{ITEMS_FROM, PATIENCE_US};
 use super::{Event, World};
 use crate::invariants::items::Span;
 use crate::invariants::lines::Held;
 use crate::invariants::retries::Retries;
-use crate::plan::{Datacenters, ItemOperation, stream};
+use crate::plan::{Datacenters, ItemOperation, Tracked, stream};
 use crate::workloads::items::{self, Call, Effect, Guard, Intent, ItemAction, KEYS};
 use crate::workloads::{self, SORT_KEYS};
-
-/// Number of times that the table is requested. The first schema needs all members connected.
-const CREATIONS_MAX: u32 = 20;
 
 /// The state of all who use the table.
 #[derive(Default)]
@@ -109,7 +107,7 @@ impl World {
             options,
             datacenters: numbers.filter(|it| record.datacenters().contains(&&*it.0)).collect(),
             schema: Box::new(items::schema()),
-            tracking: Vec::new(),
+            tracking: self.initial_tracking(Tracked::Items),
             since: record.epoch,
         };
         for _ in 0..CREATIONS_MAX {
@@ -210,7 +208,7 @@ impl World {
         intent
     }
 
-    fn item_table_id(&self) -> TableId {
+    pub(super) fn item_table_id(&self) -> TableId {
         self.items.table.and_then(|table| self.tables.get(table)).expect("the table exists")
     }
 

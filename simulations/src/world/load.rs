@@ -17,6 +17,8 @@ use crate::workloads;
 
 /// Maximum time for forming the cluster, and for creating a table.
 const FORMING_US: u64 = 90_000_000;
+/// Number of times that a table is requested. The first schema and the first feed need all members connected.
+pub(super) const CREATIONS_MAX: u32 = 20;
 
 impl World {
     /// Starts the nodes, all at once or one after the other with slow links, and then the clients.
@@ -60,14 +62,7 @@ impl World {
         }
         self.end_forming(cluster);
         for at in 0..self.schedule.tables.len() {
-            if self.schedule.is_late(at) {
-                continue;
-            }
-            let (id, request) = (TABLES_FROM + at as u64, self.creation(at));
-            self.ask(cluster, 0, id, request, None, FORMING_US);
-            let unmade =
-                |world: &Self, _: &SimulatedCluster| world.tables.current(at as u32).is_none();
-            if !self.run_while(cluster, FORMING_US, unmade) {
+            if !self.schedule.is_late(at) && !self.create_table(cluster, at) {
                 return false;
             }
         }
@@ -77,6 +72,7 @@ impl World {
         self.refresh_clients_and_wait(cluster);
         self.begun_us = cluster.time_us() + 200_000;
         self.plan_items(cluster);
+        self.plan_tracking(cluster);
         for at in 0..self.schedule.operations.len() {
             let at_us = self.begun_us + self.schedule.operations[at].at_ms * 1_000;
             self.plan(cluster, at_us, Event::Submit(at));
@@ -101,6 +97,20 @@ impl World {
             self.plan(cluster, self.begun_us, Event::Burst);
         }
         true
+    }
+
+    /// Creates a table before the load. Returns whether that has succeeded.
+    fn create_table(&mut self, cluster: &mut SimulatedCluster, at: usize) -> bool {
+        for _ in 0..CREATIONS_MAX {
+            let (id, request) = (TABLES_FROM + at as u64, self.creation(at));
+            self.ask(cluster, 0, id, request, None, FORMING_US);
+            self.wait_for_clients(cluster, 2 * FORMING_US);
+            if self.tables.current(at as u32).is_some() {
+                return true;
+            }
+            self.run_for(cluster, 1_000_000);
+        }
+        false
     }
 
     /// Makes every client fetch the cluster record, as a client does when it looks up a table by
@@ -246,6 +256,7 @@ impl World {
                 Ok(Answer::Record(record)) => {
                     self.on_made((id.0 - TABLES_FROM) as usize, &record);
                 }
+                Err(OperationError::Refused { .. }) if self.schedule.extras.tracking.is_some() => {}
                 other => panic!("a table cannot be created before the first fault: {other:?}"),
             }
             return;

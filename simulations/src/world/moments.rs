@@ -80,6 +80,7 @@ impl World {
             let before = self.record.replace(record);
             self.note_new_tables(cluster);
             self.note_rescaling(cluster);
+            self.note_tracking(cluster.time_us());
             self.on_newer_record(cluster, before.as_deref());
         }
         if has_layout {

@@ -43,7 +43,7 @@ impl World {
         let (history, process) = (&mut self.histories[node], cluster.machines[node].running());
         let is_disk_replaced = std::mem::take(&mut history.is_disk_replaced);
         if !is_disk_replaced {
-            let policies = |table: TableId| self.tables.plan_of(table).map(|plan| plan.policy);
+            let policies = |table: TableId| self.tables.policy_of(table);
             self.checks.crashes.on_start(
                 node,
                 &process.worker.reader,

@@ -45,7 +45,7 @@ impl World {
                 let table = record.table_by_id(it.table);
                 [&it.from, &it.to].map(|numbers| Some(table?.with_replicas(numbers)))
             });
-            let mut tables = record.tables.iter().cloned().chain(later.flatten());
+            let mut tables = record.visible_tables().cloned().chain(later.flatten());
             if let Some(table) = tables.find(|table| self.needs_lost_replicas(&record, table)) {
                 self.lower_levels(cluster, table.id, table.name.clone());
                 return None;

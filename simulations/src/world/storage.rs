@@ -27,6 +27,9 @@ impl World {
                 let vnode = self.genesis.vnodes.vnode_of(mutation.key.token());
                 self.checks.dots.on_apply(node, life, Some(vnode), mutation);
                 self.observe_item_state(mutation, cluster.time_us());
+                if matches!(request, StorageRequest::Accept { .. }) {
+                    self.observe_proposal(cluster, node, mutation);
+                }
             }
             StorageRequest::BeginEra if self.schedule.membership.is_planned() => {
                 let vnodes: Vec<VnodeIndex> = self.genesis.vnodes.all().collect();
@@ -47,7 +50,12 @@ impl World {
                 self.on_distrusted(node, vnodes);
                 self.on_vnodes_distrusted(cluster, node, vnodes);
             }
-            StorageRequest::Forget { keys } => self.check_forgotten(cluster, node, keys),
+            StorageRequest::Forget { keys } => {
+                self.check_forgotten(cluster, node, keys);
+                // The learner of a cancelled move deletes keys that it had reported while it distrusted them.
+                keys.iter()
+                    .for_each(|(key, _)| drop(self.histories[node].durable.remove(key.bytes())));
+            }
             StorageRequest::FallbackWrite { write, .. } => {
                 self.checks.dots.on_apply(node, life, None, &write.mutation);
                 let verdict = &mut self.checks.bounds.verdict;

@@ -18,7 +18,7 @@ use super::recovery;
 use super::requests::{CHANGES_FROM, PATIENCE_US, RECORDS_FROM};
 use crate::features::Feature;
 use crate::invariants::settling;
-use crate::plan::{Datacenters, Levels, Rescaled, Table, TableAction};
+use crate::plan::{Datacenters, Levels, Rescaled, Table, TableAction, Tracked};
 use crate::workloads::items;
 
 /// A table that the cluster has created.
@@ -43,6 +43,8 @@ pub(super) struct Tables {
     /// Tables that a node was asked to drop. Their keys are no longer judged, because the drop may
     /// happen at any time.
     dropped: BTreeSet<TableId>,
+    /// The owner of each hidden table that has ever existed, and whether the newest record still has the hidden table.
+    hidden: BTreeMap<TableId, (TableId, bool)>,
 }
 
 impl Tables {
@@ -70,12 +72,14 @@ impl Tables {
         self.made[number as usize].placement
     }
 
-    /// Follows the placements in the newest record. They change with a table's N.
+    /// Follows the placements in the newest record, which change with a table's N, and its hidden tables.
     pub(super) fn follow_placements(&mut self, record: &ClusterRecord) {
         for made in &mut self.made {
             made.placement =
                 record.table_by_id(made.id).map_or(made.placement, |it| it.placement());
         }
+        self.hidden.values_mut().for_each(|(_, exists)| *exists = false);
+        self.hidden.extend(record.tables.iter().filter_map(|it| Some((it.id, (it.owner?, true)))));
     }
 
     /// Whether the N of a table may change.
@@ -85,8 +89,20 @@ impl Tables {
 
     /// The label of a table's keys; `None` if they may have several, because the table was dropped while its N changed.
     pub(super) fn label_of(&self, id: TableId) -> Option<Placement> {
+        let (id, exists) = self.hidden.get(&id).copied().unwrap_or((id, true));
         let made = &self.made[self.number_of(id)? as usize];
-        Some(made.placement).filter(|_| !made.is_rescaled || !self.dropped.contains(&id))
+        Some(made.placement)
+            .filter(|_| !made.is_rescaled || (exists && !self.dropped.contains(&id)))
+    }
+
+    /// The policy of a table, also of a hidden one, unless its drop was requested.
+    pub(super) fn policy_of(&self, id: TableId) -> Option<ConflictPolicy> {
+        match self.hidden.get(&id) {
+            Some((owner, exists)) => {
+                self.plan_of(*owner).filter(|_| *exists).map(|_| ConflictPolicy::Register)
+            }
+            None => self.plan_of(id).map(|plan| plan.policy),
+        }
     }
 
     /// The levels of a table, if the run has datacenters.
@@ -143,17 +159,19 @@ impl World {
             ttl_ms: table.ttl_ms,
             sloppy: table.sloppy,
         };
-        let name = name(position);
-        let Some(numbers) =
-            datacenters.and_then(|it| it.numbers.get(position)).filter(|it| !it.is_empty())
-        else {
-            return Request::new(ChangeTables::new(TableChange::Create { name, options }));
-        };
+        let (name, tracking) =
+            (name(position), self.initial_tracking(Tracked::Table(position as u32)));
+        let numbers =
+            datacenters.and_then(|it| it.numbers.get(position)).map_or(&[][..], Vec::as_slice);
         // The request must name exactly the datacenters that the cluster has at this moment.
         let present = self.record.as_ref().map(|record| record.datacenters()).unwrap_or_default();
-        let numbers = (0..).map(Datacenters::name).zip(numbers.iter().copied());
-        let datacenters = numbers.filter(|(name, _)| present.contains(&name.as_str())).collect();
-        Request::new(ChangeTables::new(TableChange::CreatePlaced { name, options, datacenters }))
+        let named = (0..).map(Datacenters::name).zip(numbers.iter().copied());
+        let datacenters = named.filter(|(name, _)| present.contains(&name.as_str())).collect();
+        Request::new(ChangeTables::new(match (tracking.is_empty(), numbers.is_empty()) {
+            (false, _) => TableChange::CreateTracked { name, options, datacenters, tracking },
+            (true, false) => TableChange::CreatePlaced { name, options, datacenters },
+            (true, true) => TableChange::Create { name, options },
+        }))
     }
 
     /// Gives numbers to the new tables of the newest record, whether a client has heard of them or not.

@@ -11,7 +11,7 @@ use quoit_simulated_cluster::{
 
 use super::access::ADMINISTRATOR;
 use super::operator::OPERATOR;
-use super::requests::ITEMS_FROM;
+use super::requests::{ITEMS_FROM, TRACKING_FROM};
 use super::{World, layout};
 use crate::invariants::moves;
 
@@ -41,9 +41,10 @@ impl Watcher for World {
 
     fn on_event(&mut self, cluster: &SimulatedCluster, node: usize, event: &CoreEvent) {
         // Judged before the event, which may itself bring the record that declares the node dead.
-        let record = cluster.machines[node].running().core.record();
-        self.is_write_at_dead_member =
-            moves::is_write(event) && record.is_some_and(|record| record.is_dead(node_id(node)));
+        let core = &cluster.machines[node].running().core;
+        self.is_write_at_dead_member = moves::is_write(event)
+            && core.record().is_some_and(|record| record.is_dead(node_id(node)));
+        self.checks.bounds.on_event(event, core.operation_count() - core.rebuild_count());
     }
 
     fn on_handled(&mut self, cluster: &SimulatedCluster, node: usize, effects: &[Effect]) {
@@ -52,7 +53,7 @@ impl Watcher for World {
         }
         let core = &cluster.machines[node].running().core;
         let asked_for = core.operation_count() - core.rebuild_count();
-        self.checks.bounds.on_turn(asked_for, &self.schedule.rarities);
+        self.checks.bounds.on_turn(asked_for, &self.schedule);
     }
 
     fn on_effect(&mut self, cluster: &mut SimulatedCluster, node: usize, effect: &Effect) {
@@ -127,6 +128,9 @@ impl Watcher for World {
         outcome: Result<Answer, OperationError>,
         service: Service,
     ) {
+        if operation.0 >= TRACKING_FROM {
+            return self.on_tracking_result(cluster, operation.0, outcome);
+        }
         if operation.0 >= ITEMS_FROM {
             return self.on_item_result(cluster, operation.0, outcome, &service);
         }
@@ -136,6 +140,7 @@ impl Watcher for World {
 
     fn on_committed(&mut self, cluster: &SimulatedCluster, node: usize, batch: &[Stored]) {
         self.check_promises(cluster, node, batch);
+        self.observe_held(cluster, node, batch);
     }
 
     fn on_stored(&mut self, cluster: &mut SimulatedCluster, node: usize, stored: &Stored) {

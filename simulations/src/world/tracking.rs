@@ -1,0 +1,246 @@
+//! The feeds and indexes of a run ([`crate::plan::Tracking`]): turns them on and off, and follows them in the cluster record.
+//!
+//! | file | job |
+//! |---|---|
+//! | `rounds` | what the checkers see of the states that replicas accept |
+//! | `watchers` | programs that read feeds |
+//! | `queries` | programs that read indexes |
+//! | `ending` | the wait for the publishers, and the judgement of all events and entries |
+
+mod ending;
+mod queries;
+mod rounds;
+mod watchers;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quoit_core::feed::lane::LaneId;
+use quoit_protocol::{ChangeTables, TableChange};
+use quoit_ring::tracking::{Feed, FeedId, FeedOptions, LaneCount, Phase, TrackingChange};
+use quoit_ring::{ClusterRecord, Epoch, Table, TableId};
+use quoit_session::{Answer, OperationError, Request};
+use quoit_simulated_cluster::SimulatedCluster;
+use quoit_storage::layout::StoredKey;
+
+use self::queries::Query;
+use self::watchers::Watch;
+use super::requests::{PATIENCE_US, TRACKING_FROM};
+use super::{Event, World, tables};
+use crate::decisions::Decisions;
+use crate::features::Feature;
+use crate::plan::{Switch, Tracked, Tracking, stream};
+use crate::workloads::indexes::INDEXES;
+use crate::workloads::items;
+
+/// What is known of the feeds and indexes, and the state of their users.
+#[derive(Default)]
+pub(super) struct TrackingUsers {
+    decisions: Decisions,
+    /// The feeds that have ever had their first epoch.
+    feeds: BTreeMap<(TableId, FeedId), ObservedFeed>,
+    /// The tables that are tracked, each with the epoch since which it is.
+    tracked_since: BTreeMap<TableId, Epoch>,
+    /// The numbers of the tables whose hidden tables a loss may have harmed.
+    pub(super) exposed: BTreeSet<u32>,
+    /// The requests that sessions are carrying out, by their ids.
+    requests: BTreeMap<u64, Purpose>,
+    /// Whether the faults have ended. Watchers stop then.
+    is_calm: bool,
+    /// Whether no event waits, so that global indexes cannot lag.
+    are_publishers_done: bool,
+    /// Whether a request of the final phase has failed.
+    has_failed: bool,
+}
+
+/// A feed as the newest record had it last.
+struct ObservedFeed {
+    feed: Feed,
+    lanes: LaneCount,
+    /// From when until when the feed was active in the newest record.
+    active_us: (u64, u64),
+}
+
+/// What is planned for the users of feeds and indexes.
+pub(in crate::world) enum TrackingEvent {
+    /// The planned change with this index begins.
+    Switch(usize),
+    /// The planned query with this index begins.
+    Query(usize),
+    /// A watcher sends its next request.
+    Watch(Box<Watch>),
+}
+
+/// Why a request was given to a session.
+enum Purpose {
+    /// Nobody needs the result.
+    Nothing,
+    Watch(Box<Watch>),
+    Query(Box<Query>),
+}
+
+impl World {
+    /// The feed and the indexes with which a table is created.
+    pub(super) fn initial_tracking(&self, table: Tracked) -> Vec<TrackingChange> {
+        let initial = self.schedule.extras.tracking.iter().flat_map(|plan| &plan.initial);
+        let switches = initial.filter(|(other, _)| *other == table);
+        switches.map(|(_, switch)| self.change_of(table, *switch)).collect()
+    }
+
+    /// Schedules the planned changes, queries and watchers.
+    pub(super) fn plan_tracking(&mut self, cluster: &mut SimulatedCluster) {
+        let Some(plan) = self.schedule.extras.tracking.clone() else { return };
+        let changes =
+            plan.changes.iter().enumerate().map(|(at, it)| (it.at_ms, TrackingEvent::Switch(at)));
+        let queries =
+            plan.queries.iter().enumerate().map(|(at, it)| (it.at_ms, TrackingEvent::Query(at)));
+        let seed = self.schedule.seed;
+        let watchers = (0..).zip(&plan.watchers).map(|(number, table)| {
+            (0, TrackingEvent::Watch(Box::new(Watch::new(*table, stream(seed, "watcher", number)))))
+        });
+        for (at_ms, event) in changes.chain(queries).chain(watchers) {
+            self.plan(cluster, self.begun_us + at_ms * 1_000, Event::Tracking(event));
+        }
+    }
+
+    pub(super) fn on_tracking_event(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        event: TrackingEvent,
+    ) {
+        match event {
+            _ if self.tracking.is_calm => {}
+            TrackingEvent::Switch(at) => {
+                let planned = self.tracking_plan().changes[at];
+                cluster.log(|| format!("TRACKING {planned:?}"));
+                let request = Request::new(ChangeTables::new(TableChange::Track {
+                    name: name(planned.table),
+                    tracking: vec![self.change_of(planned.table, planned.switch)],
+                    since: self.newest_record().epoch,
+                }));
+                self.ask_for_tracking(cluster, at, Purpose::Nothing, request);
+            }
+            TrackingEvent::Query(at) => self.begin_planned_query(cluster, at),
+            TrackingEvent::Watch(watch) => self.continue_watch(cluster, watch),
+        }
+    }
+
+    pub(super) fn on_tracking_result(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        id: u64,
+        outcome: Result<Answer, OperationError>,
+    ) {
+        match self.tracking.requests.remove(&id).expect("each request has a purpose") {
+            Purpose::Nothing => {}
+            Purpose::Watch(watch) => self.on_watch_result(cluster, watch, outcome),
+            Purpose::Query(query) => self.on_query_result(cluster, query, outcome),
+        }
+    }
+
+    /// Follows the feeds and indexes of a record that is newer than all before it.
+    pub(super) fn note_tracking(&mut self, now_us: u64) {
+        let (Some(record), users) = (self.record.as_deref(), &mut self.tracking) else { return };
+        users.tracked_since.retain(|id, _| record.table_by_id(*id).is_some_and(Table::is_tracked));
+        for table in record.visible_tables() {
+            let Some(tracking) = &table.tracking else { continue };
+            if table.is_tracked() {
+                users.tracked_since.entry(table.id).or_insert(record.epoch);
+            }
+            let has_index = tracking.indexes.iter().any(|index| index.phase == Phase::Active);
+            self.tally.features.extend(has_index.then_some(Feature::Indexes));
+            for feed in tracking.feeds.iter().filter(|feed| feed.phase != Phase::Preparing) {
+                self.tally.features.insert(Feature::Feeds);
+                let observed = users.feeds.entry((table.id, feed.id));
+                observed
+                    .or_insert_with(|| ObservedFeed::new(feed, tracking.lanes))
+                    .follow(feed, now_us);
+            }
+        }
+    }
+
+    /// The key of the state of the lane in which the first keys of a table are; `None` if the table has no lanes.
+    pub(super) fn lane_key(&self, table: u32) -> Option<StoredKey> {
+        let (record, id) = (self.record.as_deref()?, self.tables.get(table)?);
+        let tracking = record.table_by_id(id)?.tracking.as_ref()?;
+        let lane = tracking.lanes.lane_of(self.stored_key(table, 0)?.token());
+        Some(rounds::stored_key(record, tracking.log, &LaneId { table: id, lane }.state_key()))
+    }
+
+    /// Whether the feed and the indexes of a table must keep their promises: it is not dropped, and no loss has harmed it.
+    fn is_judged_table(&self, table: TableId) -> bool {
+        self.tables.number_of(table).is_some_and(|number| {
+            !self.tables.is_dropped(number)
+                && !self.ledger.may_have_lost(number)
+                && !self.tracking.exposed.contains(&number)
+        })
+    }
+
+    fn change_of(&self, table: Tracked, switch: Switch) -> TrackingChange {
+        match switch {
+            Switch::EnableFeed => {
+                let present = self.newest_record().table(&name(table));
+                let has_lanes = present.is_some_and(|table| table.tracking.is_some());
+                let mut options = FeedOptions::default();
+                options.lanes =
+                    LaneCount::try_from(self.tracking_plan().lanes).ok().filter(|_| !has_lanes);
+                TrackingChange::EnableFeed(options)
+            }
+            Switch::DisableFeed => TrackingChange::DisableFeed,
+            Switch::CreateIndex(index) => {
+                TrackingChange::CreateIndex(INDEXES[index as usize].definition())
+            }
+            Switch::DropIndex(index) => {
+                TrackingChange::DropIndex(INDEXES[index as usize].name.to_owned())
+            }
+        }
+    }
+
+    /// Gives a request to a session that `choice` selects. The first session is meant to be idle.
+    fn ask_for_tracking(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        choice: usize,
+        purpose: Purpose,
+        request: Request,
+    ) {
+        let (last, id) = (cluster.client_count() - 1, TRACKING_FROM + cluster.new_id());
+        self.tracking.requests.insert(id, purpose);
+        self.ask(cluster, last - choice % last.max(1), id, request, None, PATIENCE_US);
+    }
+
+    fn count_tracking(&mut self, what: &'static str, count: usize) {
+        *self.tally.tracking.entry(what).or_default() += count as u64;
+    }
+
+    fn tracking_plan(&self) -> &Tracking {
+        self.schedule.extras.tracking.as_ref().expect("the run has feeds or indexes")
+    }
+
+    fn newest_record(&self) -> &ClusterRecord {
+        self.record.as_deref().expect("the cluster has a record before it has tables")
+    }
+}
+
+impl ObservedFeed {
+    fn new(feed: &Feed, lanes: LaneCount) -> Self {
+        Self { feed: feed.clone(), lanes, active_us: (u64::MAX, u64::MAX) }
+    }
+
+    fn follow(&mut self, feed: &Feed, now_us: u64) {
+        let (from_us, until_us) = &mut self.active_us;
+        match feed.phase {
+            Phase::Active => *from_us = now_us.min(*from_us),
+            Phase::Draining | Phase::Ended => *until_us = now_us.min(*until_us),
+            _ => {}
+        }
+        self.feed = feed.clone();
+    }
+}
+
+/// The name of a table.
+fn name(table: Tracked) -> String {
+    match table {
+        Tracked::Table(position) => tables::name(position as usize),
+        Tracked::Items => items::TABLE.to_owned(),
+    }
+}

@@ -1,0 +1,183 @@
+//! Programs that query the indexes of the table with a schema, page by page and in both directions.
+
+use bytes::Bytes;
+use quoit_items::AttributeValue;
+use quoit_protocol::index::{EntryContent, FieldValue, QueryIndex};
+use quoit_protocol::{ClientResponse, Head, Key, Scan, Sibling};
+use quoit_ring::NodeId;
+use quoit_ring::tracking::{Index, Phase};
+use quoit_session::{Answer, OperationError, Request};
+use quoit_simulated_cluster::{SimulatedCluster, index_of};
+
+use super::Purpose;
+use super::rounds::{is_majority, stored_key};
+use crate::decisions::Line;
+use crate::invariants::items::Span;
+use crate::invariants::local_indexes;
+use crate::plan::stream;
+use crate::workloads;
+use crate::workloads::indexes::{INDEXES, IndexModel};
+use crate::workloads::items::{self, KEYS};
+use crate::world::World;
+use crate::world::floors::set_of;
+
+/// A query that has not reached its last page.
+pub(super) struct Query {
+    index: IndexModel,
+    partition: AttributeValue,
+    /// The request for the next page.
+    request: QueryIndex,
+    /// Selects the session.
+    choice: usize,
+    began_us: u64,
+    rows: Vec<EntryContent>,
+}
+
+impl World {
+    /// Begins a planned query, of the partition in which some item is now.
+    pub(super) fn begin_planned_query(&mut self, cluster: &mut SimulatedCluster, at: usize) {
+        let name = INDEXES[self.tracking_plan().queries[at].index as usize].name;
+        let table = self.newest_record().table(items::TABLE);
+        let Some(index) = table.and_then(|table| table.index(name)).cloned() else { return };
+        let partitions = self.partitions_of(&index);
+        let choice = stream(self.schedule.seed, "query", at as u64).below(1 << 16) as usize;
+        if index.phase == Phase::Active && !partitions.is_empty() {
+            self.begin_query(
+                cluster,
+                &index,
+                partitions[choice % partitions.len()].clone(),
+                choice >> 8,
+            );
+        }
+    }
+
+    /// The partitions of an index in which items are or have been last.
+    pub(super) fn partitions_of(&self, index: &Index) -> Vec<AttributeValue> {
+        let model = IndexModel::named(&index.definition.name);
+        let last =
+            |key| self.line_of_item(key)?.states().rev().find_map(|state| state.bytes.clone());
+        (0..KEYS).filter_map(|key| Some(model.place(&last(key)?)?.0)).collect()
+    }
+
+    /// Begins a query. `choice` selects the session, the direction and the size of the pages.
+    pub(super) fn begin_query(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        index: &Index,
+        partition: AttributeValue,
+        choice: usize,
+    ) {
+        let value =
+            FieldValue::of_attribute(&partition).expect("partitions are strings or numbers");
+        let bytes =
+            if index.definition.is_local() { value.key_bytes() } else { value.typed_bytes() };
+        let (head, limit) = (Head::of(self.item_table_id()), [2, 3, 100][choice % 3]);
+        let scan = Scan { head, partition: bytes.into(), from: Bytes::new(), to: None, limit };
+        let request = QueryIndex {
+            scan,
+            index: index.id,
+            is_descending: choice % 2 == 1,
+            wants_whole_values: false,
+        };
+        let (index, began_us) = (IndexModel::named(&index.definition.name), cluster.time_us());
+        let query =
+            Query { index, partition, request, choice: choice / 6, began_us, rows: Vec::new() };
+        self.ask_for_page(cluster, Box::new(query));
+    }
+
+    fn ask_for_page(&mut self, cluster: &mut SimulatedCluster, query: Box<Query>) {
+        let request = Request::new(Box::new(query.request.clone()));
+        self.ask_for_tracking(cluster, query.choice, Purpose::Query(query), request);
+    }
+
+    pub(super) fn on_query_result(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        mut query: Box<Query>,
+        outcome: Result<Answer, OperationError>,
+    ) {
+        let page = match outcome {
+            Ok(Answer::Other(ClientResponse::IndexPage(answer))) => answer.page,
+            Ok(other) => panic!("a query is answered by {other:?}"),
+            Err(error) => return (self.tracking.has_failed, self.last_error) = (true, Some(error)),
+        };
+        for entry in page.items.iter().flat_map(|item| &item.siblings) {
+            let row = EntryContent::decode(entry.value.clone()).expect("nodes send valid entries");
+            if query.index.is_local() {
+                let key = (0..KEYS)
+                    .find(|key| workloads::key(*key) == row.key)
+                    .expect("only these keys are used");
+                let value = Sibling { value: row.value.clone(), ..entry.clone() };
+                let span = Span {
+                    operation: u32::MAX,
+                    began_us: query.began_us,
+                    ended_us: cluster.time_us(),
+                };
+                self.checks.items.on_read(key, Some(&value), span);
+            }
+            query.rows.push(row);
+        }
+        match (page.after, query.request.is_descending) {
+            (None, _) => return self.judge_query(cluster, *query),
+            (Some(after), true) => query.request.scan.to = Some(after.sort),
+            (Some(after), false) => {
+                query.request.scan.from = [&after.sort[..], &[0]].concat().into()
+            }
+        }
+        self.ask_for_page(cluster, query);
+    }
+
+    fn judge_query(&mut self, cluster: &SimulatedCluster, mut query: Query) {
+        if !self.is_judged_table(self.item_table_id()) {
+            return;
+        }
+        if query.request.is_descending {
+            query.rows.reverse();
+        }
+        // A global index may lag, except in the final phase.
+        let keys =
+            (0..KEYS).filter(|_| query.index.is_local() || self.tracking.are_publishers_done);
+        let unchanged = Vec::from_iter(
+            keys.filter_map(|key| self.unchanged_item(cluster, key, query.began_us)),
+        );
+        let fault =
+            local_indexes::find_fault((query.index, &query.partition), &query.rows, &unchanged);
+        let (verdict, name) = match query.index.is_local() {
+            true => (&mut self.checks.local_indexes, "local queries"),
+            false => (&mut self.checks.global_indexes, "global queries"),
+        };
+        verdict.expect(fault.is_none(), || fault.unwrap_or_default());
+        self.count_tracking(name, 1);
+    }
+
+    /// A key with its item, if that has certainly been the same since a time, and cannot have expired.
+    fn unchanged_item(
+        &self,
+        cluster: &SimulatedCluster,
+        key: u32,
+        since_us: u64,
+    ) -> Option<(Key, Option<Bytes>)> {
+        let (record, line) = (self.newest_record(), self.line_of_item(key)?);
+        let state = line.unchanged_since(since_us)?;
+        let (table, key) = (record.table(items::TABLE)?, workloads::key(key));
+        let stored = stored_key(record, table.id, &key);
+        // Repair can give a state to a majority without a round, and a read then returns it.
+        let may_hold_later = |node: NodeId| {
+            let process = cluster.machines[index_of(node)].process.as_ref();
+            let set = process.and_then(|it| {
+                set_of(&it.worker.reader.for_placement(table.placement()).read(&stored))
+            });
+            set.is_none_or(|set| set.ballot() > line.ballot())
+        };
+        let is_open = self.tracking.decisions.is_open(&stored)
+            && is_majority(record, table, &stored, may_hold_later);
+        let may_expire =
+            state.version.expires.is_some_and(|end| end <= self.expiry_clocks(cluster).1);
+        (!is_open && !may_expire).then(|| (key, state.bytes.clone()))
+    }
+
+    fn line_of_item(&self, key: u32) -> Option<&Line> {
+        let table = self.item_table_id();
+        self.tracking.decisions.line(&stored_key(self.newest_record(), table, &workloads::key(key)))
+    }
+}

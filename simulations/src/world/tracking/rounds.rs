@@ -1,0 +1,191 @@
+//! What the checkers see of rounds: the states that replicas are asked to accept, and those that they hold.
+
+use quoit_core::event::StorageAnswer;
+use quoit_core::feed::lane::{Batch, LaneId, LaneState};
+use quoit_protocol::Key;
+use quoit_protocol::index::EntryContent;
+use quoit_ring::tracking::{FeedId, Lane};
+use quoit_ring::{ClusterRecord, NodeId, Table, TableId};
+use quoit_simulated_cluster::{SimulatedCluster, Stored, Subject, node_id};
+use quoit_storage::codec;
+use quoit_storage::layout::StoredKey;
+use quoit_storage::store::{Change, Mutation, MutationOutcome};
+use quoit_storage::version::{Content, Dot};
+
+use crate::decisions::State;
+use crate::invariants::numbers::FeedLane;
+use crate::invariants::{global_indexes, stamps};
+use crate::world::World;
+
+/// What a key of a `register` table is for.
+enum Role {
+    /// A key of a user's table.
+    Item,
+    /// The state of a lane of this table.
+    Lane(TableId, Lane),
+    /// A stored batch.
+    Batch(FeedLane),
+    /// An entry in a global index of this table.
+    Entry(TableId),
+    /// The progress of a sweep.
+    Progress,
+}
+
+impl World {
+    /// Observes a state that a replica is asked to accept. The replica follows the record under which the round runs.
+    pub(in crate::world) fn observe_proposal(
+        &mut self,
+        cluster: &SimulatedCluster,
+        node: usize,
+        mutation: &Mutation,
+    ) {
+        let (key, Change::Merge { set, .. }) = (&mutation.key, &mutation.change) else { return };
+        let Some(record) = cluster.machines[node].running().core.record() else { return };
+        let (Some(table), Some(version)) = (record.table_by_id(key.table()), set.versions().last())
+        else {
+            return;
+        };
+        let role = Role::of(record, table, key);
+        let is_tracked = table.is_tracked() || matches!(role, Role::Lane(..));
+        stamps::check_extension(
+            &mut self.checks.stamps,
+            version,
+            is_tracked,
+            table.tracking.is_some(),
+        );
+        if self.schedule.extras.tracking.is_none() {
+            return;
+        }
+        let bytes = match &version.content {
+            Content::Value { bytes, .. } => Some(bytes.clone()),
+            Content::OutOfLine { .. } | Content::Tombstone => {
+                mutation.values.first().map(|it| it.bytes.clone())
+            }
+        };
+        let state = State { version: version.clone(), bytes, epoch: record.epoch };
+        let is_news = self.tracking.decisions.on_proposed(key, &state);
+        match (role, state.bytes.filter(|_| is_news)) {
+            (Role::Batch(lane), Some(bytes)) => {
+                let batch = Batch::decode(&key.sort(), &bytes).expect("nodes store valid batches");
+                self.note_batch(lane, &batch, "a stored batch");
+            }
+            (Role::Entry(table), Some(bytes)) if self.is_judged_table(table) => {
+                let entry = EntryContent::decode(bytes).expect("nodes store valid entries");
+                let line = self.tracking.decisions.line(&stored_key(record, table, &entry.key));
+                let taken = line.into_iter().flat_map(|line| line.taken());
+                global_indexes::check_entry(&mut self.checks.global_indexes, &entry, taken);
+            }
+            _ => {}
+        }
+    }
+
+    /// Observes the states that a store reports in a batch. Coordinators learn of decisions from the same answers, but later.
+    pub(in crate::world) fn observe_held(
+        &mut self,
+        cluster: &SimulatedCluster,
+        node: usize,
+        batch: &[Stored],
+    ) {
+        if self.schedule.extras.tracking.is_none() {
+            return;
+        }
+        for Stored { subject, answer, .. } in batch {
+            let (key, set) = match (subject, answer) {
+                (Subject::Mutation(key), StorageAnswer::Applied(MutationOutcome::Merged(set))) => {
+                    (StoredKey::from_bytes(key.clone()).expect("the store has taken this key"), set)
+                }
+                (Subject::Promise(key, _), StorageAnswer::Promised(Ok(promised))) => {
+                    (key.clone(), &promised.set)
+                }
+                _ => continue,
+            };
+            let set = Some(set).filter(|_| self.tracking.decisions.is_open(&key));
+            if let Some(ballot) = set.and_then(|set| codec::decode(set).ok()?.ballot()) {
+                self.on_held(cluster, node, &key, ballot);
+            }
+        }
+    }
+
+    fn on_held(&mut self, cluster: &SimulatedCluster, node: usize, key: &StoredKey, ballot: Dot) {
+        let Some(record) = cluster.machines[node].running().core.record() else { return };
+        let Some(table) = record.table_by_id(key.table()) else { return };
+        let (holder, is_judged) =
+            ((node_id(node), cluster.time_us()), self.is_judged_table(table.id));
+        let line = self.tracking.decisions.on_held((key, ballot), holder, |holders| {
+            is_majority(record, table, key, |node| holders.contains(&node))
+        });
+        let Some(line) = line else { return };
+        let (state, before) = (line.states().next_back(), line.states().nth_back(1));
+        let Some(state) = state else { return };
+        match Role::of(record, table, key) {
+            Role::Item if is_judged && table.schema.is_none() => {
+                let since = self.tracking.tracked_since.get(&table.id);
+                if let Some(before) =
+                    before.filter(|it| since.is_some_and(|since| *since <= it.epoch))
+                {
+                    stamps::check_stamp(&mut self.checks.stamps, &before.version, &state.version);
+                }
+            }
+            Role::Lane(table, lane) => {
+                let state =
+                    LaneState::decode(state.bytes.as_deref()).expect("nodes store valid states");
+                if let Some((feed, batch)) = state.numbered() {
+                    self.note_batch(
+                        FeedLane { table, feed, lane },
+                        &batch,
+                        "the state of the lane",
+                    );
+                }
+            }
+            Role::Item | Role::Batch(_) | Role::Entry(_) | Role::Progress => {}
+        }
+    }
+
+    fn note_batch(&mut self, lane: FeedLane, batch: &Batch, source: &str) {
+        // A loss ends the feed before a lane can give its numbers again.
+        if !self.expects_loss() {
+            self.checks.numbers.on_events(lane, (batch.first..).zip(&batch.events), source);
+        }
+    }
+}
+
+impl Role {
+    fn of(record: &ClusterRecord, table: &Table, key: &StoredKey) -> Self {
+        let Some(owner) = table.owner else { return Self::Item };
+        let tracking = record.table_by_id(owner).and_then(|owner| owner.tracking.as_ref());
+        if tracking.is_some_and(|tracking| tracking.log != table.id) {
+            return Self::Entry(owner);
+        }
+        let key = Key { partition: key.partition(), sort: key.sort() };
+        match LaneId::of_state_key(&key) {
+            Some(LaneId { lane, .. }) => Self::Lane(owner, lane),
+            None if key.partition.len() == size_of::<TableId>() => Self::Progress,
+            // The format is described in `quoit_core::feed::lane`.
+            None => {
+                let feed = key.partition[5..13].try_into().expect("eight bytes");
+                let (lane, feed) = (Lane(key.partition[4]), FeedId(u64::from_be_bytes(feed)));
+                Self::Batch(FeedLane { table: owner, feed, lane })
+            }
+        }
+    }
+}
+
+/// Whether most replicas of a key have a property: in a joint configuration, most of each list.
+pub(super) fn is_majority(
+    record: &ClusterRecord,
+    table: &Table,
+    key: &StoredKey,
+    has: impl Fn(NodeId) -> bool,
+) -> bool {
+    let vnode = record.vnodes.vnode_of(key.token());
+    let old = record.primaries(vnode, table.placement()).collect();
+    let new = record.joint_lists(vnode, table.placement()).map(|lists| lists.new);
+    let mut lists = [old].into_iter().chain(new);
+    lists.all(|list: Vec<NodeId>| 2 * list.iter().filter(|node| has(**node)).count() > list.len())
+}
+
+/// What the stores call a key of a table.
+pub(super) fn stored_key(record: &ClusterRecord, table: TableId, key: &Key) -> StoredKey {
+    let token = record.token(&key.partition);
+    StoredKey::new(token, table, &key.partition, &key.sort).expect("keys are short here")
+}
