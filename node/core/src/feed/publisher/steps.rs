@@ -56,7 +56,7 @@ pub(super) struct Publisher {
     wake_at: Option<Instant>,
     /// When the work on the present batch began.
     began: Instant,
-    /// Number of failures since the last append.
+    /// Number of failures since the last append, or the last chore that was done.
     failures: u32,
 }
 
@@ -182,6 +182,10 @@ impl Publisher {
             Purpose::Write(state) => self.on_written(state, done, around),
             Purpose::Chore(chore) => {
                 let done = done.filter(|done| done.is_done);
+                // Busy nodes may take only a few chores in each attempt. The next publisher would begin with all of them again.
+                if done.is_some() {
+                    self.failures = 0;
+                }
                 if let Some(chores) = &mut self.chores {
                     chores.on_answer(&chore, done.is_some());
                 }

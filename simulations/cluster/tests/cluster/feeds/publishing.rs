@@ -6,11 +6,11 @@ use quoit_core::tasks::{LaneEvent, Offer};
 use quoit_core::{Effect, Event};
 use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
 use quoit_protocol::{ClientResponse, FailureCode, WriteId};
-use quoit_ring::NodeId;
-use quoit_ring::tracking::Lane;
+use quoit_ring::tracking::{IndexDefinition, IndexField, IndexKind, Lane, TrackingChange};
+use quoit_ring::{ConflictPolicy, NodeId};
 
 use super::{Tracked, feed};
-use crate::world::{Put, delete, key, named, node, put};
+use crate::world::{Put, World, delete, key, named, node, put};
 
 impl Tracked {
     /// The node that coordinates a partition key while all nodes run.
@@ -255,6 +255,23 @@ fn trims_stay_with_a_coordinator_that_is_merely_slow() {
     it.world.run_ms(1_000);
     let refused = [1, 2, 3].map(|number| it.world.core(node(number)).counters().older);
     assert_eq!((it.stored_events().len(), refused), (20, [0; 3]), "no two nodes compete for a key");
+}
+
+#[test]
+fn a_batch_is_finished_although_busy_nodes_take_few_chores_at_a_time() {
+    let index = |number| {
+        let kind = IndexKind::Global(IndexField::Pointer("/user".to_owned()));
+        TrackingChange::CreateIndex(IndexDefinition::new(format!("i{number}"), kind, None))
+    };
+    let world = World::with(13, 3, |config| config.operations_max = 1);
+    let mut it = Tracked::in_world(world, ConflictPolicy::Register, (0..20).map(index).collect());
+    let coordinator = it.first_coordinator(b"k");
+    // The second write deletes 20 entries and writes 20.
+    for value in [r#"{"user":"a"}"#, r#"{"user":"b"}"#] {
+        it.put_at(coordinator, value);
+        it.world.run_ms(10_000);
+        assert_eq!(it.outbox_length("k"), 0, "after {value}");
+    }
 }
 
 #[test]
