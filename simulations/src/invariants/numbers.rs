@@ -2,6 +2,9 @@
 //!
 //! An event gets here from each decided state of its lane, from each batch that a replica is asked to store, and from each
 //! reader. In the end, a new reader must get exactly these events.
+//!
+//! Limit: in a `latest` or `siblings` table, a batch that was on its way when its feed ended can add events after a reader was told
+//! of the end. No promise may depend on them, so the other checkers do not get them.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +27,8 @@ pub(crate) struct FeedLane {
 pub(crate) struct Numbers {
     pub(crate) verdict: Verdict,
     lanes: BTreeMap<FeedLane, BTreeMap<u64, FeedEvent>>,
-    /// The number at which a reader was told that a lane has ended.
-    ends: BTreeMap<FeedLane, u64>,
+    /// The least number at which a reader was told that a lane has ended, and whether no event may follow.
+    ends: BTreeMap<FeedLane, (u64, bool)>,
 }
 
 impl Numbers {
@@ -50,19 +53,23 @@ impl Numbers {
         self.check_end(lane);
     }
 
-    /// Checks that a lane has no event from the number on at which a reader is told that the feed has ended.
-    pub(crate) fn on_ended(&mut self, lane: FeedLane, next: u64) {
-        self.ends.insert(lane, next);
+    /// Checks that a lane has no event from the number on at which a reader is told that the feed has ended, if that `is_exact`.
+    pub(crate) fn on_ended(&mut self, lane: FeedLane, next: u64, is_exact: bool) {
+        let (told, _) = self.ends.entry(lane).or_insert((next, is_exact));
+        *told = next.min(*told);
         self.check_end(lane);
     }
 
     fn check_end(&mut self, lane: FeedLane) {
         let (told, end) = (self.ends.get(&lane).copied(), self.end(lane));
-        self.verdict.expect(told.is_none_or(|told| told == end), || {
-            format!(
-                "a reader was told that {lane:?} ends at {told:?}, but its next number is {end}"
-            )
-        });
+        self.verdict.expect(
+            told.is_none_or(|(told, is_exact)| told == end || (told < end && !is_exact)),
+            || {
+                format!(
+                    "a reader was told that {lane:?} ends at {told:?}, but its next number is {end}"
+                )
+            },
+        );
     }
 
     /// Checks that a reader who has gone from `from` to `next` has got all events between them that it wants, and no others.
@@ -86,9 +93,10 @@ impl Numbers {
         self.lanes.get(&lane).and_then(BTreeMap::last_key_value).map_or(1, |(last, _)| last + 1)
     }
 
-    /// The events of a lane, in the order of their numbers.
+    /// The events of a lane, in the order of their numbers, up to the end of which a reader was told.
     pub(crate) fn events(&self, lane: FeedLane) -> impl Iterator<Item = &FeedEvent> {
-        self.lanes.get(&lane).into_iter().flat_map(BTreeMap::values)
+        let end = self.ends.get(&lane).map_or(u64::MAX, |(told, _)| *told);
+        self.lanes.get(&lane).into_iter().flat_map(move |known| known.range(..end)).map(|it| it.1)
     }
 }
 
@@ -117,7 +125,7 @@ mod tests {
     #[test]
     fn an_event_after_the_end_of_its_feed_is_found() {
         let mut numbers = with_three_events();
-        numbers.on_ended(LANE, 4);
+        numbers.on_ended(LANE, 4, true);
         assert_eq!(numbers.verdict.violation, None);
         numbers.on_events(LANE, [(4, &event(None, &[4]))].into_iter(), "a state");
         assert!(numbers.verdict.violation.is_some());

@@ -3,6 +3,7 @@
 use quoit_core::random::Random;
 use quoit_protocol::feed::{FeedEvent, KeyFilter, LaneOutcome, LanePage, LanePosition, ReadLane};
 use quoit_protocol::{ClientResponse, value_checksum};
+use quoit_ring::ConflictPolicy;
 use quoit_ring::tracking::Phase;
 use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::SimulatedCluster;
@@ -165,7 +166,8 @@ impl World {
         };
         numbers.on_read(lane, (page.first, page.next), &got, is_wanted);
         if page.outcome == LaneOutcome::Ended && !is_interrupted {
-            numbers.on_ended(lane, page.next);
+            let is_exact = self.tables.policy_of(lane.table) == Some(ConflictPolicy::Register);
+            numbers.on_ended(lane, page.next, is_exact);
         }
     }
 }
