@@ -50,8 +50,11 @@ impl NodeCore {
     /// a node proposes its steps before its changes of owners.
     pub(super) fn note_given_up(&mut self, now: Now) {
         for placement in self.shard.membership.take_given_up() {
-            self.shard.given_up.insert(placement);
-            self.wake_sweeps(now);
+            // A feed that is turned on later has lost nothing.
+            if self.record().is_some_and(|record| record.tables.iter().any(is_publishing)) {
+                self.shard.given_up.insert(placement);
+                self.wake_sweeps(now);
+            }
         }
     }
 

@@ -35,7 +35,10 @@ impl TrackingRequest {
         self.changes.iter().enumerate().all(|(at, change)| match change {
             _ if self.changes[at + 1..].iter().any(|later| supersedes(later, change)) => true,
             TrackingChange::EnableFeed(options) => table.feed().is_some_and(|feed| {
-                feed.last.is_none() && options.retention_ms.is_none_or(|it| it == feed.retention_ms)
+                let lanes = table.tracking.as_ref().map(|tracking| tracking.lanes);
+                feed.last.is_none()
+                    && options.retention_ms.is_none_or(|it| it == feed.retention_ms)
+                    && options.lanes.is_none_or(|it| Some(it) == lanes)
             }),
             TrackingChange::DisableFeed => table.feed().is_none_or(|feed| feed.last.is_some()),
             TrackingChange::CreateIndex(definition) => {

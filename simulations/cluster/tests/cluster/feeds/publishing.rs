@@ -302,3 +302,17 @@ fn a_key_that_a_lower_limit_would_refuse_is_still_published() {
     it.world.run_ms(500);
     assert_eq!(it.shown_events(), ["put long:  -> a", "expire long: a -> ", "put k:  -> b"]);
 }
+
+#[test]
+fn a_table_that_exists_satisfies_a_creation_only_with_the_same_lanes() {
+    let mut it = Tracked::new(7, vec![feed(2)]);
+    for (lanes, is_same) in [(2, true), (4, false)] {
+        let options = it.world.record(node(1)).table("t").expect("it exists").options.clone();
+        let (name, datacenters, tracking) = ("t".to_owned(), Vec::new(), vec![feed(lanes)]);
+        let change =
+            quoit_protocol::TableChange::CreateTracked { name, options, datacenters, tracking };
+        let request =
+            it.world.send(node(1), quoit_protocol::ChangeTables { change, deadline_ms: 5_000 });
+        assert_eq!(matches!(it.world.wait(request), ClientResponse::Record(_)), is_same);
+    }
+}

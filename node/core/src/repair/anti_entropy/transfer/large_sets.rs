@@ -184,6 +184,7 @@ impl Transfers {
                 _ => {
                     let is_given_up = refusal == Refusal::Unreadable
                         && self.running.get(&id).is_some_and(|it| it.is_damage_accepted(id, turn));
+                    self.given_up.extend(is_given_up.then_some(id.placement));
                     self.end_set(id, is_given_up, turn, pacing);
                     Ok(())
                 }
