@@ -55,6 +55,6 @@ impl IndexModel {
         let item = Item::decode(value).ok()?;
         let partition = item.get(self.partition.map_or("partition", |(name, _)| name))?;
         let AttributeValue::Number(sort) = item.get(self.sort)? else { return None };
-        Some((partition.clone(), sort.clone()))
+        Some((partition.clone(), *sort))
     }
 }
