@@ -357,11 +357,21 @@ fn damaged_tables_are_found_and_rebuilt_and_never_read() {
     let keys: Vec<&str> =
         text.lines().step_by(211).map(|line| &line[..line.find(';').expect("a key")]).collect();
     let began = Instant::now();
+    // When it gives up the damaged blocks, it counts for none of their virtual nodes until these are refilled.
+    let is_answered = |key: &&str| {
+        let output = up
+            .command(&["get", "unicode", key, "--level", "all"])
+            .output()
+            .expect("the program runs");
+        let text = describe(&output);
+        let is_refilling = text.contains(&format!("{struck} may have lost writes"));
+        assert!(output.status.success() || is_refilling, "{key}: {text}");
+        output.status.success()
+    };
     let is_whole = || {
         let node = up.status_of(&struck);
         let before = node["unreadable"].as_u64().expect("a number");
-        keys.iter().for_each(|key| drop(up.run(&["get", "unicode", key, "--level", "all"])));
-        up.status_of(&struck)["unreadable"].as_u64() == Some(before)
+        keys.iter().all(is_answered) && up.status_of(&struck)["unreadable"].as_u64() == Some(before)
     };
     while !is_whole() {
         assert!(began.elapsed() < LIMIT, "it meets keys that it cannot read");
