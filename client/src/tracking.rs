@@ -27,11 +27,7 @@ impl Client {
         options: TableOptions,
         tracking: impl IntoIterator<Item = TrackingChange>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        options.check(name, self.record().members.len()).map_err(TableChangeError::Options)?;
-        let (datacenters, tracking) = (Vec::new(), tracking.into_iter().collect());
-        let change =
-            TableChange::CreateTracked { name: name.to_owned(), options, datacenters, tracking };
-        self.change_tables(name, change).await
+        self.create_tracked(name, options, Vec::new(), tracking.into_iter().collect()).await
     }
 
     /// Like [`Client::create_tracked_table`], with a number of replicas for each datacenter, as in
@@ -44,8 +40,17 @@ impl Client {
         tracking: impl IntoIterator<Item = TrackingChange>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
         let (replication, datacenters) = self.placed(datacenters)?;
-        let (options, tracking) =
-            (TableOptions { replication, ..options }, tracking.into_iter().collect());
+        let options = TableOptions { replication, ..options };
+        self.create_tracked(name, options, datacenters, tracking.into_iter().collect()).await
+    }
+
+    async fn create_tracked(
+        &self,
+        name: &str,
+        options: TableOptions,
+        datacenters: Vec<(String, u8)>,
+        tracking: Vec<TrackingChange>,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
         options.check(name, self.record().members.len()).map_err(TableChangeError::Options)?;
         let change =
             TableChange::CreateTracked { name: name.to_owned(), options, datacenters, tracking };

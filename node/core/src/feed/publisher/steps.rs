@@ -146,7 +146,9 @@ impl Publisher {
         around: &mut Surroundings<'_, '_>,
     ) {
         let has_key = key.is_some();
-        key.into_iter().for_each(|key| self.backlog.on_offer(key, events.clone()));
+        if let Some(key) = key {
+            self.backlog.on_offer(key, events);
+        }
         match self.step {
             Step::Idle if has_key => {
                 self.began = around.turn.instant();
@@ -196,7 +198,9 @@ impl Publisher {
             }
             Purpose::Collect(key) => {
                 // A key that cannot be read must not stop the others. It stays due, and is reported again.
-                done.into_iter().for_each(|done| self.backlog.on_read(key.clone(), done));
+                if let Some(done) = done {
+                    self.backlog.on_read(key, done);
+                }
                 // The first reads of a step begin in any case, so offered events cannot starve the other keys.
                 if self.backlog.event_bytes() >= BATCH_BYTES_MAX {
                     self.step = Step::Collecting(0);
