@@ -221,8 +221,8 @@ impl Workload {
             | Self::Lock
             | Self::DynamodbItem => 150,
             Self::DynamodbClaim => 6,
-            // A later write of a key would hide a stuck event or a missing entry. So many keys get their last write
-            // during a fault.
+            // A later write of a key would hide a stuck event or a missing entry. With few operations for each key,
+            // many keys get their last write during a fault.
             Self::Watch | Self::WatchLatest | Self::Index => 60,
             // A key may have 32 siblings, and each write adds one.
             Self::Blind => 30,

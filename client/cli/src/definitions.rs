@@ -1,7 +1,7 @@
 //! The definitions of a table's feed and indexes, and how `quoit restore` and `quoit import` give them to another table.
 //!
-//! A table may hold values that it would refuse now, because they are older than its feed or its indexes. So what can refuse a
-//! value is created after the data. Then no value is lost, and the same command continues after an interruption.
+//! A feed or an index refuses some values, but a table may hold such values from before it was tracked. So a feed or an index that
+//! could refuse a value is created after the data. Then no value is lost, and the same command continues after an interruption.
 
 pub(crate) mod text;
 

@@ -242,7 +242,7 @@ impl IndexPages {
         }
     }
 
-    /// Whether this is the scan of a local index, whose pages have items in the place of entries.
+    /// Whether this is the scan of a local index, which reads the table's items instead of index entries.
     fn reads_table(&self) -> bool {
         self.index.definition.is_local() && matches!(self.source, Source::Scan { .. })
     }

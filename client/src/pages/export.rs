@@ -104,7 +104,7 @@ fn part_with(vnode: VnodeIndex, parts: u32, vnodes: VnodeCount) -> u32 {
 /// last page was returned.
 #[derive(Debug)]
 pub(crate) struct Export {
-    /// The global index that is read in the place of the table, if any.
+    /// The id of a global index, if the export reads its entries instead of the table's items.
     index: Option<TableId>,
     /// The first virtual node of the export.
     first: u32,

@@ -34,7 +34,7 @@ impl Destination for Restoration {
             // In a table that keeps only the latest value, a write replaces every earlier one without reading it.
             let reads_first = restoration.keeps_siblings();
             match restoration.replace(&key, &values, reads_first).await {
-                // An earlier import may have stored the value before it created the index that refuses it now.
+                // An index refuses the value. But an earlier import may have stored the value before it created the index.
                 Err(WriteError::Refused { code: FailureCode::Invalid, .. })
                     if !reads_first && restoration.table().definition().is_tracked() =>
                 {

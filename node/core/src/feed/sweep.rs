@@ -72,7 +72,7 @@ impl Sweeps {
         self.look_at.is_some_and(|at| at <= now)
     }
 
-    /// Starts and ends sweeps as the record in force asks. Returns the steps that this node wants now, which replace the earlier ones.
+    /// Starts and ends sweeps as the record in force asks. Returns all changes of phases that this node is to propose.
     pub(crate) fn look(&mut self, turn: &Turn<'_>) -> Vec<(TableId, TrackingStep)> {
         self.look_at = None;
         let Some(record) = turn.cluster.consensus.current() else { return Vec::new() };

@@ -258,8 +258,7 @@ impl Computed {
         self.is_due || self.outcomes.iter().any(is_new)
     }
 
-    /// The next state. Unless it has a stamp, outcomes that refer to the version that the key holds now refer to the new ballot
-    /// afterwards.
+    /// The next state. Without a stamp, contexts name its ballot, so outcomes that name the present version get the ballot.
     ///
     /// # Errors
     /// [`ValueMissing`] if the state keeps an out-of-line value that is not known.

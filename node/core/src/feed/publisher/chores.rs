@@ -122,7 +122,7 @@ impl Chores {
         self.entries = self.waiting.iter().filter(|chore| chore.is_entry()).count();
     }
 
-    /// The next chore that may begin now.
+    /// The next chore; `None` if none waits, or if only trims do and an entry is not written yet.
     pub(super) fn next(&mut self) -> Option<Chore> {
         let has_entries = self.has_entries();
         self.waiting.pop_if(|chore| !(has_entries && matches!(chore, Chore::Trim(..))))

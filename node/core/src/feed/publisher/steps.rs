@@ -39,7 +39,7 @@ const LINGER_MS: u64 = 200;
 const IDLE_MS: u64 = 60_000;
 /// Longest pause after a failure, in milliseconds, unless the failed attempt itself has taken longer.
 const PAUSE_MS_MAX: u64 = 2_000;
-/// Number of failures in a row after which a publisher ends. Due lists then give the lane to the node that coordinates it now.
+/// Number of failures in a row after which a publisher ends. The due job then offers the lane again, perhaps to another node.
 const FAILURES_MAX: u32 = 12;
 
 /// The publisher of one lane.
