@@ -29,8 +29,16 @@ const CALL_MARK: u64 = 0x5d4b_ca11;
 #[derive(Default)]
 pub(crate) struct Retries {
     calls: BTreeMap<u32, Attempts>,
-    /// The states of each key by their ballots, each with the virtual time at which it was first sent.
-    states: BTreeMap<u32, BTreeMap<Dot, (SiblingSet, u64)>>,
+    /// The states of each key by their ballots.
+    states: BTreeMap<u32, BTreeMap<Dot, (SiblingSet, Arrival)>>,
+}
+
+/// When a state has first reached a replica.
+#[derive(Default, Clone, Copy)]
+pub(crate) struct Arrival {
+    pub(crate) at_us: u64,
+    /// The version of the table's schema that this replica followed.
+    pub(crate) schema: u64,
 }
 
 #[derive(Default)]
@@ -78,25 +86,25 @@ impl Retries {
     }
 
     /// Records a state that a replica is asked to accept.
-    pub(crate) fn on_state(&mut self, key: u32, state: &SiblingSet, now_us: u64) {
+    pub(crate) fn on_state(&mut self, key: u32, state: &SiblingSet, arrival: Arrival) {
         if let Some(ballot) = state.ballot() {
             self.states
                 .entry(key)
                 .or_default()
                 .entry(ballot)
-                .or_insert_with(|| (state.clone(), now_us));
+                .or_insert_with(|| (state.clone(), arrival));
         }
     }
 
-    /// Whether a state with this value and its expiry, also in an intent, was sent to a replica before a time.
-    pub(crate) fn was_sent_before(&self, key: u32, value: &Sibling, before_us: u64) -> bool {
+    /// The arrivals of the states that have this value and its expiry, also in an intent.
+    pub(crate) fn arrivals(&self, key: u32, value: &Sibling) -> Vec<Arrival> {
         let is_it = |version: &Version| {
             let mut values =
                 Value::of_version(version).into_iter().chain(version.intent().and_then(intended));
             values.any(|it| (it.expires, it.checksum) == (value.expires, value.checksum))
         };
-        let mut states = self.states.get(&key).into_iter().flat_map(BTreeMap::values);
-        states.any(|(state, at_us)| *at_us < before_us && state.versions().iter().any(is_it))
+        let states = self.states.get(&key).into_iter().flat_map(BTreeMap::values);
+        states.filter(|(state, _)| state.versions().iter().any(is_it)).map(|it| it.1).collect()
     }
 
     /// Whether a call may have taken effect more than once, or after its refusal.
@@ -153,8 +161,8 @@ mod tests {
         retries.on_arrived(WriteId(CALL.into(), CALL_MARK), at(MADE_MS - 2));
         retries.on_repeated(CALL, WallTime(MADE_MS + 1_000));
         let first = SiblingSet::default().after(version(MADE_MS), &names);
-        retries.on_state(0, &first, 0);
-        retries.on_state(0, &later(&first, &names), 0);
+        retries.on_state(0, &first, Arrival::default());
+        retries.on_state(0, &later(&first, &names), Arrival::default());
         retries
     }
 

@@ -32,7 +32,7 @@ use super::requests::{ITEMS_FROM, PATIENCE_US};
 use super::{Event, World};
 use crate::invariants::items::Span;
 use crate::invariants::lines::Held;
-use crate::invariants::retries::Retries;
+use crate::invariants::retries::{Arrival, Retries};
 use crate::plan::{Datacenters, ItemOperation, Tracked, stream};
 use crate::workloads::items::{self, Call, Effect, Guard, Intent, ItemAction, KEYS};
 use crate::workloads::{self, SORT_KEYS};
@@ -277,14 +277,22 @@ impl World {
     }
 
     /// Shows the checker of retries a state that a replica is asked to accept.
-    pub(super) fn observe_item_state(&mut self, mutation: &Mutation, now_us: u64) {
+    pub(super) fn observe_item_state(
+        &mut self,
+        cluster: &SimulatedCluster,
+        node: usize,
+        mutation: &Mutation,
+    ) {
         let Some(table) = self.items.table else { return };
         if let Change::Merge { set, .. } = &mutation.change
             && mutation.key.table() == self.item_table_id()
         {
             let is_it = |key: &u32| self.stored_key(table, *key).as_ref() == Some(&mutation.key);
             let key = (0..KEYS).find(is_it).expect("only these keys are used");
-            self.items.retries.on_state(key, set, now_us);
+            let record = cluster.machines[node].running().core.record();
+            let schema = record.and_then(|it| it.table(items::TABLE)?.schema.as_ref());
+            let schema = schema.map_or(0, |schema| schema.version);
+            self.items.retries.on_state(key, set, Arrival { at_us: cluster.time_us(), schema });
         }
     }
 }

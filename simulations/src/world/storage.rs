@@ -26,7 +26,7 @@ impl World {
             | StorageRequest::Accept { mutation, .. } => {
                 let vnode = self.genesis.vnodes.vnode_of(mutation.key.token());
                 self.checks.dots.on_apply(node, life, Some(vnode), mutation);
-                self.observe_item_state(mutation, cluster.time_us());
+                self.observe_item_state(cluster, node, mutation);
                 if matches!(request, StorageRequest::Accept { .. }) {
                     self.observe_proposal(cluster, node, mutation);
                 }

@@ -25,3 +25,9 @@ fn calls_take_effect_once_and_passes_correct_all_items() {
     ];
     assert!(least.iter().all(|(name, least)| calls.get(name) >= Some(least)), "{calls:?}");
 }
+
+#[test]
+fn a_write_of_a_member_that_has_missed_a_pass_may_keep_its_earlier_expiry() {
+    let report = run(&plan::draw(60_010_123, Profile::Wide), false);
+    assert_eq!(report.violation, None, "{report}");
+}

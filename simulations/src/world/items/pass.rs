@@ -37,6 +37,8 @@ pub(super) struct Pass {
     progress: Option<Progress>,
     /// When the last pass began that has gone through all items.
     began_us: u64,
+    /// The version of the schema by which that pass has corrected the items.
+    schema: u64,
     /// The keys for which the outcome of a correction has stayed unknown.
     in_doubt: Vec<Key>,
 }
@@ -101,7 +103,12 @@ impl World {
             self.checks.items.on_settled(value, settled.attribute, |done_us| {
                 let is_open =
                     done_us > pass.began_us || pass.in_doubt.contains(&workloads::key(key));
-                is_open && retries.was_sent_before(key, value, pass.began_us)
+                let arrivals = retries.arrivals(key, value);
+                // A member that has not heard of the schema can still write to a minority. Only a later round gets such
+                // a state to a majority.
+                let is_taken_over = arrivals.iter().any(|it| it.schema < pass.schema)
+                    && arrivals.iter().any(|it| it.schema >= pass.schema);
+                is_open && (is_taken_over || arrivals.iter().any(|it| it.at_us < pass.began_us))
             });
         }
     }
@@ -133,7 +140,7 @@ impl World {
             }
             Some(Progress { is_followed: false, .. }) => return self.end_pass(cluster),
             Some(Progress { schema, began_us, .. }) => {
-                pass.began_us = *began_us;
+                (pass.began_us, pass.schema) = (*began_us, schema.version);
                 let mut schema = schema.clone();
                 schema.is_expiry_pending = false;
                 self.change_of_schema(schema, (cluster.new_id(), 3))
