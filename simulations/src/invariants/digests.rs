@@ -1,12 +1,13 @@
 //! Invariant 12: a digest equals the digest computed from the stored data (Dynamo, section 4.7).
 //! Checked at the end, on nodes without damaged disks: a digest counts damaged data until the
-//! damage is found.
+//! damage is found. Virtual nodes that a store distrusts, such as those it has handed over, cannot be read and are left out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{HybridTime, Placement, TableId};
+use quoit_ring::{HybridTime, Placement, TableId, VnodeCount};
 use quoit_storage::codec;
-use quoit_storage::digest::{Digests, LEAVES, item_digest, leaf_of};
+use quoit_storage::digest::{Digests, LEAVES, first_token, item_digest, leaf_of};
+use quoit_storage::layout::vnode_range;
 use quoit_storage::store::{Found, PageRange, Reader};
 
 use super::Verdict;
@@ -22,15 +23,23 @@ impl DigestCheck {
     pub(crate) fn on_end(
         &mut self,
         node: usize,
-        reader: &Reader,
+        (reader, vnodes): (&Reader, VnodeCount),
         digests: &Digests,
         label_of: impl Fn(TableId) -> Option<Placement>,
     ) {
         let are_known = digests.tables().keys().all(|table| label_of(*table).is_some());
         let mut folded: BTreeMap<(Option<Placement>, usize), u64> = BTreeMap::new();
+        let mut unread = BTreeSet::new();
         for (table, figures) in digests.tables() {
-            let page = reader.page(*table, PageRange::ALL, usize::MAX, usize::MAX, false);
-            let Some((rows, _)) = page else { return };
+            let mut rows = Vec::new();
+            for vnode in vnodes.all() {
+                let (from, to) = vnode_range(vnodes, vnode);
+                let range = PageRange::ascending(&from, to.as_deref());
+                match reader.page(*table, range, usize::MAX, usize::MAX, false) {
+                    Some((page, _)) => rows.extend(page),
+                    None => _ = unread.insert(vnode),
+                }
+            }
             let mut live = 0;
             for row in &rows {
                 let Found::Set(bytes) = &row.read.found else { return };
@@ -40,7 +49,7 @@ impl DigestCheck {
                     .entry((label_of(*table).filter(|_| are_known), leaf_of(row.key.token())))
                     .or_default() ^= item_digest(&row.key, &set, HybridTime::ZERO);
             }
-            self.verdict.expect(live == figures.live, || {
+            self.verdict.expect(live == figures.live || !unread.is_empty(), || {
                 format!("n{} counts {} live keys, and holds {live}", node + 1, figures.live)
             });
         }
@@ -51,8 +60,11 @@ impl DigestCheck {
                 *held.entry((are_known.then_some(placement), at)).or_default() ^= leaf;
             }
         }
-        folded.retain(|_, leaf| *leaf != 0);
-        held.retain(|_, leaf| *leaf != 0);
+        for leaves in [&mut folded, &mut held] {
+            leaves.retain(|(_, at), leaf| {
+                *leaf != 0 && !unread.contains(&vnodes.vnode_of(first_token(*at)))
+            });
+        }
         self.verdict.expect(folded == held, || {
             format!("n{}: the leaves are {held:x?}, the fold is {folded:x?}", node + 1)
         });

@@ -427,7 +427,7 @@ impl World {
                 let worker = &process.worker;
                 self.checks.digests.on_end(
                     node,
-                    &worker.reader,
+                    (&worker.reader, self.genesis.vnodes),
                     worker.writer.digests(),
                     |table| self.tables.label_of(table),
                 );
