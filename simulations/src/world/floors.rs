@@ -6,10 +6,12 @@ use std::collections::BTreeSet;
 use quoit_ring::{ClusterRecord, ConflictPolicy, Table, VnodeIndex};
 use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
 use quoit_storage::codec;
+use quoit_storage::layout::vnode_range;
 use quoit_storage::store::{Found, PageRange, PageRow, Reader};
 use quoit_storage::version::{Content, SiblingSet, Version};
 
 use super::World;
+use crate::ledger::Ledger;
 
 impl World {
     /// Checks the floors that a node has just raised.
@@ -69,13 +71,7 @@ impl World {
                 (ConflictPolicy::Latest | ConflictPolicy::Siblings, _) => lost_data_us,
             };
             let was_required = |version: &Version| {
-                let value = value_of(version);
-                value.is_some_and(|it| {
-                    self.ledger.requires_from_before(held.table_key, it, lost_data_us)
-                        && self.ledger.is_acknowledged_as(it, version.dot)
-                        && !self.ledger.is_reached_by(it, own.ballot())
-                        && datacenter.is_none_or(|own| self.ledger.concerns(it, own))
-                })
+                must_know(&self.ledger, (&own, datacenter), (held.table_key, version), lost_data_us)
             };
             for other in &held.all {
                 let sets = (&own, other);
@@ -145,6 +141,22 @@ pub(super) struct ReplicaSets {
     pub(super) all: Vec<SiblingSet>,
 }
 
+/// Whether a replica with the set `own`, in a datacenter, must know a version of another replica, because the version was
+/// acknowledged before a time.
+pub(super) fn must_know(
+    ledger: &Ledger,
+    (own, datacenter): (&SiblingSet, Option<u32>),
+    (table_key, version): ((u32, u32), &Version),
+    before_us: u64,
+) -> bool {
+    value_of(version).is_some_and(|value| {
+        ledger.requires_from_before(table_key, value, before_us)
+            && ledger.is_acknowledged_as(value, version.dot)
+            && !ledger.is_reached_by(value, own.ballot())
+            && datacenter.is_none_or(|own| ledger.concerns(value, own))
+    })
+}
+
 /// The set that a store has returned for a key; `None` if the store cannot read the key.
 pub(super) fn set_of(found: &Found) -> Option<SiblingSet> {
     match found {
@@ -160,12 +172,9 @@ pub(super) fn rows_of_primary(
     record: &ClusterRecord,
     table: &Table,
 ) -> Vec<PageRow> {
-    let first_key = |vnode: VnodeIndex| {
-        (vnode.0 < record.vnodes.get()).then(|| record.vnodes.first_token(vnode).0.to_be_bytes())
-    };
     let rows_of = |vnode: VnodeIndex| {
-        let (from, to) = (first_key(vnode)?, first_key(VnodeIndex(vnode.0 + 1)));
-        let range = PageRange::ascending(&from, to.as_ref().map(|to| &to[..]));
+        let (from, to) = vnode_range(record.vnodes, vnode);
+        let range = PageRange::ascending(&from, to.as_deref());
         Some(reader.page(table.id, range, usize::MAX, usize::MAX, false)?.0)
     };
     let is_own = |vnode: &VnodeIndex| record.is_primary(node_id(node), *vnode, table.placement());

@@ -22,7 +22,7 @@ use quoit_simulated_cluster::{SimulatedCluster, index_of};
 use quoit_storage::version::{SiblingSet, Version};
 
 use super::World;
-use super::floors::{ReplicaSets, set_of, value_of};
+use super::floors::{ReplicaSets, must_know, set_of, value_of};
 use super::history::History;
 use crate::invariants::{knows_version, lists};
 
@@ -130,12 +130,12 @@ impl World {
             }
             let Some(own) = self.set_at(cluster, learner, held.table_key) else { continue };
             let was_required = |version: &Version| {
-                value_of(version).is_some_and(|value| {
-                    self.ledger.requires_from_before(held.table_key, value, joint.since_us)
-                        && self.ledger.is_acknowledged_as(value, version.dot)
-                        && !self.ledger.is_reached_by(value, own.ballot())
-                        && datacenter.is_none_or(|own| self.ledger.concerns(value, own))
-                })
+                must_know(
+                    &self.ledger,
+                    (&own, datacenter),
+                    (held.table_key, version),
+                    joint.since_us,
+                )
             };
             for other in &held.all {
                 let sets = (&own, other);

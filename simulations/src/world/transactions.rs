@@ -250,17 +250,15 @@ impl World {
     ) {
         self.tally.on_outcome(&outcome);
         let mut sender = self.transactions.senders.remove(&id).expect("each request has a sender");
-        let (name, is_refused) = match outcome {
+        let is_read_only = self.transactions.calls[&sender.call].request.is_read_only();
+        // The second value: whether even a named call is not sent again after this outcome.
+        let (name, is_final) = match outcome {
             Ok(Answer::Transacted(answer)) => {
                 self.on_transacted(&sender, &answer, cluster.time_us());
                 // A verdict also settles the earlier requests of the same session, which were not begun later.
                 sender.is_unknown = false;
                 match answer.verdict {
-                    TransactionVerdict::Done
-                        if self.transactions.calls[&sender.call].request.is_read_only() =>
-                    {
-                        ("read", false)
-                    }
+                    TransactionVerdict::Done if is_read_only => ("read", true),
                     TransactionVerdict::Done => ("done", false),
                     TransactionVerdict::DoneEarlier => ("done earlier", false),
                     TransactionVerdict::Refused => ("refused", true),
@@ -277,8 +275,8 @@ impl World {
         };
         self.count_transactions(name);
         let call = self.transactions.calls.get_mut(&sender.call).expect("the call has begun");
-        let (is_named, has_read) = (call.request.is_named, name == "read");
-        if sender.repetitions > 0 && (sender.is_unknown || is_named && !is_refused && !has_read) {
+        let is_named = call.request.is_named;
+        if sender.repetitions > 0 && (sender.is_unknown || is_named && !is_final) {
             // A named call may also be begun anew, as by a program that has kept only the name.
             let repeats = transaction
                 .or(sender.repeats)
