@@ -311,6 +311,14 @@ impl WriteError {
         matches!(self, Self::Unknown { .. } | Self::Closed)
     }
 
+    /// The cause of an unknown outcome, without the advice to read the key. For callers that repeat the write instead.
+    pub fn why_unknown(&self) -> String {
+        match self {
+            Self::Unknown { trail, .. } => trail.to_string(),
+            other => format!("this attempt: {}", with_sources(other)),
+        }
+    }
+
     /// Number of replicas that are known to have acknowledged, if a node has reported it.
     pub fn acknowledged(&self) -> Option<u8> {
         match self {

@@ -209,19 +209,11 @@ impl From<EditError> for CommandError {
 
 /// Returns the message for a change whose outcome is unknown, and the reason.
 fn unknown_change(id: ChangeId, error: &WriteError) -> String {
-    let reason = why_unknown(error);
+    let reason = error.why_unknown();
     format!(
         "it is unknown whether the change is done; to find out and to do it once at most, repeat it with --repeats \
          {id} ({reason})"
     )
-}
-
-/// Returns the cause of an unknown outcome, without the advice to read the key.
-pub(crate) fn why_unknown(error: &WriteError) -> String {
-    match error {
-        WriteError::Unknown { trail, .. } => trail.to_string(),
-        other => format!("this attempt: {}", one_line(other)),
-    }
 }
 
 impl From<TableError> for CommandError {

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::arguments::ConnectionOptions;
 use crate::change::shown;
-use crate::failure::{CommandError, missing_table, one_line, why_unknown};
+use crate::failure::{CommandError, missing_table, one_line};
 use crate::import::source::{self, SourceError};
 use crate::output::{Output, note};
 use crate::render::Grid;
@@ -196,7 +196,7 @@ impl TransactArguments {
                 }
             }
             TransactionError::Unknown { id, error } => {
-                self.unknown(id, &why_unknown(&error), output)
+                self.unknown(id, &error.why_unknown(), output)
             }
             TransactionError::Write(error) => {
                 if error.is_unknown() {

@@ -146,7 +146,7 @@ impl From<ConditionError> for Problem {
             ConditionError::Read(error) => Self::from(error).with_outcome(WriteOutcome::NotDone),
             ConditionError::Write(error) => error.into(),
             ConditionError::Unknown { id, error } => {
-                let reason = why_unknown(&error);
+                let reason = error.why_unknown();
                 let detail = format!(
                     "it is unknown whether the change is done; to find out and to do it once at most, repeat it with \
                      its change_id, in the header Quoit-Repeats or, in a batch, in the field repeats ({reason})"
@@ -160,14 +160,6 @@ impl From<ConditionError> for Problem {
             _ => Self::new(Kind::UnknownOutcome, format!("{text}; read the key"))
                 .with_outcome(WriteOutcome::Unknown),
         }
-    }
-}
-
-/// The cause of an unknown outcome, without the advice to read the key.
-pub(crate) fn why_unknown(error: &WriteError) -> String {
-    match error {
-        WriteError::Unknown { trail, .. } => trail.to_string(),
-        other => with_sources(other),
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
+use quoit_admin::fields::whole_number;
 use quoit_admin::{
     NewItemTable, create_plain_table, datacenters_json, feed_json, index_json, schema_json,
     set_expiry_attribute, size_json, stored_name,
@@ -18,6 +19,7 @@ use quoit_client::{
 };
 use quoit_gateway::{Need, Requester, TableDefinition};
 use serde::{Deserialize, Serialize};
+use serde_json::value::to_raw_value;
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
@@ -31,8 +33,6 @@ use crate::tag::Preconditions;
 /// Greatest time to live of a table's values: a hundred years, in milliseconds. The OpenAPI document has the same
 /// limit.
 const TTL_MS_MAX: u64 = 3_153_600_000_000;
-/// Limit below which a JSON number (a double) represents every whole number exactly: 2^53.
-const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 /// Default for the number of replicas (N). Smaller clusters have one replica for each member.
 const REPLICATION: usize = 3;
 
@@ -412,11 +412,8 @@ fn level(given: Option<LevelJson>, name: &str) -> Result<Option<Level>, Problem>
 /// Turns numbers such as 3.0 into integers. JSON does not distinguish them, but serde does.
 fn normalize_numbers(document: &mut Json) {
     for value in document.as_object_mut().into_iter().flat_map(|object| object.values_mut()) {
-        if let Some(number) = value.as_f64()
-            && number.fract() == 0.0
-            && (0.0..EXACT_INTEGER_MAX).contains(&number)
-        {
-            *value = (number as u64).into();
+        if let Some(number) = to_raw_value(value).ok().as_deref().and_then(whole_number) {
+            *value = number.into();
         }
     }
 }

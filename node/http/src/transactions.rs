@@ -19,7 +19,6 @@ use tokio::time::Instant;
 
 use crate::changes::REPEATS;
 use crate::edit;
-use crate::failure::why_unknown;
 use crate::problem::{Kind, Problem, WriteOutcome};
 use crate::query::Query;
 use crate::response::{self, Response};
@@ -129,7 +128,7 @@ fn problem_of(error: TransactionError, report: &TransactionReport, identity: &Id
         TransactionError::Unfit(_)
         | TransactionError::NotRegister { .. }
         | TransactionError::Invalid { .. } => not_done(Kind::CannotBeHad),
-        TransactionError::Unknown { id, error } => unknown(*id, &why_unknown(error), identity),
+        TransactionError::Unknown { id, error } => unknown(*id, &error.why_unknown(), identity),
         TransactionError::Write(error) => error.clone().into(),
         TransactionError::Read(error) => {
             Problem::from(error.clone()).with_outcome(WriteOutcome::NotDone)

@@ -124,10 +124,7 @@ impl From<TransactionError> for Error {
         match cause {
             // The library's texts name an id that only its own callers can use, or advise to read the key.
             TransactionError::Unknown { error, .. } => {
-                let reason = match &error {
-                    WriteError::Unknown { trail, .. } => trail.to_string(),
-                    other => with_sources(other),
-                };
+                let reason = error.why_unknown();
                 let message = format!(
                     "The transaction may be done. Repeat it with the same ClientRequestToken: {reason}"
                 );
