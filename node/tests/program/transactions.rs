@@ -24,6 +24,7 @@ fn transactions_take_effect_wholly_and_once_or_are_refused_with_their_reason() {
     up.run(&["tables", "create", "users", "--policy", "register"]);
     up.run(&["tables", "create", "stock", "--key", "id:N"]);
     up.run(&["tables", "create", "plain"]);
+    up.run(&["tables", "create", "carts", "--policy", "siblings"]);
     let clerk = scratch.path().join("clerk");
     let (contact, paths) =
         (format!("127.0.0.1:{base_port}"), [&data, &clerk].map(|it| it.to_string_lossy()));

@@ -41,9 +41,12 @@ fn a_snapshot_made_during_transfers_restores_to_the_right_total() {
     for table in TABLES {
         up.run(&["tables", "create", table, "--policy", "register"]);
     }
-    up.run(&["tables", "create", "single", "--policy", "register", "--n", "1"]);
     let (client, done) = (client(&up), AtomicU64::new(0));
-    let mut create = up.command(&["snapshot", "create", "s"]);
+    let mut commands = [
+        up.command(&["snapshot", "create", "replicated"]),
+        up.command(&["tables", "create", "single", "--policy", "register", "--n", "1"]),
+        up.command(&["snapshot", "create", "s"]),
+    ];
     std::thread::scope(|scope| {
         // The writers end with this thread, also if it fails.
         let operator = scope.spawn(|| {
@@ -52,8 +55,10 @@ fn a_snapshot_made_during_transfers_restores_to_the_right_total() {
                 assert!(began.elapsed() < LIMIT, "transfers are made");
                 std::thread::sleep(Duration::from_millis(10));
             }
-            let output = create.output().expect("the program runs");
-            assert!(output.status.success(), "{}", describe(&output));
+            for command in &mut commands {
+                let output = command.output().expect("the program runs");
+                assert!(output.status.success(), "{}", describe(&output));
+            }
         });
         std::thread::scope(|scope| {
             for writer in 0..WRITERS {
@@ -67,7 +72,9 @@ fn a_snapshot_made_during_transfers_restores_to_the_right_total() {
     // Three folders lack keys of the table with one replica, which does not concern the other tables.
     up.fails(&args(&["restore"], &folders[1..]), 2, "table single in");
     let each = TABLES.map(|table| args(&["restore", "--table", table], &folders[1..]));
-    for restores in [&[args(&["restore"], &folders)][..], &each] {
+    let replicated = carry(&up, "replicated", &scratch.path().join("replicated"));
+    let (of_all, of_three) = (args(&["restore"], &folders), args(&["restore"], &replicated[1..]));
+    for restores in [&[of_all][..], &[of_three], &each] {
         for table in TABLES {
             up.run(&["tables", "drop", table, "--yes"]);
         }

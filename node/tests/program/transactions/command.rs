@@ -79,6 +79,8 @@ pub(super) fn bad_input_has_its_exit_code_and_its_reason(files: &Files<'_>, cler
         (many.chain([first()]).collect(), "has 101 keys"),
         (vec![first(), first()], "actions 1 and 2 have the same key"),
         (vec![first(), put("plain", "a", "1")], "plain has the policy latest"),
+        (vec![first(), put("carts", "a", "1")], "carts has the policy siblings"),
+        (vec![first(), put("none", "a", "1")], "no table \"none\""),
         (vec![first(), put("none", "a", "1")], "tables create none --policy register"),
         (vec![first(), put("users", "", "1")], "action 2: the partition key is empty"),
         (vec![first(), put("stock", "seven", "{}")], "action 2: \"seven\" is no value for id:N"),
