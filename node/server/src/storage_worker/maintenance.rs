@@ -99,7 +99,7 @@ pub(super) fn compact_loop(
                 // the state of the tables.
                 damaged_rounds += u32::from(removed.is_ok());
                 if damaged_rounds > DAMAGED_ROUNDS_MAX
-                    || matches!(removed, Err(RemovalError::Unrecoverable))
+                    || matches!(removed, Err(RemovalError::Unrecoverable(_)))
                 {
                     condemn(freezer.tables(), &reason);
                     return;
@@ -128,8 +128,8 @@ pub(super) fn compact_loop(
 #[derive(Debug, thiserror::Error)]
 enum RemovalError {
     /// More than single blocks is damaged, or the blocks contain data that only this node has.
-    #[error("the damage cannot be removed from the tables")]
-    Unrecoverable,
+    #[error("the damage cannot be removed from the tables: {0}")]
+    Unrecoverable(String),
     #[error("the tables cannot be written: {0}")]
     Tables(EngineError),
     #[error("{0}")]
@@ -139,7 +139,7 @@ enum RemovalError {
 impl RemovalError {
     fn of(error: EngineError) -> Self {
         match error {
-            EngineError::Damaged(_) => Self::Unrecoverable,
+            EngineError::Damaged(reason) => Self::Unrecoverable(reason),
             EngineError::Io(_) => Self::Tables(error),
         }
     }
@@ -154,7 +154,7 @@ fn remove_damage(freezer: &Freezer) -> Result<(), RemovalError> {
         Err(error) => return Err(RemovalError::of(error)),
     };
     if !is_held_by_others(excision.lost()) {
-        return Err(RemovalError::Unrecoverable);
+        return Err(RemovalError::Unrecoverable("it covers data for other nodes".to_owned()));
     }
     cut_out(freezer, excision)
 }
