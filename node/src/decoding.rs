@@ -17,7 +17,7 @@ use crate::config::{Config, Resources};
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 29] = [
+pub const TARGETS: [(&str, Target); 30] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("cursors", quoit_protocol::decoding::cursors),
@@ -30,6 +30,7 @@ pub const TARGETS: [(&str, Target); 29] = [
     ("decisions", quoit_core::decoding::decisions),
     ("gossip", quoit_gossip::decoding::messages),
     ("sets", quoit_storage::decoding::sets),
+    ("file_lists", quoit_storage::decoding::file_lists),
     ("stored_keys", quoit_storage::decoding::stored_keys),
     ("log_records", quoit_storage::decoding::log_records),
     ("envelopes", quoit_storage::decoding::envelopes),

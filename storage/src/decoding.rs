@@ -7,8 +7,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use quoit_ring::ConflictPolicy;
 
 use crate::codec;
+use crate::compaction::{Limits, Situation, choose};
 use crate::disk::Disk;
 use crate::engine::Sequence;
+use crate::file_list::FileList;
 use crate::layout::{StoredKey, rows_prefix};
 use crate::log::{Log, LogError, LogOptions, RecoveredEntry};
 use crate::small_file::{self, SmallFile, SmallFileError};
@@ -79,6 +81,22 @@ fn check_plain(key: &StoredKey) {
     let made = StoredKey::new(key.token(), key.table(), &key.partition(), &key.sort());
     // A key that is too long for a client cannot be created, but can be decoded.
     assert!(made.is_err() || made.as_ref() == Ok(key), "a key is its parts");
+}
+
+/// Checks the decoding of a file list, after a checksum was added. Compactions of what decodes must make progress.
+pub fn file_lists(bytes: &[u8]) {
+    let sealed = [bytes, &xxhash_rust::xxh3::xxh3_64(bytes).to_le_bytes()].concat();
+    let Ok(mut list) = FileList::decode(&sealed) else { return };
+    assert_eq!(list.encode(), sealed, "the encoding is canonical");
+    let limits = Limits { job_bytes: 1_000, slack_bytes: 0, memory_bytes: 10_000 };
+    let reclaimed_age = list.newest_age();
+    let situation = Situation { limits, running: &[], reclaimed_age, is_short_of_space: false };
+    if let Some(job) = choose(&list, &situation) {
+        let before = list.clone();
+        list.add_merge(&job.range, job.ages, Vec::new());
+        assert_ne!(list, before, "a job has inputs");
+        assert_eq!(FileList::decode(&list.encode()), Ok(list));
+    }
 }
 
 /// Checks the decoding of a record of the log, as it is and with a corrected checksum of its key.

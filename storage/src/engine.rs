@@ -73,6 +73,11 @@ pub trait Engine: Send + Sync {
     /// The value of a key; `None` if it is absent.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
+    /// Like [`Engine::get`], but never waits for the disk. `None` if the answer needs the disk, or if a get would fail.
+    fn get_in_memory(&self, _key: &[u8]) -> Option<Option<Bytes>> {
+        None
+    }
+
     /// Announces the next gets of this thread, which are then faster. Changes nothing, and never waits for the disk.
     fn prefetch(&self, _keys: &[&[u8]]) {}
 

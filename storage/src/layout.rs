@@ -301,6 +301,14 @@ pub fn foreign_prefix(key: &[u8], table: TableId) -> Option<[u8; 12]> {
     key.first_chunk::<12>().copied().filter(|prefix| prefix[8..] != table.0.to_be_bytes())
 }
 
+/// The token at the beginning of a stored key. Missing bytes count as zeros, so keys with different tokens have the order of
+/// their tokens.
+#[inline]
+pub fn token_of(bytes: &[u8]) -> Token {
+    let padded = || std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0));
+    Token(u64::from_be_bytes(bytes.first_chunk().copied().unwrap_or_else(padded)))
+}
+
 /// The smallest bytes after everything that begins with `prefix`; `None` if there are none.
 pub fn after_prefix(prefix: &[u8]) -> Option<Bytes> {
     let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;

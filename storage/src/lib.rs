@@ -11,10 +11,12 @@
 //! tables.
 
 pub mod codec;
+pub mod compaction;
 pub mod decoding;
 pub mod digest;
 pub mod disk;
 pub mod engine;
+pub mod file_list;
 pub mod layout;
 pub mod log;
 pub mod prefetch;

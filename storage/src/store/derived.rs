@@ -17,11 +17,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::held::Held;
 use super::scan::after_damage;
-use super::vnodes::token_of;
 use super::{Writer, lock};
 use crate::codec;
 use crate::engine::{Engine, EngineError};
-use crate::layout::{StoredKey, after_prefix, due_prefix};
+use crate::layout::{StoredKey, after_prefix, due_prefix, token_of};
 use crate::stored::{Flag, Stored};
 use crate::version::{SiblingSet, Version};
 

@@ -20,9 +20,9 @@ use bytes::Bytes;
 use quoit_ring::{VnodeCount, VnodeIndex};
 
 use super::distrust::{Distrust, PlacementSet};
-use super::vnodes::token_of;
 use super::{Reader, Writer, lock};
 use crate::digest::leaf_of;
+use crate::layout::token_of;
 
 /// The first bytes of data that is kept for other nodes, which follows all keys (see [`crate::layout`]).
 const FOR_OTHERS: [u8; 12] = [u8::MAX; 12];

@@ -13,12 +13,11 @@ use super::access::Access;
 use super::distrust::Distrust;
 use super::skipping::scan_table;
 use super::trust::{Published, Trust};
-use super::vnodes::token_of;
 use super::{Shared, lock};
 use crate::codec;
 use crate::digest::TableFigures;
 use crate::engine::{Direction, Engine, EngineError, EngineSize};
-use crate::layout::StoredKey;
+use crate::layout::{StoredKey, token_of};
 use crate::stored::{Era, Stored};
 use crate::version::{Dot, OutOfLineValue, Version};
 
@@ -172,14 +171,35 @@ impl Reader {
 
     fn find(&self, key: &StoredKey, trust: &Trust) -> Found {
         match self.engine.get(key.bytes()) {
-            Ok(Some(sealed)) => open(key, &sealed, trust),
-            Ok(None) if trust.trusted_from(key, self.placement) > Era(0) => Found::Unreadable,
-            Ok(None) => Found::Set(Bytes::new()),
+            Ok(sealed) => self.judge(key, sealed, trust),
             Err(error) => {
                 self.note_damage(&error);
                 Found::Unreadable
             }
         }
+    }
+
+    /// The meaning of what the tables have under a key.
+    fn judge(&self, key: &StoredKey, sealed: Option<Bytes>, trust: &Trust) -> Found {
+        match sealed {
+            Some(sealed) => open(key, &sealed, trust),
+            None if trust.trusted_from(key, self.placement) > Era(0) => Found::Unreadable,
+            None => Found::Set(Bytes::new()),
+        }
+    }
+
+    /// Reads one key, with some of its out-of-line values or with none, and never waits for the disk. `None` if the key
+    /// cannot be read in this way: use [`Reader::read`] or [`Reader::read_portion`] then.
+    pub fn read_in_memory(&self, key: &StoredKey, portion: Option<Portion>) -> Option<ReadResult> {
+        self.with_trust(|trust| {
+            let found = self.judge(key, self.engine.get_in_memory(key.bytes())?, trust);
+            let Found::Set(set) = &found else { return None };
+            let values = match portion {
+                Some(portion) => gather(key, set, portion, |at| self.engine.get_in_memory(at)?)?,
+                None => Vec::new(),
+            };
+            Some(ReadResult { values, ..ReadResult::without_values(found) })
+        })
     }
 
     /// Reads one key with all its out-of-line values.
@@ -223,31 +243,9 @@ impl Reader {
         encoded: &Bytes,
         portion: Portion,
     ) -> Option<Vec<OutOfLineValue>> {
-        if !codec::has_out_of_line(encoded) {
-            return Some(Vec::new());
-        }
-        let set = codec::decode(encoded).ok()?;
-        let mut bytes = encoded.len();
-        let fits = |version: &&Version| {
-            let is_first = bytes == encoded.len();
-            bytes += version.content.value_bytes();
-            is_first || bytes <= portion.bytes_max
-        };
-        set.out_of_line()
-            .filter(|version| portion.after.is_none_or(|after| version.dot > after))
-            .take_while(fits)
-            .map(|version| {
-                let bytes = match self.engine.get(key.value_key(version.dot).bytes()) {
-                    Ok(bytes) => bytes?,
-                    Err(error) => {
-                        self.note_damage(&error);
-                        return None;
-                    }
-                };
-                let is_intact = version.is_value(&bytes, key.token());
-                is_intact.then_some(OutOfLineValue { dot: version.dot, bytes })
-            })
-            .collect()
+        gather(key, encoded, portion, |at| {
+            self.engine.get(at).inspect_err(|error| self.note_damage(error)).ok()?
+        })
     }
 
     /// Reads the keys of a table in a range, in the range's direction: at most `rows_max` keys, and
@@ -391,6 +389,34 @@ impl Reader {
             self.shared.unreadable.fetch_add(1, Ordering::Relaxed);
         }
     }
+}
+
+/// Reads a portion of the out-of-line values of a set, each with `get`; `None` if one is missing or damaged.
+fn gather(
+    key: &StoredKey,
+    encoded: &Bytes,
+    portion: Portion,
+    get: impl Fn(&[u8]) -> Option<Bytes>,
+) -> Option<Vec<OutOfLineValue>> {
+    if !codec::has_out_of_line(encoded) {
+        return Some(Vec::new());
+    }
+    let set = codec::decode(encoded).ok()?;
+    let mut bytes = encoded.len();
+    let fits = |version: &&Version| {
+        let is_first = bytes == encoded.len();
+        bytes += version.content.value_bytes();
+        is_first || bytes <= portion.bytes_max
+    };
+    set.out_of_line()
+        .filter(|version| portion.after.is_none_or(|after| version.dot > after))
+        .take_while(fits)
+        .map(|version| {
+            let bytes = get(key.value_key(version.dot).bytes())?;
+            let is_intact = version.is_value(&bytes, key.token());
+            is_intact.then_some(OutOfLineValue { dot: version.dot, bytes })
+        })
+        .collect()
 }
 
 /// Opens the envelope under a key, and decides whether its set can be trusted.

@@ -293,7 +293,7 @@ impl<'a> Replay<'a> {
                 break;
             }
         }
-        // Each flush adds a run to those that cannot be compacted, and their number is limited. With memtables that
+        // Each flush adds a run to those that cannot be compacted, and each run slows all reads down. With memtables that
         // double, a log of any length adds few. The store that wrote the log had the same data in memory.
         if is_due() {
             self.memory_bytes_max = self.memory_bytes_max.saturating_mul(2);

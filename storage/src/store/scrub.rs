@@ -9,11 +9,10 @@ use quoit_ring::{Placement, TableId, VnodeIndex};
 
 use super::derived::{lacks_entries, seems_surplus};
 use super::scan::scan_range;
-use super::vnodes::token_of;
 use super::{Reader, Writer, compare::Unknown};
 use crate::codec;
 use crate::digest::{LEAVES, first_token, leaf_of};
-use crate::layout::{StoredKey, leaf_range};
+use crate::layout::{StoredKey, leaf_range, token_of};
 use crate::stored::Stored;
 use crate::version::Dot;
 

@@ -26,7 +26,7 @@ use quoit_ring::{HybridTime, Placement, Token, VnodeCount, VnodeIndex};
 
 use super::distrust::{Distrust, PlacementSet};
 use super::lost_keys::{KeyRanges, LostKeys, UNREPLICATED};
-use crate::layout::{StoredKey, vnode_range};
+use crate::layout::{StoredKey, token_of, vnode_range};
 use crate::stored::Era;
 
 const WORD_BITS: u32 = u64::BITS;
@@ -371,14 +371,6 @@ impl Vnodes {
         }
         Some(vnodes)
     }
-}
-
-/// The token at the beginning of a stored key. Missing bytes count as zeros.
-pub(super) fn token_of(bytes: &[u8]) -> Token {
-    let mut token = [0; 8];
-    let known = bytes.len().min(8);
-    token[..known].copy_from_slice(&bytes[..known]);
-    Token(u64::from_be_bytes(token))
 }
 
 #[cfg(test)]

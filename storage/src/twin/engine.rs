@@ -214,6 +214,10 @@ impl Engine for TwinEngine {
         }
     }
 
+    fn get_in_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.get(key).ok()
+    }
+
     fn scan_in(
         &self,
         direction: Direction,

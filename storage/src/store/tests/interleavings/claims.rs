@@ -61,7 +61,7 @@ pub(super) struct Function {
     pub(super) call: fn(&Reader) -> Claims,
 }
 
-pub(super) static FUNCTIONS: [Function; 18] = [
+pub(super) static FUNCTIONS: [Function; 19] = [
     Function { name: "read", call: |reader| read(reader, 0, Reader::read) },
     Function { name: "read of the second key", call: |reader| read(reader, 1, Reader::read) },
     Function {
@@ -73,6 +73,15 @@ pub(super) static FUNCTIONS: [Function; 18] = [
         call: |reader| {
             let portion = Portion { after: None, bytes_max: 1 };
             read(reader, 0, |reader, key| brief(&reader.read_portion(key, portion)))
+        },
+    },
+    Function {
+        name: "read_in_memory",
+        call: |reader| {
+            read(reader, 0, |reader, key| {
+                let read = reader.read_in_memory(key, Some(Portion::ALL));
+                brief(&read.unwrap_or_else(|| reader.read_with_values(key)))
+            })
         },
     },
     Function { name: "page", call: |reader| page(reader, false) },

@@ -1,0 +1,170 @@
+use super::model::Model;
+use super::*;
+use crate::file_list::tests::{piece, sixteenths};
+
+const LIMITS: Limits = Limits { job_bytes: 10_000, slack_bytes: 0, memory_bytes: u64::MAX };
+const IDLE: Situation<'static> =
+    Situation { limits: LIMITS, running: &[], reclaimed_age: BASE, is_short_of_space: false };
+
+/// A base of 16 files with 3,000 bytes each, and flushes of these sizes.
+fn list(flushes: impl IntoIterator<Item = u64>) -> FileList {
+    let mut list = FileList::default();
+    let base = (0..16).map(|at| piece(at, sixteenths(at, at + 1), 3_000));
+    list.add_merge(&sixteenths(0, 16), BASE..=BASE, base.collect());
+    for (number, bytes) in (16..).zip(flushes) {
+        list.add_flush(vec![piece(number, sixteenths(0, 16), bytes)]);
+    }
+    list
+}
+
+fn chosen(list: &FileList, situation: &Situation<'_>) -> Option<(KeyRange, RangeInclusive<u64>)> {
+    choose(list, situation).map(|job| (job.range, job.ages))
+}
+
+/// Carries out all jobs, with results of 16 bytes. Returns their number.
+fn settle(list: &mut FileList, situation: &Situation<'_>) -> usize {
+    let merge = |_: &usize| {
+        let Some(Job { range, ages, .. }) = choose(list, situation) else { return false };
+        list.generation += 1;
+        list.add_merge(&range, ages, vec![piece(1 << 40 | list.generation, range.clone(), 16)]);
+        true
+    };
+    (0..1_000).take_while(merge).count()
+}
+
+#[test]
+fn groups_are_the_digits_of_a_counter() {
+    let groups = [(1, 8), (8, 9), (9, 16), (1, 33), (97, 105)].map(|(a, b)| group_of(a, b));
+    assert_eq!(groups, [1..=8, 1..=32, 9..=16, 1..=128, 97..=128]);
+}
+
+#[test]
+fn a_group_is_merged_when_it_is_complete_and_the_newest_goes_first() {
+    assert_eq!(chosen(&list([16; 7]), &IDLE), None);
+    assert_eq!(chosen(&list([16; 9]), &IDLE), Some((sixteenths(0, 16), 1..=8)));
+    assert_eq!(chosen(&list([16; 32]), &IDLE), Some((sixteenths(0, 16), 25..=32)));
+    assert_eq!(backlog(&list([16; 9]), LIMITS), Backlog { runs: 10, bytes: 128 });
+}
+
+#[test]
+fn a_third_of_the_base_is_merged_into_it_in_small_jobs_without_the_negligible_runs() {
+    assert_eq!(chosen(&list([8_000, 7_900]), &IDLE), None);
+    let list = list([8_000, 8_000, 100]);
+    assert_eq!(chosen(&list, &IDLE), Some((sixteenths(0, 2), 0..=2)));
+    let limits = Limits { slack_bytes: 17_000, ..LIMITS };
+    assert_eq!(chosen(&list, &Situation { limits, ..IDLE }), None);
+}
+
+#[test]
+fn a_job_ends_at_the_roundest_border_that_leaves_it_half_of_its_size() {
+    let limits = Limits { job_bytes: 50_000, ..LIMITS };
+    assert_eq!(chosen(&list([17_000]), &Situation { limits, ..IDLE }).unwrap().0, sixteenths(0, 8));
+}
+
+#[test]
+fn running_jobs_share_no_keys_of_the_same_age() {
+    let (list, mut running) = (list([17_000].into_iter().chain([16; 15])), Vec::new());
+    while let Some(job) = choose(&list, &Situation { running: &running, ..IDLE }) {
+        running.push(job);
+    }
+    let jobs: Vec<_> = running.into_iter().map(|job| (job.range, job.ages)).collect();
+    let bases = (0..8).map(|at| (sixteenths(2 * at, 2 * at + 2), 0..=1));
+    assert_eq!(jobs, [(sixteenths(0, 16), 9..=16)].into_iter().chain(bases).collect::<Vec<_>>());
+}
+
+#[test]
+fn on_a_nearly_full_disk_the_base_goes_first() {
+    let list = list([17_000].into_iter().chain([16; 15]));
+    assert!(
+        choose(&list, &Situation { is_short_of_space: true, ..IDLE }).unwrap().drops_removals()
+    );
+}
+
+#[test]
+fn a_reclaim_leaves_only_the_base_and_later_runs() {
+    let mut list = list([16; 3]);
+    assert_eq!(settle(&mut list, &Situation { reclaimed_age: 2, ..IDLE }), 8);
+    assert_eq!(list.runs().iter().map(|run| run.age).collect::<Vec<_>>(), [BASE, 3]);
+}
+
+#[test]
+fn a_job_takes_only_the_runs_whose_blocks_fit_into_its_memory() {
+    let ages = |memory_bytes| {
+        let limits = Limits { memory_bytes, ..LIMITS };
+        choose(&list([16; 8]), &Situation { limits, ..IDLE }).unwrap().ages
+    };
+    assert_eq!([0, 6 * 4_096, 8 * 4_096].map(ages), [1..=4, 1..=6, 1..=8]);
+}
+
+#[test]
+fn a_job_that_has_ended_inside_a_stack_is_continued_there() {
+    let mut list = FileList::default();
+    (0..8).for_each(|number| list.add_flush(vec![piece(number, sixteenths(0, 16), 16)]));
+    list.add_merge(&sixteenths(0, 5), 1..=8, vec![piece(8, sixteenths(0, 5), 40)]);
+    let limits = Limits { slack_bytes: 1_000, ..LIMITS };
+    assert_eq!(chosen(&list, &Situation { limits, ..IDLE }), Some((sixteenths(5, 16), 1..=8)));
+}
+
+#[test]
+fn writers_never_wait_for_a_group_that_is_incomplete() {
+    // The runs after 2^21 - 1 flushes that were too small for the base.
+    let mut list = list([]);
+    let sizes = (0..9).rev().flat_map(|tier| [8 << (2 * tier); 3]).chain([1; 7]);
+    for (number, flushes) in (16..).zip(sizes) {
+        list.add_flush(vec![piece(number, sixteenths(0, 16), 16)]);
+        (1..flushes).for_each(|_| list.add_flush(Vec::new()));
+    }
+    assert_eq!(backlog(&list, LIMITS).runs, 35);
+    settle(&mut list, &IDLE);
+    assert!(backlog(&list, LIMITS).runs < RUNS_SLOW);
+}
+
+#[test]
+fn files_are_cut_at_round_tokens_and_inside_a_partition_only_when_they_are_full() {
+    let key = |token: u64, sort: &[u8]| [&token.to_be_bytes(), sort].concat();
+    let cut = |start: u64, bytes, one: &[u8], next: &[u8]| {
+        cut_between((&Border::of_token(start << 60), bytes), (one, next), 800)
+    };
+    let around = |start, bytes, at: u64| {
+        cut(start, bytes, &key((at << 60) - 9, b""), &key((at << 60) + 9, b""))
+    };
+    let border = |at: u64| Some(Border::of_token(at << 60));
+    assert_eq!([around(0, 399, 4), around(0, 400, 4)], [None, border(4)]);
+    assert_eq!([around(0, 799, 6), around(0, 800, 6)], [None, border(6)]);
+    assert_eq!([around(7, 99, 8), around(7, 100, 8)], [None, border(8)]);
+    let inside = |bytes| cut(0, bytes, &key(5, b"abc"), &key(5, b"abzzz"));
+    assert_eq!([inside(799), inside(800)], [None, Some(Border::before(&key(5, b"abz")))]);
+}
+
+#[test]
+fn steady_writes_cost_few_rewrites_few_runs_and_little_space() {
+    const FLUSH_BYTES: u64 = 128 << 20;
+    const FLUSHES: u64 = 1_500;
+    let data_bytes = 500 * FLUSH_BYTES;
+    let mut model = Model::new(data_bytes, FLUSH_BYTES);
+    for _ in 0..FLUSHES {
+        model.flush();
+        while let Some(job) = model.next_job() {
+            assert!(job.bytes <= model.limits.job_bytes, "{job:?}");
+            model.merge(&job);
+        }
+        assert!(model.file_bytes() < data_bytes / 2 * 3 && model.list.files().len() < 1_000);
+    }
+    assert!(model.written_bytes < 8 * FLUSHES * FLUSH_BYTES, "{}", model.written_bytes);
+    assert!(model.runs_max <= 16, "{}", model.runs_max);
+}
+
+#[test]
+fn compactions_that_fall_behind_do_not_neglect_the_base() {
+    const FLUSH_BYTES: u64 = 128 << 20;
+    let data_bytes = 500 * FLUSH_BYTES;
+    let mut model = Model::new(data_bytes, FLUSH_BYTES);
+    for _ in 0..1_500 {
+        // Writers wait only as long as they must.
+        model.flush();
+        while backlog(&model.list, model.limits).runs >= RUNS_SLOW {
+            model.merge(&model.next_job().expect("writers wait"));
+        }
+        assert!(model.file_bytes() < 5 * data_bytes / 2, "{}", model.file_bytes());
+    }
+}

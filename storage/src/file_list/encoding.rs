@@ -1,0 +1,143 @@
+//! The bytes of a file list. Numbers are little-endian.
+//!
+//! ```text
+//! list:   "QTFILES" | u8 format | u64 generation | u64 sequence | u64 newest age | u32 count, files | u32 count, runs | u64 xxh3
+//! file:   u64 number | u128 checksum | u64 bytes | u64 bytes of a block | first border | last border
+//! run:    u64 age | u32 count, pieces
+//! piece:  u64 number of its file | two borders
+//! border: u32 length | key; or 2^32 - 1 for the end
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Border, FileList, ListedFile, Piece, Run};
+use crate::engine::Sequence;
+
+const MAGIC: &[u8; 7] = b"QTFILES";
+const FORMAT: u8 = 1;
+const END: u32 = u32::MAX;
+/// No counter of a real list reaches this. Below it, no computation with a counter overflows.
+const COUNTER_LIMIT: u64 = 1 << 60;
+/// The same for the size of a file, of which a list has fewer than 2^24.
+const BYTES_LIMIT: u64 = 1 << 40;
+
+/// Why bytes are no file list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ListError {
+    /// The bytes are damaged. Use another copy.
+    #[error("the file list is damaged")]
+    Damaged,
+    /// A newer program wrote the list. Use that program.
+    #[error("the file list has format {0}, and this program knows {FORMAT}")]
+    Newer(u8),
+}
+
+impl FileList {
+    /// Encodes the list, with a checksum.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = [&MAGIC[..], &[FORMAT]].concat();
+        for counter in [self.generation, self.sequence.0, self.newest_age] {
+            out.put_u64_le(counter);
+        }
+        let files = self.files();
+        out.put_u32_le(files.len() as u32);
+        for file in files.values() {
+            out.put_u64_le(file.number);
+            out.put_u128_le(file.checksum);
+            out.put_u64_le(file.bytes);
+            out.put_u64_le(file.block_bytes);
+            put_borders([&file.first, &file.last], &mut out);
+        }
+        out.put_u32_le(self.runs.len() as u32);
+        for run in &self.runs {
+            out.put_u64_le(run.age);
+            out.put_u32_le(run.pieces.len() as u32);
+            for Piece { file, range } in &run.pieces {
+                out.put_u64_le(file.number);
+                put_borders([&range.start, &range.end], &mut out);
+            }
+        }
+        out.put_u64_le(xxh3_64(&out));
+        out
+    }
+
+    /// Decodes a list.
+    ///
+    /// # Errors
+    /// [`ListError`].
+    pub fn decode(bytes: &[u8]) -> Result<Self, ListError> {
+        let (content, checksum) = bytes.split_last_chunk().ok_or(ListError::Damaged)?;
+        let is_intact = xxh3_64(content) == u64::from_le_bytes(*checksum);
+        match content.strip_prefix(MAGIC).filter(|_| is_intact) {
+            Some([FORMAT, input @ ..]) => take_list(input).ok_or(ListError::Damaged),
+            Some([format, ..]) if *format > FORMAT => Err(ListError::Newer(*format)),
+            Some(_) | None => Err(ListError::Damaged),
+        }
+    }
+}
+
+fn put_borders(borders: [&Border; 2], out: &mut Vec<u8>) {
+    for key in borders.map(Border::key) {
+        out.put_u32_le(key.map_or(END, |key| key.len() as u32));
+        out.put_slice(key.map_or(&[], |key| key));
+    }
+}
+
+fn take_list(mut input: &[u8]) -> Option<FileList> {
+    let input = &mut input;
+    let generation = take_below(input, COUNTER_LIMIT)?;
+    let sequence = Sequence(take_below(input, COUNTER_LIMIT)?);
+    let newest_age = take_below(input, COUNTER_LIMIT)?;
+    let files = take_many(input, take_file)?;
+    files.is_sorted_by(|one, next| one.number < next.number).then_some(())?;
+    let files: BTreeMap<_, _> = files.into_iter().map(|it| (it.number, Arc::new(it))).collect();
+    let runs = take_many(input, |input| take_run(input, &files).map(Arc::new))?;
+    let list = FileList { generation, sequence, newest_age, runs };
+    let is_sound = input.is_empty()
+        && list.runs.is_sorted_by(|one, next| one.age < next.age)
+        && list.runs.last().is_none_or(|run| run.age <= newest_age)
+        && list.files().len() == files.len();
+    is_sound.then_some(list)
+}
+
+fn take_file(input: &mut &[u8]) -> Option<ListedFile> {
+    let file = ListedFile {
+        number: take_below(input, COUNTER_LIMIT)?,
+        checksum: input.try_get_u128_le().ok()?,
+        bytes: take_below(input, BYTES_LIMIT)?,
+        block_bytes: take_below(input, BYTES_LIMIT)?,
+        first: take_border(input)?,
+        last: take_border(input)?,
+    };
+    (file.first <= file.last && file.last < Border::END).then_some(file)
+}
+
+fn take_run(input: &mut &[u8], files: &BTreeMap<u64, Arc<ListedFile>>) -> Option<Run> {
+    let age = input.try_get_u64_le().ok()?;
+    let pieces = take_many(input, |input| {
+        let file = files.get(&input.try_get_u64_le().ok()?)?.clone();
+        let range = take_border(input)?..take_border(input)?;
+        (range.start < range.end).then_some(Piece { file, range })
+    })?;
+    let is_ascending = pieces.is_sorted_by(|one, next| one.range.end <= next.range.start);
+    (is_ascending && !pieces.is_empty()).then_some(Run { age, pieces })
+}
+
+fn take_border(input: &mut &[u8]) -> Option<Border> {
+    match input.try_get_u32_le().ok()? {
+        END => Some(Border::END),
+        length => input.split_off(..length as usize).map(Border::before),
+    }
+}
+
+fn take_below(input: &mut &[u8], limit: u64) -> Option<u64> {
+    input.try_get_u64_le().ok().filter(|number| *number < limit)
+}
+
+fn take_many<T>(input: &mut &[u8], take: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
+    (0..input.try_get_u32_le().ok()?).map(|_| take(input)).collect()
+}

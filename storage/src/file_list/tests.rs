@@ -1,0 +1,119 @@
+use proptest::prelude::*;
+
+use super::*;
+
+/// A file of this size whose keys fill a range of tokens.
+pub(crate) fn piece(number: u64, range: KeyRange, bytes: u64) -> Piece {
+    let end = Border::START.tokens_until(&range.end);
+    let (first, last) = (range.start.clone(), Border::of_token((end - 1) as u64));
+    let file = ListedFile { number, checksum: 7, bytes, block_bytes: 4_096, first, last };
+    Piece { file: Arc::new(file), range }
+}
+
+/// The range between two sixteenths of the ring.
+pub(crate) fn sixteenths(from: u64, to: u64) -> KeyRange {
+    let border = |at: u64| if at == 16 { Border::END } else { Border::of_token(at << 60) };
+    border(from)..border(to)
+}
+
+/// The numbers of the files that a get of a key in this sixteenth looks into, the oldest first.
+fn stack(list: &FileList, at: u64) -> Vec<u64> {
+    let key = (at << 60 | 5).to_be_bytes();
+    list.runs().iter().filter_map(|run| Some(run.pieces[run.index_of(&key)?].file.number)).collect()
+}
+
+/// A list after these flushes (`None`) and merges, and the ages and files that each sixteenth must then have.
+fn after(steps: &[Option<[u64; 4]>]) -> (FileList, [Vec<(u64, u64)>; 16]) {
+    let (mut list, mut model) = (FileList::default(), <[Vec<(u64, u64)>; 16]>::default());
+    for (number, step) in (0..).zip(steps) {
+        let Some([one, other, young, old]) = *step else {
+            list.add_flush(vec![piece(number, sixteenths(0, 16), 100)]);
+            model.iter_mut().for_each(|stack| stack.push((list.newest_age(), number)));
+            continue;
+        };
+        let (from, to) = (one.min(other), one.max(other) + 1);
+        let [young, old] = [young, old].map(|age| age % (list.newest_age() + 1));
+        let ages = young.min(old)..=young.max(old);
+        // Every fourth merge leaves nothing.
+        let written = (number % 4 != 0).then(|| piece(number, sixteenths(from, to), 100));
+        for stack in &mut model[from as usize..to as usize] {
+            stack.retain(|(age, _)| !ages.contains(age));
+            stack.extend(written.iter().map(|_| (*ages.start(), number)));
+            stack.sort_unstable();
+        }
+        list.add_merge(&sixteenths(from, to), ages, Vec::from_iter(written));
+    }
+    (list, model)
+}
+
+fn steps() -> impl Strategy<Value = Vec<Option<[u64; 4]>>> {
+    prop::collection::vec(prop::option::of(prop::array::uniform4(0..16_u64)), 0..30)
+}
+
+proptest! {
+    #[test]
+    fn a_merge_replaces_exactly_its_keys_and_ages(steps in steps()) {
+        let (list, model) = after(&steps);
+        for (at, expected) in (0..).zip(&model) {
+            let numbers: Vec<u64> = expected.iter().map(|(_, number)| *number).collect();
+            prop_assert_eq!(stack(&list, at), numbers);
+        }
+        let is_used = |number: &u64| model.iter().flatten().any(|(_, it)| it == number);
+        prop_assert!(list.files().keys().all(is_used), "a file leaves with its last piece");
+    }
+
+    #[test]
+    fn a_list_reads_back_and_any_damage_is_noticed(steps in steps(), place: usize, bit in 0..8_u8) {
+        let (list, _) = after(&steps);
+        let mut bytes = list.encode();
+        prop_assert_eq!(FileList::decode(&bytes), Ok(list));
+        let place = place % bytes.len();
+        prop_assert_eq!(FileList::decode(&bytes[..place]), Err(ListError::Damaged));
+        bytes[place] ^= 1_u8 << bit;
+        prop_assert_eq!(FileList::decode(&bytes), Err(ListError::Damaged));
+        crate::decoding::file_lists(&bytes[..bytes.len() - 8]);
+    }
+
+    #[test]
+    fn borders_have_the_order_of_their_keys(one: Vec<u8>, other: Vec<u8>, token: u64, zeros in 0..64) {
+        prop_assert_eq!(Border::before(&one).cmp(&Border::before(&other)), one.cmp(&other));
+        prop_assert_eq!(Border::before(&one).is_after(&other), other < one);
+        prop_assert!(Border::END.is_after(&one) && !Border::START.is_after(&one));
+        let token = token << zeros;
+        let is_before = crate::layout::token_of(&one).0 < token;
+        prop_assert_eq!(Border::of_token(token).is_after(&one), is_before);
+    }
+
+    #[test]
+    fn the_estimates_of_the_parts_of_a_file_add_up(
+        mut keys in prop::collection::vec(prop::collection::vec(0..3_u8, 0..14), 4),
+    ) {
+        keys.sort();
+        let [first, one, other, last] = [0, 1, 2, 3].map(|at| Border::before(&keys[at]));
+        let file = ListedFile { number: 0, checksum: 0, bytes: 100, block_bytes: 1, first, last };
+        let borders = [Border::START, one, other, Border::END];
+        let parts = [0, 1, 2].map(|at| file.bytes_between(&borders[at], &borders[at + 1]));
+        prop_assert!(parts.iter().all(|part| *part >= 0.0), "{parts:?}");
+        prop_assert!((parts.iter().sum::<f64>() - 100.0).abs() < 1e-9, "{parts:?}");
+    }
+}
+
+#[test]
+fn a_list_has_not_changed_its_bytes() {
+    let (first, last) = (Border::before(b"a"), Border::before(b"bc"));
+    let file = ListedFile { number: 9, checksum: 7, bytes: 300, block_bytes: 20, first, last };
+    let mut list = FileList { generation: 2, sequence: Sequence(5), ..FileList::default() };
+    list.add_flush(vec![Piece { file: Arc::new(file), range: Border::START..Border::END }]);
+    let word = |number: u64| number.to_le_bytes();
+    let one = &[1, 0, 0, 0][..];
+    let head = [&b"QTFILES\x01"[..], &word(2), &word(5), &word(1)].concat();
+    let keys = b"\x01\0\0\0a\x02\0\0\0bc";
+    let files = [one, &word(9), &word(7), &word(0), &word(300), &word(20), keys].concat();
+    let runs = [one, &word(1), one, &word(9), &[0; 4], &[0xff; 4]].concat();
+    let sealed = |mut bytes: Vec<u8>| {
+        bytes.extend(word(xxhash_rust::xxh3::xxh3_64(&bytes)));
+        bytes
+    };
+    assert_eq!(list.encode(), sealed([head, files, runs].concat()));
+    assert_eq!(FileList::decode(&sealed(b"QTFILES\x02".to_vec())), Err(ListError::Newer(2)));
+}
