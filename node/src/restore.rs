@@ -120,7 +120,7 @@ async fn execute(
         tables.iter_mut().for_each(|table| table.tracking = None);
     }
     folders.verify()?;
-    let sources = folders.read(&scratch)?;
+    let sources = folders.read()?;
     folders.check_enough(&sources, arguments.allow_missing)?;
     let mut report = Report::new(&folders, tables, arguments.into.as_deref());
     let made = folders.made();

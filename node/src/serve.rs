@@ -60,8 +60,6 @@ const RECOVERING: &str = "recovering: opening the tables and replaying the log";
 /// How long a node with a name serves HTTP through the other members after it has left. Nothing has announced that moment to
 /// a load balancer, which needs several failed health checks to notice it.
 const HTTP_LINGER: Duration = Duration::from_secs(15);
-/// Number of storage threads that read.
-const READER_COUNT: usize = 2;
 
 /// Options of `quoit serve` that are not in the configuration.
 #[derive(Debug, Clone)]
@@ -229,7 +227,6 @@ async fn run_node(
         durability: config.storage.durability,
         periodic_interval: Duration::from_millis(config.storage.periodic_interval_ms.max(1)),
         poll_us: config.storage.poll_us,
-        reader_count: READER_COUNT,
         waiting_bytes_max: config.limits.memory.waiting_writes,
         metrics: metrics.clone(),
         clock: clock.clone(),

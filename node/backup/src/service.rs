@@ -47,10 +47,7 @@ pub trait Host: Send + Sync {
     ) -> Result<Duration, String>;
 
     /// Takes hold of the present table files.
-    ///
-    /// # Errors
-    /// Why the files cannot be read.
-    fn hold_tables(&self) -> Result<HeldTables, String>;
+    fn hold_tables(&self) -> HeldTables;
 }
 
 /// Makes, uploads and deletes a node's parts of backups, and inspects the bucket for operators. No method waits for the disk

@@ -124,7 +124,7 @@ impl Spool for SnapshotSpool {
             let (part, folder) = self.open(time)?;
             held.paths.extend(part.objects().map(|(object, it)| (object, folder.join(&it.name))));
         }
-        let tables = self.host.hold_tables().map_err(BackupError::Snapshot)?;
+        let tables = self.host.hold_tables();
         for table in &tables.tables {
             let (name, checksum) = (table.name.clone(), checksum_text(table.checksum));
             // The object of a table file has the same name in all backups.

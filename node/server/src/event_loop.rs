@@ -12,7 +12,6 @@
 
 mod access;
 mod effects;
-mod inline_reads;
 mod observation;
 mod parts;
 
@@ -47,7 +46,6 @@ use crate::snapshots::{SnapshotAnswer, SnapshotService};
 use crate::storage_worker::{Answered, Answers, StorageWorker};
 use crate::telemetry::Telemetry;
 use crate::transport::{Arrived, Directory, Inbound, InboundQueue, Transport};
-use inline_reads::InlineReads;
 
 /// Maximum number of events in one batch. It bounds how long the next event has to wait.
 const BATCH_EVENTS_MAX: usize = 256;
@@ -109,7 +107,6 @@ pub struct EventLoop {
     has_left: bool,
     /// Whether the last batch had more than one event.
     was_crowded: bool,
-    inline_reads: InlineReads,
     observed_at: std::time::Instant,
     damage_logged: Option<String>,
     /// The memory of an empty list of effects, kept for the next batch.

@@ -7,6 +7,7 @@
 mod apis;
 mod backups;
 mod certificates;
+mod compactions;
 mod datacenters;
 mod labels;
 mod recent;
@@ -32,11 +33,13 @@ use quoit_protocol::activity::{Activity, Measured};
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::layout::Layout;
 use quoit_ring::{ClusterRecord, NodeId, Table};
+use quoit_storage_files::tables::TablesWork;
 
 use crate::transport::TransportStats;
 use apis::ApiSeries;
 use backups::BackupSeries;
 use certificates::Certificates;
+use compactions::CompactionSeries;
 use datacenters::DatacenterSeries;
 use recent::Recent;
 use spans::Spans;
@@ -102,6 +105,7 @@ pub struct Metrics {
     disk_size_bytes: Gauge,
     status: StatusSeries,
     tables: TableSeries,
+    compactions: CompactionSeries,
     tracking: TrackingSeries,
     datacenters: DatacenterSeries,
     spans: Spans,
@@ -167,6 +171,7 @@ impl Metrics {
             recent: Recent::new(),
             status: StatusSeries::new(&mut registry),
             tables: TableSeries::new(&mut registry),
+            compactions: CompactionSeries::new(&mut registry),
             tracking: TrackingSeries::new(&mut registry),
             datacenters: DatacenterSeries::new(&mut registry),
             spans: Spans::new(&mut registry),
@@ -368,6 +373,11 @@ impl Metrics {
     /// Sets the size of the writes that wait for the disk.
     pub fn set_storage_queued_bytes(&self, bytes: u64) {
         self.storage_queued_bytes.set(gauge_value(bytes));
+    }
+
+    /// Updates the metrics of flushes and compactions.
+    pub fn set_tables_work(&self, work: TablesWork) {
+        self.compactions.show(work);
     }
 
     /// Updates the metrics of connections and messages.

@@ -155,11 +155,8 @@ impl SnapshotService {
     }
 
     /// Takes hold of the present table files.
-    ///
-    /// # Errors
-    /// Why the files cannot be read, as text for people.
-    pub fn hold_tables(&self) -> Result<HeldTables, String> {
-        self.inner.freezing.freezer.tables().hold().map_err(|error| error.to_string())
+    pub fn hold_tables(&self) -> HeldTables {
+        self.inner.freezing.freezer.tables().hold()
     }
 
     /// How much deleting all snapshots would free at least on the file system of `data`, in bytes. Returns the last
@@ -319,7 +316,7 @@ impl Inner {
         FrozenPart { frozen, record, made_ms, hold, .. }: FrozenPart,
     ) -> Result<Manifest, String> {
         let manifest = Manifest {
-            format: Manifest::format_of(&record),
+            format: Manifest::FORMAT,
             program: format!("quoit {}", env!("CARGO_PKG_VERSION")),
             name,
             id,

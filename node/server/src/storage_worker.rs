@@ -1,5 +1,5 @@
-//! The threads that work on the store: one writer, a few readers, one that saves documents, one that flushes and one
-//! that compacts.
+//! The threads that work on the store: one writer, several readers, one that saves documents, one that flushes, and one
+//! that compacts for every four cores.
 //!
 //! For each batch of events, the event loop submits two lists of requests: reads, and everything else.
 //! Answers come back in batches too.
@@ -8,7 +8,7 @@
 //! - The **document thread** saves the cluster record, this node's vote and other small files, in order
 //!   (`documents`). Each save takes several fsyncs, for which no write waits.
 //! - The **readers** never wait for an fsync. Their queue has priorities (`reads`).
-//! - The flushing and the compacting thread work in the background (`maintenance`). If they fall behind, the
+//! - The flushing and the compacting threads work in the background (`maintenance`). If they fall behind, the
 //!   writer slows down (`throttle`).
 //! - While single writes follow each other closely, the writer and the event loop stay awake (`polling`).
 //! - Snapshots need the whole store at one moment. They have the writer close the tables' memory between two
@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_storage::store::{Durability, Maintainer, Reader, Writer};
-use quoit_storage_files::tables::Tables;
+use quoit_storage_files::tables::{Tables, TablesWork};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 pub use freezer::{FreezeError, Freezer, FrozenStore};
@@ -48,12 +48,28 @@ use crate::clock::Clock;
 use crate::log_target;
 use crate::metrics::Metrics;
 use documents::save_loop;
-use maintenance::{compact_loop, flush_loop};
+use maintenance::{compact_loop, flush_loop, further_compact_loop};
 use reads::{Reads, read_loop};
 use removal::Removal;
 use requests::{take_documents, value_bytes};
 use throttle::Throttle;
 use writer::{Work, WriterChannel, WriterThread, lock_channel};
+
+/// Number of reading threads. Most of them only wait for the disk, which is fastest with many reads at a time.
+const READER_COUNT: usize = 16;
+/// Number of cores for each thread that compacts.
+const CORES_PER_COMPACTION: usize = 4;
+/// Number of cores for each reader that may serve scans and repair, which mostly need the processor.
+const CORES_PER_BACKGROUND_READER: usize = 2;
+
+/// Number of compactions that may run at a time on this host.
+pub fn compaction_threads() -> usize {
+    (cores() / CORES_PER_COMPACTION).max(1)
+}
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
 
 /// What the storage threads need: the parts of the store, and settings.
 pub struct Parts {
@@ -71,8 +87,6 @@ pub struct Parts {
     pub periodic_interval: Duration,
     /// The limit of [`Polling`], in microseconds.
     pub poll_us: u64,
-    /// The number of reading threads.
-    pub reader_count: usize,
     /// Number of bytes of values waiting for the writer from which on the event loop takes no more messages.
     pub waiting_bytes_max: usize,
     /// Where the durations of commits are counted.
@@ -122,8 +136,8 @@ impl StorageWorker {
                 }
             })
         };
-        let reads = Reads::new(parts.reader_count);
-        for number in 0..parts.reader_count.max(1) {
+        let reads = Reads::new(READER_COUNT, cores() / CORES_PER_BACKGROUND_READER);
+        for number in 0..READER_COUNT {
             let (reads, reader, answers) = (reads.clone(), parts.reader.clone(), answers.clone());
             let clock = parts.clock.clone();
             let work = move || read_loop(&reader, &clock, &reads, &answers);
@@ -153,16 +167,21 @@ impl StorageWorker {
             stopping: stopping.clone(),
         };
         threads.push(spawn("quoit-write", Box::new(move || writing.run()))?);
-        let (maintainer, tables, stop) =
-            (parts.maintainer.clone(), parts.tables.clone(), stopping.clone());
-        threads
-            .push(spawn("quoit-flush", Box::new(move || flush_loop(&maintainer, &tables, &stop)))?);
+        let (maintainer, stop) = (parts.maintainer.clone(), stopping.clone());
+        threads.push(spawn("quoit-flush", Box::new(move || flush_loop(&maintainer, &stop)))?);
+        for number in 1..compaction_threads() {
+            let (maintainer, stop) = (parts.maintainer.clone(), stopping.clone());
+            let work = move || further_compact_loop(&maintainer, &stop);
+            threads.push(spawn(&format!("quoit-compact{number}"), Box::new(work))?);
+        }
         let writes = Arc::new(Mutex::new(Some(writes)));
         let freezer = Freezer::new(writes.clone(), parts.maintainer, parts.tables);
         let removal = Arc::new(Removal::default());
         let (compacted, asked, stop) = (freezer.clone(), removal.clone(), stopping.clone());
-        let reclaim =
-            reclaim::Reclaim::new(parts.reader.clone(), freezer.tables().directory().to_owned());
+        let reclaim = reclaim::ReclaimTrigger::new(
+            parts.reader.clone(),
+            freezer.tables().directory().to_owned(),
+        );
         let work = move || compact_loop(&compacted, &asked, reclaim, &stop);
         threads.push(spawn("quoit-compact", Box::new(work))?);
         let worker = Self {
@@ -216,6 +235,11 @@ impl StorageWorker {
         self.waiting_bytes.load(Ordering::Relaxed) as u64
     }
 
+    /// The work of flushes and compactions so far.
+    pub fn tables_work(&self) -> TablesWork {
+        self.freezer.tables().work()
+    }
+
     /// The polling for commits, in which the event loop takes part.
     pub fn polling(&self) -> Arc<Polling> {
         self.polling.clone()
@@ -240,6 +264,7 @@ impl StorageWorker {
     /// Executes everything that was submitted, and ends the threads.
     pub fn stop(mut self) {
         self.stopping.store(true, Ordering::Relaxed);
+        self.freezer.tables().stop_compactions();
         *lock_channel(&self.writes) = None;
         self.documents = None;
         self.reads.close();

@@ -3,7 +3,7 @@
 //! The sum of all limits is below the setting, even if all queues and caches are full at the same time. The rest is
 //! for the program itself, for what the allocator keeps, and for the operations in flight, whose number
 //! `in_flight_max` limits. Compactions need little memory unless values are large. Then they take the part that the
-//! queues leave unused, and writes are slowed down so that this is enough.
+//! queues leave unused, and merge fewer runs at a time if that is not enough.
 
 use quoit_protocol::frame::{BODY_BYTES_MAX, HEADER_BYTES};
 
@@ -35,7 +35,7 @@ pub struct MemoryBounds {
     pub block_cache: u64,
     /// The cache of the dots that keys hold.
     pub heads: u64,
-    /// The blocks that a compaction holds, one of each run.
+    /// The blocks that all compactions hold together. Each holds one of each of its runs.
     pub compaction: u64,
     /// Messages that wait for one receiver.
     pub queued: usize,

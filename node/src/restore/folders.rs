@@ -188,14 +188,14 @@ impl Folders {
         )))
     }
 
-    /// Opens the tables in the folders. `scratch` must exist as long as they are read.
-    pub(super) fn read(&self, scratch: &tempfile::TempDir) -> Result<Vec<Source>, CommandError> {
+    /// Opens the tables in the folders.
+    pub(super) fn read(&self) -> Result<Vec<Source>, CommandError> {
         let options = TablesOptions {
             block_cache_bytes: BLOCK_CACHE_BYTES / self.snapshots.len().max(1) as u64,
             ..TablesOptions::default()
         };
         let source = |(node, snapshot): &(NodeId, Snapshot)| {
-            let frozen = snapshot.read(&scratch.path().join(node.to_string()), &options);
+            let frozen = snapshot.read(&options);
             let frozen = frozen.map_err(|error| CommandError::BadInput(with_sources(&error)))?;
             Ok(Source { node: *node, record: snapshot.manifest.record.clone(), frozen })
         };

@@ -12,11 +12,13 @@ use quoit_core::record::{RECORD_FILE, RecordState, VOTE_FILE};
 use quoit_core::{Recovered, SCRUB_FILE, ScrubState};
 use quoit_ring::{ClusterRecord, VnodeCount};
 use quoit_server::clock::Clock;
+use quoit_server::storage_worker::compaction_threads;
 use quoit_storage::disk::Disk;
 use quoit_storage::small_file::{SmallFile, SmallFileError};
 use quoit_storage::store::{self, BootId, OpenError, Opened, StoreOptions};
 use quoit_storage_files::disk::FileDisk;
 use quoit_storage_files::tables::{OpenReport, Tables, TablesOptions, remove_leftovers};
+use rustix::process::{Resource, getrlimit};
 
 use super::ServeError;
 use super::parts::random;
@@ -218,7 +220,8 @@ fn open_tables(
         block_cache_bytes: config.storage.block_cache_bytes,
         row_cache_bytes: config.storage.row_cache_bytes,
         memtable_bytes: config.storage.memtable_bytes,
-        compaction_bytes: config.limits.memory.compaction,
+        compaction_bytes: config.limits.memory.compaction / compaction_threads() as u64,
+        open_files_max: open_files_max(),
         ..TablesOptions::default()
     };
     let (tables, report) = Tables::open(&config.node.data_directory.join("tables"), options)?;
@@ -242,6 +245,12 @@ fn open_tables(
         )
     });
     Ok((Arc::new(tables), lost))
+}
+
+/// Number of table files that may stay open: half of what the process may open. The rest is for HTTP connections.
+fn open_files_max() -> usize {
+    let limit = getrlimit(Resource::Nofile).current.and_then(|it| usize::try_from(it).ok());
+    (limit.unwrap_or(usize::MAX) / 2).clamp(1, 1 << 20)
 }
 
 fn store_options(config: &Config, vnodes: VnodeCount) -> StoreOptions {

@@ -139,7 +139,7 @@ fn check_restore(up: &Up) {
     let folder = up.directory.join("n1/data/snapshots/s").display().to_string();
     let manifest = fs::read(Path::new(&folder).join("manifest.json")).expect("it was made");
     let manifest = &serde_json::from_slice::<Value>(&manifest).expect("JSON")["manifest"];
-    assert_eq!(manifest["format"], 2, "earlier releases must refuse it, and say why");
+    assert_eq!(manifest["format"], 3, "earlier releases must refuse it, and say why");
     assert_eq!(manifest["tables"].as_array().map(Vec::len), Some(1), "hidden tables are left out");
     let dry: Value = up.json(&["restore", &folder, "--dry-run"]);
     assert_eq!(

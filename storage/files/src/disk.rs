@@ -262,7 +262,7 @@ impl DiskFile for OpenFile {
 }
 
 /// The space that this process may still use on a file's disk; `None` if the system does not report it.
-fn free_bytes(file: &File) -> Option<u64> {
+pub(crate) fn free_bytes(file: &File) -> Option<u64> {
     let space = rustix::fs::fstatvfs(file).ok().filter(|space| space.f_blocks > 0)?;
     // Some file systems reserve blocks for the superuser.
     let is_superuser = rustix::process::geteuid().is_root();

@@ -1,4 +1,4 @@
-//! The file operations of creating and deleting snapshots, as a trait, so that tests can interrupt them at each step.
+//! The file operations of snapshots and of the file list, as a trait, so that tests can interrupt them at each step.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -7,14 +7,14 @@ use std::path::Path;
 use crate::disk::{make_directories, remove_directory};
 
 /// File operations. Every call may fail, and after each one the process may die.
-pub(super) trait FileOperations: Send + Sync {
+pub(crate) trait FileOperations: Send + Sync {
     /// Durably creates a directory and its missing parents.
     fn make_directory(&self, path: &Path) -> io::Result<()>;
 
     /// Creates a hard link to a file, or a durable copy if the file system cannot link it.
     fn link_or_copy(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Durably writes a new file.
+    /// Writes and syncs a file. Its name is not durable yet.
     fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<()>;
 
     /// Renames a file or directory.
@@ -23,12 +23,15 @@ pub(super) trait FileOperations: Send + Sync {
     /// Makes the names in a directory durable.
     fn sync_directory(&self, path: &Path) -> io::Result<()>;
 
+    /// Removes a file.
+    fn remove_file(&self, path: &Path) -> io::Result<()>;
+
     /// Removes a directory with its content. Succeeds if there is no such directory.
     fn remove(&self, path: &Path) -> io::Result<()>;
 }
 
 /// The real file system.
-pub(super) struct FileSystem;
+pub(crate) struct FileSystem;
 
 impl FileOperations for FileSystem {
     fn make_directory(&self, path: &Path) -> io::Result<()> {
@@ -58,6 +61,10 @@ impl FileOperations for FileSystem {
 
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
         File::open(path)?.sync_all()
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        fs::remove_file(path)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

@@ -6,5 +6,6 @@ compile_error!(
 );
 
 pub mod disk;
+mod file_operations;
 pub mod snapshot;
 pub mod tables;

@@ -3,7 +3,7 @@
 //! ```text
 //! snapshots/NAME/manifest.json   the node, the time, and the files with their checksums; written last
 //!                flushed         the state of the virtual nodes (floors, losses) at that moment
-//!                current, v12    the list of the table files
+//!                list            the file list; earlier releases have `current` and a version file instead
 //!                tables/17 ...   the table files: links to the node's own files, which never change
 //! ```
 //!
@@ -12,7 +12,6 @@
 //! the folders that a crash has left. Links need no space at first. But files that the node's compactions replace
 //! later stay on the disk for the snapshot.
 
-mod file_operations;
 mod manifest;
 mod read;
 
@@ -32,8 +31,8 @@ pub use manifest::{
 };
 pub use read::{FileDamage, ReadError, Snapshot};
 
+use crate::file_operations::{FileOperations, FileSystem};
 use crate::tables::HeldTables;
-use file_operations::{FileOperations, FileSystem};
 use manifest::checksum_text;
 
 /// Maximum number of snapshots.

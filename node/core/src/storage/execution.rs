@@ -36,6 +36,15 @@ impl StorageRequest {
         }
     }
 
+    /// Carries out the read of one key without waiting for the disk. `None` if that is not possible, and for all other requests.
+    pub fn read_in_memory(&self, reader: &Reader) -> Option<StorageAnswer> {
+        let Self::Read { key, placement, values } = self else { return None };
+        let reader = reader.for_placement(*placement);
+        // The floor comes first, as in `read`.
+        let floor = reader.floor_at(key.bytes());
+        Some(StorageAnswer::Found(ReadResult { floor, ..reader.read_in_memory(key, *values)? }))
+    }
+
     /// Carries out a request that only reads. Any thread may call this at any time.
     ///
     /// # Panics

@@ -32,9 +32,7 @@ impl EventLoop {
         while !effects.is_empty() {
             let mut current = std::mem::take(&mut self.spare_effects);
             std::mem::swap(&mut current, effects);
-            if self.inline_reads.are_inline() {
-                self.storage.reader().prefetch(current.iter().filter_map(key_to_read));
-            }
+            self.storage.reader().prefetch(current.iter().filter_map(key_to_read));
             for effect in current.drain(..) {
                 self.carry_out_one(now, effect, &mut batch, effects).await;
             }
@@ -70,6 +68,20 @@ impl EventLoop {
         self.transport.announce(self.callers.informed(), ANNOUNCED_RECORD, &message);
     }
 
+    /// Answers the read of one key on this thread, unless it needs the disk. That takes a few microseconds, which is less than
+    /// waking a reading thread and being woken by it. Returns whether the read was answered.
+    fn read_in_memory(&mut self, read: &Request, mut now: Now, effects: &mut Effects) -> bool {
+        let began = self.core.is_tracing().then(std::time::Instant::now);
+        let Some(answer) = read.request.read_in_memory(self.storage.reader()) else { return false };
+        if let Some(began) = began {
+            let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+            now = self.clock.now();
+            self.core.note_spent(read.tag, Spent::Read { waited_us: 0, took_us }, now);
+        }
+        self.core.handle(now, Event::Storage { tag: read.tag, answer }, effects);
+        true
+    }
+
     async fn carry_out_one(
         &mut self,
         now: Now,
@@ -96,25 +108,11 @@ impl EventLoop {
                 }
                 self.transport.send_client(connection, request, &message);
             }
-            Effect::ToStorage { tag, request: request @ StorageRequest::Read { .. }, .. }
-                if self.inline_reads.next_is_inline() =>
-            {
-                let began = std::time::Instant::now();
-                let answer = request.read(self.storage.reader());
-                let took = began.elapsed();
-                self.inline_reads.on_read(took);
-                let now = if self.core.is_tracing() {
-                    let now = self.clock.now();
-                    let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-                    self.core.note_spent(tag, Spent::Read { waited_us: 0, took_us }, now);
-                    now
-                } else {
-                    now
-                };
-                self.core.handle(now, Event::Storage { tag, answer }, effects);
-            }
             Effect::ToStorage { tag, request, until } if request.is_read() => {
-                batch.reads.push(Request { tag, request, until, sent_at: now.instant });
+                let request = Request { tag, request, until, sent_at: now.instant };
+                if !self.read_in_memory(&request, now, effects) {
+                    batch.reads.push(request);
+                }
             }
             Effect::ToStorage { tag, request, until } => {
                 batch.writes.push(Request { tag, request, until, sent_at: now.instant });

@@ -26,6 +26,7 @@ impl EventLoop {
         self.observe_space(held.size.disk_bytes, now);
         self.metrics.set_storage_bytes(StoragePart::Tables, held.size.disk_bytes);
         self.metrics.set_storage_bytes(StoragePart::Memory, held.memory_bytes);
+        self.metrics.set_tables_work(self.storage.tables_work());
         self.metrics.set_unreadable(held.unreadable);
         if let Some(text) = &held.damage
             && held.damage != self.damage_logged

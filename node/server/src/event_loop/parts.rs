@@ -14,7 +14,7 @@ use quoit_ring::{Address, ClusterRecord, Epoch, Member, Names, NodeId};
 use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver};
 use tokio::sync::watch;
 
-use super::{EventLoop, InlineReads};
+use super::EventLoop;
 use crate::audit::AuditLog;
 use crate::callers::Callers;
 use crate::clock::Clock;
@@ -190,7 +190,6 @@ impl EventLoop {
             ready: false,
             has_left: false,
             was_crowded: false,
-            inline_reads: InlineReads::default(),
             observed_at: std::time::Instant::now(),
             damage_logged: None,
             spare_effects: Vec::new(),

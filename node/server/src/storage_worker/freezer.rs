@@ -43,7 +43,7 @@ pub enum FreezeError {
     /// The log could not be synced.
     #[error(transparent)]
     Commit(#[from] CommitError),
-    /// The memory could not be flushed, or the files could not be kept.
+    /// The memory could not be flushed.
     #[error("{0}")]
     Flush(String),
     /// Each time the closed memory was flushed together with later writes.
@@ -71,7 +71,7 @@ impl Freezer {
     /// See [`FreezeError`].
     pub fn freeze(&self) -> Result<FrozenStore, FreezeError> {
         let sequence = self.close(WriterCommand::CloseMemory)?;
-        let hold = || self.tables.hold().map_err(|error| error.to_string());
+        let hold = || Ok(self.tables.hold());
         let (sequence, flushed, tables) = self.flush(sequence, hold)?;
         Ok(FrozenStore { sequence, flushed, tables })
     }

@@ -8,7 +8,7 @@ use quoit_storage::store::{Maintainer, is_held_by_others};
 use quoit_storage_files::tables::{Excision, Tables};
 
 use super::freezer::{FreezeError, Freezer};
-use super::reclaim::Reclaim;
+use super::reclaim::ReclaimTrigger;
 use super::removal::Removal;
 use crate::log_target;
 
@@ -41,7 +41,7 @@ fn lower_priority() {
 }
 
 /// Flushes the tables until the node stops.
-pub(super) fn flush_loop(maintainer: &Maintainer, tables: &Tables, stopping: &AtomicBool) {
+pub(super) fn flush_loop(maintainer: &Maintainer, stopping: &AtomicBool) {
     lower_priority();
     let mut has_failed = false;
     while !stopping.load(Ordering::Relaxed) {
@@ -52,7 +52,6 @@ pub(super) fn flush_loop(maintainer: &Maintainer, tables: &Tables, stopping: &At
                     target: log_target::STORAGE_WORKER_MAINTENANCE,
                     %error, "cannot flush the tables; trying again"
                 );
-                tables.give_up_reclaim();
                 // The first failure frees the space that the log keeps for its next segments. Try again at once, before
                 // others take this space.
                 if std::mem::replace(&mut has_failed, true) {
@@ -60,17 +59,25 @@ pub(super) fn flush_loop(maintainer: &Maintainer, tables: &Tables, stopping: &At
                 }
             }
         }
-        tables.limit_reclaim(false);
         std::thread::sleep(MAINTENANCE_INTERVAL);
     }
-    tables.limit_reclaim(true);
+}
+
+/// Compacts beside [`compact_loop`] until the node stops.
+pub(super) fn further_compact_loop(maintainer: &Maintainer, stopping: &AtomicBool) {
+    lower_priority();
+    while !stopping.load(Ordering::Relaxed) {
+        // A job that has failed stays due. During the pause the first thread takes it, and deals with the cause.
+        let has_failed = maintainer.compact().is_err();
+        std::thread::sleep(if has_failed { RETRY_PAUSE } else { MAINTENANCE_INTERVAL });
+    }
 }
 
 /// Compacts the tables until the node stops. Removes damaged blocks that prevent this, or that reads have met.
 pub(super) fn compact_loop(
     freezer: &Freezer,
     removal: &Removal,
-    mut reclaim: Reclaim,
+    mut reclaim: ReclaimTrigger,
     stopping: &AtomicBool,
 ) {
     lower_priority();
@@ -86,7 +93,7 @@ pub(super) fn compact_loop(
                         %error, "cannot repair a damaged part of the tables; trying again later"
                     );
                 }
-                if let Err(error) = reclaim.run_if_due(freezer) {
+                if let Err(error) = reclaim.begin_if_due(freezer) {
                     tracing::warn!(
                         target: log_target::STORAGE_WORKER_MAINTENANCE,
                         %error, "cannot reclaim the space of removed data; trying again later"

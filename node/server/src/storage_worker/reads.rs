@@ -1,9 +1,10 @@
 //! The reading threads and their queue. There is one queue for each class of reads. The queues are served in
-//! turn by weight, so reads for clients come first, but the others are never starved. At least one thread
-//! serves only reads for clients, if there are two or more.
+//! turn by weight, so reads for clients come first, but the others are never starved. At least half of the threads
+//! serve only reads for clients.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, Thread};
 
 use quoit_core::Spent;
 use quoit_core::event::ReadClass;
@@ -30,7 +31,6 @@ const FOREGROUND_AT_ONCE: usize = 64;
 #[derive(Debug)]
 pub(super) struct Reads {
     state: Mutex<State>,
-    ready: Condvar,
 }
 
 #[derive(Debug)]
@@ -41,6 +41,9 @@ struct State {
     credit: [i64; WEIGHTS.len()],
     /// Number of threads that may still begin a read of another class than the foreground.
     spare: usize,
+    reader_count: usize,
+    /// The threads that wait. The last one is woken first, so that few threads keep memory while there are few reads.
+    idle: Vec<Thread>,
     closed: bool,
 }
 
@@ -53,15 +56,17 @@ pub(super) struct Taken {
 }
 
 impl Reads {
-    pub(super) fn new(reader_count: usize) -> Arc<Self> {
+    /// The queues of some threads, of which about `background_count` may serve other classes than the foreground at a time.
+    pub(super) fn new(reader_count: usize, background_count: usize) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State {
                 queues: std::array::from_fn(|_| VecDeque::new()),
                 credit: [0; WEIGHTS.len()],
-                spare: reader_count.saturating_sub(1).max(1),
+                spare: background_count.min(reader_count / 2).max(1),
+                reader_count,
+                idle: Vec::new(),
                 closed: false,
             }),
-            ready: Condvar::new(),
         })
     }
 
@@ -74,8 +79,7 @@ impl Reads {
             let index = index.expect("each class has a weight");
             state.queues[index].push_back(request);
         }
-        drop(state);
-        self.ready.notify_all();
+        wake_if_needed(state);
     }
 
     /// Waits for the next reads. `None` after [`Reads::close`], once the queues are empty.
@@ -83,21 +87,28 @@ impl Reads {
         let mut state = self.state();
         loop {
             if let Some((requests, is_foreground)) = state.next() {
-                drop(state);
+                wake_if_needed(state);
                 let reads = Arc::clone(self);
                 return Some(Taken { reads, requests, is_foreground });
             }
             if state.closed {
                 return None;
             }
-            state = self.ready.wait(state).unwrap_or_else(PoisonError::into_inner);
+            let own = thread::current();
+            state.idle.push(own.clone());
+            drop(state);
+            thread::park();
+            state = self.state();
+            // A thread may also wake without a reason.
+            state.idle.retain(|other| other.id() != own.id());
         }
     }
 
     /// Has the threads end when the queues are empty.
     pub(super) fn close(&self) {
-        self.state().closed = true;
-        self.ready.notify_all();
+        let mut state = self.state();
+        state.closed = true;
+        state.idle.drain(..).for_each(|thread| thread.unpark());
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -106,12 +117,23 @@ impl Reads {
     }
 }
 
+/// Wakes one thread if a read may begin. That thread wakes the next one, if it leaves reads behind.
+fn wake_if_needed(mut state: MutexGuard<'_, State>) {
+    let has_work = state.waiting().next().is_some();
+    let thread = state.idle.pop_if(|_| has_work);
+    drop(state);
+    thread.iter().for_each(Thread::unpark);
+}
+
 impl State {
+    /// The classes with a read that may begin.
+    fn waiting(&self) -> impl Iterator<Item = usize> {
+        (0..WEIGHTS.len()).filter(|at| (*at == 0 || self.spare > 0) && !self.queues[*at].is_empty())
+    }
+
     /// Takes the next reads, if this thread may begin any. The second value says whether they are foreground.
     fn next(&mut self) -> Option<(Requests, bool)> {
-        let may = |index: usize| index == 0 || self.spare > 0;
-        let waiting: Vec<usize> =
-            (0..WEIGHTS.len()).filter(|at| may(*at) && !self.queues[*at].is_empty()).collect();
+        let waiting: Vec<usize> = self.waiting().collect();
         for index in &waiting {
             self.credit[*index] += i64::from(WEIGHTS[*index].1);
         }
@@ -119,7 +141,9 @@ impl State {
         let index = waiting.into_iter().rev().max_by_key(|index| self.credit[*index])?;
         self.credit[index] -= total;
         let is_foreground = index == 0;
-        let count = if is_foreground { self.queues[0].len().min(FOREGROUND_AT_ONCE) } else { 1 };
+        // Most of these reads need the disk, so they are spread over the threads.
+        let share = self.queues[0].len().div_ceil(self.reader_count);
+        let count = if is_foreground { share.min(FOREGROUND_AT_ONCE) } else { 1 };
         let requests: Requests = self.queues[index].drain(..count).collect();
         if self.queues[index].is_empty() {
             self.credit[index] = 0;
@@ -132,8 +156,8 @@ impl State {
 impl Drop for Taken {
     fn drop(&mut self) {
         if !self.is_foreground {
+            // The same thread takes the next read, so no other is woken.
             self.reads.state().spare += 1;
-            self.reads.ready.notify_one();
         }
     }
 }
@@ -195,7 +219,7 @@ mod tests {
 
     #[test]
     fn foreground_reads_come_first_and_the_others_are_not_starved() {
-        let reads = Reads::new(2);
+        let reads = Reads::new(2, 2);
         reads.push((0..4).map(|_| page()).collect());
         reads.push((0..64 * 24).map(|_| read()).collect());
         let mut turns = Vec::new();
@@ -212,8 +236,25 @@ mod tests {
     }
 
     #[test]
+    fn one_submission_reaches_as_many_threads_as_it_has_reads() {
+        let (reads, all_have_one) = (Reads::new(8, 1), std::sync::Barrier::new(8));
+        thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| {
+                    assert_eq!(reads.take().unwrap().requests.len(), 1);
+                    all_have_one.wait();
+                });
+            }
+            while reads.state().idle.len() < 8 {
+                thread::yield_now();
+            }
+            reads.push((0..8).map(|_| read()).collect());
+        });
+    }
+
+    #[test]
     fn one_thread_serves_only_the_foreground() {
-        let reads = Reads::new(2);
+        let reads = Reads::new(2, 2);
         reads.push(vec![page(), page()]);
         let first = reads.take().unwrap();
         assert!(!first.is_foreground);

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use quoit_storage::store::Reader;
-use quoit_storage_files::tables::FileContents;
+use quoit_storage_files::tables::{FileContents, Reclaim};
 
 use super::freezer::Freezer;
 use crate::disk_space;
@@ -26,8 +26,8 @@ const FILE_BYTES_MIN: u64 = 1 << 20;
 /// The pause after a reclaim, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 10;
 
-/// The trigger of reclaims. It runs on the thread that compacts.
-pub(super) struct Reclaim {
+/// The trigger of reclaims. It runs between the compactions of one thread.
+pub(super) struct ReclaimTrigger {
     reader: Reader,
     /// The directory of the tables, whose file system needs room for the new files.
     directory: PathBuf,
@@ -35,6 +35,8 @@ pub(super) struct Reclaim {
     /// When the memory is flushed for the first time; `None` afterwards.
     flush_at: Option<Instant>,
     sizes: Sizes,
+    /// When the running reclaim began, and the size of the files then.
+    running: Option<(Instant, u64)>,
 }
 
 /// The size of the keys and values that the store holds, in bytes.
@@ -66,7 +68,7 @@ impl Sizes {
             true => part(self.last, self.peak),
             false => part(values.saturating_sub(files.removals), values),
         };
-        kept + kept / 10
+        (kept + kept / 10).min(files.reclaim_bytes_max)
     }
 
     /// Whether a reclaim is due. The sizes show a few large values that were removed. The files show removals from before
@@ -78,23 +80,24 @@ impl Sizes {
     }
 }
 
-impl Reclaim {
+impl ReclaimTrigger {
     pub(super) fn new(reader: Reader, directory: PathBuf) -> Self {
         let now = Instant::now();
         let flush_at = Some(now + FLUSH_AFTER);
-        Self { reader, directory, look_at: now, flush_at, sizes: Sizes::default() }
+        Self { reader, directory, look_at: now, flush_at, sizes: Sizes::default(), running: None }
     }
 
-    /// Reclaims the space if that is due. This may take long.
+    /// Has the next compactions reclaim the space if that is due.
     ///
     /// # Errors
     /// The reason as text. Nothing was lost, and a later call tries again.
-    pub(super) fn run_if_due(&mut self, freezer: &Freezer) -> Result<(), String> {
+    pub(super) fn begin_if_due(&mut self, freezer: &Freezer) -> Result<(), String> {
         let began = Instant::now();
         let figures = self.reader.figures();
         let bytes = figures.tables.iter().map(|(_, table)| table.bytes).sum();
         self.sizes.peak = self.sizes.peak.max(bytes);
-        if began < self.look_at {
+        self.follow(freezer, began)?;
+        if self.running.is_some() || began < self.look_at {
             return Ok(());
         }
         self.look_at = began + LOOK_INTERVAL;
@@ -115,22 +118,27 @@ impl Reclaim {
             self.look_at = began + NO_ROOM_PAUSE;
             return Err(format!("that needs {} of free space", quoit_ring::bytes_text(needed)));
         }
-        let reclaimed = Self::run(freezer);
-        self.look_at = Instant::now() + LOOK_INTERVAL.max(began.elapsed() * PAUSE_FACTOR);
-        if reclaimed? {
-            self.sizes.peak = self.sizes.last;
-            let (before, after) = (files.bytes, freezer.tables().file_contents().bytes);
-            tracing::info!(
-                target: log_target::STORAGE_WORKER_RECLAIM,
-                before, after, "reclaimed the space of removed data"
-            );
-        }
+        freezer.flush_memory().map_err(|error| error.to_string())?;
+        freezer.tables().begin_reclaim();
+        self.running = Some((began, files.bytes));
         Ok(())
     }
 
-    fn run(freezer: &Freezer) -> Result<bool, String> {
-        freezer.flush_memory().map_err(|error| error.to_string())?;
-        freezer.tables().reclaim().map_err(|error| error.to_string())
+    /// Notes the end of the running reclaim, if it has ended.
+    fn follow(&mut self, freezer: &Freezer, now: Instant) -> Result<(), String> {
+        let state = self.running.map(|_| freezer.tables().reclaim());
+        let has_ended = matches!(state, Some(Reclaim::Done | Reclaim::GivenUp));
+        let Some((began, before)) = self.running.take_if(|_| has_ended) else { return Ok(()) };
+        self.look_at = now + LOOK_INTERVAL.max((now - began) * PAUSE_FACTOR);
+        if state == Some(Reclaim::GivenUp) {
+            return Err("a flush or a compaction has failed".to_owned());
+        }
+        self.sizes.peak = self.sizes.last;
+        tracing::info!(
+            target: log_target::STORAGE_WORKER_RECLAIM,
+            before, after = freezer.tables().file_contents().bytes, "reclaimed the space of removed data"
+        );
+        Ok(())
     }
 }
 
@@ -140,7 +148,12 @@ mod tests {
 
     #[test]
     fn a_reclaim_is_due_once_a_tenth_of_the_bytes_or_entries_has_gone() {
-        let files = FileContents { bytes: 1 << 30, entries: 1_000, removals: 99 };
+        let files = FileContents {
+            bytes: 1 << 30,
+            entries: 1_000,
+            removals: 99,
+            reclaim_bytes_max: 1 << 20,
+        };
         let mut sizes = Sizes::default();
         assert!(!sizes.note(1_000_000) && !sizes.is_due(files));
         assert!(sizes.is_due(FileContents { removals: 100, ..files }));
@@ -148,7 +161,7 @@ mod tests {
         assert!(!sizes.note(900_000) && sizes.is_due(files));
         let small = FileContents { bytes: 1_000, ..files };
         assert!(!sizes.is_due(small));
-        assert_eq!(sizes.needed_bytes(small), 990);
+        assert_eq!([small, files].map(|it| sizes.needed_bytes(it)), [990, 1 << 20]);
         assert_eq!(Sizes::default().needed_bytes(FileContents { removals: 200, ..small }), 825);
     }
 }

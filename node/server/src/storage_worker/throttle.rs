@@ -11,13 +11,14 @@ use crate::log_target;
 /// the writer has to stop.
 const DELAY: Duration = Duration::from_millis(1);
 
-/// Bytes of values for which a commit waits one [`DELAY`] while the next compaction is short of memory: 16 MiB a second.
+/// Bytes of values for which a commit waits one [`DELAY`] right before compactions stop the writer: 16 MiB a second.
 const PACED_BYTES: usize = 16 << 10;
 
-/// Delays a commit in proportion to the size of its values, as long as `is_needed` returns true. With one delay for
-/// each commit, a few large values would bring the tables to a stop, and later writes would be refused.
-pub(super) fn pace(bytes: usize, is_needed: impl Fn() -> bool) {
-    (0..bytes / PACED_BYTES).take_while(|_| is_needed()).for_each(|_| thread::sleep(DELAY));
+/// Delays a commit in proportion to the size of its values and to the lag of compactions, which is between 0 and 1. With one
+/// delay for each commit, large commits would bring the tables to a stop, and later writes would be refused.
+pub(super) fn pace(bytes: usize, lag: f64, is_needed: impl Fn() -> bool) {
+    let delays = (bytes as f64 * lag) as usize / PACED_BYTES;
+    (0..delays).take_while(|_| is_needed()).for_each(|_| thread::sleep(DELAY));
 }
 
 /// Delays commits while the tables fall behind, and stops them for a limited time if the tables are too far
@@ -75,12 +76,13 @@ mod tests {
 
     #[test]
     fn large_commits_are_delayed_by_their_size_and_only_while_that_is_needed() {
-        let looks = |bytes, needed_max| {
+        let looks = |bytes, lag, needed_max| {
             let looks = Cell::new(0);
-            pace(bytes, || looks.replace(looks.get() + 1) < needed_max);
+            pace(bytes, lag, || looks.replace(looks.get() + 1) < needed_max);
             looks.get()
         };
-        assert_eq!([looks(100, 9), looks(3 * PACED_BYTES, 9), looks(1 << 30, 2)], [0, 3, 3]);
+        assert_eq!([looks(100, 1.0, 9), looks(1 << 30, 1.0, 2)], [0, 3]);
+        assert_eq!([0.0, 0.5, 1.0].map(|lag| looks(4 * PACED_BYTES, lag, 9)), [0, 2, 4]);
     }
 
     #[test]

@@ -183,11 +183,7 @@ impl WriterThread {
         }
         let until = oldest.plus_ms(TABLES_PATIENCE_MS);
         let may_wait = || !self.stopping.load(Ordering::Relaxed) && self.clock.instant() < until;
-        pace(bytes, || {
-            self.tables.is_short_of_memory()
-                && self.writer.pressure() == Pressure::Slow
-                && may_wait()
-        });
+        pace(bytes, self.tables.lag(), || self.writer.pressure() == Pressure::Slow && may_wait());
         self.throttle.wait(|| self.writer.pressure(), may_wait);
     }
 

@@ -87,6 +87,6 @@ fn a_snapshot_made_during_transfers_restores_to_the_right_total() {
     up.fails(&short, 2, "and parts of transactions");
     let manifest = std::fs::read(format!("{}/manifest.json", folders[0])).expect("it was copied");
     let manifest: serde_json::Value = serde_json::from_slice(&manifest).expect("JSON");
-    assert_eq!(manifest["manifest"]["format"], 2, "earlier releases must refuse it, and say why");
+    assert_eq!(manifest["manifest"]["format"], 3, "earlier releases must refuse it, and say why");
     up.stop();
 }

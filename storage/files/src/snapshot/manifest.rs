@@ -14,9 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 /// Name of the manifest's file.
 pub const MANIFEST_FILE: &str = "manifest.json";
 /// The newest format. Raise it if an older program cannot read the folder any more.
-const FORMAT: u32 = 2;
-/// The format of a snapshot without feeds, indexes and transactions, which all releases read.
-const FORMAT_UNTRACKED: u32 = 1;
+const FORMAT: u32 = 3;
 /// Maximum length of a manifest: room for the record of a large cluster and 100,000 files.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 /// Maximum length of a snapshot's name, which is also the name of its folder.
@@ -195,11 +193,8 @@ struct Format {
 }
 
 impl Manifest {
-    /// The format of a snapshot with this record. Earlier releases would take the keys with events or intents for damaged ones.
-    pub fn format_of(record: &ClusterRecord) -> u32 {
-        let has_tracking = record.tables.iter().any(|table| table.tracking.is_some());
-        if has_tracking || record.has_decisions() { FORMAT } else { FORMAT_UNTRACKED }
-    }
+    /// The format of new snapshots.
+    pub const FORMAT: u32 = FORMAT;
 
     /// Whether the part needed a hold, and was made outside of it.
     pub fn lacks_hold(&self) -> bool {
@@ -274,7 +269,7 @@ impl Manifest {
         }
         let format: Format =
             serde_json::from_str(text).map_err(|error| damaged(error.to_string()))?;
-        if !(FORMAT_UNTRACKED..=FORMAT).contains(&format.format) {
+        if !(1..=FORMAT).contains(&format.format) {
             return Err(ManifestError::Newer { path: shown, found: format.format });
         }
         let manifest: Self =

@@ -88,14 +88,13 @@ impl Snapshot {
         damaged
     }
 
-    /// Opens the snapshot's store for reading, without changing the folder. Creates links in `scratch`, a directory
-    /// of the caller, which must exist until the store is dropped.
+    /// Opens the snapshot's store for reading, without changing the folder.
     ///
     /// # Errors
     /// [`ReadError`].
-    pub fn read(&self, scratch: &Path, options: &TablesOptions) -> Result<Frozen, ReadError> {
+    pub fn read(&self, options: &TablesOptions) -> Result<Frozen, ReadError> {
         let folder = self.folder.clone();
-        let tables = Tables::open_frozen(&folder, scratch, options)
+        let tables = Tables::open_frozen(&folder, options)
             .map_err(|source| ReadError::Tables { folder, source })?;
         self.with_flushed(|flushed| Frozen::open(Arc::new(tables), flushed))
     }

@@ -60,7 +60,7 @@ fn fill(node: &mut Node, time: u64) {
 
 fn freeze(node: &mut Node) -> (Bytes, HeldTables) {
     let from = node.opened.writer.begin_freeze().unwrap();
-    let hold = || node.tables.hold().map_err(|error| error.to_string());
+    let hold = || Ok(node.tables.hold());
     node.opened.maintainer.freeze(from, hold).unwrap().expect("all that was closed is flushed")
 }
 
@@ -92,7 +92,7 @@ fn manifest(text: &str) -> Manifest {
         extension: None,
     };
     Manifest {
-        format: Manifest::format_of(&record),
+        format: Manifest::FORMAT,
         program: "test".to_owned(),
         name: name(text),
         id: None,
@@ -112,8 +112,7 @@ fn manifest(text: &str) -> Manifest {
 fn read(folder: &Path) -> BTreeMap<StoredKey, SiblingSet> {
     let snapshot = Snapshot::open(folder).unwrap();
     assert_eq!(snapshot.verify(&mut |_| {}), []);
-    let scratch = tempfile::tempdir().unwrap();
-    let frozen = snapshot.read(&scratch.path().join("tables"), &TablesOptions::default()).unwrap();
+    let frozen = snapshot.read(&TablesOptions::default()).unwrap();
     let (mut found, mut last) = (BTreeMap::new(), None);
     loop {
         let rows = frozen.rows(Stream::Own, last.as_ref(), 7, 1 << 20).unwrap();
@@ -151,7 +150,7 @@ fn a_snapshot_does_not_change_while_the_node_writes_and_compacts() {
             if time % 5 == 0 {
                 let made = loop {
                     let from = node.opened.writer.begin_freeze().unwrap();
-                    let hold = || node.tables.hold().map_err(|error| error.to_string());
+                    let hold = || Ok(node.tables.hold());
                     if let Some(made) = node.opened.maintainer.freeze(from, hold).unwrap() {
                         break made;
                     }
@@ -231,6 +230,10 @@ impl FileOperations for StopsAfter {
 
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
         self.step().and_then(|()| FileSystem.sync_directory(path))
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.step().and_then(|()| FileSystem.remove_file(path))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

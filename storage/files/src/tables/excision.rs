@@ -1,8 +1,8 @@
 //! Cutting out damaged blocks.
 //!
-//! A damaged block hides keys from every scan that reaches it, and stops every compaction that reads it: a compaction
-//! reads its tables completely, and lsm-tree would choose the same tables again and again, until files have piled up and
-//! the writer has to stop. So the block is cut out: the table's file is rewritten with an intact replacement of the
+//! A damaged block hides keys from every scan that reaches it, and stops every compaction that reads it: the same
+//! compaction would be chosen again and again, until files have piled up and the writer has to stop.
+//! So the block is cut out: the table's file is rewritten with an intact replacement of the
 //! same length, because the table's index contains the offset of every block.
 //!
 //! The blocks are found where a compaction has failed ([`Tables::prepare_excision`]), or where reads have met damage
@@ -16,24 +16,26 @@
 //! The key is removed, and an older version of it fills the length. If there is no room for both, the key gets a value
 //! that the store recognises as damaged.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use lsm_tree::compaction::{Choice, CompactionStrategy};
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, BlockOffset, DataBlock};
-use lsm_tree::{AbstractTree, CompressionType, InternalValue, Table, ValueType};
+use lsm_tree::{CompressionType, InternalValue, Table, ValueType};
 use quoit_storage::engine::EngineError;
+use quoit_storage::file_list::{Border, overlap};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Tables;
 use super::blocks::{BlockEntry, DamagedBlock, Unread, damaged_blocks, read_block, write_block};
-use super::record::sync_parent;
+use super::commit::Memtables;
+use super::files::Files;
+use super::marker::sync_parent;
 
 /// Prefix of the rewritten files before they replace the originals. The next open removes files with this name.
 const BESIDE: &str = ".tmp-excised-";
@@ -64,14 +66,14 @@ struct Copy {
 }
 
 impl Tables {
-    /// Searches for blocks that stop the next compaction, and prepares to cut them out; `None` if there are none.
-    /// Slow: call it from the compaction thread.
+    /// Searches for the blocks that have stopped the last compaction, and prepares to cut them out; `None` if there are none.
+    /// Slow. One thread at a time may cut blocks out.
     ///
     /// # Errors
     /// After [`EngineError::Damaged`], the damage cannot be cut out: rebuild all tables ([`Tables::condemn`]). After
     /// [`EngineError::Io`], the copies cannot be written now.
     pub fn prepare_excision(&self) -> Result<Option<Excision<'_>>, EngineError> {
-        self.excision_of(next_inputs(self))
+        self.excision_of(self.damaged_inputs())
     }
 
     /// Prepares to cut the damaged blocks out of some tables; `None` if there are none.
@@ -80,7 +82,9 @@ impl Tables {
         tables: Vec<Table>,
     ) -> Result<Option<Excision<'_>>, EngineError> {
         let mut excision = Excision { tables: self, copies: Vec::new(), lost: Vec::new() };
-        for table in tables {
+        // In the order of `reported_damage`, and each file once.
+        let tables: BTreeMap<u64, Table> = tables.into_iter().map(|it| (it.id(), it)).collect();
+        for table in tables.into_values() {
             let damaged = damaged_blocks(&table)?;
             if !damaged.is_empty() {
                 excision.add(&table, &damaged)?;
@@ -101,25 +105,20 @@ impl Excision<'_> {
     /// # Errors
     /// The disk failed. Some files may have been replaced.
     pub fn commit(mut self) -> io::Result<()> {
-        let config = self.tables.tree.tree_config();
-        for copy in std::mem::take(&mut self.copies) {
+        let operations = &*self.tables.operations;
+        for copy in &mut self.copies {
             let number = copy.table.id();
-            let path = self.tables.table_path(number);
-            // First, so that no restart takes the rewritten file for a damaged one.
-            self.tables.note_checksum(&copy.table, copy.checksum)?;
-            fs::rename(&copy.beside, &path)?;
-            let id = (self.tables.tree.id, number).into();
-            if let Some(open_files) = &config.descriptor_table {
-                // Later readers open the new file. Current ones may use both: all other blocks have the same offsets.
-                open_files.remove_for_table(&id);
-            }
+            let path = self.tables.paths.table(number);
+            // First, so that no snapshot after a crash takes the rewritten file for a damaged one.
+            self.tables
+                .commit(Vec::new(), Memtables::Stay, |it| it.set_checksum(number, copy.checksum))
+                .map_err(|failure| io::Error::other(failure.of_write()))?;
+            operations.rename(&copy.beside, &path)?;
             // The caches may have the blocks and rows from before the damage. Keys that still seem to be there would not
             // be copied from other replicas.
-            for (offset, block) in copy.replacements {
-                config.cache.insert_block(id, offset, block);
-            }
+            self.tables.blocks.renew(&copy.table, std::mem::take(&mut copy.replacements));
             self.tables.rows.clear();
-            sync_parent(&path)?;
+            sync_parent(operations, &path)?;
             self.tables.reported.forget(number);
         }
         Ok(())
@@ -137,7 +136,7 @@ impl Excision<'_> {
             write_copy(&table.path, &copy.beside, damaged, compression).map_err(unusable)?;
         copy.replacements =
             read_replacements(&copy.beside, damaged, compression).map_err(unusable)?;
-        self.lost.extend(lost_ranges(table, damaged));
+        self.lost.extend(lost_ranges(&self.tables.views.files(), table, damaged));
         Ok(())
     }
 }
@@ -156,23 +155,32 @@ fn read_replacements(
     data.map(|it| Ok((it.offset(), read_block(&file, it, BlockType::Data, compression)?))).collect()
 }
 
-/// The ranges of keys that may lose versions with these blocks of a table.
-pub(super) fn lost_ranges(table: &Table, damaged: &[DamagedBlock]) -> Vec<Range<Bytes>> {
+/// The ranges of keys that may lose versions with these blocks of a table. Keys for which the file does not count lose nothing.
+pub(super) fn lost_ranges(
+    files: &Files,
+    table: &Table,
+    damaged: &[DamagedBlock],
+) -> Vec<Range<Bytes>> {
     let first_key = Bytes::copy_from_slice(table.metadata.key_range.min());
     let range = |block: &DamagedBlock| match block {
         DamagedBlock::Data(block) => {
             let from = block.after.as_ref().map_or(first_key.clone(), next_key);
-            Some(from..next_key(&block.last_key))
+            Some(Border::before(&from)..Border::before(&next_key(&block.last_key)))
         }
         DamagedBlock::Derived(..) => None,
     };
-    damaged.iter().filter_map(range).collect()
+    let mut lost = Vec::new();
+    for range in damaged.iter().filter_map(range) {
+        let counted = files.ranges_of(table.id()).filter_map(|it| overlap(it, &range));
+        lost.extend(counted.filter_map(|it| Some(it.start.key()?.clone()..it.end.key()?.clone())));
+    }
+    lost
 }
 
 impl Drop for Excision<'_> {
     fn drop(&mut self) {
         for copy in &self.copies {
-            // If this fails, the next open deletes the file.
+            // After a commit the file is gone. After another error, the next open deletes it.
             let _ = fs::remove_file(&copy.beside);
         }
     }
@@ -182,23 +190,12 @@ fn next_key(key: &Bytes) -> Bytes {
     [&key[..], &[0]].concat().into()
 }
 
-/// Whether the tables that the next compaction reads have damage.
-pub(super) fn is_due(tables: &Tables) -> bool {
-    let is_damaged = |table: &Table| match damaged_blocks(table) {
+/// Whether one of these tables has damage. Slow: reads their whole files.
+pub(super) fn has_damage<'a>(mut tables: impl Iterator<Item = &'a Table>) -> bool {
+    tables.any(|table| match damaged_blocks(table) {
         Ok(blocks) => !blocks.is_empty(),
         Err(error) => matches!(error, EngineError::Damaged(_)),
-    };
-    // A panic of lsm-tree may have poisoned its locks, and then every call panics.
-    let looked = catch_unwind(AssertUnwindSafe(|| next_inputs(tables).iter().any(is_damaged)));
-    looked.unwrap_or(true)
-}
-
-/// The tables that the next compaction reads.
-fn next_inputs(Tables { tree, strategy, .. }: &Tables) -> Vec<Table> {
-    let version = tree.current_version();
-    let chosen = strategy.leveled(tree).choose(&version, tree.tree_config(), &Default::default());
-    let Choice::Merge(input) = chosen else { return Vec::new() };
-    version.iter_tables().filter(|table| input.table_ids.contains(&table.id())).cloned().collect()
+    })
 }
 
 /// Copies a table's file, and replaces its damaged blocks. On return the copy is durable. Returns its checksum.

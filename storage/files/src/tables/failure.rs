@@ -12,6 +12,12 @@ pub(super) enum Failure {
     Panicked,
 }
 
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        Self::Returned(error.into())
+    }
+}
+
 impl Failure {
     /// Whether stored data may be damaged.
     pub(super) fn may_be_damage(&self) -> bool {
@@ -19,11 +25,6 @@ impl Failure {
             Self::Returned(lsm_tree::Error::Io(error)) => says_damage(error),
             Self::Returned(_) | Self::Panicked => true,
         }
-    }
-
-    /// Whether the system has refused a read or a write.
-    pub(super) fn is_io(&self) -> bool {
-        matches!(self, Self::Returned(lsm_tree::Error::Io(error)) if error.raw_os_error().is_some())
     }
 
     /// The error of a call that only reads.
@@ -47,8 +48,8 @@ impl Failure {
     }
 }
 
-/// Runs a call of lsm-tree that reads the disk. A panic counts as damage. The tree stays usable: reads hold no lock
-/// while they decode. If a panic has poisoned a lock, later calls panic too, and are caught here.
+/// Runs a call of lsm-tree that reads the disk. A panic counts as damage. The tables stay usable: reads hold no lock
+/// while they decode.
 pub(super) fn contained<T>(call: impl FnOnce() -> lsm_tree::Result<T>) -> Result<T, EngineError> {
     caught(call).map_err(Failure::of_read)
 }

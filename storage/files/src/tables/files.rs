@@ -1,35 +1,26 @@
-//! The files of one version of the tree, and the search for a key in them.
+//! The open files of one file list, and the search for keys in them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use lsm_tree::{AbstractTree, InternalValue, SeqNo, Table, Tree};
+use lsm_tree::{InternalValue, Table};
+use quoit_storage::compaction::{Backlog, Job, Limits, backlog};
 use quoit_storage::engine::EngineSize;
+use quoit_storage::file_list::{Border, FileList, KeyRange, ListedFile, Run};
 
 use super::TablesOptions;
 use super::key_filter::KeyFilter;
-use super::pinned::{BlockReader, PinnedIndex};
-use super::strategy::LevelZero;
+use super::merge::{Inputs, Part};
+use super::pinned::{BlockReader, PinnedIndex, Reach};
 
-/// The files to which the oldest closed memtable was flushed.
-pub(super) struct Flushed {
-    /// The numbers of the new files.
-    pub(super) tables: Vec<u64>,
-    /// The keys of all these files.
-    pub(super) keys: KeyFilter,
-}
-
-/// The files of one version of the tree. While they are held, none of them is deleted.
+/// A file list with its open files. While they are held, none of them is deleted.
 pub(super) struct Files {
-    /// lsm-tree's number for the version.
-    pub(super) version: u64,
-    /// Later files have this number or a greater one.
-    pub(super) next_number: u64,
-    pub(super) level_0: LevelZero,
+    pub(super) list: FileList,
+    pub(super) backlog: Backlog,
     pub(super) size: EngineSize,
-    /// The runs of all levels, the newest first. The files of a run have ascending ranges of keys.
+    /// The file of each piece, in the order of the list.
     runs: Vec<Vec<TableFile>>,
-    reader: BlockReader,
+    limits: Limits,
     /// Maximum size of all pinned indexes.
     pinned_bytes_max: u64,
 }
@@ -37,76 +28,71 @@ pub(super) struct Files {
 /// A file, and what is in memory for it.
 #[derive(Clone)]
 pub(super) struct TableFile {
-    table: Table,
+    pub(super) table: Table,
     /// `None` unless the file was flushed since the tables were opened.
-    keys: Option<Arc<KeyFilter>>,
+    pub(super) keys: Option<Arc<KeyFilter>>,
     /// `None` if there is no room for the index. Empty until [`TableFile::pin`].
     pinned: Option<Arc<OnceLock<Option<PinnedIndex>>>>,
 }
 
 impl Files {
-    /// The current files of a tree that was just opened. Takes lsm-tree's lock.
-    pub(super) fn of(tree: &Tree, options: &TablesOptions) -> Self {
-        let reader = BlockReader::new(tree, options.row_bytes_max());
-        Self::with(tree, reader, options.pinned_bytes(), &BTreeMap::new(), None)
+    /// The files of a list. `tables` has all of them.
+    pub(super) fn new(list: FileList, tables: Vec<Table>, options: &TablesOptions) -> Self {
+        let files = tables.into_iter().map(TableFile::of);
+        Self::with(list, files, options.limits(), options.pinned_bytes())
     }
 
-    /// The current files, which keep what is in memory for these earlier ones. Takes lsm-tree's lock.
-    pub(super) fn renewed(&self, tree: &Tree, flushed: Option<Flushed>) -> Self {
-        let known = self.runs.iter().flatten().map(|file| (file.table.id(), file)).collect();
-        Self::with(tree, self.reader.clone(), self.pinned_bytes_max, &known, flushed)
+    /// The files of the next list, which keep what is in memory for the present ones.
+    pub(super) fn followed_by(&self, list: FileList, added: Vec<TableFile>) -> Self {
+        let files = self.runs.iter().flatten().cloned().chain(added);
+        Self::with(list, files, self.limits, self.pinned_bytes_max)
     }
 
     fn with(
-        tree: &Tree,
-        reader: BlockReader,
+        list: FileList,
+        files: impl Iterator<Item = TableFile>,
+        limits: Limits,
         pinned_bytes_max: u64,
-        known: &BTreeMap<u64, &TableFile>,
-        flushed: Option<Flushed>,
     ) -> Self {
-        let version = tree.current_version();
-        let flushed = flushed.map(|Flushed { tables, keys }| (tables, Arc::new(keys)));
+        let mut unplaced: BTreeMap<_, _> = files.map(|file| (file.table.id(), file)).collect();
+        let (mut placed, mut pinned_bytes) = (BTreeMap::new(), 0);
+        let mut size = EngineSize::default();
         // The newest files get the memory, because every get looks into them first.
-        let mut pinned_bytes = 0;
-        let mut file_of = |table: &Table| {
-            let known = known.get(&table.id());
-            let keys = match &flushed {
-                Some((tables, keys)) if tables.contains(&table.id()) => Some(keys.clone()),
-                _ => known.and_then(|known| known.keys.clone()),
-            };
-            pinned_bytes += PinnedIndex::bytes_of(table);
-            let pinned = (pinned_bytes <= pinned_bytes_max)
-                .then(|| known.and_then(|known| known.pinned.clone()).unwrap_or_default());
-            TableFile { table: table.clone(), keys, pinned }
-        };
-        let runs = version.iter_levels().flat_map(|level| level.iter());
-        Self {
-            version: version.id(),
-            next_number: version.iter_tables().map(|table| table.id() + 1).max().unwrap_or(0),
-            level_0: LevelZero::of(tree),
-            size: EngineSize {
-                disk_bytes: version.iter_levels().map(|level| level.size()).sum(),
-                keys_estimate: version.iter_tables().map(|table| table.metadata.item_count).sum(),
-            },
-            runs: runs.map(|run| run.iter().map(&mut file_of).collect()).collect(),
-            reader,
-            pinned_bytes_max,
+        for piece in list.runs().iter().rev().flat_map(|run| &run.pieces) {
+            let Some(mut file) = unplaced.remove(&piece.file.number) else { continue };
+            pinned_bytes += PinnedIndex::bytes_of(&file.table);
+            file.pinned =
+                (pinned_bytes <= pinned_bytes_max).then(|| file.pinned.unwrap_or_default());
+            size.disk_bytes += piece.file.bytes;
+            size.keys_estimate += file.table.metadata.item_count;
+            placed.insert(piece.file.number, file);
         }
+        let files_of = |run: &Arc<Run>| -> Vec<TableFile> {
+            run.pieces.iter().map(|piece| placed[&piece.file.number].clone()).collect()
+        };
+        let runs = list.runs().iter().map(files_of).collect();
+        Self { backlog: backlog(&list, limits), list, size, runs, limits, pinned_bytes_max }
     }
 
     /// The newest version of a key. `hash` is that of lsm-tree's filters.
-    pub(super) fn find(&self, key: &[u8], hash: u64) -> lsm_tree::Result<Option<InternalValue>> {
-        for run in &self.runs {
-            // A run of level 0 has a file or two. Their filters are cheaper to ask than their ranges of keys.
-            if run.iter().all(|file| file.keys.as_ref().is_some_and(|keys| !keys.may_have(hash))) {
+    pub(super) fn find(
+        &self,
+        (key, hash): (&[u8], u64),
+        blocks: &BlockReader,
+        reach: Reach,
+    ) -> lsm_tree::Result<Option<InternalValue>> {
+        for (run, files) in self.list.runs().iter().zip(&self.runs).rev() {
+            // A flush has a file or two. Their filters are cheaper to ask than their ranges of keys.
+            if files.iter().all(|file| file.keys.as_ref().is_some_and(|it| !it.may_have(hash))) {
                 continue;
             }
-            let at = run.partition_point(|file| file.table.metadata.key_range.max() < &key);
-            let file = run.get(at).filter(|file| file.table.metadata.key_range.min() <= &key);
-            let Some(TableFile { table, pinned, .. }) = file else { continue };
+            let Some(TableFile { table, pinned, .. }) = run.index_of(key).map(|at| &files[at])
+            else {
+                continue;
+            };
             let found = match pinned.as_deref().and_then(OnceLock::get) {
-                Some(Some(index)) => index.get(table, &self.reader, key, hash)?,
-                Some(None) | None => table.get(key, SeqNo::MAX, hash)?,
+                Some(Some(index)) => index.get(table, blocks, (key, hash), reach)?,
+                Some(None) | None => reach.get(table, key, hash)?,
             };
             if found.is_some() {
                 return Ok(found);
@@ -115,27 +101,75 @@ impl Files {
         Ok(None)
     }
 
+    /// The age of each run, and its parts in a range.
+    pub(super) fn parts_in<'a>(
+        &'a self,
+        range: &'a KeyRange,
+    ) -> impl Iterator<Item = (u64, impl DoubleEndedIterator<Item = Part>)> {
+        self.list.runs().iter().zip(&self.runs).map(move |(run, files)| {
+            let part = move |at: usize| {
+                Some((files[at].table.clone(), run.pieces[at].part(range.clone())?.range))
+            };
+            (run.age, run.indexes_in(range).filter_map(part))
+        })
+    }
+
+    /// What a job reads.
+    pub(super) fn inputs_of(&self, job: &Job) -> Inputs {
+        let runs = self.parts_in(&job.range).filter(|(age, _)| job.ages.contains(age));
+        runs.map(|(_, parts)| parts.collect()).collect()
+    }
+
+    /// All files, by their numbers.
+    pub(super) fn tables(&self) -> BTreeMap<u64, &Table> {
+        self.runs.iter().flatten().map(|file| (file.table.id(), &file.table)).collect()
+    }
+
+    /// The ranges of keys for which a file counts.
+    pub(super) fn ranges_of(&self, number: u64) -> impl Iterator<Item = &KeyRange> {
+        let pieces = self.list.runs().iter().flat_map(|run| &run.pieces);
+        pieces.filter(move |piece| piece.file.number == number).map(|piece| &piece.range)
+    }
+
     /// The files whose index is to be pinned, the newest first.
     pub(super) fn to_pin(&self) -> impl Iterator<Item = &TableFile> {
         let is_due = |file: &&TableFile| file.pinned.as_ref().is_some_and(|it| it.get().is_none());
-        self.runs.iter().flatten().filter(is_due)
+        self.runs.iter().rev().flatten().filter(is_due)
     }
 
-    /// The numbers of the files whose index is pinned.
+    /// The numbers of the files whose index is pinned, the newest first.
     #[cfg(test)]
     pub(super) fn pinned(&self) -> Vec<u64> {
         let is_pinned = |file: &&TableFile| {
             matches!(file.pinned.as_deref().and_then(OnceLock::get), Some(Some(_)))
         };
-        self.runs.iter().flatten().filter(is_pinned).map(|file| file.table.id()).collect()
+        self.runs.iter().rev().flatten().filter(is_pinned).map(|file| file.table.id()).collect()
     }
 }
 
 impl TableFile {
+    /// A file of which nothing is in memory.
+    pub(super) fn of(table: Table) -> Self {
+        Self { table, keys: None, pinned: None }
+    }
+
     /// Loads the index of the file, if there is room for it. Takes some milliseconds.
     pub(super) fn pin(&self) {
         if let Some(pinned) = &self.pinned {
             pinned.get_or_init(|| PinnedIndex::load(&self.table));
         }
+    }
+}
+
+/// The entry in the list for a file with this checksum and this length.
+pub(super) fn describe(table: &Table, checksum: u128, bytes: u64) -> ListedFile {
+    let metadata = &table.metadata;
+    ListedFile {
+        number: table.id(),
+        checksum,
+        bytes,
+        block_bytes: metadata.file_size / metadata.data_block_count.max(1),
+        first: Border::before(metadata.key_range.min()),
+        last: Border::before(metadata.key_range.max()),
     }
 }

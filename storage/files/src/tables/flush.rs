@@ -3,20 +3,23 @@
 //! If the disk was full for a while, several memtables wait, and together they need more space than one. Once the
 //! oldest is flushed, the log can drop its records, which frees space for the next.
 
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
 use lsm_tree::table::filter::standard_bloom::Builder;
-use lsm_tree::{AbstractTree, InternalValue, SeqNo, ValueType};
+use lsm_tree::{CompressionType, InternalValue, SeqNo, ValueType};
 use quoit_storage::disk::is_full;
-use quoit_storage::engine::EngineError;
+use quoit_storage::engine::{Engine, EngineError, Sequence};
+use quoit_storage::file_list::Border;
 use quoit_storage::prefetch;
 
+use super::commit::Memtables;
 use super::failure::{Failure, caught};
-use super::files::Flushed;
 use super::key_filter::KeyFilter;
 use super::memtable::{Entry, Merged};
 use super::row_cache::FlushedRow;
-use super::version_file::RUNS_MAX;
 use super::view::Closed;
-use super::{COLLECT_ALL, NUMBERS_START, Tables};
+use super::{NUMBERS_START, Tables};
 
 /// Size of a memtable divided by that of the index and the filter in its table file.
 const OVERHEAD_DIVISOR: u64 = 8;
@@ -24,22 +27,43 @@ const OVERHEAD_DIVISOR: u64 = 8;
 const GROUP_BYTES: usize = 256 << 10;
 
 impl Tables {
-    /// Writes the oldest closed memtable to new files, which take its place in the view.
-    pub(super) fn flush_oldest(&self, oldest: Closed) -> Result<(), EngineError> {
-        // Only flushes add runs, one each, and they do not overlap.
-        if self.views.level_0().runs >= RUNS_MAX {
-            return Err(EngineError::Io(format!(
-                "level 0 has {RUNS_MAX} runs, and must be compacted before the next flush"
-            )));
+    /// Flushes the memtables that are closed now. Later ones must wait: otherwise steady writes could keep the call from
+    /// returning, and the caller from cutting the log.
+    pub(super) fn flush_closed(&self) -> Result<(), EngineError> {
+        let mut has_failed = self.flushing.lock().expect("a flush does not panic");
+        let closed_count = self.closed_count.load(Ordering::Acquire);
+        for oldest in (0..closed_count).map_while(|_| self.views.oldest_closed()) {
+            let disk = &self.compactions.disk;
+            let _alone = has_failed.then(|| disk.write().unwrap_or_else(PoisonError::into_inner));
+            let bytes = oldest.bytes;
+            let flushed = self.flush_oldest(oldest);
+            *has_failed = flushed.is_err();
+            flushed.map_err(|failure| {
+                self.compactions.give_up_reclaim();
+                explain(failure, bytes)
+            })?;
         }
-        let Closed { memtable, last, bytes } = oldest;
+        // Records that did not change the tables, such as leases, need no flush. Without this, the log could never drop them.
+        let last = self.sequence_if_flushed().filter(|last| *last > self.persisted_sequence());
+        last.map_or(Ok(()), |last| {
+            self.commit(Vec::new(), Memtables::Stay, |list| list.sequence = last)
+                .map_err(Failure::of_write)
+        })
+    }
+
+    /// The sequence of the last insert, if no data is in memory only.
+    fn sequence_if_flushed(&self) -> Option<Sequence> {
+        let active_bytes = self.writer();
+        let is_flushed = *active_bytes == 0 && self.closed_count.load(Ordering::Acquire) == 0;
+        is_flushed.then(|| self.highest_sequence())
+    }
+
+    /// Writes the oldest closed memtable to new files, which take its place in the view.
+    fn flush_oldest(&self, Closed { memtable, last, .. }: Closed) -> Result<(), Failure> {
         let (sorted, mut keys) = ([memtable.sorted()], KeyFilter::with_room(memtable.len()));
-        let quiet = || self.quiet();
-        let mut run = self.leftovers.begin_flush(&quiet);
-        let _running = self.behind.watch(self.views.next_number());
         // If the flush fails, the memtable stays in the view, and hides the rows that were updated.
         let rows = self.rows.update();
-        let tables = caught(|| {
+        let mut written = caught(|| {
             let entries: Vec<&Entry> = Merged::new(&sorted, &[], None).collect();
             let items = groups(&entries)
                 .inspect(|group| {
@@ -50,13 +74,17 @@ impl Tables {
                 })
                 .flatten()
                 .map(|entry| Ok(item_of(entry, NUMBERS_START + last.0)));
-            let (tables, _) = self.tree.flush_to_tables(items)?.unwrap_or_default();
-            self.tree.register_tables(&tables, None, None, &[], COLLECT_ALL)?;
-            Ok(tables.iter().map(|table| table.id()).collect())
-        })
-        .map_err(|failure| explain(failure, bytes))?;
-        self.note_commit(Some(Flushed { tables, keys }));
-        run.succeed();
+            // Compactions soon rewrite these files, so they are not compressed.
+            self.write_files(items, Border::START..Border::END, (CompressionType::None, u64::MAX))
+        })?;
+        let (keys, bytes) = (Arc::new(keys), written.bytes());
+        written.files.iter_mut().for_each(|file| file.keys = Some(keys.clone()));
+        self.commit(written.files, Memtables::OldestLeaves, |list| {
+            list.add_flush(written.pieces);
+            list.sequence = last;
+        })?;
+        self.closed_count.fetch_sub(1, Ordering::Release);
+        self.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }
 }

@@ -1,15 +1,8 @@
-//! Verification of a tree's files, before lsm-tree opens them.
+//! Verification of a table's file, before lsm-tree opens it; and the flaws that an open can find.
 //!
-//! lsm-tree trusts the files that it opens. It does not verify the version file: after a flipped bit it opens a tree
-//! with missing rows, and deletes tables. It takes a missing `current` for an empty tree. A wrong count in a table of
-//! contents makes it allocate memory until the process aborts. So this module first verifies everything that controls
-//! an open:
-//!
-//! - `current`: the number of a version, the xxh3-128 of its version file, and the kind of this checksum;
-//! - the version file, against that checksum, and the list of tables in it;
-//! - each of these tables: the file exists, and its table of contents has the right checksum.
-//!
-//! Blocks inside the tables have their own checksums, which lsm-tree verifies at each read.
+//! lsm-tree trusts the files that it opens: a wrong count in a table of contents makes it allocate memory until the process
+//! aborts. So this module first compares the table of contents with its checksum. Blocks have their own checksums, which
+//! lsm-tree verifies at each read.
 
 use std::{
     fs::{self, File},
@@ -18,57 +11,51 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use lsm_tree::Table;
 use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::record::Persisted;
-use super::version_file::{RUNS_SECTION, VersionFile, decode_levels};
+use super::TablesError;
+use super::failure::{Failure, caught};
+use super::marker::FORMAT;
+use super::open::TablesPaths;
+use super::pinned::BlockReader;
 
-pub(super) const CURRENT_FILE: &str = "current";
-pub(super) const TABLES_FOLDER: &str = "tables";
-/// The format version that lsm-tree 3.x writes.
-const LSM_FORMAT: u8 = 3;
-const CURRENT_BYTES: usize = 8 + 16 + 1;
 const TRAILER_BYTES: u64 = 4 + 1 + 1 + 16 + 8 + 8;
 /// Maximum size of a table of contents. Real ones have about ten entries.
 const CONTENTS_BYTES_MAX: u64 = 1 << 16;
-/// Maximum size of a version file: room for eight million tables of 33 bytes each.
-const VERSION_BYTES_MAX: u64 = 256 << 20;
 
-/// The state of a tree's directory.
-#[derive(Debug)]
-pub(super) enum Inspection {
-    /// The directory does not exist.
-    Absent,
-    /// The directory has no tree, or one whose creation was interrupted.
-    Empty,
-    /// The directory has a tree that may be opened.
-    Sound(Contents),
-}
-
-/// The files of a tree.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Contents {
-    pub(super) version: u64,
-    /// The numbers of the table files.
-    pub(super) tables: Vec<u64>,
-    pub(super) file: VersionFile,
-}
-
-/// Why a tree must not be opened.
+/// Why the tables must not be opened.
 #[derive(Debug)]
 pub(super) enum Flaw {
-    /// The tree is damaged, for this reason.
+    /// The tables are damaged, for this reason.
     Damaged(String),
-    /// A later version of lsm-tree wrote the tree, in this format.
-    Newer(u8),
-    /// The directory contains a file that is not part of the tree.
+    /// A later program wrote the tables, in this format or a later one.
+    Newer(u32),
+    /// The directory contains a file that is not part of the tables.
     Foreign(PathBuf),
-    /// The disk failed in a way that says nothing about the tree.
+    /// The disk failed in a way that says nothing about the tables.
     Io(PathBuf, io::Error),
 }
 
 impl Flaw {
+    /// Damage of a file. `what` follows its name.
+    pub(super) fn of_file(path: &Path, what: &str) -> Flaw {
+        Flaw::Damaged(format!("{} {what}", file_name(path)))
+    }
+
+    /// The error of an open that does not rebuild damaged tables.
+    pub(super) fn into_error(self, directory: &Path) -> TablesError {
+        match self {
+            Flaw::Damaged(reason) => {
+                TablesError::io(directory)(io::Error::new(io::ErrorKind::InvalidData, reason))
+            }
+            Flaw::Newer(found) => TablesError::NewerVersion { found, known: FORMAT },
+            Flaw::Foreign(path) => TablesError::Foreign(path),
+            Flaw::Io(path, source) => TablesError::Io { path, source },
+        }
+    }
+
     /// Classifies an error of reading a file that must exist.
     pub(super) fn reading(path: &Path, error: io::Error) -> Flaw {
         match says_damage(&error) {
@@ -92,50 +79,30 @@ pub(super) fn says_damage(error: &io::Error) -> bool {
         || error.raw_os_error().is_some_and(is_unreadable)
 }
 
-/// Verifies everything that controls an open.
-pub(super) fn inspect(directory: &Path) -> Result<Inspection, Flaw> {
-    match fs::metadata(directory) {
-        Ok(metadata) if metadata.is_dir() => {}
-        Ok(_) => return Err(Flaw::Foreign(directory.to_owned())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Inspection::Absent),
-        Err(error) => return Err(Flaw::Io(directory.to_owned(), error)),
+/// Verifies and opens a table's file. Also returns its length.
+pub(super) fn open_table(
+    paths: &TablesPaths,
+    blocks: &BlockReader,
+    number: u64,
+) -> Result<(Table, u64), Flaw> {
+    let path = paths.table(number);
+    let archive = Archive::open(&path)?;
+    for section in ["tli", "meta"] {
+        archive.section(section)?;
     }
-    let present = list_tables(&directory.join(TABLES_FOLDER))?;
-    let current = directory.join(CURRENT_FILE);
-    if !current.try_exists().map_err(|error| Flaw::Io(current.clone(), error))? {
-        return match present.is_empty() {
-            true => Ok(Inspection::Empty),
-            false => Err(Flaw::Damaged("there are tables, but no `current`".into())),
-        };
+    let bytes = fs::metadata(&path).map_err(|error| Flaw::reading(&path, error))?.len();
+    // lsm-tree asserts that metadata is right.
+    match caught(|| blocks.open(path.clone())) {
+        Ok(table) if table.id() == number => Ok((table, bytes)),
+        Ok(table) => Err(Flaw::of_file(&path, &format!("is the file of table {}", table.id()))),
+        Err(Failure::Returned(lsm_tree::Error::Io(error))) => Err(Flaw::reading(&path, error)),
+        Err(Failure::Returned(error)) => Err(Flaw::of_file(&path, &format!("has {error:?}"))),
+        Err(Failure::Panicked) => Err(Flaw::of_file(&path, "has made lsm-tree panic")),
     }
-    let contents = read_version(directory, &current)?;
-    let read = Persisted::read(directory).map_err(|error| Flaw::Io(current, error));
-    let (persisted, is_damaged) = read?;
-    if is_damaged {
-        tracing::warn!(
-            directory = %directory.display(),
-            "the record of how far the tables persisted is damaged; the tables tell it themselves, \
-             and the next flush writes it anew"
-        );
-    }
-    if persisted.version > contents.version {
-        return Err(Flaw::Damaged(format!(
-            "`current` names version {}, though {} was made durable",
-            contents.version, persisted.version
-        )));
-    }
-    for table in &contents.tables {
-        let path = directory.join(TABLES_FOLDER).join(table.to_string());
-        let archive = Archive::open(&path)?;
-        for section in ["tli", "meta"] {
-            archive.section(section)?;
-        }
-    }
-    Ok(Inspection::Sound(contents))
 }
 
-/// The numbers of all table files. After a crash there may be more than the version names, but never other names.
-fn list_tables(folder: &Path) -> Result<Vec<u64>, Flaw> {
+/// The numbers of all table files. After a crash there may be more than the list names, but never other names.
+pub(super) fn list_tables(folder: &Path) -> Result<Vec<u64>, Flaw> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -154,52 +121,15 @@ fn list_tables(folder: &Path) -> Result<Vec<u64>, Flaw> {
     Ok(tables)
 }
 
-/// Reads the version that `current` names.
-pub(super) fn read_version(directory: &Path, current: &Path) -> Result<Contents, Flaw> {
-    let bytes = read_bounded(current, CURRENT_BYTES as u64)?;
-    let bytes: [u8; CURRENT_BYTES] =
-        bytes.try_into().map_err(|_| Flaw::Damaged("`current` is too short".into()))?;
-    let mut fields = Fields(&bytes);
-    let (version, checksum, kind) = (fields.u64()?, fields.u128()?, fields.u8()?);
-    if kind != 0 {
-        return Err(Flaw::Damaged(format!("`current` has a checksum of kind {kind}")));
-    }
-    let path = directory.join(format!("v{version}"));
-    let bytes = read_bounded(&path, VERSION_BYTES_MAX)?;
-    if xxh3_128(&bytes) != checksum {
-        return Err(Flaw::Damaged(format!("{} does not check", file_name(&path))));
-    }
-    let archive = Archive::open(&path)?;
-    let section = |name| {
-        let (start, length) = archive.section(name)?;
-        let range = start as usize..(start + length) as usize;
-        bytes.get(range).map(Fields).ok_or_else(|| archive.flaw("is cut short"))
-    };
-    match section("format_version")?.u8()? {
-        LSM_FORMAT => {}
-        newer if newer > LSM_FORMAT => return Err(Flaw::Newer(newer)),
-        older => return Err(archive.flaw(&format!("has format {older}"))),
-    }
-    let levels = decode_levels(section(RUNS_SECTION)?.0);
-    let levels = levels.ok_or_else(|| archive.flaw("has a malformed list of tables"))?;
-    let copy = |(name, start, length): &(Vec<u8>, u64, u64)| {
-        Some((name.clone(), bytes.get(*start as usize..(start + length) as usize)?.to_vec()))
-    };
-    let sections = archive.sections.iter().map(copy).collect::<Option<_>>();
-    let sections = sections.ok_or_else(|| archive.flaw("is cut short"))?;
-    let file = VersionFile { levels, sections };
-    Ok(Contents { version, tables: file.tables().map(|table| table.number).collect(), file })
-}
-
 /// A file of named sections, with a table of contents and its checksum at the end. lsm-tree uses this format for
 /// version files and tables.
-struct Archive {
+pub(super) struct Archive {
     name: String,
     sections: Vec<(Vec<u8>, u64, u64)>,
 }
 
 impl Archive {
-    fn open(path: &Path) -> Result<Archive, Flaw> {
+    pub(super) fn open(path: &Path) -> Result<Archive, Flaw> {
         let mut archive = Archive { name: file_name(path), sections: Vec::new() };
         let reading = |error| Flaw::reading(path, error);
         let file = File::open(path).map_err(reading)?;
@@ -244,7 +174,7 @@ impl Archive {
     }
 
     /// Offset and length of a section that must exist.
-    fn section(&self, name: &str) -> Result<(u64, u64), Flaw> {
+    pub(super) fn section(&self, name: &str) -> Result<(u64, u64), Flaw> {
         let found = self.sections.iter().find(|(found, ..)| found == name.as_bytes());
         found
             .map(|&(_, start, length)| (start, length))
@@ -274,10 +204,6 @@ impl<'a> Fields<'a> {
         Ok(taken.try_into().expect("take gives the length that it was asked for"))
     }
 
-    fn u8(&mut self) -> Result<u8, Flaw> {
-        self.array().map(u8::from_le_bytes)
-    }
-
     fn u16(&mut self) -> Result<u16, Flaw> {
         self.array().map(u16::from_le_bytes)
     }
@@ -295,7 +221,8 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn read_bounded(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Flaw> {
+/// Reads a file that must exist, unless it is too long.
+pub(super) fn read_bounded(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Flaw> {
     let reading = |error| Flaw::reading(path, error);
     let length = fs::metadata(path).map_err(reading)?.len();
     if length > bytes_max {

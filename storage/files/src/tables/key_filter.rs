@@ -1,8 +1,8 @@
-//! Filters in memory for the keys of the files in level 0.
+//! Filters in memory for the keys of flushed files.
 //!
-//! A read looks into every file of level 0, and most of them lack its key. To find that out takes a search in two blocks
-//! of the file. With a filter it takes one look at memory. lsm-tree's own filters are in the files, so only levels from 1
-//! on rely on them, and files from before the tables were opened.
+//! A read looks into the files of all recent flushes, and most of them lack its key. To find that out takes a search in two blocks
+//! of the file. With a filter it takes one look at memory. lsm-tree's own filters are in the files. Only merged files rely on
+//! them, and files from before the tables were opened.
 
 /// Number of keys for each word of a filter. About one in 200 absent keys then seems to be there.
 const KEYS_PER_WORD: usize = 4;

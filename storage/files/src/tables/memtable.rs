@@ -14,11 +14,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockW
 use bytes::Bytes;
 use hashbrown::HashTable;
 use quoit_storage::engine::Change;
+use quoit_storage::layout::token_of;
 use quoit_storage::prefetch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use blocks::Blocks;
-pub(super) use sorted::{Merged, SortedRuns, prefix_of};
+pub(super) use sorted::{Merged, SortedRuns};
 
 /// Maximum size of a key and its value in a shared block. A larger entry gets memory of its own.
 const SHARED_BYTES_MAX: usize = 4 << 10;
@@ -190,7 +191,7 @@ impl Memtable {
                 true => block.split_to(length_of(change)).freeze(),
                 false => parts_of(change).concat().into(),
             },
-            prefix: prefix_of(&change.key),
+            prefix: token_of(&change.key).0,
             hash: self.hash(&change.key),
             key_bytes: u16::try_from(change.key.len()).expect("keys are bounded by their layout"),
             is_removal: change.value.is_none(),

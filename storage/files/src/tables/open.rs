@@ -1,68 +1,86 @@
-//! Opening the tree. A damaged tree is moved aside, and replaced by an empty one.
+//! Opening the tables. Damaged tables are moved aside, and replaced by empty ones.
 //!
-//! lsm-tree trusts the files that it opens, so `guard` verifies them first. Next to the tree's directory there are
+//! The directory has the two copies of the file list, and the folder `tables` with the table files. Next to it there are
 //! files with its name and an ending:
 //!
 //! - `.lock`: locked while the tables are open.
-//! - `.marker`: a tree exists, and its format.
-//! - `.opening`: hard links of the tree's files, until an open has succeeded.
-//! - `.compacting`: a copy of a tree with too many runs, while `overflow` repairs it.
-//! - `.condemned`: the next open must rebuild the tree, and the reason.
-//! - `.rebuilt`: the tree was rebuilt, and the caller has not acknowledged it. So a crash in between cannot make lost
+//! - `.marker`: tables exist, and their format.
+//! - `.condemned`: the next open must rebuild the tables, and the reason.
+//! - `.rebuilt`: the tables were rebuilt, and the caller has not acknowledged it. So a crash in between cannot make lost
 //!   keys look absent.
-//! - `.excised`: checksums of the files from which damaged blocks were cut out.
-//! - `.damaged-1`, `.damaged-2`: damaged trees, the newest first.
+//! - `.damaged-1`, `.damaged-2`: damaged tables, the newest first.
 
 use std::{
+    collections::BTreeSet,
     ffi::OsString,
     fs::{self, File, TryLockError},
     io,
-    panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::Arc,
 };
 
-use lsm_tree::{
-    AbstractTree, AnyTree, Cache, CompressionType, Config, DescriptorTable, SequenceNumberCounter,
-    Tree,
-    config::{CompressionPolicy, PinningPolicy},
-};
+use lsm_tree::Table;
+use quoit_storage::file_list::FileList;
 
-use super::reclaim::Brake;
-use super::{
-    Compression, OpenReport, Tables, TablesError, TablesOptions,
-    guard::{self, CURRENT_FILE, Contents, Flaw, Inspection, TABLES_FOLDER, says_damage},
-    leftovers, overflow,
-    record::{self, Marker, Persisted},
-};
+use super::guard::{Flaw, list_tables, open_table};
+use super::list_copies::{self, Loaded};
+use super::marker::{self, FORMAT, Marker};
+use super::pinned::BlockReader;
+use super::{OpenReport, TablesError, TablesOptions, migration};
 use crate::disk::remove_directory;
+use crate::file_operations::{FileOperations, FileSystem};
 
-/// The format that this code writes. Raise it if an older program cannot read the tables any more.
-pub(super) const FORMAT: u32 = 1;
-/// Number of damaged trees that are kept for an investigation.
+const TABLES_FOLDER: &str = "tables";
+/// Number of damaged directories that are kept for an investigation.
 const ASIDE_COUNT_MAX: u32 = 2;
 /// Maximum number of bytes that are read of a reason in a note.
 const NOTE_BYTES_MAX: usize = 4_096;
 
-/// An open tree.
+/// Open tables.
 pub(super) struct Opened {
-    pub(super) brake: Brake,
-    pub(super) tree: Tree,
-    /// The counter that numbers the tree's own commits.
-    pub(super) commits: SequenceNumberCounter,
-    pub(super) report: OpenReport,
-    /// Locked until the tables are closed.
-    pub(super) lock: File,
+    pub(super) contents: Contents,
+    pub(super) blocks: BlockReader,
+    /// Locked until the tables are closed; `None` for a snapshot.
+    pub(super) lock: Option<File>,
 }
 
-/// The paths of a tree's directory and of the files next to it.
+/// A file list, and its open files.
+#[derive(Default)]
+pub(super) struct Contents {
+    pub(super) list: FileList,
+    pub(super) tables: Vec<Table>,
+}
+
+/// The paths of the tables' directory and of the files next to it.
 #[derive(Debug, Clone)]
-pub(super) struct TreePaths {
+pub(super) struct TablesPaths {
     pub(super) directory: PathBuf,
 }
 
-impl TreePaths {
-    fn beside(&self, ending: &str) -> PathBuf {
+/// What an open finds in the directory.
+enum Found {
+    /// There are no tables, or their creation was interrupted.
+    Nothing,
+    /// Tables of this format, and the copies of their list.
+    Listed(Contents, Loaded),
+    /// Tables of format 1.
+    Unlisted(Contents),
+}
+
+impl TablesPaths {
+    /// The path of a table's file, relative to the directory.
+    pub(super) fn table_name(number: u64) -> String {
+        format!("{TABLES_FOLDER}/{number}")
+    }
+
+    pub(super) fn table(&self, number: u64) -> PathBuf {
+        self.directory.join(Self::table_name(number))
+    }
+
+    fn folder(&self) -> PathBuf {
+        self.directory.join(TABLES_FOLDER)
+    }
+
+    pub(super) fn beside(&self, ending: &str) -> PathBuf {
         let mut name: OsString = self.directory.as_os_str().to_owned();
         name.push(ending);
         name.into()
@@ -70,10 +88,6 @@ impl TreePaths {
 
     fn aside(&self, number: u32) -> PathBuf {
         self.beside(&format!(".damaged-{number}"))
-    }
-
-    pub(super) fn compacting(&self) -> PathBuf {
-        self.beside(".compacting")
     }
 
     pub(super) fn condemned(&self) -> PathBuf {
@@ -84,16 +98,8 @@ impl TreePaths {
         self.beside(".rebuilt")
     }
 
-    pub(super) fn excised(&self) -> PathBuf {
-        self.beside(".excised")
-    }
-
     fn marker(&self) -> PathBuf {
         self.beside(".marker")
-    }
-
-    fn opening(&self) -> PathBuf {
-        self.beside(".opening")
     }
 
     fn lock(&self) -> Result<File, TablesError> {
@@ -110,228 +116,110 @@ impl TreePaths {
     }
 }
 
-/// What the tables share with their tree: the counter of its commits, and the brake of its compactions.
-pub(super) type Handles<'a> = (&'a SequenceNumberCounter, &'a Brake);
-
-/// Opens the tree, creates it, or rebuilds it if it is damaged.
-pub(super) fn open(paths: &TreePaths, options: &TablesOptions) -> Result<Opened, TablesError> {
-    let lock = paths.lock()?;
+/// Opens the tables, creates them, or rebuilds them if they are damaged.
+pub(super) fn open(
+    paths: &TablesPaths,
+    options: &TablesOptions,
+    operations: &dyn FileOperations,
+) -> Result<(Opened, OpenReport), TablesError> {
+    let (lock, failed) = (paths.lock()?, TablesError::io(&paths.directory));
     let marker = Marker::read(&paths.marker()).map_err(TablesError::io(&paths.marker()))?;
     if let Marker::Format(found) = marker
         && found > FORMAT
     {
         return Err(TablesError::NewerVersion { found, known: FORMAT });
     }
-    let commits = SequenceNumberCounter::default();
-    let existed = options.expect_existing || marker != Marker::Missing;
-    let mut created = false;
-    let brake = Brake::default();
-    let opened = match attempt(paths, options, (&commits, &brake), existed)? {
-        Attempt::Open(tree) => tree,
-        Attempt::Create => {
-            created = true;
-            create(paths, options, (&commits, &brake))?
+    let blocks = BlockReader::new(options);
+    let found = match find(paths, &blocks, marker) {
+        Ok(Found::Nothing) if options.expect_existing || marker != Marker::Missing => {
+            Err(Flaw::Damaged("the tables are gone".to_owned()))
         }
-        Attempt::Rebuild(reason) => {
-            set_aside(paths, &reason).map_err(TablesError::io(&paths.directory))?;
-            create(paths, options, (&commits, &brake))?
-        }
+        found => found,
     };
-    finish_open(paths, marker).map_err(TablesError::io(&paths.directory))?;
-    let report = report(paths, created).map_err(TablesError::io(&paths.rebuilt()))?;
-    Ok(Opened { tree: opened, commits, brake, report, lock })
+    let is_created = matches!(found, Ok(Found::Nothing));
+    let save =
+        |it: Contents| Ok(list_copies::save(operations, &paths.directory, &it.list).map(|()| it)?);
+    let create =
+        || operations.make_directory(&paths.folder()).and_then(|()| save(Contents::default()));
+    let contents = match found {
+        Ok(Found::Listed(contents, loaded)) => {
+            loaded.settle(operations, &paths.directory).map(|()| contents)
+        }
+        Ok(Found::Unlisted(contents)) => save(contents),
+        Ok(Found::Nothing) => create(),
+        Err(Flaw::Damaged(reason)) => set_aside(operations, paths, &reason).and_then(|()| create()),
+        Err(flaw) => return Err(flaw.into_error(&paths.directory)),
+    };
+    let contents = contents.map_err(failed)?;
+    finish_open(operations, paths, marker, &contents.list).map_err(failed)?;
+    let report = report(paths, is_created).map_err(TablesError::io(&paths.rebuilt()))?;
+    Ok((Opened { contents, blocks, lock: Some(lock) }, report))
 }
 
-/// Deletes the files that failed flushes and compactions, or a crash, have left in the tables' `directory`. An open
-/// does the same, but may fail before if the disk is full. The caller owns the directory, and the tables are closed.
+/// Deletes the files that a crash has left in the tables' `directory`. An open does the same, but may fail before if the
+/// disk is full. The caller owns the directory, and the tables are closed.
 ///
 /// # Errors
 /// The disk failed, or it is unknown which files are needed. In this case open the tables.
 pub fn remove_leftovers(directory: &Path) -> io::Result<()> {
-    let paths = TreePaths { directory: directory.to_owned() };
-    let current = directory.join(CURRENT_FILE);
-    if !current.try_exists()? || paths.condemned().try_exists()? {
+    let paths = TablesPaths { directory: directory.to_owned() };
+    if paths.condemned().try_exists()? {
         return Ok(());
     }
     let unknown = |flaw: Flaw| io::Error::other(format!("{flaw:?}"));
-    let contents = guard::read_version(directory, &current).map_err(unknown)?;
-    if Persisted::read(directory)?.0.version > contents.version {
-        // The tree has gone back in time. Delete nothing: the open moves the whole tree aside.
-        return Ok(());
-    }
-    let folder = directory.join(TABLES_FOLDER);
-    for number in leftovers::list(&folder)? {
-        if !contents.tables.contains(&number) {
-            fs::remove_file(folder.join(number.to_string()))?;
-        }
-    }
-    remove_directory(&paths.opening())
-}
-
-/// Opens a tree for reading only. The caller has verified its files.
-pub(super) fn open_frozen(
-    paths: TreePaths,
-    options: &TablesOptions,
-) -> Result<Tables, TablesError> {
-    let lock = paths.lock()?;
-    let commits = SequenceNumberCounter::default();
-    let (failed, brake) = (TablesError::io(&paths.directory), Brake::default());
-    let tree = match open_contained(&paths, options, (&commits, &brake)) {
-        Ok(tree) => tree,
-        Err(OpenFailure::Io(error)) => return Err(failed(error)),
-        Err(OpenFailure::Damaged(reason)) => {
-            return Err(failed(io::Error::new(io::ErrorKind::InvalidData, reason)));
-        }
+    let needed = match migration::has_list(directory).map_err(unknown)? {
+        true => migration::numbers(directory).map_err(unknown)?.into_iter().collect(),
+        false => match list_copies::load(directory).map_err(unknown)? {
+            Some(loaded @ Loaded { stale: None, .. }) => {
+                loaded.settle(&FileSystem, directory)?;
+                loaded.list.files().into_keys().collect()
+            }
+            // The open decides between the copies.
+            Some(_) | None => return Ok(()),
+        },
     };
-    let report = OpenReport::Opened;
-    Ok(Tables::new(
-        paths,
-        Opened { tree, commits, brake, report, lock },
-        Persisted::default(),
-        options,
-    ))
+    keep_only(&FileSystem, &paths, &needed)
 }
 
-/// The state of the tree before an open, and so what the open has to do.
-enum Attempt {
-    /// The tree is open already.
-    Open(Tree),
-    /// There never was a tree.
-    Create,
-    /// The tree is damaged or lost, for this reason.
-    Rebuild(String),
+/// Verifies and opens the files of a list.
+pub(super) fn open_listed(
+    paths: &TablesPaths,
+    blocks: &BlockReader,
+    list: FileList,
+) -> Result<Contents, Flaw> {
+    let open = |number| open_table(paths, blocks, number).map(|(table, _)| table);
+    let tables = list.files().into_keys().map(open).collect::<Result<_, _>>()?;
+    Ok(Contents { list, tables })
 }
 
-fn attempt(
-    paths: &TreePaths,
-    options: &TablesOptions,
-    handles: Handles<'_>,
-    existed: bool,
-) -> Result<Attempt, TablesError> {
-    if let Some(reason) =
-        read_note(&paths.condemned()).map_err(TablesError::io(&paths.condemned()))?
-    {
-        return Ok(Attempt::Rebuild(reason));
+fn find(paths: &TablesPaths, blocks: &BlockReader, marker: Marker) -> Result<Found, Flaw> {
+    let (directory, condemned) = (&paths.directory, paths.condemned());
+    if let Some(reason) = read_note(&condemned).map_err(|error| Flaw::Io(condemned, error))? {
+        return Err(Flaw::Damaged(reason));
     }
-    let inspected = guard::inspect(&paths.directory).and_then(|inspected| match inspected {
-        Inspection::Sound(contents) => {
-            overflow::repair(paths, options, contents).map(Inspection::Sound)
-        }
-        Inspection::Absent | Inspection::Empty => Ok(inspected),
-    });
-    match inspected {
-        Ok(Inspection::Absent | Inspection::Empty) if existed => {
-            Ok(Attempt::Rebuild("the tables are gone".into()))
-        }
-        Ok(Inspection::Absent | Inspection::Empty) => Ok(Attempt::Create),
-        Ok(Inspection::Sound(contents)) => open_sound(paths, options, handles, &contents),
-        Err(Flaw::Damaged(reason)) => Ok(Attempt::Rebuild(reason)),
-        Err(Flaw::Newer(found)) => {
-            Err(TablesError::NewerVersion { found: found.into(), known: FORMAT })
-        }
-        Err(Flaw::Foreign(path)) => Err(TablesError::Foreign(path)),
-        Err(Flaw::Io(path, error)) => Err(TablesError::io(&path)(error)),
+    match fs::metadata(directory) {
+        Ok(metadata) if metadata.is_dir() => {}
+        Ok(_) => return Err(Flaw::Foreign(directory.to_owned())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
+        Err(error) => return Err(Flaw::Io(directory.to_owned(), error)),
+    }
+    let present = list_tables(&paths.folder())?;
+    let has_old_list = migration::has_list(directory)?;
+    // Until the marker has this format, a file list may be left from a migration after which an older program has run.
+    let counts = marker == Marker::Format(FORMAT) || !has_old_list;
+    match if counts { list_copies::load(directory)? } else { None } {
+        Some(loaded) => Ok(Found::Listed(open_listed(paths, blocks, loaded.list.clone())?, loaded)),
+        None if has_old_list => migration::open(paths, blocks).map(Found::Unlisted),
+        None if present.is_empty() => Ok(Found::Nothing),
+        None => Err(Flaw::Damaged("there are table files, but no list of them".to_owned())),
     }
 }
 
-/// Opens a tree that `guard` has found to be sound. During an open, lsm-tree deletes files that it considers
-/// leftovers. So hard links keep all files until the open has succeeded.
-fn open_sound(
-    paths: &TreePaths,
-    options: &TablesOptions,
-    handles: Handles<'_>,
-    contents: &Contents,
-) -> Result<Attempt, TablesError> {
-    let opening = paths.opening();
-    remove_directory(&opening).map_err(TablesError::io(&opening))?;
-    if let Err(error) = link_copies(&paths.directory, &opening, contents) {
-        tracing::warn!(%error, "opening the tables without a copy beside");
-    }
-    let tree = match open_contained(paths, options, handles) {
-        Ok(tree) => tree,
-        Err(OpenFailure::Damaged(reason)) => return Ok(Attempt::Rebuild(reason)),
-        Err(OpenFailure::Io(error)) => return Err(TablesError::io(&paths.directory)(error)),
-    };
-    if tree.table_count() != contents.tables.len() {
-        let reason = format!("{} tables opened of {}", tree.table_count(), contents.tables.len());
-        return Ok(Attempt::Rebuild(reason));
-    }
-    remove_directory(&opening).map_err(TablesError::io(&opening))?;
-    Ok(Attempt::Open(tree))
-}
-
-/// Why lsm-tree did not open a tree.
-pub(super) enum OpenFailure {
-    /// The tree is damaged, for this reason.
-    Damaged(String),
-    /// The disk failed in a way that says nothing about the tree.
-    Io(io::Error),
-}
-
-/// Opens a tree, and catches panics: lsm-tree asserts that metadata is right.
-pub(super) fn open_contained(
-    paths: &TreePaths,
-    options: &TablesOptions,
-    handles: Handles<'_>,
-) -> Result<Tree, OpenFailure> {
-    let config = config(paths, options, handles);
-    // Safe to catch: after a panic nothing of the tree is left, because the closure owns the config.
-    let opened = catch_unwind(AssertUnwindSafe(|| config.open()));
-    match opened {
-        Ok(Ok(AnyTree::Standard(tree))) => Ok(tree),
-        Ok(Ok(AnyTree::Blob(_))) => {
-            Err(OpenFailure::Damaged("the tree separates its values".into()))
-        }
-        Ok(Err(lsm_tree::Error::Io(error))) if !says_damage(&error) => Err(OpenFailure::Io(error)),
-        Ok(Err(error)) => Err(OpenFailure::Damaged(format!("{error:?}"))),
-        Err(_) => Err(OpenFailure::Damaged("lsm-tree panicked".into())),
-    }
-}
-
-fn create(
-    paths: &TreePaths,
-    options: &TablesOptions,
-    handles: Handles<'_>,
-) -> Result<Tree, TablesError> {
-    let failed = TablesError::io(&paths.directory);
-    let tree = match open_contained(paths, options, handles) {
-        Ok(tree) => tree,
-        Err(OpenFailure::Io(error)) => return Err(failed(error)),
-        Err(OpenFailure::Damaged(reason)) => return Err(failed(io::Error::other(reason))),
-    };
-    record::sync_parent(&paths.directory).map_err(failed)?;
-    Ok(tree)
-}
-
-fn config(paths: &TreePaths, options: &TablesOptions, handles: Handles<'_>) -> Config {
-    let compression = match options.compression {
-        Compression::None => CompressionPolicy::disabled(),
-        // Do not compress levels 0 and 1: compactions soon rewrite them, and level 1 is small (see `strategy`).
-        Compression::Lz4 => CompressionPolicy::new([
-            CompressionType::None,
-            CompressionType::None,
-            CompressionType::Lz4,
-        ]),
-    };
-    let (commits, brake) = handles;
-    Config::new(&paths.directory, commits.clone(), SequenceNumberCounter::default())
-        .with_compaction_filter_factory(Some(Arc::new(brake.clone())))
-        .use_cache(Arc::new(Cache::with_capacity_bytes(
-            options.block_cache_bytes - options.pinned_bytes(),
-        )))
-        .use_descriptor_table(Some(Arc::new(DescriptorTable::new(options.open_files_max))))
-        .data_block_compression_policy(compression)
-        .index_block_partitioning_policy(PinningPolicy::all(true))
-        .filter_block_partitioning_policy(PinningPolicy::all(true))
-        .index_block_pinning_policy(PinningPolicy::disabled())
-        .filter_block_pinning_policy(PinningPolicy::disabled())
-}
-
-/// Moves a damaged tree aside.
-fn set_aside(paths: &TreePaths, reason: &str) -> io::Result<()> {
+/// Moves damaged tables aside.
+fn set_aside(operations: &dyn FileOperations, paths: &TablesPaths, reason: &str) -> io::Result<()> {
     tracing::error!(reason, "the sorted tables are rebuilt empty");
     // Before anything else: from now on every open reports the loss, even after a crash.
-    record::replace(&paths.rebuilt(), reason.as_bytes())?;
+    marker::replace(operations, &paths.rebuilt(), reason.as_bytes())?;
     if paths.directory.try_exists()? {
         for number in (1..=ASIDE_COUNT_MAX).rev() {
             if number == ASIDE_COUNT_MAX {
@@ -341,34 +229,48 @@ fn set_aside(paths: &TreePaths, reason: &str) -> io::Result<()> {
             }
         }
         fs::rename(&paths.directory, paths.aside(1))?;
-        if paths.opening().try_exists()? {
-            fs::rename(paths.opening(), paths.aside(1).join("before-open"))?;
-        }
     }
-    remove_directory(&paths.opening())?;
-    record::sync_parent(&paths.directory)
+    marker::sync_parent(operations, &paths.directory)
 }
 
-/// Updates the marker after an open, and deletes temporary files.
-fn finish_open(paths: &TreePaths, marker: Marker) -> io::Result<()> {
+/// Updates the marker once the list is durable, and deletes the files that are not needed.
+fn finish_open(
+    operations: &dyn FileOperations,
+    paths: &TablesPaths,
+    marker: Marker,
+    list: &FileList,
+) -> io::Result<()> {
     if marker == Marker::Damaged {
         tracing::warn!(file = %paths.marker().display(), "the marker of the tables is damaged; writing it again");
     }
     if marker != Marker::Format(FORMAT) {
-        Marker::write(&paths.marker(), FORMAT)?;
+        Marker::write(operations, &paths.marker(), FORMAT)?;
     }
-    record::remove(&paths.condemned())?;
-    remove_directory(&paths.compacting())?;
+    marker::remove(operations, &paths.condemned())?;
+    migration::clean(operations, paths)?;
+    operations.make_directory(&paths.folder())?;
     for entry in fs::read_dir(&paths.directory)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with(".tmp") {
-            fs::remove_file(entry.path())?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with(".tmp") || name.ends_with(".new") {
+            operations.remove_file(&entry.path())?;
         }
     }
-    Ok(())
+    keep_only(operations, paths, &list.files().into_keys().collect())
 }
 
-fn report(paths: &TreePaths, created: bool) -> io::Result<OpenReport> {
+/// Deletes all table files but these.
+fn keep_only(
+    operations: &dyn FileOperations,
+    paths: &TablesPaths,
+    needed: &BTreeSet<u64>,
+) -> io::Result<()> {
+    let present = list_tables(&paths.folder()).map_err(|it| io::Error::other(format!("{it:?}")))?;
+    let mut surplus = present.into_iter().filter(|number| !needed.contains(number));
+    surplus.try_for_each(|number| operations.remove_file(&paths.table(number)))
+}
+
+fn report(paths: &TablesPaths, created: bool) -> io::Result<OpenReport> {
     Ok(match read_note(&paths.rebuilt())? {
         Some(reason) => {
             let aside = paths.aside(1);
@@ -388,12 +290,4 @@ fn read_note(path: &Path) -> io::Result<Option<String>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
-}
-
-fn link_copies(directory: &Path, copies: &Path, contents: &Contents) -> io::Result<()> {
-    fs::create_dir_all(copies.join(TABLES_FOLDER))?;
-    let link = |name: &str| fs::hard_link(directory.join(name), copies.join(name));
-    link(CURRENT_FILE)?;
-    link(&format!("v{}", contents.version))?;
-    contents.tables.iter().try_for_each(|table| link(&format!("{TABLES_FOLDER}/{table}")))
 }

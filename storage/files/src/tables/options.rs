@@ -3,7 +3,15 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quoit_storage::compaction::Limits;
+
 use super::row_cache::ROW_BYTES_MAX;
+
+/// Number of files of the greatest size that a compaction reads, approximately.
+const FILES_PER_JOB: u64 = 4;
+/// Number of memtables that must be flushed before they are merged into the base, however small the base is. So in a small
+/// store, this merge takes the place of the lowest tier.
+const SLACK_MEMTABLES: u64 = 7;
 
 /// How to open [`Tables`].
 #[derive(Debug, Clone)]
@@ -15,13 +23,15 @@ pub struct TablesOptions {
     pub block_cache_bytes: u64,
     /// Size of the cache for small entries. 0 turns it off.
     pub row_cache_bytes: u64,
-    /// Size at which the caller closes a memtable. The sizes of the levels depend on it.
+    /// Size at which the caller closes a memtable. It decides how early a small store is compacted and compressed.
     pub memtable_bytes: u64,
-    /// Memory for a compaction, which holds one block of each run. A block is as large as its largest value.
+    /// Size at which a table file ends at the latest, before compression.
+    pub file_bytes: u64,
+    /// Memory for each compaction, which holds one block of each run. A block is as large as its largest value.
     pub compaction_bytes: u64,
     /// Maximum number of open table files.
     pub open_files_max: usize,
-    /// How blocks are compressed from level 2 on. May change between opens.
+    /// How the compactions of a large store compress blocks. May change between opens.
     pub compression: Compression,
 }
 
@@ -32,6 +42,7 @@ impl Default for TablesOptions {
             block_cache_bytes: 64 << 20,
             row_cache_bytes: 0,
             memtable_bytes: 64 << 20,
+            file_bytes: 256 << 20,
             compaction_bytes: u64::MAX,
             open_files_max: 512,
             compression: Compression::Lz4,
@@ -40,6 +51,15 @@ impl Default for TablesOptions {
 }
 
 impl TablesOptions {
+    /// The sizes by which compactions are chosen.
+    pub(super) fn limits(&self) -> Limits {
+        Limits {
+            job_bytes: FILES_PER_JOB * self.file_bytes,
+            slack_bytes: SLACK_MEMTABLES * self.memtable_bytes,
+            memory_bytes: self.compaction_bytes,
+        }
+    }
+
     /// Maximum size of all pinned indexes.
     pub(super) fn pinned_bytes(&self) -> u64 {
         self.block_cache_bytes / 2

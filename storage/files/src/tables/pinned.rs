@@ -2,27 +2,41 @@
 //!
 //! For a get, lsm-tree searches two encoded lists and three blocks of each file, and finds each block through its cache.
 //! With a pinned index, a get searches two arrays of numbers, and reads one block. lsm-tree can pin indexes too, but reads
-//! them when it opens the tree, so that one damaged byte would cost all tables.
+//! them when it opens a file, so that one damaged byte would cost all tables.
 //!
 //! A file without a pinned index is read through lsm-tree: if its index or filter is damaged, if it was not loaded yet, or
 //! if the memory is used up.
 
 use std::fs::File;
+use std::io::{self, IoSliceMut};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::filter::block::FilterBlock;
-use lsm_tree::table::{BlockHandle, DataBlock, IndexBlock};
-use lsm_tree::{
-    AbstractTree, Cache, CompressionType, DescriptorTable, InternalValue, SeqNo, Table, Tree,
-};
+use lsm_tree::table::{Block, BlockHandle, BlockOffset, DataBlock, IndexBlock};
+use lsm_tree::{Cache, Checksum, CompressionType, DescriptorTable, InternalValue, SeqNo, Table};
+use quoit_storage::layout::token_of;
+use rustix::io::{ReadWriteFlags, preadv2};
 
+use super::TablesOptions;
 use super::blocks::{BlockEntry, entries, read_block};
-use super::memtable::prefix_of;
 
 /// Maximum number of blocks, or parts of a filter, that a get tries. The items of a large partition key have the same
 /// prefix in more of them.
 const CANDIDATES_MAX: usize = 2;
+/// Maximum size of a block that a get with [`Reach::Memory`] takes from the system's page cache. A larger one takes long to verify.
+const QUICK_BLOCK_BYTES_MAX: u32 = 64 << 10;
+/// lsm-tree's number for these tables in its caches, which no other tables share.
+const TREE: u64 = 0;
+
+/// How far a get may go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// To the caches, with the system's page cache. The get fails if it would have to wait for the disk.
+    Memory,
+    Disk,
+}
 
 /// The filter and the index of one file.
 pub(super) struct PinnedIndex {
@@ -38,10 +52,8 @@ struct Parts<T> {
 }
 
 /// Reads data blocks, with the open files and the cache of lsm-tree.
-#[derive(Clone)]
 pub(super) struct BlockReader {
-    tree: u64,
-    files: Option<Arc<DescriptorTable>>,
+    files: Arc<DescriptorTable>,
     cache: Arc<Cache>,
     /// The row cache takes keys and values up to this size. Their blocks are not cached.
     row_bytes_max: usize,
@@ -62,7 +74,7 @@ impl PinnedIndex {
             let block = read_block(&file, handle, BlockType::Index, compression).ok()?;
             Some(entries(&IndexBlock::new(block)))
         };
-        let end_of = |part: &BlockEntry| prefix_of(&part.last_key);
+        let end_of = |part: &BlockEntry| token_of(&part.last_key).0;
         let mut filters = Vec::new();
         for part in list(table.regions.filter_tli?)? {
             let block = read_block(&file, part.handle(), BlockType::Filter, CompressionType::None);
@@ -82,25 +94,72 @@ impl PinnedIndex {
         &self,
         table: &Table,
         reader: &BlockReader,
-        key: &[u8],
-        hash: u64,
+        (key, hash): (&[u8], u64),
+        reach: Reach,
     ) -> lsm_tree::Result<Option<InternalValue>> {
-        let prefix = prefix_of(key);
+        let prefix = token_of(key).0;
         let lacks = |filter: &FilterBlock| matches!(filter.maybe_contains_hash(hash), Ok(false));
         if self.filters.candidates(prefix).is_some_and(|filters| filters.iter().all(lacks)) {
             return Ok(None);
         }
-        let found = self.blocks.candidates(prefix).and_then(|it| reader.search(table, it, key));
+        let found =
+            self.blocks.candidates(prefix).and_then(|it| reader.search(table, it, key, reach));
         // lsm-tree also reports the errors. It reads only the block of the key, which may be intact.
-        found.map_or_else(|| table.get(key, SeqNo::MAX, hash), Ok)
+        found.map_or_else(|| reach.get(table, key, hash), Ok)
+    }
+}
+
+impl Reach {
+    /// Gets a key through lsm-tree, which may read the disk at any point.
+    pub(super) fn get(
+        self,
+        table: &Table,
+        key: &[u8],
+        hash: u64,
+    ) -> lsm_tree::Result<Option<InternalValue>> {
+        match self {
+            Self::Memory => Err(io::Error::from(io::ErrorKind::WouldBlock).into()),
+            Self::Disk => table.get(key, SeqNo::MAX, hash),
+        }
+    }
+
+    /// Reads a data block; `None` if it is out of reach or cannot be read.
+    fn read(self, file: &File, handle: BlockHandle, compression: CompressionType) -> Option<Block> {
+        if self == Self::Disk {
+            return read_block(file, handle, BlockType::Data, compression).ok();
+        }
+        let size = Some(handle.size()).filter(|size| *size <= QUICK_BLOCK_BYTES_MAX)?;
+        let mut bytes = vec![0; size as usize];
+        let buffers = &mut [IoSliceMut::new(&mut bytes)];
+        let length = preadv2(file, buffers, *handle.offset(), ReadWriteFlags::NOWAIT).ok()?;
+        let block = Block::from_reader(&mut &bytes[..length], compression).ok();
+        block.filter(|block| block.header.block_type == BlockType::Data)
     }
 }
 
 impl BlockReader {
-    pub(super) fn new(tree: &Tree, row_bytes_max: usize) -> Self {
-        let config = tree.tree_config();
-        let (files, cache) = (config.descriptor_table.clone(), config.cache.clone());
-        Self { tree: tree.id, files, cache, row_bytes_max }
+    pub(super) fn new(options: &TablesOptions) -> Self {
+        let cache_bytes = options.block_cache_bytes - options.pinned_bytes();
+        Self {
+            files: Arc::new(DescriptorTable::new(options.open_files_max)),
+            cache: Arc::new(Cache::with_capacity_bytes(cache_bytes)),
+            row_bytes_max: options.row_bytes_max(),
+        }
+    }
+
+    /// Opens a table's file. Reads its metadata, and the tops of its index and its filter.
+    pub(super) fn open(&self, path: PathBuf) -> lsm_tree::Result<Table> {
+        let (cache, files) = (self.cache.clone(), Some(self.files.clone()));
+        // lsm-tree only keeps the checksum of the whole file. The file list has the real one.
+        Table::recover(path, Checksum::from_raw(0), 0, TREE, cache, files, false, false)
+    }
+
+    /// Makes later readers of a table use its rewritten file, in which these blocks have changed.
+    pub(super) fn renew(&self, table: &Table, blocks: Vec<(BlockOffset, Block)>) {
+        let id = (TREE, table.id()).into();
+        // Current readers may use both files: all other blocks have the same offsets.
+        self.files.remove_for_table(&id);
+        blocks.into_iter().for_each(|(offset, block)| self.cache.insert_block(id, offset, block));
     }
 
     /// Searches some blocks of a file for a key. `None` if the file is not open, or if a block cannot be read.
@@ -109,11 +168,12 @@ impl BlockReader {
         table: &Table,
         handles: &[BlockHandle],
         key: &[u8],
+        reach: Reach,
     ) -> Option<Option<InternalValue>> {
-        let id = (self.tree, table.id()).into();
+        let id = (TREE, table.id()).into();
         let read = |handle: &BlockHandle| {
-            let file = self.files.as_ref()?.access_for_table(&id)?;
-            read_block(&file, *handle, BlockType::Data, table.metadata.data_block_compression).ok()
+            let file = self.files.access_for_table(&id)?;
+            reach.read(&file, *handle, table.metadata.data_block_compression)
         };
         for handle in handles {
             let cached = self.cache.get_block(id, handle.offset());

@@ -1,6 +1,6 @@
 //! Damage that reads have met, and that no compaction is about to reach.
 //!
-//! Few files, or files of a deep level, may wait for their next compaction for ever. Until then a damaged block hides
+//! Few files, or files of an old run, may wait for their next compaction for ever. Until then a damaged block hides
 //! keys from every scan and every comparison with other replicas. So the tables note where reads have failed. The
 //! compaction thread then searches the files that reads use there ([`Tables::search_reported`]), and cuts the damaged
 //! blocks out ([`Tables::prepare_repair`]).
@@ -10,8 +10,9 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, Table};
+use lsm_tree::Table;
 use quoit_storage::engine::{Direction, EngineError};
+use quoit_storage::file_list::Border;
 use quoit_storage::store::is_held_by_others;
 
 use super::Tables;
@@ -64,7 +65,7 @@ impl Tables {
     }
 
     /// Searches for the damage that reads have met since the last search. Slow: reads whole files, for each place one or
-    /// two of each level. Call it from the compaction thread.
+    /// two of each run. Call it from the compaction thread.
     ///
     /// # Errors
     /// After [`EngineError::Damaged`], a table has damage that cannot be cut out, or in data that only this node has;
@@ -76,7 +77,7 @@ impl Tables {
             match damaged_blocks(&table) {
                 Ok(damaged) if damaged.is_empty() => {}
                 Ok(damaged) => {
-                    let lost = lost_ranges(&table, &damaged);
+                    let lost = lost_ranges(&self.views.files(), &table, &damaged);
                     if is_held_by_others(&lost) {
                         self.reported.state().found.insert(number, lost);
                     } else {
@@ -99,8 +100,8 @@ impl Tables {
             return None;
         }
         // A compaction may have replaced tables whose index or filter was damaged.
-        let version = self.tree.current_version();
-        state.found.retain(|number, _| version.iter_tables().any(|table| table.id() == *number));
+        let files = self.views.files();
+        state.found.retain(|number, _| files.ranges_of(*number).next().is_some());
         let lost = state.found.values().flatten().cloned().collect();
         (!state.found.is_empty()).then_some(lost)
     }
@@ -117,29 +118,25 @@ impl Tables {
     /// As [`Tables::prepare_excision`].
     pub fn prepare_repair(&self) -> Result<Option<Excision<'_>>, EngineError> {
         let found: BTreeSet<u64> = self.reported.state().found.keys().copied().collect();
-        let version = self.tree.current_version();
-        let tables = version.iter_tables().filter(|table| found.contains(&table.id()));
-        // In the order of `reported_damage`.
-        let tables: BTreeMap<u64, Table> = tables.map(|it| (it.id(), it.clone())).collect();
-        self.excision_of(tables.into_values().collect())
+        let files = self.views.files();
+        let tables = files.tables().into_iter().filter(|(number, _)| found.contains(number));
+        self.excision_of(tables.map(|(_, table)| table.clone()).collect())
     }
 
     /// The tables in which reads at these places look, by their numbers.
     fn tables_at(&self, places: &BTreeSet<Place>) -> BTreeMap<u64, Table> {
-        let version = self.tree.current_version();
-        let mut found = BTreeMap::new();
-        for run in version.iter_levels().flat_map(|level| level.iter()) {
-            for (direction, key) in places {
-                let is_beyond = |table: &&Table| {
-                    let last = match direction {
-                        Direction::Ascending => table.metadata.key_range.max(),
-                        Direction::Descending => table.metadata.key_range.min(),
-                    };
-                    key.as_ref().is_none_or(|key| direction.compare(key, last).is_le())
-                };
-                for table in direction.walk(run.iter()).filter(is_beyond).take(FILES_SEARCHED) {
-                    found.insert(table.id(), table.clone());
+        let (files, mut found) = (self.views.files(), BTreeMap::new());
+        for (direction, key) in places {
+            let beyond = match (direction, key) {
+                (_, None) => Border::START..Border::END,
+                (Direction::Ascending, Some(key)) => Border::before(key)..Border::END,
+                (Direction::Descending, Some(key)) => {
+                    Border::START..Border::before(&[key, &[0][..]].concat())
                 }
+            };
+            for (_, parts) in files.parts_in(&beyond) {
+                let tables = direction.walk(parts).take(FILES_SEARCHED);
+                found.extend(tables.map(|(table, _)| (table.id(), table)));
             }
         }
         found

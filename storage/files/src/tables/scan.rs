@@ -1,14 +1,14 @@
 //! Scans: the entries of the memtables, merged with those of the files.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, Guard as _, SeqNo, Slice};
+use lsm_tree::{InternalValue, Slice};
 use quoit_storage::engine::{Direction, EngineError};
+use quoit_storage::file_list::Border;
 
 use super::Tables;
 use super::failure::contained;
 use super::memtable::{Entry, Merged};
+use super::merge::{Read, seek};
 use super::view::into_bytes;
 
 /// Gets a key and its value, and returns whether the scan goes on.
@@ -23,29 +23,24 @@ impl Tables {
         to: Option<&[u8]>,
         visit: &mut Visit<'_>,
     ) -> Result<(), EngineError> {
-        let range = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
+        let range = Border::before(from)..to.map_or(Border::END, Border::before);
         let start = match direction {
             Direction::Ascending => Some(from),
             Direction::Descending => to,
         };
-        // Keeps the files of the scan from being deleted as leftovers.
-        let _reading = self.views.reading();
-        // The loop ends: another round is needed only if a memtable was closed during the last one. The files may then
-        // be newer than the memtables of the view.
-        let (memtables, mut files) = loop {
-            let view = self.views.current();
-            let files = contained(|| Ok(self.tree.range::<&[u8], _>(range, SeqNo::MAX, None)))
-                .inspect_err(|error| self.note_damage(error, direction, start))?;
-            if view.has_same_memtable(&self.views.current()) {
-                break (view.sorted(), files);
-            }
-        };
+        let view = self.views.current();
+        let (memtables, files) = (view.sorted(), view.files.clone());
+        // A commit waits for the last use of a view.
+        drop(view);
+        let is_removal = |entry: &Read| entry.as_ref().is_ok_and(|it| it.key.is_tombstone());
+        let runs = files.parts_in(&range).map(|(_, parts)| parts);
+        let mut stored = seek(runs).filter(|entry| !is_removal(entry));
         let mut in_memory = direction.walk(Merged::new(&memtables, from, to)).peekable();
         let mut last = start.map(Slice::from);
         loop {
-            let stored =
-                contained(|| direction.next(&mut files).map(|item| item.into_inner()).transpose())
-                    .inspect_err(|error| self.note_damage(error, direction, last.as_deref()))?;
+            let stored = contained(|| direction.next(&mut stored).transpose())
+                .inspect_err(|error| self.note_damage(error, direction, last.as_deref()))?
+                .map(|InternalValue { key, value }| (key.user_key, value));
             let is_due = |entry: &&Entry| {
                 stored.as_ref().is_none_or(|(key, _)| direction.compare(entry.key(), key).is_le())
             };

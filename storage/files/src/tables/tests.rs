@@ -1,4 +1,5 @@
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     sync::{
@@ -17,18 +18,29 @@ use quoit_storage::{
     twin::contract::{self, Step},
 };
 
-use super::strategy::LEVEL_0_RUNS;
-use super::{Compression, OpenReport, Tables, TablesError, TablesOptions};
+use super::{Compression, OpenReport, Reclaim, Tables, TablesError, TablesOptions};
 
+mod crashes;
 mod damage;
 mod excision;
 mod flush;
 mod gets;
 mod leftovers;
+mod migration;
 mod runs;
+
+/// Number of flushes after which a compaction is due, however small they are.
+const GROUP: u64 = 8;
+/// Number of keys that [`random_changes`] chooses from.
+const RANDOM_KEYS: u64 = 600;
 
 fn options() -> TablesOptions {
     TablesOptions { block_cache_bytes: 1 << 20, ..TablesOptions::default() }
+}
+
+/// Options with which a few KiB make many files and jobs. Compactions compress, and merge into the base early.
+fn small_options() -> TablesOptions {
+    TablesOptions { file_bytes: 4_000, memtable_bytes: 0, ..options() }
 }
 
 fn open(directory: &Path) -> (Tables, OpenReport) {
@@ -47,7 +59,7 @@ fn reopen(directory: &Path) -> impl FnMut(Option<Box<dyn Engine>>) -> Box<dyn En
             None => OpenReport::Created,
         };
         // A small row cache, so that some gets use it and others read the files.
-        let options = TablesOptions { row_cache_bytes: 16 << 10, ..options() };
+        let options = TablesOptions { row_cache_bytes: 16 << 10, ..small_options() };
         let (tables, report) = Tables::open(&directory.join("tables"), options).unwrap();
         assert_eq!(report, expected);
         Box::new(tables)
@@ -67,10 +79,86 @@ fn flush_all(tables: &Tables) -> Sequence {
     tables.flush().unwrap()
 }
 
-/// Merges all files into the last level, however few there are.
+/// Merges all files into the base, however few there are.
 fn compact_all(tables: &Tables) {
-    lsm_tree::AbstractTree::major_compact(&tables.tree, 64 << 20, super::COLLECT_ALL).unwrap();
-    tables.note_commit(None);
+    tables.begin_reclaim();
+    while tables.reclaim() != Reclaim::Done {
+        tables.compact().unwrap();
+    }
+}
+
+/// Runs all compactions that are due.
+fn settle(tables: &Tables) {
+    while tables.work().backlog.bytes > 0 {
+        tables.compact().unwrap();
+    }
+}
+
+/// A stored key. Every third one is in the same partition.
+fn random_key(number: u64) -> Bytes {
+    let partition = if number.is_multiple_of(3) { 1 } else { number };
+    [partition.wrapping_mul(0x9e37_79b9_7f4a_7c15), number].map(u64::to_be_bytes).concat().into()
+}
+
+/// Changes of random keys, of which a fifth are removals. The same round always has the same ones.
+fn random_changes(round: u64, count: u64) -> Vec<Change> {
+    let change = |at: u64| {
+        let random = xxhash_rust::xxh3::xxh3_64_with_seed(&at.to_le_bytes(), round);
+        let text = (0..1 + random % 4).map(|it| format!("{:x}", random.wrapping_mul(2 * it + 1)));
+        let value = (!(random >> 8).is_multiple_of(5)).then(|| text.collect::<String>().into());
+        Change { key: random_key((random >> 16) % RANDOM_KEYS), value }
+    };
+    (0..count).map(change).collect()
+}
+
+fn apply(model: &mut BTreeMap<Bytes, Bytes>, changes: &[Change]) {
+    for Change { key, value } in changes {
+        match value {
+            Some(value) => model.insert(key.clone(), value.clone()),
+            None => model.remove(key),
+        };
+    }
+}
+
+/// Compares gets of all random keys, and scans in both directions, with a map.
+fn assert_holds(tables: &Tables, model: &BTreeMap<Bytes, Bytes>) {
+    for key in (0..RANDOM_KEYS).map(random_key) {
+        assert_eq!(tables.get(&key).unwrap().as_ref(), model.get(&key), "{key:?}");
+    }
+    assert_eq!(read_all(tables), Vec::from_iter(model.clone()));
+    let (from, to) = (random_key(2), random_key(300));
+    let mut expected = model.range(from.clone()..to.clone()).rev();
+    tables.scan_in(Direction::Descending, &from, Some(&to), &mut |entry| {
+        let (key, value) = entry.unwrap();
+        assert_eq!(expected.next(), Some((&key, &value)));
+        true
+    });
+    assert_eq!(expected.next(), None);
+}
+
+/// The size of all files in the folder of the table files.
+fn bytes_on_disk(tables: &Tables) -> u64 {
+    let files = fs::read_dir(tables.directory().join("tables")).unwrap();
+    files.map(|file| file.unwrap().metadata().unwrap().len()).sum()
+}
+
+/// While this exists, flushes and compactions write their files, but cannot commit them: a folder is in the way of the list.
+struct NoCommits(PathBuf);
+
+impl NoCommits {
+    fn of(tables: &Tables) -> Self {
+        // A commit that is under way must not find the folder between its write and its rename.
+        let _commits = tables.commits.lock().unwrap();
+        let path = tables.directory().join("list.b.new");
+        fs::create_dir(&path).unwrap();
+        Self(path)
+    }
+}
+
+impl Drop for NoCommits {
+    fn drop(&mut self) {
+        fs::remove_dir(&self.0).unwrap();
+    }
 }
 
 fn read_all(tables: &Tables) -> Vec<(Bytes, Bytes)> {
@@ -203,7 +291,7 @@ fn tables_that_close_without_a_flush_keep_flushed_entries_only() {
 }
 
 #[test]
-fn inserts_and_gets_do_not_wait_while_the_tree_makes_a_commit_durable() {
+fn inserts_and_reads_do_not_wait_while_a_commit_becomes_durable() {
     let directory = tempfile::tempdir().unwrap();
     let (tables, _) = open(directory.path());
     put(&tables, "in a file", "1", 1);
@@ -213,14 +301,14 @@ fn inserts_and_gets_do_not_wait_while_the_tree_makes_a_commit_durable() {
     tables.rotate();
     let tables = Arc::new(tables);
     // Take the lock that a flush and a compaction hold.
-    let lock = lsm_tree::AbstractTree::get_version_history_lock(&tables.tree);
+    let lock = tables.commits.lock().unwrap();
     let (found, finds) = mpsc::channel();
     let worker = thread::spawn({
         let tables = Arc::clone(&tables);
         move || {
             put(&tables, "in memory", "4", 4);
             tables.insert(vec![change("removed", None)], Sequence(5)).unwrap();
-            assert!(tables.size().keys_estimate >= 4);
+            assert!(tables.size().keys_estimate >= 4 && read_all(&tables).len() == 3);
             let keys = ["in a file", "removed", "closed", "in memory", "nowhere"];
             let values = keys.map(|key| tables.get(key.as_bytes()).unwrap());
             found.send(values).unwrap();
@@ -245,7 +333,7 @@ fn a_read_does_not_open_a_new_file_that_lacks_its_key() {
     let changes = vec![change("a", Some("1")), change("z", Some("1"))];
     tables.insert(changes, Sequence(1)).unwrap();
     flush_all(&tables);
-    fs::remove_file(tables.table_path(0)).unwrap();
+    fs::remove_file(tables.paths.table(0)).unwrap();
     assert_eq!(tables.get(b"m").unwrap(), None);
     assert!(matches!(tables.get(b"a"), Err(EngineError::Damaged(_))));
 }
@@ -259,27 +347,13 @@ fn the_persisted_sequence_stays_when_the_newest_removals_are_compacted_away() {
     tables.insert(vec![change("a", None)], Sequence(2)).unwrap();
     flush_all(&tables);
     compact_all(&tables);
-    assert_eq!(lsm_tree::AbstractTree::get_highest_persisted_seqno(&tables.tree), None);
+    assert_eq!(tables.file_contents().entries, 0);
     drop(tables);
     let (tables, _) = open(directory.path());
     assert_eq!(tables.persisted_sequence(), Sequence(2));
     assert_eq!(tables.get(b"a").unwrap(), None);
     tables.insert(vec![change("a", Some("1"))], Sequence(1)).unwrap();
     assert_eq!(tables.get(b"a").unwrap(), None, "a removal outlives its tombstone in a replay");
-}
-
-#[test]
-fn a_lost_record_only_makes_the_replay_longer() {
-    let directory = tempfile::tempdir().unwrap();
-    let (tables, _) = open(directory.path());
-    put(&tables, "a", "1", 4);
-    flush_all(&tables);
-    drop(tables);
-    fs::remove_file(directory.path().join("tables/persisted")).unwrap();
-    let (tables, report) = open(directory.path());
-    assert_eq!(report, OpenReport::Opened);
-    assert_eq!(tables.persisted_sequence(), Sequence(4));
-    assert_eq!(tables.get(b"a").unwrap().unwrap(), "1");
 }
 
 #[test]
@@ -297,7 +371,7 @@ fn compression_may_change_between_opens() {
     let directory = tempfile::tempdir().unwrap();
     let mut sequence = 0;
     for compression in [Compression::Lz4, Compression::None, Compression::Lz4] {
-        let options = TablesOptions { compression, ..options() };
+        let options = TablesOptions { compression, ..small_options() };
         let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
         for _ in 0..5 {
             sequence += 1;
@@ -307,91 +381,14 @@ fn compression_may_change_between_opens() {
             flush_all(&tables);
             compact_all(&tables);
         }
+        let is_compressed = |table: &&lsm_tree::Table| {
+            table.metadata.data_block_compression != lsm_tree::CompressionType::None
+        };
+        let is_lz4 = compression == Compression::Lz4;
+        assert_eq!(tables.views.files().tables().values().any(is_compressed), is_lz4);
         for n in sequence - 4..=sequence {
             let value = tables.get(format!("key-{}", n % 7).as_bytes()).unwrap().unwrap();
             assert_eq!(value, n.to_string().repeat(100));
-        }
-    }
-}
-
-#[test]
-fn runs_that_wait_for_compaction_slow_the_writer_and_then_stop_it() {
-    let directory = tempfile::tempdir().unwrap();
-    let (tables, _) = open(directory.path());
-    let mut pressures = Vec::new();
-    for sequence in 1..=30 {
-        // Use overlapping ranges. Otherwise lsm-tree joins the runs.
-        let changes = vec![change("a", Some("1")), change("z", Some("1"))];
-        tables.insert(changes, Sequence(sequence)).unwrap();
-        flush_all(&tables);
-        pressures.push(tables.pressure());
-    }
-    assert_eq!(pressures[18..20], [Pressure::None, Pressure::Slow]);
-    assert_eq!(pressures[28..30], [Pressure::Slow, Pressure::Halt]);
-    drop(tables);
-    let (tables, _) = open(directory.path());
-    assert_eq!(tables.pressure(), Pressure::Halt);
-    tables.compact().unwrap();
-    assert_eq!(tables.pressure(), Pressure::None);
-}
-
-#[test]
-fn the_next_files_number_is_known_before_it_is_written() {
-    let directory = tempfile::tempdir().unwrap();
-    let files = || fs::read_dir(directory.path().join("tables/tables")).unwrap();
-    let newest = || files().map(|file| file.unwrap().file_name().into_string().unwrap());
-    let newest = || newest().map(|name| name.parse::<u64>().unwrap()).max().unwrap();
-    let (mut tables, _) = open(directory.path());
-    for sequence in 1..=12 {
-        let expected = tables.views.next_number();
-        put(&tables, "a", "1", sequence);
-        flush_all(&tables);
-        assert!((expected..expected + 8).contains(&newest()), "{expected} and {}", newest());
-        if sequence % 3 == 0 {
-            tables.compact().unwrap();
-            drop(tables);
-            tables = open(directory.path()).0;
-        }
-    }
-}
-
-#[test]
-fn after_a_round_without_work_the_next_compaction_waits_for_a_flush() {
-    let directory = tempfile::tempdir().unwrap();
-    let (tables, _) = open(directory.path());
-    let mut sequence = 0;
-    for _ in 0..3 {
-        for _ in 0..LEVEL_0_RUNS {
-            sequence += 1;
-            put(&tables, "a", "1", sequence);
-            put(&tables, "z", "1", sequence + 1);
-            sequence += 1;
-            flush_all(&tables);
-        }
-        assert_eq!(tables.views.level_0().runs, usize::from(LEVEL_0_RUNS));
-        while tables.compacted.load(Ordering::Relaxed) != tables.views.version() {
-            tables.compact().unwrap();
-        }
-        assert_eq!(tables.views.level_0().runs, 0);
-    }
-}
-
-#[test]
-fn level_0_takes_twice_as_many_files_of_large_memtables_but_not_more_runs() {
-    for (memtable_mib, files_per_run, files_max) in [(64, 2, 12), (128, 3, 24), (128, 1, 12)] {
-        let directory = tempfile::tempdir().unwrap();
-        let options = TablesOptions { memtable_bytes: memtable_mib << 20, ..options() };
-        let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
-        tables.insert(vec![change("a", Some("1")), change("z", Some("1"))], Sequence(1)).unwrap();
-        flush_all(&tables);
-        compact_all(&tables);
-        for files in 1..=files_max {
-            // Files with different keys form one run.
-            put(&tables, ["k", "l", "m"][files % files_per_run], "1", 1 + files as u64);
-            flush_all(&tables);
-            tables.compact().unwrap();
-            let is_merged = tables.views.level_0().runs == 0;
-            assert_eq!(is_merged, files == files_max, "{files} of {memtable_mib} MiB");
         }
     }
 }

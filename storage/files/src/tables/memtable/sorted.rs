@@ -7,6 +7,8 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use quoit_storage::layout::token_of;
+
 use super::Entry;
 
 /// The entries of one memtable, as runs. A run ascends by key, and has each key once.
@@ -90,21 +92,13 @@ impl<'a> DoubleEndedIterator for Merged<'a> {
     }
 }
 
-/// The first eight bytes of a key, filled up with zeros. Keys with different prefixes have the order of their prefixes.
-pub(in crate::tables) fn prefix_of(key: &[u8]) -> u64 {
-    let mut bytes = [0; 8];
-    let length = key.len().min(bytes.len());
-    bytes[..length].copy_from_slice(&key[..length]);
-    u64::from_be_bytes(bytes)
-}
-
 fn compare(one: &Entry, other: &Entry) -> Ordering {
     one.prefix.cmp(&other.prefix).then_with(|| one.key().cmp(other.key()))
 }
 
 /// Number of entries of a run whose keys are below `key`.
 fn count_below(run: &[Entry], key: &[u8]) -> usize {
-    let prefix = prefix_of(key);
+    let prefix = token_of(key).0;
     run.partition_point(|entry| {
         entry.prefix.cmp(&prefix).then_with(|| entry.key().cmp(key)).is_lt()
     })

@@ -1,10 +1,9 @@
 //! Damage to the files. Afterwards a key reads as its right value or as damaged, or the open reports that everything
 //! is lost.
 
-use std::collections::BTreeMap;
-
 use super::*;
-use crate::tables::{open::TreePaths, record::Marker};
+use crate::file_operations::FileSystem;
+use crate::tables::marker::Marker;
 
 /// Number of flipped bits for each file. Files are small, so this covers every field.
 const FLIPS_PER_FILE: u64 = 300;
@@ -15,7 +14,7 @@ struct Sample {
     expected: BTreeMap<Bytes, Option<Bytes>>,
 }
 
-/// A tree with tables in several levels, replaced and removed keys, and large values.
+/// Tables with several runs, replaced and removed keys, and large values.
 fn sample() -> Sample {
     let directory = tempfile::tempdir().unwrap();
     let (tables, _) = open(directory.path());
@@ -41,7 +40,7 @@ fn sample() -> Sample {
     Sample { directory, expected }
 }
 
-/// The files of the tree, each with a name for messages.
+/// The files of the tables, each with a name for messages.
 fn files(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for folder in ["tables", "tables/tables"] {
@@ -84,9 +83,10 @@ fn check(sample: &Sample, file: &Path, damage: impl FnOnce(&mut Vec<u8>), tally:
     let mut bytes = fs::read(&path).unwrap();
     damage(&mut bytes);
     fs::write(&path, bytes).unwrap();
-    let (tables, report) = open(directory.path());
+    let (tables, report) = crashes::open_unsynced(directory.path());
     match report {
         OpenReport::Rebuilt { aside, .. } => {
+            assert!(file.starts_with("tables/tables"), "one copy of the list is enough");
             assert!(aside.unwrap().is_dir());
             assert_eq!(tables.persisted_sequence(), Sequence(0));
             assert_eq!(read_all(&tables), []);
@@ -153,7 +153,6 @@ fn a_flipped_bit_never_causes_a_wrong_value_or_an_absent_key() {
         }
         println!("{}: {tally:?}", file.display());
     };
-    // Most of the time passes in syncs, so the files are tested at the same time.
     std::thread::scope(|scope| {
         for file in files(sample.directory.path()) {
             scope.spawn(move || flip_bits(&file));
@@ -165,7 +164,7 @@ fn a_flipped_bit_never_causes_a_wrong_value_or_an_absent_key() {
 fn no_flipped_bit_makes_an_open_end_the_process() {
     // Without the guard a flip in a count makes lsm-tree allocate until the process aborts.
     let sample = sample();
-    for file in ["tables/v9", "tables/tables/8"].map(Path::new) {
+    for file in ["tables/tables/6", "tables/tables/8"].map(Path::new) {
         let bytes = fs::read(sample.directory.path().join(file)).unwrap();
         let (_, contents_at) = bytes[..bytes.len() - 8].split_last_chunk().unwrap();
         let contents_at = u64::from_le_bytes(*contents_at) as usize;
@@ -187,8 +186,9 @@ fn a_compaction_reports_damage_and_leaves_the_rest_readable() {
     let mut bytes = fs::read(&path).unwrap();
     bytes[100] ^= 1;
     fs::write(&path, bytes).unwrap();
-    let (tables, _) = open(sample.directory.path());
-    let last = 8 + u64::from(LEVEL_0_RUNS);
+    let options = TablesOptions { memtable_bytes: 0, ..options() };
+    let (tables, _) = Tables::open(&sample.directory.path().join("tables"), options).unwrap();
+    let last = 10;
     for sequence in 9..=last {
         let changes = vec![change("key", Some("1")), change("kez", Some("1"))];
         tables.insert(changes, Sequence(sequence)).unwrap();
@@ -230,7 +230,7 @@ fn a_missing_file_never_causes_an_absent_key() {
         copy(sample.directory.path(), directory.path());
         fs::remove_file(directory.path().join(&file)).unwrap();
         let (tables, report) = open(directory.path());
-        if file.ends_with("persisted") {
+        if !file.starts_with("tables/tables") {
             assert_eq!(report, OpenReport::Opened);
             check_scan(&sample, &tables, &file);
         } else {
@@ -254,27 +254,32 @@ fn an_exchanged_table_never_causes_a_wrong_value() {
 }
 
 #[test]
-fn tables_that_were_replaced_by_an_older_copy_are_rebuilt() {
-    let directory = tempfile::tempdir().unwrap();
-    let (tables, _) = open(directory.path());
-    put(&tables, "a", "1", 1);
-    flush_all(&tables);
-    let tree = directory.path().join("tables");
-    let saved: Vec<(PathBuf, Vec<u8>)> = files(directory.path())
-        .into_iter()
-        .filter(|file| !file.ends_with("persisted"))
-        .map(|file| directory.path().join(file))
-        .map(|path| (path.clone(), fs::read(path).unwrap()))
-        .collect();
-    put(&tables, "b", "1", 2);
-    flush_all(&tables);
-    drop(tables);
-    for (path, bytes) in saved {
-        fs::write(path, bytes).unwrap();
+fn the_newer_copy_of_the_list_counts_and_the_other_is_repaired() {
+    for name in ["tables/list.a", "tables/list.b"] {
+        let directory = tempfile::tempdir().unwrap();
+        let ((tables, _), path) = (open(directory.path()), directory.path().join(name));
+        put(&tables, "a", "1", 1);
+        flush_all(&tables);
+        let older = fs::read(&path).unwrap();
+        put(&tables, "b", "1", 2);
+        flush_all(&tables);
+        drop(tables);
+        let newer = fs::read(&path).unwrap();
+        fs::write(&path, older).unwrap();
+        assert_eq!(read_all(&open(directory.path()).0).len(), 2);
+        assert_eq!(fs::read(&path).unwrap(), newer);
     }
-    assert!(tree.is_dir());
-    let (_, report) = open(directory.path());
-    assert!(matches!(report, OpenReport::Rebuilt { .. }), "{report:?}");
+}
+
+#[test]
+fn tables_without_an_intact_copy_of_the_list_are_rebuilt() {
+    let sample = sample();
+    fs::write(sample.directory.path().join("tables/list.a"), "?").unwrap();
+    fs::remove_file(sample.directory.path().join("tables/list.b")).unwrap();
+    let (_, OpenReport::Rebuilt { reason, .. }) = open(sample.directory.path()) else {
+        panic!("it is unknown which files count");
+    };
+    assert!(reason.starts_with("list.a is damaged, and list.b: "), "{reason}");
 }
 
 #[test]
@@ -305,7 +310,7 @@ fn expected_tables_that_are_missing_are_reported() {
 fn an_interrupted_creation_is_finished() {
     let directory = tempfile::tempdir().unwrap();
     fs::create_dir_all(directory.path().join("tables/tables")).unwrap();
-    fs::write(directory.path().join("tables/v0"), "half").unwrap();
+    fs::write(directory.path().join("tables/list.a.new"), "half").unwrap();
     assert_eq!(open(directory.path()).1, OpenReport::Created);
     assert_eq!(open(directory.path()).1, OpenReport::Opened);
 }
@@ -322,7 +327,7 @@ fn condemned_tables_are_rebuilt_once_at_the_next_open() {
     let aside = directory.path().join("tables.damaged-1");
     let reason = "a test says so".to_owned();
     assert_eq!(report, OpenReport::Rebuilt { reason, aside: Some(aside.clone()) });
-    assert!(aside.join("current").is_file());
+    assert!(aside.join("list.a").is_file());
     tables.acknowledge_rebuild().unwrap();
     put(&tables, "b", "1", 1);
     flush_all(&tables);
@@ -342,7 +347,9 @@ fn at_most_two_damaged_trees_are_kept() {
             flush_all(&tables);
         }
         drop(tables);
-        fs::remove_file(directory.path().join("tables/current")).unwrap();
+        for copy in ["tables/list.a", "tables/list.b"] {
+            fs::remove_file(directory.path().join(copy)).unwrap();
+        }
     }
     open(directory.path());
     let tables_aside =
@@ -360,11 +367,11 @@ fn a_newer_format_is_refused_and_left_alone() {
     flush_all(&tables);
     drop(tables);
     let marker = directory.path().join("tables.marker");
-    assert_eq!(Marker::read(&marker).unwrap(), Marker::Format(1));
-    Marker::write(&marker, 2).unwrap();
+    assert_eq!(Marker::read(&marker).unwrap(), Marker::Format(2));
+    Marker::write(&FileSystem, &marker, 3).unwrap();
     let refused = Tables::open(&directory.path().join("tables"), options());
-    assert!(matches!(refused, Err(TablesError::NewerVersion { found: 2, known: 1 })));
-    Marker::write(&marker, 1).unwrap();
+    assert!(matches!(refused, Err(TablesError::NewerVersion { found: 3, known: 2 })));
+    Marker::write(&FileSystem, &marker, 2).unwrap();
     assert_eq!(read_all(&open(directory.path()).0).len(), 1);
 }
 
@@ -375,7 +382,7 @@ fn a_damaged_marker_is_repaired() {
     let marker = directory.path().join("tables.marker");
     fs::write(&marker, "?").unwrap();
     assert_eq!(open(directory.path()).1, OpenReport::Opened);
-    assert_eq!(Marker::read(&marker).unwrap(), Marker::Format(1));
+    assert_eq!(Marker::read(&marker).unwrap(), Marker::Format(2));
 }
 
 #[test]
@@ -395,18 +402,15 @@ fn a_strange_file_among_the_tables_is_refused_and_left_alone() {
 fn temporary_files_of_a_crash_are_deleted() {
     let sample = sample();
     let tree = sample.directory.path().join("tables");
-    for left_over in [".tmpAb12", "v99999", "tables/99999"] {
+    for left_over in [".tmpAb12", "list.a.new", "tables/99999"] {
         fs::write(tree.join(left_over), "half").unwrap();
     }
-    let paths = TreePaths { directory: tree.clone() };
-    fs::create_dir_all(paths.directory.with_extension("opening")).unwrap();
     let (tables, report) = open(sample.directory.path());
     assert_eq!(report, OpenReport::Opened);
     check_scan(&sample, &tables, Path::new("all"));
-    for gone in [".tmpAb12", "v99999", "tables/99999"] {
+    for gone in [".tmpAb12", "list.a.new", "tables/99999"] {
         assert!(!tree.join(gone).exists(), "{gone}");
     }
-    assert!(!paths.directory.with_extension("opening").exists());
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Cutting out blocks that stop compactions: only their own keys are lost.
 
-use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
 
-use lsm_tree::AbstractTree;
+use quoit_storage::file_list::{Border, FileList};
 
 use super::*;
+use crate::tables::commit::Memtables;
 
 const KEYS: u64 = 2_000;
 
@@ -13,8 +13,8 @@ fn key(number: u64) -> Bytes {
     format!("key-{number:05}").into()
 }
 
-/// Writes and flushes all keys, and then `flushes - 1` times some of them. The first flush is compacted into the last
-/// level, and the others stay in level 0. Returns the values of all keys.
+/// Writes and flushes all keys, and then `flushes - 1` times some of them. The first flush is compacted into the
+/// base, and the others stay above it. Returns the values of all keys.
 fn fill(tables: &Tables, flushes: u64) -> BTreeMap<Bytes, Bytes> {
     let mut expected = BTreeMap::new();
     for round in 1..=flushes {
@@ -35,9 +35,9 @@ fn fill(tables: &Tables, flushes: u64) -> BTreeMap<Bytes, Bytes> {
 
 /// Creates tables that the next compaction merges. Also returns the values of all keys.
 fn sample(directory: &Path, compression: Compression) -> (Tables, BTreeMap<Bytes, Bytes>) {
-    let options = TablesOptions { compression, ..options() };
+    let options = TablesOptions { compression, memtable_bytes: 0, ..options() };
     let (tables, _) = Tables::open(&directory.join("tables"), options).unwrap();
-    let expected = fill(&tables, 1 + u64::from(LEVEL_0_RUNS));
+    let expected = fill(&tables, GROUP - 1);
     (tables, expected)
 }
 
@@ -62,7 +62,7 @@ fn no_cache_shows_what_was_cut_out() {
     let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
     fill(&tables, 1);
     assert_eq!(read_all(&tables).len() as u64, KEYS);
-    let table = tables.tree.current_version().iter_tables().next().unwrap().clone();
+    let table = tables.views.files().tables()[&1].clone();
     damage(&table.path, 9_000, 50_000);
     tables.excision_of(vec![table]).unwrap().unwrap().commit().unwrap();
     let got = |tables: &Tables| -> Vec<_> {
@@ -122,7 +122,7 @@ fn scans_whole(tables: &Tables, direction: Direction) -> bool {
     whole
 }
 
-/// Creates tables of which no compaction is due, in level 0 and in the last level.
+/// Creates tables of which no compaction is due, in the base and above it.
 fn idle_sample(directory: &Path) -> (Tables, BTreeMap<Bytes, Bytes>) {
     let (tables, _) = open(directory);
     let expected = fill(&tables, 3);
@@ -173,7 +173,7 @@ fn damaged_indexes_and_filters_are_repaired_without_a_loss() {
     let directory = tempfile::tempdir().unwrap();
     let (tables, expected) = idle_sample(directory.path());
     let mut parts = Vec::new();
-    for table in tables.tree.current_version().iter_tables() {
+    for table in tables.views.files().tables().values() {
         let regions = &table.regions;
         for (region, is_index) in [(regions.index, true), (regions.filter, false)] {
             let region = region.unwrap();
@@ -204,6 +204,35 @@ fn damaged_indexes_and_filters_are_repaired_without_a_loss() {
 }
 
 #[test]
+fn a_damaged_block_loses_only_the_keys_for_which_its_file_still_counts() {
+    let directory = tempfile::tempdir().unwrap();
+    let (tables, _) = open(directory.path());
+    let changes = (0..KEYS).map(|number| change(key(number), Some("value"))).collect();
+    tables.insert(changes, Sequence(1)).unwrap();
+    flush_all(&tables);
+    // As after a job that has merged the first keys, and has found nothing to keep.
+    let merged = Border::START..Border::before(&key(50));
+    let edit = |list: &mut FileList| list.add_merge(&merged, 0..=1, Vec::new());
+    assert!(tables.commit(Vec::new(), Memtables::Stay, edit).is_ok());
+    damage(&tables.paths.table(0), 100, u64::MAX >> 1);
+    assert_eq!(tables.get(&key(49)).unwrap(), None);
+    tables.get(&key(50)).unwrap_err();
+    tables.search_reported().unwrap();
+    let excision = tables.prepare_repair().unwrap().unwrap();
+    assert_eq!(excision.lost().iter().map(|it| &it.start).collect::<Vec<_>>(), [&key(50)]);
+}
+
+#[test]
+fn a_reclaim_that_meets_damage_gives_up_no_block() {
+    let directory = tempfile::tempdir().unwrap();
+    let (tables, _) = idle_sample(directory.path());
+    damage(&tables.paths.table(1), 100, u64::MAX >> 1);
+    tables.begin_reclaim();
+    assert!(matches!(tables.compact(), Err(EngineError::Io(_))));
+    assert!(tables.reclaim() == Reclaim::GivenUp && tables.prepare_excision().unwrap().is_none());
+}
+
+#[test]
 fn reads_that_meet_no_damage_report_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let (tables, _) = idle_sample(directory.path());
@@ -226,11 +255,12 @@ fn tables_without_damage_have_nothing_to_cut_out() {
 fn a_snapshot_of_rewritten_tables_has_the_right_checksums() {
     let directory = tempfile::tempdir().unwrap();
     let (tables, _) = sample(directory.path(), Compression::Lz4);
-    let newest = directory.path().join(format!("tables/tables/{}", 1 + LEVEL_0_RUNS));
+    let newest = directory.path().join(format!("tables/tables/{}", GROUP - 1));
     damage(&newest, 100, u64::MAX >> 1);
+    tables.compact().unwrap_err();
     tables.prepare_excision().unwrap().unwrap().commit().unwrap();
     let check = |tables: &Tables| {
-        let held = tables.hold().unwrap();
+        let held = tables.hold();
         for file in &held.tables {
             let bytes = fs::read(held.directory.join(&file.name)).unwrap();
             assert_eq!(xxhash_rust::xxh3::xxh3_128(&bytes), file.checksum, "{}", file.name);

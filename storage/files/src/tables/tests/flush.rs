@@ -1,7 +1,5 @@
 //! Flushes without space for all closed memtables.
 
-use lsm_tree::AbstractTree as _;
-
 use super::*;
 
 #[test]
@@ -19,7 +17,7 @@ fn the_oldest_memtable_is_flushed_if_there_is_no_space_for_all() {
     assert_eq!(tables.pressure(), Pressure::Halt);
     for round in 1..=3 {
         // Make the second file fail, so that only the oldest memtable is flushed.
-        let taken = tables.table_path(tables.tree.next_table_id() + 1);
+        let taken = tables.paths.table(tables.next_number.load(Ordering::Relaxed) + 1);
         fs::create_dir(&taken).unwrap();
         assert!(matches!(tables.flush(), Err(EngineError::Io(_))));
         fs::remove_dir(&taken).unwrap();

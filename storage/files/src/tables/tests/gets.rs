@@ -1,6 +1,5 @@
 //! Gets through the row cache and through pinned indexes.
 
-use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::AtomicU64;
 
@@ -13,7 +12,7 @@ fn key(number: u64, items: u64) -> Bytes {
 }
 
 fn pinned(tables: &Tables) -> Vec<u64> {
-    tables.views.current().files().pinned()
+    tables.views.files().pinned()
 }
 
 #[test]
@@ -87,9 +86,40 @@ fn the_newest_files_get_the_memory_for_pinned_indexes() {
     assert_eq!(pinned(&tables), [3, 2]);
 }
 
+#[test]
+fn a_get_in_memory_answers_from_the_caches_and_never_from_the_disk() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = TablesOptions { row_cache_bytes: 1 << 20, ..options() };
+    let open = || Tables::open(&directory.path().join("tables"), options.clone()).unwrap().0;
+    let (tables, value) = (open(), "v".repeat(1_000));
+    let changes = (0..500).map(|number| change(key(number, 1), Some(&value))).collect();
+    tables.insert(changes, Sequence(1)).unwrap();
+    flush_all(&tables);
+    drop(tables);
+    let (tables, found) = (open(), Some(Some(Bytes::from(value))));
+    put(&tables, "unflushed", "1", 2);
+    assert_eq!(tables.get_in_memory(b"unflushed"), Some(Some("1".into())));
+    assert_eq!(tables.get_in_memory(&key(1, 1)), None, "the index is not pinned yet");
+    tables.compact().unwrap();
+    assert_eq!(tables.get_in_memory(&key(777, 1)), Some(None), "the filter excludes it");
+    assert_eq!(tables.get(&key(1, 1)).ok(), found);
+    let file = fs::File::open(tables.paths.table(0)).unwrap();
+    let is_cached = || {
+        let (mut byte, flags) = ([0], rustix::io::ReadWriteFlags::NOWAIT);
+        rustix::io::preadv2(&file, &mut [std::io::IoSliceMut::new(&mut byte)], 0, flags).is_ok()
+    };
+    // Some file systems cannot tell what is in the page cache.
+    fs::read(tables.paths.table(0)).unwrap();
+    assert_eq!(tables.get_in_memory(&key(2, 1)), found.clone().filter(|_| is_cached()));
+    // Without data in the file, only the row cache can answer. A failure is left to a get that may use the disk.
+    fs::write(tables.paths.table(0), "").unwrap();
+    assert_eq!([1, 3].map(|it| tables.get_in_memory(&key(it, 1))), [found, None]);
+    assert!(!tables.has_reports());
+}
+
 /// Overwrites some bytes in the first block of the first file.
 fn damage_first_block(tables: &Tables) {
-    let file = fs::OpenOptions::new().write(true).open(tables.table_path(0)).unwrap();
+    let file = fs::OpenOptions::new().write(true).open(tables.paths.table(0)).unwrap();
     file.write_all_at(b"damage", 40).unwrap();
 }
 

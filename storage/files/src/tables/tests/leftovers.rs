@@ -3,39 +3,21 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::symlink;
 
-use lsm_tree::AbstractTree as _;
-
 use super::*;
-use crate::tables::{leftovers::list, remove_leftovers};
+use crate::tables::{guard::list_tables, remove_leftovers};
 
-/// Number of flushes after which a compaction is due.
-const ROUNDS: u64 = LEVEL_0_RUNS as u64;
+const ROUNDS: u64 = GROUP;
 
-/// While this exists, flushes and compactions write their files, but cannot commit them: there is a folder with the
-/// name of the tree's next version file.
-struct NoCommits(PathBuf);
-
-impl NoCommits {
-    fn of(tables: &Tables) -> Self {
-        let next = tables.tree.current_version().id() + 1;
-        let path = tables.paths.directory.join(format!("v{next}"));
-        fs::create_dir(&path).unwrap();
-        Self(path)
-    }
-}
-
-impl Drop for NoCommits {
-    fn drop(&mut self) {
-        fs::remove_dir(&self.0).unwrap();
-    }
+fn list(folder: &Path) -> BTreeSet<u64> {
+    list_tables(folder).unwrap().into_iter().collect()
 }
 
 fn on_disk(tables: &Tables) -> BTreeSet<u64> {
-    list(&tables.paths.directory.join("tables")).unwrap()
+    list(&tables.paths.directory.join("tables"))
 }
 
 fn needed(tables: &Tables) -> BTreeSet<u64> {
-    tables.tree.current_version().iter_tables().map(|table| table.id()).collect()
+    tables.views.files().tables().into_keys().collect()
 }
 
 /// Writes all keys of a round, and closes the memtable.
@@ -84,15 +66,15 @@ fn a_failed_flush_or_compaction_leaves_nothing_on_the_disk() {
 }
 
 #[test]
-fn files_stay_while_a_reader_may_need_them_and_count_in_the_size() {
+fn files_stay_while_a_reader_may_need_them() {
     let directory = tempfile::tempdir().unwrap();
     let (tables, _) = open(directory.path());
     for round in 1..=ROUNDS {
         write(&tables, round);
         tables.flush().unwrap();
     }
-    let held = tables.hold().unwrap();
-    let (before, bytes) = (needed(&tables), tables.size().disk_bytes);
+    let held = tables.hold();
+    let before = needed(&tables);
     let mut seen = 0;
     tables.scan(b"", None, &mut |item| {
         if seen == 0 {
@@ -112,11 +94,9 @@ fn files_stay_while_a_reader_may_need_them_and_count_in_the_size() {
     // The scan has ended. The files that are held for a snapshot stay.
     tables.compact().unwrap();
     assert!(held.tables.iter().all(|file| held.directory.join(&file.name).is_file()));
-    assert!(tables.size().disk_bytes >= bytes + tables.views.current().size().disk_bytes);
     drop(held);
-    tables.compact().unwrap();
     assert_eq!(on_disk(&tables), needed(&tables));
-    assert_eq!(tables.size(), tables.views.current().size());
+    assert_eq!(tables.size().disk_bytes, bytes_on_disk(&tables));
     tables.flush().unwrap();
     check(&tables, ROUNDS + 1);
 }
@@ -134,13 +114,8 @@ fn readers_find_every_file_while_flushes_and_compactions_fail() {
                 write(&tables, round);
                 if round % 3 == 0 {
                     // A flush that fails, sometimes at the same time as a compaction.
-                    let next = tables.tree.current_version().id() + 1;
-                    let obstacle = tables.paths.directory.join(format!("v{next}"));
-                    let is_blocked = fs::create_dir(&obstacle).is_ok();
-                    let _ = tables.flush();
-                    if is_blocked {
-                        fs::remove_dir(obstacle).unwrap();
-                    }
+                    let _no_commits = NoCommits::of(&tables);
+                    tables.flush().unwrap_err();
                 }
                 while tables.flush().is_err() {}
             }
@@ -163,11 +138,6 @@ fn readers_find_every_file_while_flushes_and_compactions_fail() {
             }
         });
     });
-    // The cleaning after the next failure deletes all leftovers.
-    write(&tables, 150);
-    let no_commits = NoCommits::of(&tables);
-    tables.flush().unwrap_err();
-    drop(no_commits);
     assert_eq!(on_disk(&tables), needed(&tables));
 }
 
@@ -183,14 +153,16 @@ fn leftovers_of_the_last_process_are_deleted_before_an_open_needs_space() {
     drop(tables);
     fs::write(place.join("tables/77"), "half").unwrap();
     remove_leftovers(&place).unwrap();
-    assert_eq!(list(&place.join("tables")).unwrap(), files);
+    assert_eq!(list(&place.join("tables")), files);
     // If it is unknown which files are needed, all of them stay.
     fs::write(place.join("tables/77"), "half").unwrap();
-    let current = fs::read(place.join("current")).unwrap();
-    fs::write(place.join("current"), "?").unwrap();
+    let list_a = fs::read(place.join("list.a")).unwrap();
+    fs::write(place.join("list.a"), "?").unwrap();
+    remove_leftovers(&place).unwrap();
+    fs::write(place.join("list.b"), "?").unwrap();
     remove_leftovers(&place).unwrap_err();
-    assert_eq!(list(&place.join("tables")).unwrap().len(), files.len() + 1);
-    fs::write(place.join("current"), current).unwrap();
+    assert_eq!(list(&place.join("tables")).len(), files.len() + 1);
+    fs::write(place.join("list.a"), list_a).unwrap();
     check(&open(directory.path()).0, 1);
 }
 

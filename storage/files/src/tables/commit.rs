@@ -1,0 +1,78 @@
+//! Commits: the changes of the file list, and the deletion of files.
+//!
+//! A file is deleted when its last user drops it, if it is marked. New files are marked until their commit, so a failed flush or
+//! compaction leaves nothing behind. Replaced files are marked once both copies of the list are durable. Whatever a crash
+//! leaves, the next open deletes.
+
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+
+use lsm_tree::Table;
+use quoit_storage::file_list::FileList;
+
+use super::Tables;
+use super::failure::Failure;
+use super::files::TableFile;
+use super::list_copies::{self, SaveError};
+
+/// What commits remember of each other.
+pub(super) struct Commits {
+    /// The generation of the last list that may have reached the disk.
+    generation: u64,
+    /// The new files of commits whose outcome is unknown. A restart may need them, until a later commit succeeds.
+    doubtful: Vec<Table>,
+}
+
+/// What a commit does to the memtables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Memtables {
+    Stay,
+    /// The new files replace the oldest closed memtable.
+    OldestLeaves,
+}
+
+impl Commits {
+    pub(super) fn after(list: &FileList) -> Self {
+        Self { generation: list.generation, doubtful: Vec::new() }
+    }
+}
+
+impl Tables {
+    /// Changes the list durably, and then shows it to readers. `added` are the files that `edit` adds. After an error, readers
+    /// see what they saw before.
+    pub(super) fn commit(
+        &self,
+        added: Vec<TableFile>,
+        memtables: Memtables,
+        edit: impl FnOnce(&mut FileList),
+    ) -> Result<(), Failure> {
+        let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.views.files();
+        let mut list = before.list.clone();
+        edit(&mut list);
+        commits.generation += 1;
+        list.generation = commits.generation;
+        match list_copies::save(&*self.operations, &self.paths.directory, &list) {
+            Ok(()) => added.iter().for_each(|file| set_deleted(&file.table, false)),
+            Err(SaveError::Unchanged(error)) => return Err(error.into()),
+            Err(SaveError::Unknown(error)) => {
+                added.iter().for_each(|file| set_deleted(&file.table, false));
+                commits.doubtful.extend(added.into_iter().map(|file| file.table));
+                return Err(error.into());
+            }
+        }
+        commits.doubtful.drain(..).for_each(|table| set_deleted(&table, true));
+        let listed = list.files();
+        let replaced = before.tables().into_iter().filter(|(it, _)| !listed.contains_key(it));
+        replaced.for_each(|(_, table)| set_deleted(table, true));
+        let outdated = self.views.replace(before.followed_by(list, added), memtables);
+        drop(commits);
+        outdated.free();
+        Ok(())
+    }
+}
+
+/// Sets whether the last user of a table deletes its file.
+pub(super) fn set_deleted(table: &Table, is_deleted: bool) {
+    table.is_deleted.store(is_deleted, Ordering::Release);
+}

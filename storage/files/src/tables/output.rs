@@ -1,0 +1,153 @@
+//! Writing the new files of a flush or a compaction.
+
+use std::fs::{self, File};
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use lsm_tree::table::Writer;
+use lsm_tree::{CompressionType, InternalValue, Slice};
+use quoit_storage::compaction::cut_between;
+use quoit_storage::file_list::{KeyRange, Piece};
+use rustix::fs::Advice;
+
+use super::Tables;
+use super::commit::set_deleted;
+use super::files::{TableFile, describe};
+
+/// Approximate size of an entry in a file, without its key and its value.
+const ENTRY_BYTES: u64 = 8;
+/// The system is told to write a file each time it has grown by this much.
+const PORTION_BYTES: u64 = 1 << 20;
+/// Size of a page. Only whole pages are written early, because a part of a page would be written twice.
+const PAGE_BYTES: u64 = 4_096;
+
+/// Durable files that are in no list yet. They are deleted if they are dropped without a commit.
+pub(super) struct Written {
+    /// The keys that the files stand for.
+    pub(super) range: KeyRange,
+    pub(super) pieces: Vec<Piece>,
+    pub(super) files: Vec<TableFile>,
+}
+
+/// A file that is being written.
+struct Growing {
+    writer: Writer,
+    path: Unfinished,
+    /// The same file as that of `writer`.
+    file: File,
+    last_key: Slice,
+    /// Size of the entries before compression.
+    bytes: u64,
+    /// The system was told to write the file up to this offset.
+    advised: u64,
+}
+
+/// The path of a file that is deleted when this is dropped, unless the path was taken.
+struct Unfinished(Option<PathBuf>);
+
+impl Tables {
+    /// Writes ascending entries of a range to new files. Once these have `bytes_max`, the range ends with the present file.
+    pub(super) fn write_files(
+        &self,
+        entries: impl Iterator<Item = lsm_tree::Result<InternalValue>>,
+        range: KeyRange,
+        (compression, bytes_max): (CompressionType, u64),
+    ) -> lsm_tree::Result<Written> {
+        let mut written = Written { range: range.clone(), pieces: Vec::new(), files: Vec::new() };
+        let (mut start, mut growing) = (range.start, None::<Growing>);
+        for entry in entries {
+            let entry = entry?;
+            let border = growing.as_ref().and_then(|file| {
+                let keys = (&*file.last_key, &*entry.key.user_key);
+                cut_between((&start, file.bytes), keys, self.options.file_bytes)
+            });
+            if let Some(border) = border
+                && let Some(file) = growing.take()
+            {
+                self.finish_file(file, start..border.clone(), &mut written)?;
+                if written.bytes() >= bytes_max {
+                    written.range.end = border;
+                    return Ok(written);
+                }
+                start = border;
+            }
+            match &mut growing {
+                Some(file) => file.add(entry)?,
+                None => growing.insert(self.begin_file(compression)?).add(entry)?,
+            }
+        }
+        if let Some(file) = growing {
+            self.finish_file(file, start..range.end, &mut written)?;
+        }
+        Ok(written)
+    }
+
+    fn begin_file(&self, compression: CompressionType) -> lsm_tree::Result<Growing> {
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let path = self.paths.table(number);
+        // An open reads only the tops of a partitioned index and filter, so damage in the rest costs only some keys.
+        let writer = Writer::new(path.clone(), number, 0)?
+            .use_partitioned_index()
+            .use_partitioned_filter()
+            .use_data_block_compression(compression);
+        let (file, path) = (File::open(&path), Unfinished(Some(path)));
+        Ok(Growing { writer, path, file: file?, last_key: Slice::empty(), bytes: 0, advised: 0 })
+    }
+
+    /// Syncs a file and its name, and opens it for reading.
+    fn finish_file(
+        &self,
+        Growing { writer, mut path, file, .. }: Growing,
+        range: KeyRange,
+        written: &mut Written,
+    ) -> lsm_tree::Result<()> {
+        let (number, checksum) = writer.finish()?.expect("a file begins with an entry");
+        let table = self.blocks.open(self.paths.table(number))?;
+        set_deleted(&table, true);
+        path.0 = None;
+        let listed = describe(&table, checksum.into_u128(), file.metadata()?.len());
+        written.pieces.push(Piece { file: Arc::new(listed), range });
+        written.files.push(TableFile::of(table));
+        Ok(())
+    }
+}
+
+impl Written {
+    /// The size of the files.
+    pub(super) fn bytes(&self) -> u64 {
+        self.pieces.iter().map(|piece| piece.file.bytes).sum()
+    }
+}
+
+impl Growing {
+    fn add(&mut self, entry: InternalValue) -> lsm_tree::Result<()> {
+        let before = self.bytes;
+        self.bytes += (entry.key.user_key.len() + entry.value.len()) as u64 + ENTRY_BYTES;
+        self.last_key = entry.key.user_key.clone();
+        self.writer.write(entry)?;
+        if self.bytes / PORTION_BYTES > before / PORTION_BYTES {
+            self.write_behind();
+        }
+        Ok(())
+    }
+
+    /// Makes the system begin to write what was added. Otherwise the whole file would go to the disk with its sync, and the
+    /// syncs of the commit log would have to wait. Durability does not depend on this, so errors are ignored.
+    fn write_behind(&mut self) {
+        let length = self.file.metadata().map_or(0, |found| found.len());
+        let end = length - length % PAGE_BYTES;
+        if let Some(portion) = NonZeroU64::new(end.saturating_sub(self.advised)) {
+            let _ = rustix::fs::fadvise(&self.file, self.advised, Some(portion), Advice::DontNeed);
+            self.advised = end;
+        }
+    }
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        // If this fails, the next open deletes the file.
+        self.0.iter().for_each(|path| drop(fs::remove_file(path)));
+    }
+}
