@@ -228,6 +228,7 @@ async fn run_node(
         periodic_interval: Duration::from_millis(config.storage.periodic_interval_ms.max(1)),
         poll_us: config.storage.poll_us,
         waiting_bytes_max: config.limits.memory.waiting_writes,
+        scan_bytes_max: config.limits.memory.compaction,
         metrics: metrics.clone(),
         clock: clock.clone(),
     })

@@ -14,6 +14,7 @@
 
 mod cut;
 pub mod model;
+mod space;
 mod stacks;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 
 pub use self::cut::cut_between;
+pub use self::space::space_to_finish;
 use self::stacks::{Stack, Stacks};
 use crate::file_list::{BASE, Border, FileList, KeyRange};
 
@@ -29,6 +31,8 @@ use crate::file_list::{BASE, Border, FileList, KeyRange};
 pub const RUNS_SLOW: usize = 24;
 /// Number of runs in a stack at which writers must stop.
 pub const RUNS_HALT: usize = 36;
+/// The greatest [`Backlog::lag`].
+pub const LAG_MAX: u32 = 120;
 /// The lowest tier groups 2 to the power of this number of flushes. With 4 flushes, a store of a few GiB would write much more.
 const FIRST_TIER_BITS: u32 = 3;
 /// A merge into the base is due when the newer runs exceed the base divided by this.
@@ -88,6 +92,8 @@ pub struct Backlog {
     pub runs: usize,
     /// Estimated size of the input of the merges that are due; 0 only if none is.
     pub bytes: u64,
+    /// How much writers should slow down, from 0 to [`LAG_MAX`]: because of the runs, or because of the space that they take.
+    pub lag: u32,
 }
 
 /// A merge that is due in one stack.
@@ -133,14 +139,23 @@ pub fn backlog(list: &FileList, limits: Limits) -> Backlog {
     let situation =
         Situation { limits, running: &[], reclaimed_age: BASE, is_short_of_space: false };
     let (mut stacks, mut runs, mut bytes) = (Stacks::all(list), 0, 0.0);
+    let (mut base_bytes, mut all_bytes) = (0.0, 0.0);
     while let Some(stack) = stacks.next() {
+        base_bytes += stack.base_bytes();
+        all_bytes += stack.bytes_in(&(BASE..=u64::MAX));
         let mut greatest = 0.0_f64;
         for_each_due(stack, list.newest_age(), &situation, |due| {
             greatest = greatest.max(stack.bytes_in(&due.ages)).max(1.0);
         });
         (runs, bytes) = (runs.max(stack.layers.len()), bytes + greatest);
     }
-    Backlog { runs, bytes: bytes as u64 }
+    let of_runs = (runs + 1).saturating_sub(RUNS_SLOW) as f64 / (RUNS_HALT - RUNS_SLOW) as f64;
+    // Merges into the base come last, so the runs alone would let the files grow to several times the data. The lag rises
+    // while the newer runs grow from a half to three quarters of the base.
+    let allowance = limits.slack_bytes as f64 + limits.job_bytes as f64;
+    let of_space = (all_bytes - 1.5 * base_bytes - allowance) / (0.25 * base_bytes + allowance);
+    let lag = (of_runs.max(of_space).min(1.0) * f64::from(LAG_MAX)).round() as u32;
+    Backlog { runs, bytes: bytes as u64, lag }
 }
 
 /// Calls `offer` for the merges that are due in a stack.
@@ -152,24 +167,35 @@ fn for_each_due(
 ) {
     let (base_bytes, newer) = (stack.base_bytes(), stack.newer());
     let is_base_due = stack.outweighs_base(BASE_DIVISOR, situation.limits);
-    let groups = || newer.windows(2).map(|pair| group_of(pair[0].age, pair[1].age));
-    let mut has_work = is_base_due;
-    for ages in groups().filter(|ages| *ages.end() <= newest_age) {
+    let (reclaimed_age, mut has_work) = (situation.reclaimed_age, is_base_due);
+    for pair in newer.windows(2) {
+        let (first, last) = group_of(pair[0].age, pair[1].age).into_inner();
+        // Later runs must not get an age that is being reclaimed, or the reclaim would do their stacks again.
+        let ages = match pair[0].age > reclaimed_age {
+            true => first.max(reclaimed_age + 1)..=last,
+            false => first..=last.min(reclaimed_age),
+        };
+        if last > newest_age || !ages.contains(&pair[1].age) {
+            continue;
+        }
         // Under more writes than compactions can take, large groups would otherwise keep the base waiting for ever.
         if !is_base_due || stack.bytes_in(&ages) < base_bytes / WAITING_DIVISOR {
             has_work = true;
             offer(Due { ages, is_reclaim: false });
         }
     }
-    if newer.first().is_some_and(|layer| layer.age <= situation.reclaimed_age) {
-        let last = stack.last_notable_age().max(situation.reclaimed_age);
+    if newer.first().is_some_and(|layer| layer.age <= reclaimed_age) {
+        let last = stack.last_notable_age().max(reclaimed_age);
         offer(Due { ages: BASE..=last, is_reclaim: !is_base_due });
     } else if is_base_due {
         offer(Due { ages: BASE..=stack.last_notable_age(), is_reclaim: false });
     }
     // Very many small flushes make many tiers. Writers must never wait for a group that only their own flushes would complete.
-    if !has_work && stack.layers.len() >= RUNS_SLOW {
-        let group = groups().next_back().expect("the stack has many runs");
+    if let [.., one, other] = newer
+        && !has_work
+        && stack.layers.len() >= RUNS_SLOW
+    {
+        let group = group_of(one.age, other.age);
         offer(Due { ages: *group.start()..=newest_age.min(*group.end()), is_reclaim: false });
     }
 }
@@ -198,14 +224,18 @@ fn job_from(
     let mut bytes = first.bytes_in(&ages);
     let mut ends = vec![(first.range.end, bytes)];
     while let Some(stack) = stacks.next() {
-        let is_useful = match is_base {
-            true => {
-                stack.outweighs_base(NEIGHBOUR_DIVISOR, limits)
-                    || stack.newer().first().is_some_and(|it| it.age <= situation.reclaimed_age)
+        let is_reclaimed = |age: u64| age <= situation.reclaimed_age;
+        let is_useful = match (is_base, is_reclaim) {
+            (true, true) => stack.newer().first().is_some_and(|layer| is_reclaimed(layer.age)),
+            (true, false) => stack.outweighs_base(NEIGHBOUR_DIVISOR, limits),
+            // A stack without these ages is passed, so that the result is not cut into small files.
+            (false, _) => {
+                stack.first_unmerged(&ages).is_some()
+                    || (stack.bytes_in(&ages) == 0.0 && !is_reclaimed(*ages.start()))
             }
-            false => stack.first_unmerged(&ages).is_some() || stack.bytes_in(&ages) == 0.0,
         };
-        if !is_useful || stack.is_taken(&ages, situation.running) {
+        let fits = || stack.ages_that_fit(ages.clone(), limits.memory_bytes) == ages;
+        if !is_useful || !fits() || stack.is_taken(&ages, situation.running) {
             break;
         }
         bytes += stack.bytes_in(&ages);

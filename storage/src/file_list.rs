@@ -71,11 +71,10 @@ pub struct ListedFile {
 }
 
 impl FileList {
-    /// A list of existing runs, which come oldest first. The oldest one becomes the base if `has_base`.
-    pub fn of_runs(runs: Vec<Vec<Piece>>, has_base: bool) -> Self {
-        let ages = u64::from(!has_base)..;
+    /// A list of existing runs, which come oldest first. The oldest one becomes the base, although it may have removals.
+    pub fn of_runs(runs: Vec<Vec<Piece>>) -> Self {
         let runs: Vec<_> =
-            ages.zip(runs).map(|(age, pieces)| Arc::new(Run { age, pieces })).collect();
+            (BASE..).zip(runs).map(|(age, pieces)| Arc::new(Run { age, pieces })).collect();
         // The runs may be large. Later flushes share no tier with them, which would rewrite them again and again.
         let newest_age = (runs.len() as u64).next_multiple_of(1 << 21);
         Self { newest_age, runs, ..Self::default() }

@@ -61,6 +61,8 @@ const READER_COUNT: usize = 16;
 const CORES_PER_COMPACTION: usize = 4;
 /// Number of cores for each reader that may serve scans and repair, which mostly need the processor.
 const CORES_PER_BACKGROUND_READER: usize = 2;
+/// Memory for each such reader. A scan holds one block of each run, and a block is as large as its largest value.
+const BYTES_PER_BACKGROUND_READER: u64 = 128 << 20;
 
 /// Number of compactions that may run at a time on this host.
 pub fn compaction_threads() -> usize {
@@ -89,6 +91,8 @@ pub struct Parts {
     pub poll_us: u64,
     /// Number of bytes of values waiting for the writer from which on the event loop takes no more messages.
     pub waiting_bytes_max: usize,
+    /// Memory for the blocks that scans hold.
+    pub scan_bytes_max: u64,
     /// Where the durations of commits are counted.
     pub metrics: Arc<Metrics>,
     /// The clock against which deadlines are checked.
@@ -136,7 +140,9 @@ impl StorageWorker {
                 }
             })
         };
-        let reads = Reads::new(READER_COUNT, cores() / CORES_PER_BACKGROUND_READER);
+        let scans_max = usize::try_from(parts.scan_bytes_max / BYTES_PER_BACKGROUND_READER);
+        let scans = (cores() / CORES_PER_BACKGROUND_READER).min(scans_max.unwrap_or(usize::MAX));
+        let reads = Reads::new(READER_COUNT, scans);
         for number in 0..READER_COUNT {
             let (reads, reader, answers) = (reads.clone(), parts.reader.clone(), answers.clone());
             let clock = parts.clock.clone();

@@ -35,7 +35,7 @@ pub struct MemoryBounds {
     pub block_cache: u64,
     /// The cache of the dots that keys hold.
     pub heads: u64,
-    /// The blocks that all compactions hold together. Each holds one of each of its runs.
+    /// The blocks that all compactions hold together. Each holds one of each of its runs. Scans may hold as much.
     pub compaction: u64,
     /// Messages that wait for one receiver.
     pub queued: usize,

@@ -43,7 +43,7 @@ fn a_group_is_merged_when_it_is_complete_and_the_newest_goes_first() {
     assert_eq!(chosen(&list([16; 7]), &IDLE), None);
     assert_eq!(chosen(&list([16; 9]), &IDLE), Some((sixteenths(0, 16), 1..=8)));
     assert_eq!(chosen(&list([16; 32]), &IDLE), Some((sixteenths(0, 16), 25..=32)));
-    assert_eq!(backlog(&list([16; 9]), LIMITS), Backlog { runs: 10, bytes: 128 });
+    assert_eq!(backlog(&list([16; 9]), LIMITS), Backlog { runs: 10, bytes: 128, lag: 0 });
 }
 
 #[test]
@@ -85,6 +85,34 @@ fn a_reclaim_leaves_only_the_base_and_later_runs() {
     let mut list = list([16; 3]);
     assert_eq!(settle(&mut list, &Situation { reclaimed_age: 2, ..IDLE }), 8);
     assert_eq!(list.runs().iter().map(|run| run.age).collect::<Vec<_>>(), [BASE, 3]);
+}
+
+#[test]
+fn later_flushes_never_make_a_reclaim_merge_a_stack_twice() {
+    let (mut list, situation) = (list([16; 3]), Situation { reclaimed_age: 3, ..IDLE });
+    list.add_merge(&sixteenths(0, 8), BASE..=3, vec![piece(50, sixteenths(0, 8), 24_000)]);
+    (60..65).for_each(|number| list.add_flush(vec![piece(number, sixteenths(0, 16), 16)]));
+    settle(&mut list, &situation);
+    assert!(
+        list.files().contains_key(&50) && list.runs().iter().all(|it| !(1..=3).contains(&it.age))
+    );
+}
+
+#[test]
+fn a_job_that_is_due_takes_no_stack_along_that_only_a_reclaim_needs() {
+    let mut list = list([]);
+    list.add_flush(vec![piece(16, sixteenths(0, 1), 2_000), piece(17, sixteenths(1, 16), 15)]);
+    let job = choose(&list, &Situation { reclaimed_age: 1, ..IDLE }).unwrap();
+    assert_eq!((job.range, job.is_reclaim), (sixteenths(0, 1), false));
+}
+
+#[test]
+fn a_part_of_wide_files_needs_space_for_their_rest() {
+    let list = list([1_600; 8]);
+    let space = |to, ages, written| space_to_finish(&list, (&sixteenths(0, to), ages), written);
+    // New keys; the same keys in each flush; the whole files; overwrites of the base.
+    assert_eq!([space(4, 1..=8, 3_200), space(4, 1..=8, 400)], [Some(9_600), Some(1_200)]);
+    assert_eq!([space(16, 1..=8, 12_800), space(4, 0..=8, 12_000)], [None, None]);
 }
 
 #[test]
@@ -162,9 +190,9 @@ fn compactions_that_fall_behind_do_not_neglect_the_base() {
     for _ in 0..1_500 {
         // Writers wait only as long as they must.
         model.flush();
-        while backlog(&model.list, model.limits).runs >= RUNS_SLOW {
+        while backlog(&model.list, model.limits).lag > 0 {
             model.merge(&model.next_job().expect("writers wait"));
         }
-        assert!(model.file_bytes() < 5 * data_bytes / 2, "{}", model.file_bytes());
+        assert!(model.file_bytes() < 7 * data_bytes / 4, "{}", model.file_bytes());
     }
 }

@@ -68,8 +68,10 @@ pub(super) fn further_compact_loop(maintainer: &Maintainer, stopping: &AtomicBoo
     lower_priority();
     while !stopping.load(Ordering::Relaxed) {
         // A job that has failed stays due. During the pause the first thread takes it, and deals with the cause.
-        let has_failed = maintainer.compact().is_err();
-        std::thread::sleep(if has_failed { RETRY_PAUSE } else { MAINTENANCE_INTERVAL });
+        if let Err(error) = maintainer.compact() {
+            warn_and_pause(&error);
+        }
+        std::thread::sleep(MAINTENANCE_INTERVAL);
     }
 }
 
@@ -81,12 +83,16 @@ pub(super) fn compact_loop(
     stopping: &AtomicBool,
 ) {
     lower_priority();
-    let mut damaged_rounds = 0;
+    let (mut damaged_rounds, mut completed) = (0, 0);
     let mut reported = ReportedDamage::new(removal);
     while !stopping.load(Ordering::Relaxed) {
         match freezer.maintainer().compact() {
             Ok(()) => {
-                damaged_rounds = 0;
+                // Success alone may only mean that another thread has taken the damaged job.
+                let now_completed = freezer.tables().work().compactions;
+                if std::mem::replace(&mut completed, now_completed) < now_completed {
+                    damaged_rounds = 0;
+                }
                 if let Err(error) = reported.repair(freezer) {
                     tracing::warn!(
                         target: log_target::STORAGE_WORKER_MAINTENANCE,
@@ -119,16 +125,18 @@ pub(super) fn compact_loop(
                     std::thread::sleep(RETRY_PAUSE);
                 }
             }
-            Err(error @ EngineError::Io(_)) => {
-                tracing::warn!(
-                    target: log_target::STORAGE_WORKER_MAINTENANCE,
-                    %error, "cannot compact the tables; trying again"
-                );
-                std::thread::sleep(RETRY_PAUSE);
-            }
+            Err(error @ EngineError::Io(_)) => warn_and_pause(&error),
         }
         std::thread::sleep(MAINTENANCE_INTERVAL);
     }
+}
+
+fn warn_and_pause(error: &EngineError) {
+    tracing::warn!(
+        target: log_target::STORAGE_WORKER_MAINTENANCE,
+        %error, "cannot compact the tables; trying again"
+    );
+    std::thread::sleep(RETRY_PAUSE);
 }
 
 /// Why damaged blocks were not removed from the tables.
@@ -251,7 +259,7 @@ impl<'a> ReportedDamage<'a> {
     }
 }
 
-/// Marks the tables so that the next start rebuilds them.
+/// Ends all compactions, and marks the tables so that the next start rebuilds them.
 fn condemn(tables: &Tables, reason: &str) {
     tracing::error!(
         target: log_target::STORAGE_WORKER_MAINTENANCE,
@@ -259,6 +267,7 @@ fn condemn(tables: &Tables, reason: &str) {
         "the tables are damaged and cannot be compacted: restart the node, which then rebuilds them \
          from its peers"
     );
+    tables.stop_compactions();
     if let Err(error) = tables.condemn(reason) {
         tracing::error!(
             target: log_target::STORAGE_WORKER_MAINTENANCE,

@@ -23,7 +23,7 @@ const NO_ROOM_PAUSE: Duration = Duration::from_secs(60);
 const GARBAGE_SHARE: u64 = 10;
 /// Size of the files below which a reclaim is not worth its work, in bytes.
 const FILE_BYTES_MIN: u64 = 1 << 20;
-/// The pause after a reclaim, as a multiple of its duration.
+/// The pause after a reclaim, as a multiple of the duration of its jobs.
 const PAUSE_FACTOR: u32 = 10;
 
 /// The trigger of reclaims. It runs between the compactions of one thread.
@@ -35,8 +35,8 @@ pub(super) struct ReclaimTrigger {
     /// When the memory is flushed for the first time; `None` afterwards.
     flush_at: Option<Instant>,
     sizes: Sizes,
-    /// When the running reclaim began, and the size of the files then.
-    running: Option<(Instant, u64)>,
+    /// While a reclaim runs: the duration of all earlier ones, and the size of the files at its beginning.
+    running: Option<(Duration, u64)>,
 }
 
 /// The size of the keys and values that the store holds, in bytes.
@@ -120,7 +120,7 @@ impl ReclaimTrigger {
         }
         freezer.flush_memory().map_err(|error| error.to_string())?;
         freezer.tables().begin_reclaim();
-        self.running = Some((began, files.bytes));
+        self.running = Some((freezer.tables().work().reclaim_time, files.bytes));
         Ok(())
     }
 
@@ -128,8 +128,9 @@ impl ReclaimTrigger {
     fn follow(&mut self, freezer: &Freezer, now: Instant) -> Result<(), String> {
         let state = self.running.map(|_| freezer.tables().reclaim());
         let has_ended = matches!(state, Some(Reclaim::Done | Reclaim::GivenUp));
-        let Some((began, before)) = self.running.take_if(|_| has_ended) else { return Ok(()) };
-        self.look_at = now + LOOK_INTERVAL.max((now - began) * PAUSE_FACTOR);
+        let Some((earlier, before)) = self.running.take_if(|_| has_ended) else { return Ok(()) };
+        let took = freezer.tables().work().reclaim_time - earlier;
+        self.look_at = now + LOOK_INTERVAL.max(took * PAUSE_FACTOR);
         if state == Some(Reclaim::GivenUp) {
             return Err("a flush or a compaction has failed".to_owned());
         }

@@ -11,7 +11,7 @@ use crate::log_target;
 /// the writer has to stop.
 const DELAY: Duration = Duration::from_millis(1);
 
-/// Bytes of values for which a commit waits one [`DELAY`] right before compactions stop the writer: 16 MiB a second.
+/// Bytes of values for which a commit waits one [`DELAY`] at the greatest lag of compactions: 16 MiB a second.
 const PACED_BYTES: usize = 16 << 10;
 
 /// Delays a commit in proportion to the size of its values and to the lag of compactions, which is between 0 and 1. With one

@@ -70,6 +70,15 @@ impl Tables {
         outdated.free();
         Ok(())
     }
+
+    /// Saves the present list again if the outcome of a commit is unknown, and so deletes that commit's files. Call this before
+    /// files are written: otherwise each new attempt would leave more of them, until the disk is full.
+    pub(super) fn end_doubt(&self) -> Result<(), Failure> {
+        let commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_certain = commits.doubtful.is_empty();
+        drop(commits);
+        if is_certain { Ok(()) } else { self.commit(Vec::new(), Memtables::Stay, |_| {}) }
+    }
 }
 
 /// Sets whether the last user of a table deletes its file.

@@ -1,12 +1,13 @@
 //! Running compactions. [`quoit_storage::compaction`] chooses them.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Instant;
 
 use lsm_tree::{CompressionType, Table};
-use quoit_storage::compaction::{Job, Situation, choose};
+use quoit_storage::compaction::{Job, Situation, choose, space_to_finish};
 use quoit_storage::engine::EngineError;
 use quoit_storage::file_list::{BASE, FileList};
 
@@ -14,6 +15,7 @@ use super::commit::Memtables;
 use super::failure::{Failure, caught};
 use super::files::Files;
 use super::merge::{Inputs, read_through};
+use super::output::Written;
 use super::{Compression, Tables, excision};
 use crate::disk::free_bytes;
 
@@ -32,6 +34,8 @@ pub(super) struct Compactions {
     /// Number of jobs that were completed.
     pub(super) completed: AtomicU64,
     pub(super) written_bytes: AtomicU64,
+    /// Duration of the jobs that only reclaims have needed.
+    pub(super) reclaim_us: AtomicU64,
 }
 
 #[derive(Default)]
@@ -78,7 +82,12 @@ impl Tables {
         let inputs = files.inputs_of(&job);
         let compression = self.compression_for(&files);
         drop(files);
+        let began = Instant::now();
         let done = self.merge(&job, &inputs, (compression, bytes_max));
+        if job.is_reclaim {
+            let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+            self.compactions.reclaim_us.fetch_add(took_us, Ordering::Relaxed);
+        }
         self.compactions.state().running.retain(|other| *other != job);
         let Some(failure) = done.err().filter(|_| !self.compactions.is_stopped()) else {
             return Ok(());
@@ -115,8 +124,7 @@ impl Tables {
         }
         let mut limits = self.options.limits();
         let reserved: u64 = state.running.iter().map(|job| job.bytes).sum();
-        let free = File::open(&self.paths.directory).ok().and_then(|it| free_bytes(&it));
-        let free = free.unwrap_or(u64::MAX).saturating_sub(reserved);
+        let free = self.free_bytes().saturating_sub(reserved);
         let is_short_of_space = free < ROOMY_JOBS * limits.job_bytes;
         // The first job always tries, because its result may be much smaller than its input.
         if is_short_of_space && !state.running.is_empty() {
@@ -128,6 +136,27 @@ impl Tables {
             choose(&files.list, &Situation { limits, running, reclaimed_age, is_short_of_space })?;
         state.running.push(job.clone());
         Some((job, limits.job_bytes, files))
+    }
+
+    fn free_bytes(&self) -> u64 {
+        File::open(&self.paths.directory).ok().and_then(|it| free_bytes(&it)).unwrap_or(u64::MAX)
+    }
+
+    /// Fails if the result of a job would keep the space that flushes need, or that the rest of its inputs needs.
+    fn check_space(&self, job: &Job, written: &Written) -> io::Result<()> {
+        let free = self.free_bytes();
+        if free >= ROOMY_JOBS * self.options.limits().job_bytes {
+            return Ok(());
+        }
+        let merged = (&written.range, job.ages.clone());
+        let rest = space_to_finish(&self.views.files().list, merged, written.bytes());
+        // Whole inputs leave nothing behind. Their result may be a little larger than they were.
+        let needed = rest.filter(|rest| *rest > 0).map_or(0, |it| it + self.options.flush_bytes());
+        if free >= needed {
+            return Ok(());
+        }
+        let needed_mib = (needed + written.bytes()).div_ceil(1 << 20);
+        Err(io::Error::new(ErrorKind::StorageFull, format!("about {needed_mib} MiB must be free")))
     }
 
     fn compression_for(&self, files: &Files) -> CompressionType {
@@ -144,6 +173,7 @@ impl Tables {
         inputs: &Inputs,
         output: (CompressionType, u64),
     ) -> Result<(), Failure> {
+        self.end_doubt()?;
         let written = caught(|| {
             let entries = read_through(inputs)
                 .map(|entry| match self.compactions.is_stopped() {
@@ -155,6 +185,7 @@ impl Tables {
                 });
             self.write_files(entries, job.range.clone(), output)
         })?;
+        self.check_space(job, &written)?;
         let bytes = written.bytes();
         self.commit(written.files, Memtables::Stay, |list| {
             list.add_merge(&written.range, job.ages.clone(), written.pieces);

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use lsm_tree::table::filter::standard_bloom::Builder;
-use quoit_storage::compaction::{RUNS_HALT, RUNS_SLOW};
+use quoit_storage::compaction::{LAG_MAX, RUNS_HALT};
 use quoit_storage::engine::{
     Change, Direction, Engine, EngineError, EngineSize, Pressure, Sequence,
 };
@@ -109,7 +109,7 @@ impl Engine for Tables {
         let (closed, runs) = (self.closed_count.load(Ordering::Relaxed), self.views.runs());
         if closed >= SEALED_HALT || runs >= RUNS_HALT {
             Pressure::Halt
-        } else if closed >= SEALED_SLOW || runs >= RUNS_SLOW {
+        } else if closed >= SEALED_SLOW || self.views.lag() > 0 {
             Pressure::Slow
         } else {
             Pressure::None
@@ -122,10 +122,9 @@ impl Engine for Tables {
 }
 
 impl Tables {
-    /// How near compactions are to stopping the writer: 0 while they keep up, and 1 right before the stop.
+    /// How much the writer should slow down for compactions: from 0, while they keep up, to 1.
     pub fn lag(&self) -> f64 {
-        let surplus = (self.views.runs() + 1).saturating_sub(RUNS_SLOW);
-        (surplus as f64 / (RUNS_HALT - RUNS_SLOW) as f64).min(1.0)
+        f64::from(self.views.lag()) / f64::from(LAG_MAX)
     }
 
     fn find(&self, key: &[u8], reach: Reach) -> Result<Option<Bytes>, Failure> {

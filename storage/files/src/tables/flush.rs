@@ -60,6 +60,7 @@ impl Tables {
 
     /// Writes the oldest closed memtable to new files, which take its place in the view.
     fn flush_oldest(&self, Closed { memtable, last, .. }: Closed) -> Result<(), Failure> {
+        self.end_doubt()?;
         let (sorted, mut keys) = ([memtable.sorted()], KeyFilter::with_room(memtable.len()));
         // If the flush fails, the memtable stays in the view, and hides the rows that were updated.
         let rows = self.rows.update();

@@ -48,7 +48,7 @@ pub(super) fn numbers(directory: &Path) -> Result<Vec<u64>, Flaw> {
 pub(super) fn open(paths: &TablesPaths, blocks: &BlockReader) -> Result<Contents, Flaw> {
     let (version, persisted) = read(&paths.directory)?;
     let excised = Excised::read(&paths.beside(".excised"));
-    let (mut runs, mut tables, mut has_base) = (Vec::new(), Vec::new(), false);
+    let (mut runs, mut tables) = (Vec::new(), Vec::new());
     for run in version.runs.iter().rev() {
         let mut files = Vec::new();
         for listed in run {
@@ -57,12 +57,9 @@ pub(super) fn open(paths: &TablesPaths, blocks: &BlockReader) -> Result<Contents
             files.push(describe(&table, checksum, bytes));
             tables.push(table);
         }
-        if runs.is_empty() {
-            has_base = tables.iter().all(|table| table.metadata.tombstone_count == 0);
-        }
         runs.push(pieces_of(files)?);
     }
-    let mut list = FileList::of_runs(runs, has_base);
+    let mut list = FileList::of_runs(runs);
     // The record lags behind after a crash, and the entries do after a compaction has dropped the newest removals.
     let highest = tables.iter().map(Table::get_highest_seqno).max().unwrap_or(0);
     list.sequence = persisted.sequence.max(Sequence(highest.saturating_sub(NUMBERS_START)));

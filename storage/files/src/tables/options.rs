@@ -60,6 +60,11 @@ impl TablesOptions {
         }
     }
 
+    /// The free space that the flush of a full memtable needs at most.
+    pub(super) fn flush_bytes(&self) -> u64 {
+        self.memtable_bytes + self.memtable_bytes / 4
+    }
+
     /// Maximum size of all pinned indexes.
     pub(super) fn pinned_bytes(&self) -> u64 {
         self.block_cache_bytes / 2

@@ -18,6 +18,8 @@ use super::files::{TableFile, describe};
 
 /// Approximate size of an entry in a file, without its key and its value.
 const ENTRY_BYTES: u64 = 8;
+/// Size of a value that fills a block.
+const LARGE_VALUE_BYTES: usize = 4_096;
 /// The system is told to write a file each time it has grown by this much.
 const PORTION_BYTES: u64 = 1 << 20;
 /// Size of a page. Only whole pages are written early, because a part of a page would be written twice.
@@ -122,7 +124,11 @@ impl Written {
 }
 
 impl Growing {
-    fn add(&mut self, entry: InternalValue) -> lsm_tree::Result<()> {
+    fn add(&mut self, mut entry: InternalValue) -> lsm_tree::Result<()> {
+        if entry.value.len() >= LARGE_VALUE_BYTES {
+            // The index keeps the last keys of many blocks. A key that is a slice of its input's block would keep that too.
+            entry.key.user_key = Slice::from(&entry.key.user_key[..]);
+        }
         let before = self.bytes;
         self.bytes += (entry.key.user_key.len() + entry.value.len()) as u64 + ENTRY_BYTES;
         self.last_key = entry.key.user_key.clone();

@@ -1,6 +1,6 @@
 //! Views: the memtables and files of one moment. So reads and inserts never wait for a commit.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use std::{mem, thread};
@@ -77,6 +77,8 @@ pub(super) struct Views {
     current: RwLock<Arc<View>>,
     /// The greatest number of runs that a get may look into, to read it without the lock.
     runs: AtomicUsize,
+    /// The same for the lag of compactions.
+    lag: AtomicU32,
 }
 
 /// A view that was replaced.
@@ -84,9 +86,13 @@ pub(super) struct Outdated(Arc<View>);
 
 impl Views {
     pub(super) fn new(files: Files) -> Self {
-        let runs = AtomicUsize::new(files.backlog.runs);
+        let (runs, lag) = (files.backlog.runs.into(), files.backlog.lag.into());
         let (active, files) = (Arc::new(Memtable::first()), Arc::new(files));
-        Self { current: RwLock::new(Arc::new(View { active, closed: Vec::new(), files })), runs }
+        Self {
+            current: RwLock::new(Arc::new(View { active, closed: Vec::new(), files })),
+            runs,
+            lag,
+        }
     }
 
     pub(super) fn current(&self) -> Arc<View> {
@@ -114,6 +120,11 @@ impl Views {
         self.runs.load(Ordering::Relaxed)
     }
 
+    /// See [`Backlog::lag`](quoit_storage::compaction::Backlog::lag).
+    pub(super) fn lag(&self) -> u32 {
+        self.lag.load(Ordering::Relaxed)
+    }
+
     /// Pins the indexes of at most `count` files that lack one, the newest first. Slow: for a maintenance thread.
     pub(super) fn pin_indexes(&self, count: usize) {
         let files: Vec<TableFile> = self.files().to_pin().take(count).cloned().collect();
@@ -132,6 +143,7 @@ impl Views {
     /// Shows readers the files of a commit. One call at a time.
     pub(super) fn replace(&self, files: Files, memtables: Memtables) -> Outdated {
         self.runs.store(files.backlog.runs, Ordering::Relaxed);
+        self.lag.store(files.backlog.lag, Ordering::Relaxed);
         let files = Arc::new(files);
         Outdated(self.change(|view| {
             view.closed.drain(..usize::from(memtables == Memtables::OldestLeaves));

@@ -111,6 +111,11 @@ fn a_get_in_memory_answers_from_the_caches_and_never_from_the_disk() {
     // Some file systems cannot tell what is in the page cache.
     fs::read(tables.paths.table(0)).unwrap();
     assert_eq!(tables.get_in_memory(&key(2, 1)), found.clone().filter(|_| is_cached()));
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    // A read that does not wait may still make the system fetch the block. So ask for one that is far from the probe.
+    let last = (0..500).map(|number| key(number, 1)).max().unwrap();
+    let answer = tables.get_in_memory(&last);
+    assert!(answer.is_none() || is_cached(), "the block is not in the page cache any more");
     // Without data in the file, only the row cache can answer. A failure is left to a get that may use the disk.
     fs::write(tables.paths.table(0), "").unwrap();
     assert_eq!([1, 3].map(|it| tables.get_in_memory(&key(it, 1))), [found, None]);

@@ -66,6 +66,23 @@ fn a_failed_flush_or_compaction_leaves_nothing_on_the_disk() {
 }
 
 #[test]
+fn commits_with_an_unknown_outcome_do_not_pile_their_files_up() {
+    let directory = tempfile::tempdir().unwrap();
+    let (tables, _) = open(directory.path());
+    write(&tables, 1);
+    // The first copy of the list is replaced, but the second cannot be.
+    let copy = tables.directory().join("list.b");
+    fs::remove_file(&copy).and_then(|()| fs::create_dir(&copy)).unwrap();
+    for _ in 0..3 {
+        tables.flush().unwrap_err();
+        assert_eq!(on_disk(&tables), [0].into());
+    }
+    fs::remove_dir(&copy).unwrap();
+    tables.flush().unwrap();
+    assert_eq!(on_disk(&tables), [1].into());
+}
+
+#[test]
 fn files_stay_while_a_reader_may_need_them() {
     let directory = tempfile::tempdir().unwrap();
     let (tables, _) = open(directory.path());

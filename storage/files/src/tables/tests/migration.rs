@@ -133,6 +133,15 @@ fn what_the_old_program_writes_after_an_interrupted_migration_counts() {
 }
 
 #[test]
+fn the_oldest_run_becomes_the_base_also_with_removals() {
+    let (directory, mut model) = (tempfile::tempdir().unwrap(), Map::new());
+    add_run(&old_tree(directory.path()), 1, 400, &mut model);
+    let (tables, _) = open(directory.path());
+    assert_eq!((tables.views.files().list.runs()[0].age, tables.file_contents().removals), (0, 0));
+    assert_holds(&tables, &model);
+}
+
+#[test]
 fn without_its_record_a_migration_only_makes_the_replay_longer() {
     let (directory, model) = old_tables(2);
     fs::remove_file(directory.path().join("tables/persisted")).unwrap();
