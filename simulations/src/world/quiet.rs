@@ -109,17 +109,28 @@ impl World {
         }
         let (key, (additions, pause_us)) = ((table, FIRST_KEY), ADDITIONS);
         self.put_time_ahead(cluster, key, JUMP_MS);
-        let mut leads_ms = Vec::new();
-        for _ in 0..additions {
-            self.attempt(cluster, 1, key, Action::AddOne);
-            leads_ms.push(self.lead_ms);
-            self.run_for(cluster, pause_us);
+        let mut leads_ms = self.measure_leads(cluster, key);
+        // Repair may just have taken over another key that was reserved, which puts hybrid time ahead once.
+        if !leads_ms.is_sorted_by(|earlier, later| earlier + LEAD_MS_MAX >= *later) {
+            leads_ms = self.measure_leads(cluster, key);
         }
         let (first_ms, last_ms) = (leads_ms[0], leads_ms[leads_ms.len() - 1]);
         let shrinks = last_ms <= LEAD_MS_MAX || last_ms + additions * pause_us / 2_000 <= first_ms;
         progress::check(&mut self.checks.progress, shrinks, || {
             format!("hybrid time stays ahead of the clocks, by {leads_ms:?} ms")
         });
+    }
+
+    /// The lead of hybrid time after each of some additions, in milliseconds.
+    fn measure_leads(&mut self, cluster: &mut SimulatedCluster, key: (u32, u32)) -> Vec<u64> {
+        let (additions, pause_us) = ADDITIONS;
+        let measure = |_| {
+            self.attempt(cluster, 1, key, Action::AddOne);
+            let lead_ms = self.lead_ms;
+            self.run_for(cluster, pause_us);
+            lead_ms
+        };
+        (0..additions).map(measure).collect()
     }
 
     /// A client that was idle while another one wrote a key learns the outcome of its change, although the first node that

@@ -30,3 +30,9 @@ fn changes_of_register_tables_form_one_line() {
     assert!(outcomes["unknown"] > seeds / 4, "{outcomes:?}");
     assert!(checks > 100 * seeds, "only {checks} checks");
 }
+
+#[test]
+fn repair_of_a_reserved_key_may_put_hybrid_time_ahead_once() {
+    let report = run(&plan::draw(60_011_804, Profile::Wide), false);
+    assert_eq!(report.violation, None, "{report}");
+}
