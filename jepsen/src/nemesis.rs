@@ -286,6 +286,7 @@ async fn begin(
         Fault::Restore => restore(cluster, client, state).await?,
         Fault::Corrupt => {
             cluster.nodes[state.victim].kill().await;
+            cluster.nodes[state.victim].was_damaged = true;
             let what = disk::damage(&cluster.nodes[state.victim].data(), random)?;
             cluster.start(state.victim)?;
             format!("{}: {what}", names(&[state.victim]))

@@ -47,6 +47,8 @@ pub(crate) struct Node {
     plant: Option<String>,
     process: Option<Child>,
     is_paused: bool,
+    /// Whether a nemesis has damaged files. A later snapshot may have links to those that nothing has read since.
+    pub(crate) was_damaged: bool,
 }
 
 impl Node {
@@ -70,6 +72,7 @@ impl Node {
             plant,
             process: None,
             is_paused: false,
+            was_damaged: false,
         }
     }
 

@@ -51,7 +51,10 @@ pub(super) async fn last_copy(
             cluster.nodes[loses].wipe()?;
             "has lost its disk".to_owned()
         }
-        Loss::Damaged => disk::damage_everywhere(&cluster.nodes[loses].data(), random)?,
+        Loss::Damaged => {
+            cluster.nodes[loses].was_damaged = true;
+            disk::damage_everywhere(&cluster.nodes[loses].data(), random)?
+        }
     };
     cluster.start(loses)?;
     cluster.start(misses)?;
