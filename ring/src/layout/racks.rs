@@ -36,10 +36,14 @@ impl ClusterRecord {
 
     fn rack_counts_in(&self, datacenter: Option<&str>) -> Vec<RackCount> {
         let is_near = |member: &&Member| datacenter.is_none_or(|it| member.zone.datacenter == it);
-        // Members that have no seat may be about to leave.
         let owning: BTreeSet<u16> = self.owners.iter().flatten().copied().collect();
-
-        let members = (0..=u16::MAX).zip(&self.members).filter(|(at, _)| owning.contains(at));
+        // A member that stays counts also without a seat. A plan may have taken it out of all rows, so that the next plan can
+        // give it earlier seats.
+        let is_in_transit = |node: NodeId| {
+            self.layout.as_ref().is_some_and(|it| it.is_leaving(node) || it.joining.contains(&node))
+        };
+        let members = (0..=u16::MAX).zip(&self.members);
+        let members = members.filter(|(at, it)| owning.contains(at) || !is_in_transit(it.id));
         let members: Vec<&Member> = members.map(|(_, member)| member).filter(is_near).collect();
         let racks = Racks::of(members.iter().copied());
 

@@ -46,3 +46,9 @@ fn what_a_former_owner_copies_for_a_return_that_is_soon_cancelled_is_deleted() {
     assert_eq!(report.violation, None, "{report}");
     assert!(report.tally.commands["cancel"] > 0, "the seed has another run: {report}");
 }
+
+#[test]
+fn plans_go_on_until_a_rack_without_seats_has_got_them() {
+    let report = run(&plan::draw(60_012_948, Profile::Wide), false);
+    assert_eq!(report.violation, None, "{report}");
+}

@@ -170,3 +170,11 @@ fn a_majority_in_one_rack_is_counted_also_if_it_cannot_be_avoided() {
     let record = seated(&[1, 1, 2], &[1, 2, 3], &[1, 2, 3]);
     assert_eq!(record.rack_counts(), [count(2, 4, 4), count(3, 0, 4)]);
 }
+
+#[test]
+fn a_rack_that_a_plan_has_left_without_seats_still_counts_as_missing() {
+    let between = balanced(&seated(&[1, 1, 1, 2], &[1, 2, 4], &[2, 3]));
+    assert!(between.owners.iter().flatten().all(|owner| *owner != 3));
+    assert_eq!(uneven(&between), [4, 4]);
+    assert_eq!(uneven(&balanced(&between)), [0, 0]);
+}
