@@ -1,13 +1,15 @@
 //! Replays flushes and compactions on file lists without files, and measures the choice of a job:
 //! `cargo run --release -p quoit-storage-files --example compaction_model -- GIB...`.
 //!
-//! For each size of the data, random overwrites of three times this size are flushed in memtables of 128 MiB.
+//! For each size of the data, random overwrites of three times this size are flushed in memtables of 128 MiB. The jobs that are
+//! due run after every eight flushes. The time grows with the square of the size: 400 GiB take some seconds.
 
 use std::time::{Duration, Instant};
 
 use quoit_storage::compaction::model::Model;
 
 const FLUSH_BYTES: u64 = 128 << 20;
+const FLUSHES_PER_ROUND: u64 = 8;
 
 fn main() {
     for argument in std::env::args().skip(1) {
@@ -15,17 +17,17 @@ fn main() {
         let (data_bytes, flushes) = (gib << 30, 3 * (gib << 30) / FLUSH_BYTES);
         let mut model = Model::new(data_bytes, FLUSH_BYTES);
         let (mut choices, mut file_bytes_max) = (Vec::<Duration>::new(), 0);
-        for flush in 0..flushes {
-            model.flush();
+        for round in 0..flushes / FLUSHES_PER_ROUND {
+            (0..FLUSHES_PER_ROUND).for_each(|_| model.flush());
+            if round % 8 == 0 {
+                file_bytes_max = file_bytes_max.max(model.file_bytes());
+            }
             loop {
                 let began = Instant::now();
                 let job = model.next_job();
                 choices.push(began.elapsed());
                 let Some(job) = job else { break };
                 model.merge(&job);
-            }
-            if flush % 64 == 0 {
-                file_bytes_max = file_bytes_max.max(model.file_bytes());
             }
         }
         choices.sort_unstable();

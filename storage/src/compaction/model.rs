@@ -54,7 +54,10 @@ impl Model {
         let share = 1.0 - (-(self.flush_bytes as f64) / self.data_bytes).exp();
         let pieces = self.write(&(Border::START..Border::END), STEPS, |_| share);
         self.list.add_flush(pieces);
-        self.runs_max = self.runs_max.max(backlog(&self.list, self.limits).runs);
+        // No stack has more runs than the list.
+        if self.list.runs().len() > self.runs_max {
+            self.runs_max = self.runs_max.max(backlog(&self.list, self.limits).runs);
+        }
     }
 
     /// The next job, if no other one runs.
