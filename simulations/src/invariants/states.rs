@@ -5,7 +5,8 @@
 //! 3. Each write that was acknowledged while the feed was active is followed by an event that has it, unless it was replaced.
 //! 4. Once writes have stopped, the last event has what the replicas hold. So an expiry has an event too.
 //!
-//! Limit: if the corrected clock goes back, an expired value is live again, for reads and for events alike.
+//! Limits: if the corrected clock goes back, an expired value is live again, for reads and for events alike. Rule 4 does not hold
+//! for a key that was written only before the feed was active: a replica that had not heard of the feed has set no flag.
 
 use std::collections::BTreeSet;
 

@@ -37,4 +37,9 @@ impl Ledger {
         });
         past.collect()
     }
+
+    /// Whether a write or a deletion of a key has begun after a time.
+    pub(crate) fn is_written_after(&self, table_key: TableKey, time_us: u64) -> bool {
+        self.writes.values().any(|write| write.table_key == table_key && write.began > time_us)
+    }
 }

@@ -58,6 +58,8 @@ struct ObservedFeed {
     lanes: LaneCount,
     /// From when until when the feed was active in the newest record.
     active_us: (u64, u64),
+    /// Whether the feed has had events before it was active, or may have.
+    has_filled: bool,
 }
 
 /// What is planned for the users of feeds and indexes.
@@ -223,12 +225,13 @@ impl World {
 
 impl ObservedFeed {
     fn new(feed: &Feed, lanes: LaneCount) -> Self {
-        Self { feed: feed.clone(), lanes, active_us: (u64::MAX, u64::MAX) }
+        Self { feed: feed.clone(), lanes, active_us: (u64::MAX, u64::MAX), has_filled: false }
     }
 
     fn follow(&mut self, feed: &Feed, now_us: u64) {
         let (from_us, until_us) = &mut self.active_us;
         match feed.phase {
+            Phase::Filling => self.has_filled = true,
             Phase::Active => *from_us = now_us.min(*from_us),
             Phase::Draining | Phase::Ended => *until_us = now_us.min(*until_us),
             _ => {}

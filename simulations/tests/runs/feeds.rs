@@ -26,3 +26,9 @@ fn events_and_entries_agree_with_the_writes() {
     assert!(least.iter().all(|(name, least)| counts.get(name) >= Some(least)), "{counts:?}");
     assert!((32..=38).all(|number| checks[&number] > 0), "{checks:?}");
 }
+
+#[test]
+fn a_write_before_the_feed_is_active_may_lack_its_event_although_an_earlier_one_has_one() {
+    let report = run(&plan::draw(60_019_628, Profile::Wide), false);
+    assert_eq!(report.violation, None, "{report}");
+}

@@ -329,7 +329,9 @@ impl World {
             observed.promises(write)
         })
         .or_else(|| {
-            let last = events.last().filter(|_| observed.feed.last.is_none())?;
+            let is_promised = !observed.has_filled
+                || self.ledger.is_written_after((table, key), observed.active_us.0);
+            let last = events.last().filter(|_| observed.feed.last.is_none() && is_promised)?;
             let sets =
                 self.found(cluster, table, key).into_iter().filter_map(|(_, found)| set_of(&found));
             let set = sets.reduce(|one, other| one.merge(&other, policy))?;
