@@ -1,18 +1,20 @@
 //! The choice of the next compaction: a pure function of the [file list](crate::file_list) and the running jobs.
 //!
-//! Each file of the base has a range of keys, and the runs in this range form a **stack**. Each stack is judged alone:
+//! This module chooses within one family, and `families` among them. Each file of the base has a range of keys, and the runs in this range form a **stack**. Each stack is judged alone:
 //!
 //! 1. **Tiers.** Ages are grouped like the digits of a counter: 8 flushes, then 4 such groups, then 4 of those, and so on. Once
 //!    the last flush of a group is made, its runs are merged into one. So each byte is written once for each tier, as in
 //!    Cassandra's unified strategy. Groups follow from ages and not from sizes, so that all stacks agree on them. Otherwise
 //!    the wide files of the newest runs would be merged in thousands of tiny parts.
 //! 2. **The base.** When the newer runs reach a third of the base, they are merged into it. Only this merge drops removals.
-//! 3. **A reclaim** does the same regardless of sizes, when nothing else is due.
+//! 3. **Masked files.** The same is due when a file of the base no longer counts for a quarter of its keys.
+//! 4. **A reclaim** does the same regardless of sizes, when nothing else is due.
 //!
 //! Newer runs go first, because their merges remove most runs for each byte. A job takes neighbouring stacks along, up to
 //! [`Limits::job_bytes`]. Jobs on different keys or ages may run at the same time.
 
 mod cut;
+mod families;
 pub mod model;
 mod space;
 mod stacks;
@@ -23,9 +25,10 @@ use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 
 pub use self::cut::cut_between;
+pub use self::families::{Backlogs, Chosen, Outlook, choose_among, separation};
 pub use self::space::space_to_finish;
 use self::stacks::{Stack, Stacks};
-use crate::file_list::{BASE, Border, FileList, KeyRange};
+use crate::file_list::{BASE, Border, Family, KeyRange, overlap};
 
 /// Number of runs in a stack from which on writers should slow down.
 pub const RUNS_SLOW: usize = 24;
@@ -43,6 +46,10 @@ const NEIGHBOUR_DIVISOR: f64 = 4.0;
 const WAITING_DIVISOR: f64 = 8.0;
 /// A merge into the base leaves out the newest runs up to the base divided by this. It would only cut holes into their files.
 const NEGLIGIBLE_DIVISOR: f64 = 64.0;
+/// A file of the base is rewritten if it no longer counts for this share of its keys.
+const MASKED_SHARE: f64 = 0.25;
+/// The same during a reclaim.
+const RECLAIMED_MASKED_SHARE: f64 = 0.01;
 /// Number of runs that a job may take, however large their blocks are.
 const JOB_RUNS_MIN: usize = 4;
 /// Maximum number of runs of a job. Each needs a file descriptor.
@@ -59,15 +66,15 @@ pub struct Limits {
     pub memory_bytes: u64,
 }
 
-/// What the choice depends on, besides the list.
+/// What the choice depends on, besides the family.
 #[derive(Debug, Clone, Copy)]
 pub struct Situation<'a> {
     /// The sizes.
     pub limits: Limits,
-    /// The jobs that have begun, and are not in the list yet.
+    /// The jobs that have begun, and are not in the family yet.
     pub running: &'a [Job],
-    /// The runs up to this age are to be merged into the base in any case; [`BASE`] if none are.
-    pub reclaimed_age: u64,
+    /// During a reclaim: the runs up to this age are to be merged into the base in any case.
+    pub reclaimed_age: Option<u64>,
     /// The disk is nearly full. Merges into the base then go first, because they free most.
     pub is_short_of_space: bool,
 }
@@ -103,20 +110,27 @@ struct Due {
 }
 
 impl Job {
-    /// Whether nothing is older than the job's input, so that its result needs no removals.
-    pub fn drops_removals(&self) -> bool {
-        *self.ages.start() == BASE
+    /// Whether nothing is older than the job's input in this family, so that its result needs no removals.
+    pub fn drops_removals(&self, family: &Family) -> bool {
+        *self.ages.start() == BASE && self.range.end <= family.shared_from
+    }
+
+    /// Whether two jobs of one family have inputs in common.
+    fn meets(&self, other: &Self) -> bool {
+        self.ages.start() <= other.ages.end()
+            && other.ages.start() <= self.ages.end()
+            && overlap(&self.range, &other.range).is_some()
     }
 }
 
 /// Chooses the next job; `None` if none is due beside the running ones.
-pub fn choose(list: &FileList, situation: &Situation<'_>) -> Option<Job> {
-    let (mut stacks, mut best) = (Stacks::all(list), None::<(_, &Border, Due)>);
+pub fn choose(family: &Family, situation: &Situation<'_>) -> Option<Job> {
+    let (mut stacks, mut best) = (Stacks::all(family), None::<(_, &Border, Due)>);
     while let Some(stack) = stacks.next() {
-        for_each_due(stack, list.newest_age(), situation, |due| {
+        for_each_due(stack, family.newest_age(), situation, |due| {
             let ages = &due.ages;
             let is_base = *ages.start() == BASE;
-            // The least goes first. Of equals, the first in the order of keys does, so that the inputs leave the list soon.
+            // The least goes first. Of equals, the first in the order of keys does, so that the inputs leave the family soon.
             let rank = (
                 !(is_base && situation.is_short_of_space),
                 Reverse(*ages.start()),
@@ -131,20 +145,20 @@ pub fn choose(list: &FileList, situation: &Situation<'_>) -> Option<Job> {
             }
         });
     }
-    best.map(|(_, from, due)| job_from(list, from, due, situation))
+    best.map(|(_, from, due)| job_from(family, from, due, situation))
 }
 
 /// Measures how far compactions are behind. Running jobs and reclaims do not count.
-pub fn backlog(list: &FileList, limits: Limits) -> Backlog {
+pub fn backlog(family: &Family, limits: Limits) -> Backlog {
     let situation =
-        Situation { limits, running: &[], reclaimed_age: BASE, is_short_of_space: false };
-    let (mut stacks, mut runs, mut bytes) = (Stacks::all(list), 0, 0.0);
+        Situation { limits, running: &[], reclaimed_age: None, is_short_of_space: false };
+    let (mut stacks, mut runs, mut bytes) = (Stacks::all(family), 0, 0.0);
     let (mut base_bytes, mut all_bytes) = (0.0, 0.0);
     while let Some(stack) = stacks.next() {
         base_bytes += stack.base_bytes();
         all_bytes += stack.bytes_in(&(BASE..=u64::MAX));
         let mut greatest = 0.0_f64;
-        for_each_due(stack, list.newest_age(), &situation, |due| {
+        for_each_due(stack, family.newest_age(), &situation, |due| {
             greatest = greatest.max(stack.bytes_in(&due.ages)).max(1.0);
         });
         (runs, bytes) = (runs.max(stack.layers.len()), bytes + greatest);
@@ -158,6 +172,12 @@ pub fn backlog(list: &FileList, limits: Limits) -> Backlog {
     Backlog { runs, bytes: bytes as u64, lag }
 }
 
+/// Whether a reclaim of the runs up to this age has work left.
+pub fn has_reclaimable(family: &Family, age: u64) -> bool {
+    let mut stacks = Stacks::all(family);
+    std::iter::from_fn(|| stacks.next().map(|stack| stack.is_reclaimed(age))).any(|it| it)
+}
+
 /// Calls `offer` for the merges that are due in a stack.
 fn for_each_due(
     stack: &Stack<'_>,
@@ -167,7 +187,7 @@ fn for_each_due(
 ) {
     let (base_bytes, newer) = (stack.base_bytes(), stack.newer());
     let is_base_due = stack.outweighs_base(BASE_DIVISOR, situation.limits);
-    let (reclaimed_age, mut has_work) = (situation.reclaimed_age, is_base_due);
+    let (reclaimed_age, mut has_work) = (situation.reclaimed_age.unwrap_or(BASE), is_base_due);
     for pair in newer.windows(2) {
         let (first, last) = group_of(pair[0].age, pair[1].age).into_inner();
         // Later runs must not get an age that is being reclaimed, or the reclaim would do their stacks again.
@@ -184,7 +204,8 @@ fn for_each_due(
             offer(Due { ages, is_reclaim: false });
         }
     }
-    if newer.first().is_some_and(|layer| layer.age <= reclaimed_age) {
+    let is_base_due = is_base_due || stack.masked_share >= MASKED_SHARE;
+    if situation.reclaimed_age.is_some_and(|age| stack.is_reclaimed(age)) {
         let last = stack.last_notable_age().max(reclaimed_age);
         offer(Due { ages: BASE..=last, is_reclaim: !is_base_due });
     } else if is_base_due {
@@ -210,12 +231,12 @@ fn group_of(one: u64, other: u64) -> RangeInclusive<u64> {
 
 /// The job that begins with the stack at a border, and takes as many of the next stacks along as is useful.
 fn job_from(
-    list: &FileList,
+    family: &Family,
     from: &Border,
     Due { ages, is_reclaim }: Due,
     situation: &Situation<'_>,
 ) -> Job {
-    let (mut stacks, limits) = (Stacks::from(list, from), situation.limits);
+    let (mut stacks, limits) = (Stacks::from(family, from), situation.limits);
     let first = stacks.next().expect("a merge is due in this stack");
     let ages = first.ages_that_fit(ages, limits.memory_bytes);
     let is_base = *ages.start() == BASE;
@@ -224,10 +245,13 @@ fn job_from(
     let mut bytes = first.bytes_in(&ages);
     let mut ends = vec![(first.range.end, bytes)];
     while let Some(stack) = stacks.next() {
-        let is_reclaimed = |age: u64| age <= situation.reclaimed_age;
+        let is_reclaimed = |age: u64| Some(age) <= situation.reclaimed_age;
         let is_useful = match (is_base, is_reclaim) {
-            (true, true) => stack.newer().first().is_some_and(|layer| is_reclaimed(layer.age)),
-            (true, false) => stack.outweighs_base(NEIGHBOUR_DIVISOR, limits),
+            (true, true) => situation.reclaimed_age.is_some_and(|age| stack.is_reclaimed(age)),
+            (true, false) => {
+                stack.outweighs_base(NEIGHBOUR_DIVISOR, limits)
+                    || stack.masked_share >= MASKED_SHARE
+            }
             // A stack without these ages is passed, so that the result is not cut into small files.
             (false, _) => {
                 stack.first_unmerged(&ages).is_some()

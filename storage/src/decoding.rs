@@ -7,10 +7,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use quoit_ring::ConflictPolicy;
 
 use crate::codec;
-use crate::compaction::{Limits, Situation, choose};
+use crate::compaction::{Backlogs, Limits, Outlook, choose_among, separation};
 use crate::disk::Disk;
 use crate::engine::Sequence;
-use crate::file_list::FileList;
+use crate::file_list::{FamilyId, FileList};
 use crate::layout::{StoredKey, rows_prefix};
 use crate::log::{Log, LogError, LogOptions, RecoveredEntry};
 use crate::small_file::{self, SmallFile, SmallFileError};
@@ -89,13 +89,17 @@ pub fn file_lists(bytes: &[u8]) {
     let Ok(mut list) = FileList::decode(&sealed) else { return };
     assert_eq!(list.encode(), sealed, "the encoding is canonical");
     let limits = Limits { job_bytes: 1_000, slack_bytes: 0, memory_bytes: 10_000 };
-    let reclaimed_age = list.newest_age();
-    let situation = Situation { limits, running: &[], reclaimed_age, is_short_of_space: false };
-    if let Some(job) = choose(&list, &situation) {
+    let reclaim = Some((FamilyId::Shared, list.shared().newest_age()));
+    let outlook = Outlook { job_bytes: 1_000, running: &[], reclaim, is_short_of_space: false };
+    let separation = separation(&list, &outlook).unwrap_or_default();
+    assert!(separation.values().all(|job| job.range.start < job.range.end), "it moves some keys");
+    for (id, job) in choose_among(&list, &Backlogs::of(&list, limits), &outlook).unwrap_or_default()
+    {
         let before = list.clone();
-        list.add_merge(&job.range, job.ages, Vec::new());
+        let family = list.family_mut(id).expect("the job is of a family");
+        family.add_merge(&job.range, job.ages, Vec::new());
         assert_ne!(list, before, "a job has inputs");
-        assert_eq!(FileList::decode(&list.encode()), Ok(list));
+        assert_eq!(FileList::decode(&list.encode()).as_ref(), Ok(&list));
     }
 }
 

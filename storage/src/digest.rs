@@ -26,10 +26,14 @@
 //! If a claim were missing nevertheless, the dot would be stored as a pair. The replicas would then differ in their
 //! pairs, and the next exchange would merge them.
 //!
+//! **Large tables have leaves of their own** (see `separate`). The leaf that replicas compare is the XOR of all parts.
+//!
 //! **Marks are part of the digests.** A key that is marked as incomplete (see [`crate::stored`]) has an additional
 //! hash, so its replica differs from the others until the key is rebuilt.
 
 mod checkpoint;
+mod leaves;
+mod separate;
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -38,6 +42,10 @@ use std::ops::Range;
 use quoit_ring::{HybridTime, Placement, TableId, Token, VnodeCount, VnodeIndex};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use self::leaves::Leaves;
+use self::separate::Separate;
+pub use self::separate::{Count, LeafCount};
+use crate::file_list::FamilyId;
 use crate::layout::StoredKey;
 use crate::version::{BUCKET_MS_BITS, Content, Dot, SiblingSet, Version};
 
@@ -71,6 +79,19 @@ pub struct Delta {
 }
 
 impl Delta {
+    /// Sorts the changes of the buckets, and merges those with the same end.
+    fn merge_buckets(&mut self) {
+        self.buckets.sort_by_key(|change| change.end);
+        self.buckets.dedup_by(|next, kept| {
+            let is_same = next.end == kept.end;
+            if is_same {
+                kept.digest ^= next.digest;
+                kept.pairs += next.pairs;
+            }
+            is_same
+        });
+    }
+
     /// The change that undoes this one.
     pub(crate) fn inverse(&self) -> Self {
         let inverse = |it: &BucketDelta| BucketDelta { pairs: it.pairs.saturating_neg(), ..*it };
@@ -95,14 +116,6 @@ pub struct BucketDelta {
     pub pairs: i32,
 }
 
-/// Pairs of one leaf that may be garbage-collected from the same time on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Bucket {
-    end: HybridTime,
-    digest: u64,
-    pairs: u32,
-}
-
 /// Number and size of one table's keys on this replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TableFigures {
@@ -114,20 +127,21 @@ pub struct TableFigures {
     pub bytes: u64,
 }
 
-/// The leaves of one placement.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Leaves {
-    /// For each leaf the XOR of the pairs that garbage collection never removes.
-    permanent: Vec<u64>,
-    /// The buckets by leaf, ascending by their ends. Leaves without buckets have no entry.
-    buckets: BTreeMap<u16, Vec<Bucket>>,
+impl TableFigures {
+    fn apply(&mut self, delta: &Delta) {
+        self.live = self.live.saturating_add_signed(i64::from(delta.live));
+        self.tombstones = self.tombstones.saturating_add_signed(i64::from(delta.tombstones));
+        self.bytes = self.bytes.saturating_add_signed(delta.bytes);
+    }
 }
 
 /// The digests and the figures of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Digests {
-    /// The leaves by placement.
-    leaves: BTreeMap<Placement, Leaves>,
+    /// The parts of the leaves of each placement.
+    leaves: BTreeMap<(Placement, FamilyId), Leaves>,
+    /// The tables that have leaves of their own, or are getting them.
+    separate: BTreeMap<TableId, Separate>,
     bucket_count: usize,
     /// The ends of all buckets are multiples of two to the power of this number.
     grid_bits: u32,
@@ -190,15 +204,7 @@ pub fn delta(key: &StoredKey, before: &SiblingSet, after: &SiblingSet) -> Delta 
             Some(end) => delta.buckets.push(BucketDelta { end, digest, pairs }),
         }
     }
-    delta.buckets.sort_by_key(|change| change.end);
-    delta.buckets.dedup_by(|next, kept| {
-        let is_same = next.end == kept.end;
-        if is_same {
-            kept.digest ^= next.digest;
-            kept.pairs += next.pairs;
-        }
-        is_same
-    });
+    delta.merge_buckets();
     delta
 }
 
@@ -218,94 +224,51 @@ pub fn leaves_of(vnodes: VnodeCount, vnode: VnodeIndex) -> Range<usize> {
     first..first + LEAVES / vnodes.get() as usize
 }
 
-impl Leaves {
-    fn new() -> Self {
-        Self { permanent: vec![0; LEAVES], buckets: BTreeMap::new() }
-    }
-
-    /// Changes a bucket. Returns the change of the number of buckets.
-    fn change(&mut self, leaf: u16, change: BucketDelta) -> isize {
-        let BucketDelta { end, digest, pairs } = change;
-        let buckets = self.buckets.entry(leaf).or_default();
-        let before = buckets.len();
-        match buckets.binary_search_by_key(&end, |bucket| bucket.end) {
-            Ok(at) => {
-                let bucket = &mut buckets[at];
-                bucket.digest ^= digest;
-                bucket.pairs = bucket.pairs.saturating_add_signed(pairs);
-                // After damage a bucket may have hashes without pairs or pairs without hashes: keep it until the next
-                // recount.
-                if bucket.pairs == 0 && bucket.digest == 0 {
-                    buckets.remove(at);
-                }
-            }
-            Err(at) => {
-                let pairs = 0u32.saturating_add_signed(pairs);
-                buckets.insert(at, Bucket { end, digest, pairs });
-            }
-        }
-        let more = buckets.len().cast_signed() - before.cast_signed();
-        if buckets.is_empty() {
-            self.buckets.remove(&leaf);
-        }
-        more
-    }
-
-    /// The buckets of a range of leaves.
-    fn buckets_in(&self, range: Range<usize>) -> impl Iterator<Item = (usize, &Vec<Bucket>)> {
-        let from = self.buckets.range(index_of(range.start)..);
-        from.map(|(leaf, buckets)| (usize::from(*leaf), buckets))
-            .take_while(move |(leaf, _)| *leaf < range.end)
-    }
-
-    /// The digest of a leaf under a floor.
-    fn effective(&self, leaf: u16, floor: HybridTime) -> u64 {
-        let buckets = self.buckets.get(&leaf).map_or(&[][..], Vec::as_slice);
-        let above = &buckets[buckets.partition_point(|bucket| bucket.end <= floor)..];
-        above
-            .iter()
-            .fold(self.permanent[usize::from(leaf)], |digest, bucket| digest ^ bucket.digest)
-    }
-}
-
 impl Default for Digests {
     /// The digests of an empty store.
     fn default() -> Self {
-        let (leaves, tables) = (BTreeMap::new(), BTreeMap::new());
-        Self { leaves, bucket_count: 0, grid_bits: GRID_BITS_MIN, tables }
+        let (leaves, separate, tables) = Default::default();
+        Self { leaves, separate, bucket_count: 0, grid_bits: GRID_BITS_MIN, tables }
     }
 }
 
 impl Digests {
     /// Applies the change of one key. `placement` is the placement of its table.
     pub fn apply(&mut self, key: &StoredKey, placement: Placement, delta: &Delta) {
-        let index = index_of(leaf_of(key.token()));
-        let leaves = self.leaves.entry(placement).or_insert_with(Leaves::new);
-        leaves.permanent[usize::from(index)] ^= delta.permanent;
+        let (leaf, part) = (leaf_of(key.token()), self.part_of(key));
+        self.change_leaf((placement, part), leaf, delta);
+        self.tables.entry(key.table()).or_default().apply(delta);
+        self.bound_buckets();
+    }
+
+    /// Changes a leaf of one part, and that part's figures if it keeps any.
+    fn change_leaf(&mut self, part: (Placement, FamilyId), leaf: usize, delta: &Delta) {
+        let leaves = self.leaves.entry(part).or_insert_with(Leaves::new);
+        leaves.permanent[leaf] ^= delta.permanent;
         for change in &delta.buckets {
             // The delta has the end that follows from the pair alone. Rounding it here finds the bucket of a removed
             // pair also after the grid has become coarser.
             let end = on_grid(change.end, self.grid_bits);
-            let more = leaves.change(index, BucketDelta { end, ..*change });
+            let more = leaves.change(index_of(leaf), BucketDelta { end, ..*change });
             self.bucket_count = self.bucket_count.saturating_add_signed(more);
         }
-        let figures = self.tables.entry(key.table()).or_default();
-        figures.live = figures.live.saturating_add_signed(i64::from(delta.live));
-        figures.tombstones = figures.tombstones.saturating_add_signed(i64::from(delta.tombstones));
-        figures.bytes = figures.bytes.saturating_add_signed(delta.bytes);
-        self.bound_buckets();
+        if let FamilyId::Table(table) = part.1
+            && let Some(separate) = self.separate.get_mut(&table)
+        {
+            separate.figures_at(leaf).apply(delta);
+        }
     }
 
-    /// Loads leaves into the processor's cache, so that [`Digests::apply`] need not wait for each in turn. Each token
+    /// Loads leaves into the processor's cache, so that [`Digests::apply`] need not wait for each in turn. Each key
     /// comes with the placement of its table.
-    pub(crate) fn prefetch(&self, tokens: impl Iterator<Item = (Token, Placement)>) {
-        let digests = tokens.filter_map(|(token, placement)| {
-            Some(self.leaves.get(&placement)?.permanent[leaf_of(token)])
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = (&'a StoredKey, Placement)>) {
+        let digests = keys.filter_map(|(key, placement)| {
+            Some(self.leaves.get(&(placement, self.part_of(key)))?.permanent[leaf_of(key.token())])
         });
         black_box(digests.fold(0, |all, digest| all ^ digest));
     }
 
-    /// Merges buckets while there are too many of them, by rounding up their ends.
+    /// Merges buckets while there are too many of them: those of several tables, and then by rounding up their ends.
     fn bound_buckets(&mut self) {
         // The grid can become finer only without buckets. Otherwise the removal of a pair would miss the bucket that
         // has it.
@@ -313,67 +276,50 @@ impl Digests {
             self.grid_bits = GRID_BITS_MIN;
         }
         while self.bucket_count > BUCKETS_MAX && self.grid_bits < GRID_BITS_MAX {
-            self.grid_bits += 1;
-            self.bucket_count = 0;
-            for buckets in self.leaves.values_mut().flat_map(|leaves| leaves.buckets.values_mut()) {
-                // Rounding up keeps the order, so buckets with the same end are neighbours. It only delays garbage
-                // collection.
-                buckets.iter_mut().for_each(|it| it.end = on_grid(it.end, self.grid_bits));
-                buckets.dedup_by(|next, kept| {
-                    let is_same = next.end == kept.end;
-                    if is_same {
-                        kept.digest ^= next.digest;
-                        kept.pairs = kept.pairs.saturating_add(next.pairs);
-                    }
-                    is_same
-                });
-                self.bucket_count += buckets.len();
+            if !self.share_buckets() {
+                self.grid_bits += 1;
+                let parts = self.leaves.values_mut();
+                self.bucket_count = parts.map(|leaves| leaves.coarsen(self.grid_bits)).sum();
             }
         }
     }
 
-    /// Replaces a leaf by that of other digests, for every placement.
-    pub fn replace_leaf(&mut self, leaf: usize, other: &Self) {
-        let index = index_of(leaf);
-        // The placements of both sides: if the other digests lack a placement, its leaf here must become empty.
-        let known = other.placements().chain(self.placements());
-        for placement in known.collect::<std::collections::BTreeSet<_>>() {
-            let theirs = other.leaves.get(&placement);
-            let own = self.leaves.entry(placement).or_insert_with(Leaves::new);
-            own.permanent[usize::from(index)] =
-                theirs.map_or(0, |it| it.permanent[usize::from(index)]);
-            let before = own.buckets.remove(&index).map_or(0, |buckets| buckets.len());
-            self.bucket_count -= before;
-            for bucket in theirs.and_then(|it| it.buckets.get(&index)).into_iter().flatten() {
-                let Bucket { end, digest, pairs } = *bucket;
-                let end = on_grid(end, self.grid_bits);
-                let pairs = i32::try_from(pairs).unwrap_or(i32::MAX);
-                let more = own.change(index, BucketDelta { end, digest, pairs });
-                self.bucket_count = self.bucket_count.saturating_add_signed(more);
-            }
+    /// Replaces a range of leaves by that of other digests, which began as [`Digests::emptied`] of these.
+    pub fn replace_leaves(&mut self, range: Range<usize>, other: &Self) {
+        self.follow_sharing(other);
+        for leaves in self.leaves.values_mut() {
+            self.bucket_count -= leaves.clear(range.clone());
+        }
+        for (part, theirs) in &other.leaves {
+            let own = self.leaves.entry(*part).or_insert_with(Leaves::new);
+            let more = own.add(theirs, range.clone(), self.grid_bits);
+            self.bucket_count = self.bucket_count.saturating_add_signed(more);
         }
         self.bound_buckets();
     }
 
     /// The placements that have leaves, ascending.
     pub fn placements(&self) -> impl Iterator<Item = Placement> {
-        self.leaves.keys().copied()
+        let mut placements: Vec<_> = self.leaves.keys().map(|(placement, _)| *placement).collect();
+        placements.dedup();
+        placements.into_iter()
     }
 
     /// A leaf under a floor, without the pairs that may be garbage-collected.
     pub fn leaf(&self, placement: Placement, leaf: usize, floor: HybridTime) -> u64 {
-        let leaves = self.leaves.get(&placement);
-        leaves.map_or(0, |leaves| leaves.effective(index_of(leaf), floor))
+        self.leaves(placement, leaf..leaf + 1, floor)[0]
     }
 
     /// The leaves of a virtual node under a floor.
     pub fn leaves(&self, placement: Placement, range: Range<usize>, floor: HybridTime) -> Vec<u64> {
-        let Some(leaves) = self.leaves.get(&placement) else { return vec![0; range.len()] };
-        let first = range.start;
-        let mut effective = leaves.permanent[range.clone()].to_vec();
-        for (leaf, buckets) in leaves.buckets_in(range) {
-            let above = &buckets[buckets.partition_point(|bucket| bucket.end <= floor)..];
-            above.iter().for_each(|bucket| effective[leaf - first] ^= bucket.digest);
+        let mut effective = vec![0; range.len()];
+        for (_, part) in self.leaves.iter().filter(|((of, _), _)| *of == placement) {
+            let permanent = &part.permanent[range.clone()];
+            effective.iter_mut().zip(permanent).for_each(|(all, one)| *all ^= one);
+            for (leaf, buckets) in part.buckets_in(range.clone()) {
+                let above = &buckets[buckets.partition_point(|bucket| bucket.end <= floor)..];
+                above.iter().for_each(|bucket| effective[leaf - range.start] ^= bucket.digest);
+            }
         }
         effective
     }
@@ -407,6 +353,12 @@ impl Digests {
     /// The figures of each table.
     pub fn tables(&self) -> &BTreeMap<TableId, TableFigures> {
         &self.tables
+    }
+
+    /// Removes the figures of tables that hold nothing, and for which `is_gone` is true.
+    pub(crate) fn forget_tables(&mut self, is_gone: impl Fn(TableId) -> bool) {
+        self.tables
+            .retain(|table, figures| *figures != TableFigures::default() || !is_gone(*table));
     }
 }
 

@@ -3,10 +3,18 @@
 //! Everything that is inserted is durable in the commit log already, so an engine needs no log of its own. After a
 //! crash it has at least everything up to the flushed sequence ([`Engine::persisted_sequence`]), and the later
 //! records of the log are inserted again. An insert may be repeated.
+//!
+//! Small tables share their files. A **separate** table has files of its own, so its scans read no other table, and a
+//! [`Mask`] removes its entries without reading them.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quoit_ring::TableId;
+
+use crate::file_list::KeyRange;
+use crate::layout::table_of;
 
 /// The number of a record in the commit log, from 1; 0 is before the first record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -30,6 +38,44 @@ pub struct Change {
     pub key: Bytes,
     /// The new value; `None` removes the key.
     pub value: Option<Bytes>,
+}
+
+/// The entries that a scan needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope<'a> {
+    /// All entries.
+    All,
+    /// The entries of these tables, which ascend. The scan may visit other entries too, also outdated ones.
+    Tables(&'a [TableId]),
+}
+
+impl Scope<'_> {
+    /// Whether the scan needs the entry with this key.
+    pub fn has(self, key: &[u8]) -> bool {
+        match self {
+            Self::All => true,
+            Self::Tables(ids) => table_of(key).is_some_and(|id| ids.binary_search(&id).is_ok()),
+        }
+    }
+}
+
+/// The removal of everything that a separate table has in some ranges of keys. Later inserts stay.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mask {
+    /// The table.
+    pub table: TableId,
+    /// Ascending, without overlaps.
+    pub ranges: Vec<KeyRange>,
+}
+
+impl Mask {
+    /// Whether the mask removes the entry with this key.
+    pub fn covers(&self, key: &[u8]) -> bool {
+        table_of(key) == Some(self.table) && {
+            let at = self.ranges.partition_point(|range| !range.end.is_after(key));
+            self.ranges.get(at).is_some_and(|range| !range.start.is_after(key))
+        }
+    }
 }
 
 /// The order in which a scan visits the keys of its range. The range itself is the same in both directions.
@@ -67,8 +113,11 @@ impl Direction {
     }
 }
 
+/// Gets each entry of a scan, and returns whether the scan goes on.
+pub type Visit<'a> = dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool + 'a;
+
 /// Sorted tables. Readers and the single writer share one by reference; every method may be called
-/// from any thread, but `insert` from one at a time.
+/// from any thread, but `insert`, `mask` and `rotate` from one at a time.
 pub trait Engine: Send + Sync {
     /// The value of a key; `None` if it is absent.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
@@ -86,24 +135,40 @@ pub trait Engine: Send + Sync {
     /// error, and the scan ends.
     fn scan_in(
         &self,
+        scope: Scope<'_>,
         direction: Direction,
         from: &[u8],
         to: Option<&[u8]>,
-        visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
+        visit: &mut Visit<'_>,
     );
 
-    /// [`Engine::scan_in`], ascending.
-    fn scan(
-        &self,
-        from: &[u8],
-        to: Option<&[u8]>,
-        visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
-    ) {
-        self.scan_in(Direction::Ascending, from, to, visit);
+    /// [`Engine::scan_in`], ascending, for all entries.
+    fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: &mut Visit<'_>) {
+        self.scan_in(Scope::All, Direction::Ascending, from, to, visit);
     }
 
     /// Inserts changes atomically: a reader sees all of them or none. The log has them up to `sequence`.
     fn insert(&self, changes: Vec<Change>, sequence: Sequence) -> Result<(), EngineError>;
+
+    /// Names the tables that should be separate. Flushes and compactions then bring that about. Another table shares its files
+    /// again once it has none. Do not call this during a replay: a mask in the log needs its table to be as it was.
+    fn want_separate(&self, tables: BTreeSet<TableId>);
+
+    /// Whether all entries of a table are durably apart from those of other tables.
+    fn is_separate(&self, table: TableId) -> bool;
+
+    /// Applies masks atomically, and never waits for the disk. Ignores those of tables that are not separate. The log has them
+    /// **durably** at `sequence`, or between the last insert and `sequence`.
+    ///
+    /// The next flush makes them durable first, and so frees their space even if no memtable can be written. After a crash the
+    /// files may therefore lack entries that a record after the persisted sequence has masked.
+    fn mask(&self, masks: Vec<Mask>, sequence: Sequence);
+
+    /// The greatest sequence of a mask, also from before a crash if the files have that mask.
+    fn masked_sequence(&self) -> Sequence;
+
+    /// Whether a mask waits for the next flush.
+    fn has_unsaved_masks(&self) -> bool;
 
     /// Size of the memtable that inserts go to, without the closed ones.
     fn memory_bytes(&self) -> u64;

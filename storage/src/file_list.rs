@@ -1,179 +1,138 @@
 //! The file list: which table files there are, for which keys each of them counts, and which of them are newer.
 //!
-//! A **run** has the files of one **age**. Each flush adds a run with the next age. A file counts only for the keys of its
-//! **pieces**, and the pieces of a run do not overlap. The newest run that has a key decides about it.
+//! Each file belongs to one [`Family`]. A large table has a family of its own. All other tables, and the data for other nodes,
+//! are in the **shared** family. So a flush writes few files, however many tables there are.
 //!
-//! A merge replaces all pieces in a range of keys and of ages by new files. Its inputs lose this range and keep their other
-//! keys. So a merge may choose any range, however wide its inputs are. A file leaves the list with its last piece.
+//! A table begins in the shared family. From the moment at which it gets its own, flushes write there, and reads look into
+//! both. Compactions then move its older entries, in the order of their keys ([`Family::shared_from`]). Afterwards the table
+//! is **separate**.
 
 mod border;
 mod encoding;
+mod family;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-pub use self::border::{Border, KeyRange, overlap};
-pub use self::encoding::ListError;
-use crate::engine::Sequence;
+use quoit_ring::TableId;
 
-/// The age of the **base**: the run that is older than all others, and so needs no removals.
-pub const BASE: u64 = 0;
+pub use self::border::{Border, KeyRange, RING, overlap};
+pub use self::encoding::ListError;
+pub use self::family::{BASE, Family, ListedFile, Piece, Run, outside};
+use crate::engine::{Mask, Scope, Sequence};
+use crate::layout::table_of;
 
 /// The table files of one moment. Cheap to clone.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileList {
     /// Rises with each list that is saved.
     pub generation: u64,
     /// The files contain the commit log up to this sequence.
     pub sequence: Sequence,
-    /// The age of the last flush. No run is newer.
-    newest_age: u64,
-    /// Ascending by age. None is empty.
-    runs: Vec<Arc<Run>>,
+    /// The sequence of the last mask. It may be later than `sequence`.
+    pub masked: Sequence,
+    /// Always has the shared family.
+    families: BTreeMap<FamilyId, Family>,
 }
 
-/// The files of one age.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Run {
-    /// A greater age is newer.
-    pub age: u64,
-    /// Ascending, without overlaps.
-    pub pieces: Vec<Piece>,
+/// The name of a family.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FamilyId {
+    /// The family of everything that has no other.
+    Shared,
+    /// The family of one table.
+    Table(TableId),
 }
 
-/// A range of keys for which a file counts. Reads and merges skip the file's other keys.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Piece {
-    /// Several pieces of a run may have the same file.
-    pub file: Arc<ListedFile>,
-    /// May reach beyond the first and the last key of the file.
-    pub range: KeyRange,
-}
-
-/// What the list knows about a file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ListedFile {
-    /// The name of the file.
-    pub number: u64,
-    /// The xxh3-128 of the whole file.
-    pub checksum: u128,
-    /// The length of the file.
-    pub bytes: u64,
-    /// The mean size of a block. A merge holds one block of each run in memory.
-    pub block_bytes: u64,
-    /// The border before the file's least key.
-    pub first: Border,
-    /// The border before the file's greatest key.
-    pub last: Border,
+impl Default for FileList {
+    fn default() -> Self {
+        Self::of_shared(Family::default())
+    }
 }
 
 impl FileList {
-    /// A list of existing runs, which come oldest first. The oldest one becomes the base, although it may have removals.
-    pub fn of_runs(runs: Vec<Vec<Piece>>) -> Self {
-        let runs: Vec<_> =
-            (BASE..).zip(runs).map(|(age, pieces)| Arc::new(Run { age, pieces })).collect();
-        // The runs may be large. Later flushes share no tier with them, which would rewrite them again and again.
-        let newest_age = (runs.len() as u64).next_multiple_of(1 << 21);
-        Self { newest_age, runs, ..Self::default() }
+    /// A list in which all tables share their files.
+    pub fn of_shared(shared: Family) -> Self {
+        let families = BTreeMap::from([(FamilyId::Shared, shared)]);
+        Self { generation: 0, sequence: Sequence(0), masked: Sequence(0), families }
     }
 
-    /// The runs, the oldest first.
-    pub fn runs(&self) -> &[Arc<Run>] {
-        &self.runs
+    /// All families.
+    pub fn families(&self) -> &BTreeMap<FamilyId, Family> {
+        &self.families
     }
 
-    /// The age of the last flush.
-    pub fn newest_age(&self) -> u64 {
-        self.newest_age
+    /// The shared family.
+    pub fn shared(&self) -> &Family {
+        &self.families[&FamilyId::Shared]
+    }
+
+    /// A family, to change its runs.
+    pub fn family_mut(&mut self, id: FamilyId) -> Option<&mut Family> {
+        self.families.get_mut(&id)
+    }
+
+    /// The family to which a flush writes the entry with this key.
+    pub fn family_of(&self, key: &[u8]) -> FamilyId {
+        let own = table_of(key).map(FamilyId::Table);
+        own.filter(|id| self.families.contains_key(id)).unwrap_or(FamilyId::Shared)
+    }
+
+    /// Whether a scan needs a family.
+    pub fn is_needed(&self, id: FamilyId, scope: Scope<'_>) -> bool {
+        match (scope, id) {
+            (Scope::All, _) => true,
+            (Scope::Tables(tables), FamilyId::Table(table)) => tables.contains(&table),
+            (Scope::Tables(tables), FamilyId::Shared) => {
+                tables.iter().any(|table| !self.is_separate(*table))
+            }
+        }
+    }
+
+    /// Whether a table has all its entries in a family of its own.
+    pub fn is_separate(&self, table: TableId) -> bool {
+        self.families.get(&FamilyId::Table(table)).is_some_and(Family::is_separate)
     }
 
     /// All files, by their numbers.
     pub fn files(&self) -> BTreeMap<u64, &Arc<ListedFile>> {
-        let pieces = self.runs.iter().flat_map(|run| &run.pieces);
+        let pieces = self.families.values().flat_map(Family::pieces);
         pieces.map(|piece| (piece.file.number, &piece.file)).collect()
     }
 
-    /// Adds the files of a flush as the newest run.
-    pub fn add_flush(&mut self, pieces: Vec<Piece>) {
-        self.newest_age += 1;
-        self.insert(self.newest_age, pieces);
+    /// Gives a table a family, unless it has one. No flush may be under way, because it would add to the shared family.
+    pub fn add_family(&mut self, table: TableId) {
+        let shared_from = if self.shared().runs.is_empty() { Border::END } else { Border::START };
+        let new = || Family { shared_from, ..Family::default() };
+        self.families.entry(FamilyId::Table(table)).or_insert_with(new);
     }
 
-    /// Replaces everything in a range of keys and of ages by the files that were merged from it. These get the first of the ages.
-    pub fn add_merge(&mut self, range: &KeyRange, ages: RangeInclusive<u64>, pieces: Vec<Piece>) {
-        assert!(*ages.end() <= self.newest_age, "a merge must not hide later flushes");
-        let is_inside = |it: &Piece| range.start <= it.range.start && it.range.end <= range.end;
-        assert!(pieces.iter().all(is_inside), "a merge writes only its own range");
-        for run in self.runs.iter_mut().filter(|run| ages.contains(&run.age)) {
-            let hit = run.indexes_in(range);
-            if !hit.is_empty() {
-                let (first, last) = (&run.pieces[hit.start], &run.pieces[hit.end - 1]);
-                let before = first.part(first.range.start.clone()..range.start.clone());
-                let after = last.part(range.end.clone()..last.range.end.clone());
-                Arc::make_mut(run).pieces.splice(hit, before.into_iter().chain(after));
-            }
+    /// Whether a table can do without its family. A replay repeats the masks after `sequence`, and they need their families.
+    pub fn is_dispensable(&self, table: TableId) -> bool {
+        let is_empty = |family: &Family| family.is_separate() && family.runs.is_empty();
+        self.masked <= self.sequence
+            && self.families.get(&FamilyId::Table(table)).is_some_and(is_empty)
+    }
+
+    /// Removes the family of a table if it [is dispensable](Self::is_dispensable).
+    pub fn remove_family(&mut self, table: TableId) {
+        if self.is_dispensable(table) {
+            self.families.remove(&FamilyId::Table(table));
         }
-        self.runs.retain(|run| !run.pieces.is_empty());
-        self.insert(*ages.start(), pieces);
+    }
+
+    /// Applies the mask of a separate table, which the log has at `sequence`.
+    pub fn mask(&mut self, mask: &Mask, sequence: Sequence) {
+        self.masked = self.masked.max(sequence);
+        if let Some(family) = self.family_mut(FamilyId::Table(mask.table)) {
+            family.mask(&mask.ranges);
+        }
     }
 
     /// Notes that a file was rewritten in place. Does nothing if the file has left the list.
     pub fn set_checksum(&mut self, number: u64, checksum: u128) {
-        let is_it = |piece: &Piece| piece.file.number == number;
-        for run in self.runs.iter_mut().filter(|run| run.pieces.iter().any(is_it)) {
-            for piece in Arc::make_mut(run).pieces.iter_mut().filter(|piece| is_it(piece)) {
-                Arc::make_mut(&mut piece.file).checksum = checksum;
-            }
-        }
-    }
-
-    /// Adds ascending pieces to a run that has none between the first and the last of them.
-    fn insert(&mut self, age: u64, pieces: Vec<Piece>) {
-        let Some(first) = pieces.first() else { return };
-        match self.runs.binary_search_by_key(&age, |run| run.age) {
-            Ok(index) => {
-                let run = Arc::make_mut(&mut self.runs[index]);
-                let at = run.pieces.partition_point(|it| it.range.start < first.range.start);
-                run.pieces.splice(at..at, pieces);
-            }
-            Err(index) => self.runs.insert(index, Arc::new(Run { age, pieces })),
-        }
-    }
-}
-
-impl Run {
-    /// The indexes of the pieces that overlap a range.
-    pub fn indexes_in(&self, range: &KeyRange) -> std::ops::Range<usize> {
-        let first = self.pieces.partition_point(|piece| piece.range.end <= range.start);
-        first..first + self.pieces[first..].partition_point(|piece| piece.range.start < range.end)
-    }
-
-    /// The index of the piece whose file may have a key.
-    pub fn index_of(&self, key: &[u8]) -> Option<usize> {
-        let index = self.pieces.partition_point(|piece| !piece.range.end.is_after(key));
-        let Piece { file, range } = self.pieces.get(index)?;
-        let is_outside = range.start.is_after(key) || file.first.is_after(key);
-        (!is_outside && !file.last.is_below(key)).then_some(index)
-    }
-}
-
-impl Piece {
-    /// The part of the piece in a range; `None` if the file cannot have a key there.
-    pub fn part(&self, range: KeyRange) -> Option<Self> {
-        let range = overlap(&self.range, &range)?;
-        let has_keys = self.file.first < range.end && range.start <= self.file.last;
-        has_keys.then(|| Self { file: self.file.clone(), range })
-    }
-}
-
-impl ListedFile {
-    /// Estimates the bytes of the file between two borders, as if its keys were spread evenly. The estimates of ranges that
-    /// cover the file add up to its size.
-    pub fn bytes_between(&self, from: &Border, to: &Border) -> f64 {
-        let share_before = |border: &Border| border.share_between(&self.first, &self.last);
-        self.bytes as f64 * (share_before(to) - share_before(from))
+        self.families.values_mut().for_each(|family| family.set_checksum(number, checksum));
     }
 }

@@ -21,10 +21,12 @@
 
 mod derived;
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::{HybridTime, NodeId, TableId, Token, VnodeCount, VnodeIndex};
 
-pub use self::derived::{due_prefix, rows_prefix};
+pub use self::derived::{due_lists, due_prefix, rows_prefix};
 use crate::version::{Actor, Dot};
 
 /// Size of token, table and length.
@@ -301,6 +303,17 @@ pub fn foreign_prefix(key: &[u8], table: TableId) -> Option<[u8; 12]> {
     key.first_chunk::<12>().copied().filter(|prefix| prefix[8..] != table.0.to_be_bytes())
 }
 
+/// The table to which a stored key belongs: as a set, an out-of-line value or a derived entry. `None` for data for other nodes.
+#[inline]
+pub fn table_of(key: &[u8]) -> Option<TableId> {
+    let word = |at: usize| Some(u32::from_be_bytes(*key.get(at..)?.first_chunk()?));
+    match word(8)? {
+        FOR_OTHERS => None,
+        DERIVED => word(FIXED_BYTES).map(TableId),
+        table => Some(TableId(table & !OUT_OF_LINE)),
+    }
+}
+
 /// The token at the beginning of a stored key. Missing bytes count as zeros, so keys with different tokens have the order of
 /// their tokens.
 #[inline]
@@ -322,6 +335,12 @@ pub fn vnode_range(vnodes: VnodeCount, vnode: VnodeIndex) -> (Bytes, Option<Byte
     let bound = |vnode| Bytes::copy_from_slice(&vnodes.first_token(vnode).0.to_be_bytes());
     let next = VnodeIndex(vnode.0 + 1);
     (bound(vnode), (next.0 < vnodes.get()).then(|| bound(next)))
+}
+
+/// Like [`vnode_range`], but the last virtual node ends before the due lists and the data for other nodes, which belong to none.
+pub fn vnode_contents(vnodes: VnodeCount, vnode: VnodeIndex) -> Range<Bytes> {
+    let (from, to) = vnode_range(vnodes, vnode);
+    from..to.unwrap_or_else(|| due_lists().start)
 }
 
 /// The range of a digest leaf's keys: the beginning, and the end (excluded; `None` for the last leaf).
@@ -353,6 +372,7 @@ mod tests {
             prop_assert!(value.is_out_of_line() && !key.is_out_of_line());
             prop_assert_eq!(value.token(), key.token());
             prop_assert_eq!(value.owner(), Some((key.clone(), dot)));
+            prop_assert_eq!([&key, &value].map(|it| table_of(it.bytes())), [Some(TableId(table)); 2]);
             let (target, time) = (NodeId(token ^ 2), HybridTime(token ^ 3));
             let read = |key: StoredKey| StoredKey::from_bytes(key.bytes().clone()).expect("laid out");
             for kind in HintKind::ALL {
@@ -364,6 +384,7 @@ mod tests {
             let stand_in = read(key.stand_in_for(target));
             prop_assert!(stand_in.is_for_others() && stand_in.is_out_of_line() && stand_in.owner().is_none());
             prop_assert!(stand_in > key && stand_in > key.value_key(dot) && stand_in.hinted().is_none());
+            prop_assert_eq!(table_of(stand_in.bytes()), None);
             prop_assert_eq!(stand_in.stand_in(), Some((target, key)));
         }
 

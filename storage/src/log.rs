@@ -177,6 +177,8 @@ pub struct Log {
     segment_bytes: u64,
     /// See [`Log::leave_free`].
     reserve_bytes: u64,
+    /// Whether the present batch is one of [`Log::append_urgently`].
+    is_urgent: bool,
     /// Start value of all checksums.
     seed: u32,
     /// Header of the current segment, to which batches are appended.

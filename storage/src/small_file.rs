@@ -16,8 +16,8 @@ use bytes::Bytes;
 use crate::disk::{Disk, DiskFile, is_full, remove_if_there};
 use crate::log::free_spares;
 
-/// Maximum length of a document.
-pub const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+/// Maximum length of a document. A checkpoint has up to 640 KiB for each placement of each separate table.
+pub const DOCUMENT_BYTES_MAX: usize = 256 << 20;
 
 const MAGIC: [u8; 8] = *b"QUOITDOC";
 const VERSION: u16 = 1;

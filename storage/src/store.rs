@@ -15,6 +15,7 @@
 //! | damaged and lost data | `vnodes`, then `loss` |
 //! | repair between replicas | `compare` (anti-entropy), `hints`, `scrub` |
 //! | garbage collection | `collect` |
+//! | dropped tables, virtual nodes that were handed over | `cleanup`, then `masks` and `separation` |
 //! | a change of a table's N | `labels` |
 //! | data that a fallback keeps | `stand_ins` |
 //! | due lists, rows of local indexes | `derived`, then `due` and `rows` |
@@ -33,6 +34,8 @@
 //! ([`MutationOutcome::Lacks`]). If a value is damaged, reads with out-of-line values fail until the key is rebuilt.
 
 mod access;
+mod checkpoint;
+mod cleanup;
 mod collect;
 mod compare;
 mod delayed;
@@ -52,6 +55,7 @@ mod log_space;
 mod loss;
 mod lost_keys;
 mod maintainer;
+mod masks;
 mod mutation;
 mod open;
 mod prepare;
@@ -65,6 +69,7 @@ mod rows;
 mod runs;
 mod scan;
 mod scrub;
+mod separation;
 mod skipping;
 mod stand_in_data;
 mod stand_ins;
@@ -79,18 +84,16 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quoit_ring::{HybridTime, TableId, VnodeCount};
+use quoit_ring::{TableId, VnodeCount};
 
-use crate::digest::{Digests, TableFigures};
-use crate::disk::Disk;
-use crate::engine::{EngineError, Sequence};
+use crate::digest::TableFigures;
+use crate::engine::EngineError;
 use crate::log::SpareKeeper;
-use crate::small_file::{SmallFile, SmallFileError};
-use lost_keys::LostKeys;
+use checkpoint::Checkpoint;
 use trust::Published;
-use vnodes::Vnodes;
 
+pub use checkpoint::CHECKPOINT_FILE;
+pub use cleanup::{Cleaned, CleanupPosition, Unwanted};
 pub use collect::Collectible;
 pub use compare::{Range, Reconciliation, Root, RootsCompared, Row, Survey, Unknown};
 pub use distrust::{Distrust, PlacementSet};
@@ -136,6 +139,8 @@ pub struct StoreOptions {
     pub stand_in_bytes_max: u64,
     /// Size of one log segment.
     pub segment_bytes: u64,
+    /// Size from which on the first tables get files and digests of their own. Further tables must be larger.
+    pub separate_bytes_min: u64,
 }
 
 impl Default for StoreOptions {
@@ -150,6 +155,7 @@ impl Default for StoreOptions {
             heads_bytes_max: 16 << 20,
             stand_in_bytes_max: 1 << 30,
             segment_bytes: 64 << 20,
+            separate_bytes_min: 1 << 20,
         }
     }
 }
@@ -204,110 +210,4 @@ impl Shared {
 /// Locks a mutex, also after a panic of another holder. Holders only move values, so the content is always whole.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
-
-/// The state that a start needs, besides the tables, to replay the log from a sequence on.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Checkpoint {
-    /// The checkpoint contains the effects of all records up to this one, so the log may drop them.
-    sequence: Sequence,
-    /// The sequence up to which the tables' files were complete when the checkpoint was saved. If they are complete
-    /// only up to a lower one, they are not the same tables.
-    tables: Sequence,
-    lease: HybridTime,
-    vnodes: Vnodes,
-    /// The next start must compute the digests and the derived entries anew from the tables.
-    recount_due: bool,
-    digests: Digests,
-}
-
-/// The small file that holds the checkpoint.
-pub const CHECKPOINT_FILE: &str = "checkpoint";
-
-/// The latest format: the keys that virtual nodes may have lost, followed by a checkpoint in one of the other formats.
-const CHECKPOINT_FORMAT: u8 = 6;
-/// The format for virtual nodes that are distrusted for some of their tables only.
-const CHECKPOINT_FORMAT_PARTLY: u8 = 5;
-/// The format without either of these, which earlier programs read as well. Lower formats are refused.
-const CHECKPOINT_FORMAT_WHOLE: u8 = 4;
-/// Size of the fields before the virtual nodes.
-const CHECKPOINT_FIXED_BYTES: usize = 26;
-
-/// Why a checkpoint cannot be decoded, although its checksum is right.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum CheckpointError {
-    /// An older or newer program wrote them.
-    Format(u8),
-    Damaged,
-}
-
-impl Checkpoint {
-    /// The checkpoint of an empty store.
-    fn new(vnodes: VnodeCount) -> Self {
-        Self {
-            sequence: Sequence(0),
-            tables: Sequence(0),
-            lease: HybridTime::ZERO,
-            vnodes: Vnodes::new(vnodes),
-            recount_due: false,
-            digests: Digests::default(),
-        }
-    }
-
-    /// Durably replaces the checkpoint on the disk.
-    fn save(&self, disk: &Arc<dyn Disk>) -> Result<(), SmallFileError> {
-        SmallFile::new(disk.clone(), CHECKPOINT_FILE).urgent().save(&self.encode())
-    }
-
-    fn encode(&self) -> Bytes {
-        let digests = self.digests.encode();
-        let mut out = BytesMut::with_capacity(CHECKPOINT_FIXED_BYTES + digests.len());
-        if !self.vnodes.lost_keys().is_empty() {
-            out.put_u8(CHECKPOINT_FORMAT);
-            self.vnodes.lost_keys().encode_into(&mut out);
-        }
-        let is_partly = self.vnodes.has_partly_distrusted();
-        out.put_u8(if is_partly { CHECKPOINT_FORMAT_PARTLY } else { CHECKPOINT_FORMAT_WHOLE });
-        out.put_u64_le(self.sequence.0);
-        out.put_u64_le(self.tables.0);
-        out.put_u64_le(self.lease.0);
-        out.put_u8(u8::from(self.recount_due));
-        self.vnodes.encode_into(&mut out);
-        out.put_slice(&digests);
-        out.freeze()
-    }
-
-    fn decode(input: &[u8]) -> Result<Self, CheckpointError> {
-        let Some((&CHECKPOINT_FORMAT, mut rest)) = input.split_first() else {
-            return Self::decode_rest(input);
-        };
-        let lost_keys = LostKeys::decode(&mut rest).ok_or(CheckpointError::Damaged)?;
-        let mut checkpoint = Self::decode_rest(rest).map_err(|_| CheckpointError::Damaged)?;
-        for (vnode, keys) in lost_keys {
-            checkpoint.vnodes.limit_loss(vnode, keys);
-        }
-        Ok(checkpoint)
-    }
-
-    /// Reads a checkpoint without lost keys.
-    fn decode_rest(mut input: &[u8]) -> Result<Self, CheckpointError> {
-        let is_partly = match input.first() {
-            Some(&CHECKPOINT_FORMAT_PARTLY) => true,
-            Some(&CHECKPOINT_FORMAT_WHOLE) => false,
-            Some(&format) => return Err(CheckpointError::Format(format)),
-            None => return Err(CheckpointError::Damaged),
-        };
-        if input.len() < CHECKPOINT_FIXED_BYTES {
-            return Err(CheckpointError::Damaged);
-        }
-        input.advance(1);
-        Ok(Self {
-            sequence: Sequence(input.get_u64_le()),
-            tables: Sequence(input.get_u64_le()),
-            lease: HybridTime(input.get_u64_le()),
-            recount_due: input.get_u8() != 0,
-            vnodes: Vnodes::decode(&mut input, is_partly).ok_or(CheckpointError::Damaged)?,
-            digests: Digests::decode(input).ok_or(CheckpointError::Damaged)?,
-        })
-    }
 }

@@ -49,6 +49,11 @@ impl Trees {
         }
     }
 
+    /// Notes that any leaf may have changed.
+    pub fn on_all_changed(&mut self) {
+        self.trees.values_mut().for_each(|tree| tree.is_stale = true);
+    }
+
     /// The hashes of some nodes of a virtual node's tree, at one depth (0: the root) and under a floor; `None` if a
     /// node does not exist.
     pub fn hashes(

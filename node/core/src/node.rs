@@ -182,7 +182,7 @@ impl NodeCore {
             cluster: Cluster::new(config, consensus, continuity, clocks, now.instant),
         };
         // The process may have ended between the decision to drop a table and the deletion of the table's data.
-        core.update_scrubbed_tables(now.instant);
+        core.follow_dropped_tables(now.instant);
         core.follow_owners();
         core.follow_labels(now);
         core.wake_membership(now);
@@ -300,6 +300,7 @@ impl NodeCore {
             self.shard.settling.next_deadline(),
             self.shard.handoff.next_deadline(),
             self.shard.scrub.next_deadline(),
+            self.shard.cleanup.next_deadline(),
             self.shard.membership.next_deadline(),
             self.shard.membership.next_transfer(),
             self.shard.sweeps.next_deadline(),
@@ -458,10 +459,10 @@ impl NodeCore {
         now.instant.ms_since(self.cluster.process.started)
     }
 
-    /// Gives the scrub the present tables, so that it deletes the data of dropped ones.
-    pub(crate) fn update_scrubbed_tables(&mut self, now: Instant) {
+    /// Gives the cleanup the present tables, so that it removes the data of dropped ones.
+    pub(crate) fn follow_dropped_tables(&mut self, now: Instant) {
         if let Some(record) = self.cluster.consensus.current() {
-            self.shard.scrub.on_record(record.tables.iter().map(|table| table.id).collect(), now);
+            self.shard.cleanup.on_record(record, now);
         }
     }
 

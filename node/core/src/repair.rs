@@ -14,10 +14,12 @@
 //! - [`anti_entropy`]: replicas compare everything that they hold, and merge the differences;
 //! - [`recovery`]: refills a replica that has lost its data, and decides when the replica counts again;
 //! - [`scrub`]: reads and verifies everything that a replica holds, and has damaged keys rebuilt;
+//! - [`cleanup`]: removes the data of dropped tables, and of virtual nodes that were handed over;
 //! - [`settle`]: finds the time up to which all replicas are equal, and garbage-collects what was deleted before;
 //! - [`messages`]: the messages between replicas for all of this.
 
 pub(crate) mod anti_entropy;
+pub(crate) mod cleanup;
 pub(crate) mod handoff;
 pub(crate) mod hints;
 pub(crate) mod messages;

@@ -9,8 +9,8 @@
 //! | [`RegisterKeys`] | rounds |
 //! | [`HedgeDelays`] | reads |
 //! | [`RaisedFloors`] | settled time; read-only to reads and moves |
-//! | [`Pacing`] | anti-entropy, handoff and moves; read-only to garbage collection, the scrub and sweeps |
-//! | [`LeftoverVnodes`] | moves; read-only to settled time, the scrub and sweeps |
+//! | [`Pacing`] | anti-entropy, handoff and moves; read-only to garbage collection, the scrub, the cleanup and sweeps |
+//! | [`LeftoverVnodes`] | moves; read-only to settled time, the scrub, the cleanup and sweeps |
 //! | [`Pending`], the hybrid clock | the [`Outbox`](crate::turn::outbox::Outbox) of each turn |
 
 pub(crate) mod actors;
@@ -56,6 +56,7 @@ use crate::membership::Membership;
 use crate::node::Recovered;
 use crate::random::Random;
 use crate::repair::anti_entropy::AntiEntropy;
+use crate::repair::cleanup::Cleanup;
 use crate::repair::handoff::Handoff;
 use crate::repair::hints::Hints;
 use crate::repair::recovery::Recovery;
@@ -120,6 +121,7 @@ pub(crate) struct Shard {
     pub(crate) recovery: Recovery,
     pub(crate) handoff: Handoff,
     pub(crate) scrub: Scrub,
+    pub(crate) cleanup: Cleanup,
     pub(crate) membership: Membership,
     /// Damaged blocks of the tables that wait until the other replicas can replace them.
     pub(crate) removal: Option<Removal>,
@@ -171,6 +173,7 @@ impl Shard {
             storage_problem: None,
             recovery,
             scrub: Scrub::new(recovered.scrub, now),
+            cleanup: Cleanup::default(),
             membership: Membership::default(),
             sweeps: Sweeps::default(),
             sweep_questions: SweepQuestions::default(),

@@ -12,10 +12,10 @@ use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId, Token, 
 use quoit_storage::engine::Direction;
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::{
-    Collectible, Distrust, DueKeys, DueSearch, FallbackWrite, FlagChange, FlagState, Hint, Hints,
-    LabelSearch, Mislabelled, Mutation, MutationOutcome, PageRow, PlacementSet, Portion, Promised,
-    Range, ReadResult, Reconciliation, Root, RootsCompared, Row, ScrubStep, Scrubbed, StoreFigures,
-    Survey,
+    Cleaned, CleanupPosition, Collectible, Distrust, DueKeys, DueSearch, FallbackWrite, FlagChange,
+    FlagState, Hint, Hints, LabelSearch, Mislabelled, Mutation, MutationOutcome, PageRow,
+    PlacementSet, Portion, Promised, Range, ReadResult, Reconciliation, Root, RootsCompared, Row,
+    ScrubStep, Scrubbed, StoreFigures, Survey, Unwanted,
 };
 use quoit_storage::stored::Flag;
 use quoit_storage::version::Dot;
@@ -156,11 +156,12 @@ pub enum StorageRequest {
         /// The table whose promises are forgotten; `None` for all tables.
         only: Option<TableId>,
     },
-    /// Delete keys and out-of-line values of virtual nodes that this node has handed over. Answered by
-    /// [`StorageAnswer::Saved`], which is an error if the store trusts one of these virtual nodes.
-    Forget {
-        /// The keys, each with N of its table.
-        keys: Vec<(StoredKey, Placement)>,
+    /// Take a step of the cleanup. Answered by [`StorageAnswer::Cleaned`], or by a failed [`StorageAnswer::Saved`].
+    Clean {
+        /// The data to remove.
+        unwanted: Box<Unwanted>,
+        /// Where the pass is.
+        position: CleanupPosition,
     },
     /// Trust a virtual node again, after the data of enough other replicas was merged. Answered by
     /// [`StorageAnswer::Saved`].
@@ -427,6 +428,8 @@ pub enum StorageAnswer {
     Gathered(usize, Vec<Row>, bool),
     /// What one step of the scrub has read and found.
     Scrubbed(Box<Scrubbed>),
+    /// What one step of the cleanup has done.
+    Cleaned(Cleaned),
     /// The keys with wrong labels, or why the tables cannot be read now.
     Mislabelled(Result<Mislabelled, String>),
     /// The keys; `None` if some may be missing, because a part of the range is damaged or distrusted here.
@@ -490,7 +493,7 @@ impl StorageRequest {
             | Self::BeginEra
             | Self::Distrust { .. }
             | Self::ForgetPromises { .. }
-            | Self::Forget { .. }
+            | Self::Clean { .. }
             | Self::Trust { .. }
             | Self::NoteLoss
             | Self::Barrier

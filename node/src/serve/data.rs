@@ -259,11 +259,11 @@ fn store_options(config: &Config, vnodes: VnodeCount) -> StoreOptions {
         durability: config.storage.durability,
         siblings_max: usize::from(config.limits.data.siblings_max),
         set_bytes_max: config.limits.data.set_bytes_max as usize,
-        forget_after_ms: StoreOptions::default().forget_after_ms,
         memory_bytes_max: config.storage.memtable_bytes,
         heads_bytes_max: config.storage.head_cache_bytes,
         stand_in_bytes_max: config.repair.sloppy_bytes,
         segment_bytes: config.storage.segment_bytes,
+        ..StoreOptions::default()
     }
 }
 

@@ -146,6 +146,7 @@ impl Worker {
         now: Instant,
     ) -> Vec<(Tag, StorageAnswer)> {
         let mut prepared = Vec::new();
+        self.writer.continue_separating();
         let count = self.waiting.len().min(requests_max);
         for (tag, request, until) in self.waiting.drain(..count) {
             let subject = Subject::of(&request);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quoit_core::handshake::Genesis;
 use quoit_core::record::{RECORD_FILE, RecordState};
 use quoit_ring::layout::{Layout, Staged};
-use quoit_ring::{ClusterRecord, Placement, VnodeIndex};
+use quoit_ring::{ClusterRecord, VnodeIndex};
 use quoit_simulated_cluster::{SimulatedCluster, ids_of, node_id};
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
@@ -164,12 +164,10 @@ impl World {
         &mut self,
         cluster: &SimulatedCluster,
         node: usize,
-        keys: &[(StoredKey, Placement)],
+        vnodes: &BTreeSet<VnodeIndex>,
     ) {
         let distrusted = self.distrusted_by(cluster, node);
-        let count = self.genesis.vnodes;
-        let mut vnodes = keys.iter().map(|(key, _)| count.vnode_of(key.token()));
-        let trusted = vnodes.find(|vnode| !distrusted.contains(vnode));
+        let trusted = vnodes.iter().find(|vnode| !distrusted.contains(vnode));
         self.checks.losses.verdict.expect(trusted.is_none(), || {
             format!("n{} deletes keys of {trusted:?}, which its store trusts", node + 1)
         });

@@ -50,11 +50,15 @@ impl World {
                 self.on_distrusted(node, vnodes);
                 self.on_vnodes_distrusted(cluster, node, vnodes);
             }
-            StorageRequest::Forget { keys } => {
-                self.check_forgotten(cluster, node, keys);
+            StorageRequest::Clean { unwanted, .. } => {
+                self.check_forgotten(cluster, node, &unwanted.vnodes);
                 // The learner of a cancelled move deletes keys that it had reported while it distrusted them.
-                keys.iter()
-                    .for_each(|(key, _)| drop(self.histories[node].durable.remove(key.bytes())));
+                let count = self.genesis.vnodes;
+                self.histories[node].durable.retain(|key, _| {
+                    let key = StoredKey::from_bytes(key.clone()).expect("it was stored");
+                    unwanted.dropped_table_of(&key).is_none()
+                        && unwanted.vnode_of(&key, count).is_none()
+                });
             }
             StorageRequest::FallbackWrite { write, .. } => {
                 self.checks.dots.on_apply(node, life, None, &write.mutation);
@@ -88,7 +92,9 @@ impl World {
                 }
             }
             StorageAnswer::Saved(_) if matches!(subject, Subject::Document) => {}
-            StorageAnswer::Saved(Ok(())) | StorageAnswer::AppliedMany(_) => {
+            StorageAnswer::Saved(Ok(()))
+            | StorageAnswer::AppliedMany(_)
+            | StorageAnswer::Cleaned(_) => {
                 self.checks.fsyncs.on_acknowledged(node, *follows_failed_sync);
                 match *tag {
                     Tag::Settling(_) => self.check_floors(cluster, node),

@@ -37,7 +37,7 @@ fn main() {
             model.written_bytes as f64 / (flushes * FLUSH_BYTES) as f64,
             model.runs_max,
             file_bytes_max as f64 / data_bytes as f64,
-            model.list.files().len(),
+            model.family.files().len(),
             choices[choices.len() / 2],
             choices[choices.len() * 99 / 100],
         );

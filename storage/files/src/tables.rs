@@ -6,6 +6,7 @@
 //! | module | content |
 //! |---|---|
 //! | `engine`, `scan`, `flush`, `compaction` | the operations of a running store |
+//! | `masks`, `families` | removing ranges without a read, and giving tables files of their own |
 //! | `view`, `memtable`, `files` | what a read sees: unflushed changes, and the open files of a list |
 //! | `row_cache`, `key_filter`, `pinned` | rows, filters and indexes in memory, so that a get reads few blocks or none |
 //! | `merge`, `output` | reading several runs as one, and writing new files |
@@ -26,7 +27,7 @@
 //! # Sequences
 //!
 //! A flush writes the closed memtables in their order. So the files always contain a prefix of the log, and the list says
-//! where it ends. During a replay, inserts up to this end are skipped: a read searches memtables first, and would take an
+//! where it ends. Only masks may be ahead of it. During a replay, inserts up to this end are skipped: a read searches memtables first, and would take an
 //! old record for the newest.
 //!
 //! All entries of a memtable whose last sequence is `s` get lsm-tree's number `s + 2^32`, and keep it. So of two versions of a
@@ -56,6 +57,7 @@ mod compaction;
 mod engine;
 mod excision;
 mod failure;
+mod families;
 mod figures;
 mod files;
 mod flush;
@@ -64,6 +66,7 @@ mod held;
 mod key_filter;
 mod list_copies;
 mod marker;
+mod masks;
 mod memtable;
 mod merge;
 mod migration;
@@ -79,6 +82,7 @@ mod tests;
 mod view;
 
 use std::{
+    collections::BTreeSet,
     fs::File,
     path::Path,
     sync::{
@@ -88,12 +92,14 @@ use std::{
 };
 
 use lsm_tree::SeqNo;
+use quoit_ring::TableId;
 use quoit_storage::engine::Sequence;
 
 use self::{
     commit::Commits,
     compaction::Compactions,
     files::Files,
+    masks::Masks,
     open::{Contents, Opened, TablesPaths},
     pinned::BlockReader,
     reported::Reported,
@@ -132,6 +138,9 @@ pub struct Tables {
     /// Copies of entries of the files, for gets.
     rows: RowCache,
     blocks: BlockReader,
+    masks: Masks,
+    /// The tables that should have families; `None` while they are to stay as they are.
+    wanted: Mutex<Option<BTreeSet<TableId>>>,
     /// Whether the last flush has failed. Locked throughout a flush, so that flushes do not overlap.
     flushing: Mutex<bool>,
     flushed_bytes: AtomicU64,
@@ -171,11 +180,13 @@ impl Tables {
         options: TablesOptions,
         operations: Arc<dyn FileOperations>,
     ) -> Tables {
+        let next_number = tables.iter().map(|it| it.id() + 1).max().unwrap_or(0);
+        let (sequence, files) = (list.sequence, Arc::new(Files::new(list, tables, &options)));
         Tables {
             paths,
             operations,
-            published: AtomicU64::new(list.sequence.0),
-            opened_at: list.sequence,
+            published: AtomicU64::new(sequence.0),
+            opened_at: sequence,
             writer: Mutex::default(),
             active_bytes: AtomicU64::new(0),
             closed_count: AtomicUsize::new(0),
@@ -184,9 +195,11 @@ impl Tables {
             flushing: Mutex::default(),
             flushed_bytes: AtomicU64::new(0),
             compactions: Compactions::default(),
-            commits: Mutex::new(Commits::after(&list)),
-            next_number: AtomicU64::new(tables.iter().map(|it| it.id() + 1).max().unwrap_or(0)),
-            views: Views::new(Files::new(list, tables, &options)),
+            masks: Masks::default(),
+            wanted: Mutex::default(),
+            commits: Mutex::new(Commits::after(files.clone())),
+            next_number: AtomicU64::new(next_number),
+            views: Views::new(files),
             reported: Reported::default(),
             options,
             _lock: lock,

@@ -11,7 +11,8 @@ use quoit_storage::codec;
 use quoit_storage::engine::{Engine, Pressure};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{
-    self, Change, Found, Mutation, MutationOutcome, Opened, PageRange, StoreOptions,
+    self, Change, CleanupPosition, Found, Mutation, MutationOutcome, Opened, PageRange,
+    StoreOptions, Unwanted,
 };
 use quoit_storage::version::{Actor, Content, Dot, SiblingSet, Version};
 use quoit_storage_files::disk::FileDisk;
@@ -26,12 +27,21 @@ fn open(directory: &Path) -> Opened {
 
 /// Opens the store with memtables of this size.
 fn open_with(directory: &Path, memory_bytes_max: u64) -> (Opened, Arc<Tables>) {
+    open_after(directory, memory_bytes_max, |_| {})
+}
+
+fn open_after(
+    directory: &Path,
+    memory_bytes_max: u64,
+    before_replay: fn(&Tables),
+) -> (Opened, Arc<Tables>) {
     let disk = Arc::new(FileDisk::open(directory).unwrap());
     let options = TablesOptions {
         expect_existing: directory.join("log").exists(),
         ..TablesOptions::default()
     };
     let (tables, report) = Tables::open(&directory.join("tables"), options).unwrap();
+    before_replay(&tables);
     let tables = Arc::new(tables);
     let lost = match report {
         OpenReport::Created | OpenReport::Opened => None,
@@ -179,13 +189,54 @@ fn a_replay_with_much_smaller_memtables_leaves_tables_that_open_again() {
 fn a_replay_adds_few_runs_to_tables_that_cannot_be_compacted() {
     let directory = tempfile::tempdir().unwrap();
     write_long_log(directory.path());
+    let (opened, tables) = open_after(directory.path(), 1, Tables::stop_compactions);
+    assert_eq!((tables.pressure(), tables.work().compactions), (Pressure::Halt, 0));
+    assert!(tables.work().backlog.runs < 60, "{:?}", tables.work());
+    assert_eq!(opened.reader.read(&key(0)), Found::Set(codec::encode(&set(0, 700))));
+}
+
+#[test]
+fn a_replay_goes_on_beside_a_damaged_file_that_stops_its_compactions() {
+    let directory = tempfile::tempdir().unwrap();
+    write_long_log(directory.path());
     let files = || std::fs::read_dir(directory.path().join("tables/tables")).unwrap().flatten();
     let flushed = files().next().unwrap().path();
     let mut bytes = std::fs::read(&flushed).unwrap();
     bytes[100] ^= 1;
     std::fs::write(&flushed, bytes).unwrap();
-    let (opened, tables) = open_with(directory.path(), 1);
-    assert_eq!(tables.pressure(), Pressure::Halt);
-    assert!(files().count() < 60, "{} files", files().count());
+    let (opened, _) = open_with(directory.path(), 1);
+    assert!(flushed.exists() && files().count() < 60, "{} files", files().count());
     assert_eq!(opened.reader.read(&key(0)), Found::Set(codec::encode(&set(0, 700))));
+}
+
+#[test]
+fn a_large_table_becomes_separate_and_its_drop_deletes_its_files_without_a_flush() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut opened, tables) = open_with(directory.path(), 1 << 20);
+    for number in 0..5_000 {
+        merge(&mut opened, number, 1, false);
+        if number % 500 == 499 {
+            opened.writer.commit().unwrap();
+            opened.maintainer.flush().unwrap();
+        }
+    }
+    while !opened.writer.digests().is_separate(TableId(1)) {
+        opened.writer.continue_separating();
+        opened.writer.commit().unwrap();
+        opened.maintainer.compact().unwrap();
+    }
+    let files = || std::fs::read_dir(directory.path().join("tables/tables")).unwrap().count();
+    let persisted = tables.persisted_sequence();
+    assert!(files() > 0 && tables.memory_bytes() > 0);
+    let unwanted = Unwanted { tables: [].into(), table_id_next: TableId(2), vnodes: [].into() };
+    opened.writer.clean(unwanted, CleanupPosition::Start([].into())).unwrap();
+    opened.writer.commit().unwrap();
+    opened.maintainer.flush().unwrap();
+    assert_eq!((files(), tables.persisted_sequence()), (0, persisted));
+    drop((opened, tables));
+    // The replay flushes the entries before the mask.
+    let (opened, tables) = open_with(directory.path(), 10_000);
+    assert_eq!((tables.size().keys_estimate, &opened.report.damage), (0, &Vec::new()));
+    assert!(opened.writer.digests().tables().is_empty());
+    assert_eq!(opened.reader.read(&key(4_999)), Found::Set(Bytes::new()));
 }

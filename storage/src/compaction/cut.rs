@@ -28,8 +28,8 @@ pub fn cut_between(
     };
     // The roundest token between the keys ends a part of the ring with 2^bit tokens. Cut there if such a part has half of the
     // greatest size, at the density so far. A part that is twice as wide would be too large.
-    let border = || Border::of_token(token_of(next).0 >> bit << bit);
-    let tokens = Border::START.tokens_until(start);
-    let width = u128::from(token_of(next).0 >> bit << bit) - tokens;
-    (is_full || u128::from(bytes) << bit >= u128::from(file_bytes_max / 2) * width).then(border)
+    let round = token_of(next).0 >> bit << bit;
+    let width = u128::from(round) - Border::START.tokens_until(start);
+    let is_wide = u128::from(bytes) << bit >= u128::from(file_bytes_max / 2) * width;
+    (is_full || is_wide).then(|| Border::of_token(round))
 }

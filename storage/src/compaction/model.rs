@@ -6,18 +6,16 @@
 use std::sync::Arc;
 
 use super::{Job, Limits, Situation, backlog, choose, cut_between};
-use crate::file_list::{BASE, Border, FileList, KeyRange, ListedFile, Piece};
+use crate::file_list::{BASE, Border, Family, KeyRange, ListedFile, Piece, RING};
 
 /// Number of parts in which the range of a job is merged, at least.
 const STEPS: u128 = 32;
-/// Number of tokens.
-const RING: f64 = u64::MAX as f64;
 
 /// The files of a store whose keys all exist from the beginning.
 #[derive(Debug)]
 pub struct Model {
     /// The present files.
-    pub list: FileList,
+    pub family: Family,
     /// The bytes that flushes and compactions have written, without the first copy of the data.
     pub written_bytes: u64,
     /// The greatest number of runs after a flush.
@@ -34,7 +32,7 @@ impl Model {
     pub fn new(data_bytes: u64, flush_bytes: u64) -> Self {
         let (job_bytes, slack_bytes) = (8 * flush_bytes, 7 * flush_bytes);
         let mut model = Self {
-            list: FileList::default(),
+            family: Family::default(),
             written_bytes: 0,
             runs_max: 0,
             limits: Limits { job_bytes, slack_bytes, memory_bytes: u64::MAX },
@@ -45,7 +43,7 @@ impl Model {
         let all = Border::START..Border::END;
         let steps = u128::from(data_bytes / flush_bytes) * 4;
         let pieces = model.write(&all, steps.max(STEPS), |_| 1.0);
-        model.list.add_merge(&all, BASE..=BASE, pieces);
+        model.family.add_merge(&all, BASE..=BASE, pieces);
         Self { written_bytes: 0, ..model }
     }
 
@@ -53,10 +51,10 @@ impl Model {
     pub fn flush(&mut self) {
         let share = 1.0 - (-(self.flush_bytes as f64) / self.data_bytes).exp();
         let pieces = self.write(&(Border::START..Border::END), STEPS, |_| share);
-        self.list.add_flush(pieces);
-        // No stack has more runs than the list.
-        if self.list.runs().len() > self.runs_max {
-            self.runs_max = self.runs_max.max(backlog(&self.list, self.limits).runs);
+        self.family.add_flush(pieces);
+        // No stack has more runs than the family.
+        if self.family.runs().len() > self.runs_max {
+            self.runs_max = self.runs_max.max(backlog(&self.family, self.limits).runs);
         }
     }
 
@@ -64,32 +62,32 @@ impl Model {
     pub fn next_job(&self) -> Option<Job> {
         let limits = self.limits;
         let idle =
-            Situation { limits, running: &[], reclaimed_age: BASE, is_short_of_space: false };
-        choose(&self.list, &idle)
+            Situation { limits, running: &[], reclaimed_age: None, is_short_of_space: false };
+        choose(&self.family, &idle)
     }
 
     /// Carries out a job.
     pub fn merge(&mut self, job: &Job) {
-        let (list, data_bytes) = (self.list.clone(), self.data_bytes);
+        let (family, data_bytes) = (self.family.clone(), self.data_bytes);
         let share_at = |key: &[u8]| {
-            let runs = list.runs().iter().filter(|run| job.ages.contains(&run.age));
+            let runs = family.runs().iter().filter(|run| job.ages.contains(&run.age));
             let files = runs.filter_map(|run| Some(&run.pieces[run.index_of(key)?].file));
             let lacking = files.map(|file| {
                 let tokens = file.first.tokens_until(&file.last) as f64;
-                1.0 - file.bytes as f64 / (data_bytes * tokens / RING)
+                1.0 - file.bytes as f64 / (data_bytes * tokens / RING as f64)
             });
             1.0 - lacking.product::<f64>()
         };
         let steps = STEPS * u128::from(job.bytes.div_ceil(self.limits.job_bytes).max(1));
         let pieces = self.write(&job.range, steps, share_at);
-        // The copy would make the list clone each run that changes.
-        drop(list);
-        self.list.add_merge(&job.range, job.ages.clone(), pieces);
+        // The copy would make the family clone each run that changes.
+        drop(family);
+        self.family.add_merge(&job.range, job.ages.clone(), pieces);
     }
 
     /// The size of all files.
     pub fn file_bytes(&self) -> u64 {
-        self.list.files().values().map(|file| file.bytes).sum()
+        self.family.files().values().map(|file| file.bytes).sum()
     }
 
     /// Writes the files of a range, in at least this many steps.
@@ -105,7 +103,7 @@ impl Model {
         while at < end {
             let next = (at + 1).next_multiple_of(step).min(end);
             let keys = [at, next - 1, next].map(|token| (token as u64).to_be_bytes());
-            bytes += share_at(&keys[0]) * self.data_bytes * (next - at) as f64 / RING;
+            bytes += share_at(&keys[0]) * self.data_bytes * (next - at) as f64 / RING as f64;
             let border = match next == end {
                 true => Some(range.end.clone()),
                 false => {

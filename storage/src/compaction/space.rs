@@ -6,20 +6,20 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use crate::file_list::{FileList, KeyRange};
+use crate::file_list::{Family, KeyRange};
 
 /// Estimates the free space that the rest of a job's inputs needs, after the job has written `written_bytes` for a range of keys and
 /// of ages. `None` if the job frees as much as it has written.
 pub fn space_to_finish(
-    list: &FileList,
+    family: &Family,
     (range, ages): (&KeyRange, RangeInclusive<u64>),
     written_bytes: u64,
 ) -> Option<u64> {
-    let mut later = list.clone();
+    let mut later = family.clone();
     later.add_merge(range, ages, Vec::new());
-    let (before, after) = (counting_bytes(list), counting_bytes(&later));
+    let (before, after) = (counting_bytes(family), counting_bytes(&later));
     let (mut freed, mut merged, mut rest) = (0, 0.0, 0.0);
-    for (number, file) in list.files() {
+    for (number, file) in family.files() {
         match after.get(&number) {
             None => freed += file.bytes,
             Some(left) if *left < before[&number] => {
@@ -33,9 +33,9 @@ pub fn space_to_finish(
 }
 
 /// The estimated size of the keys for which each file counts, by its number.
-fn counting_bytes(list: &FileList) -> BTreeMap<u64, f64> {
+fn counting_bytes(family: &Family) -> BTreeMap<u64, f64> {
     let mut bytes = BTreeMap::new();
-    for piece in list.runs().iter().flat_map(|run| &run.pieces) {
+    for piece in family.runs().iter().flat_map(|run| &run.pieces) {
         *bytes.entry(piece.file.number).or_default() +=
             piece.file.bytes_between(&piece.range.start, &piece.range.end);
     }

@@ -2,15 +2,13 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use super::{JOB_RUNS_MAX, JOB_RUNS_MIN, Job, Limits, NEGLIGIBLE_DIVISOR};
-use crate::file_list::{BASE, Border, FileList, Piece};
+use super::{JOB_RUNS_MAX, JOB_RUNS_MIN, Job, Limits, NEGLIGIBLE_DIVISOR, RECLAIMED_MASKED_SHARE};
+use crate::file_list::{BASE, Border, Family, Piece, RING};
 
 static START: Border = Border::START;
 static END: Border = Border::END;
-/// Number of tokens.
-const RING: f64 = u64::MAX as f64;
 
-/// Walks through the stacks of a list, in the order of their keys.
+/// Walks through the stacks of a family, in the order of their keys.
 pub(super) struct Stacks<'a> {
     /// The age of each run, and its pieces that reach beyond the present stack.
     rests: Vec<(u64, &'a [Piece])>,
@@ -22,6 +20,8 @@ pub(super) struct Stack<'a> {
     pub(super) range: Range<&'a Border>,
     /// The oldest first.
     pub(super) layers: Vec<Layer<'a>>,
+    /// The estimated share of the base's file for which the file no longer counts.
+    pub(super) masked_share: f64,
 }
 
 /// The part of a run in a stack.
@@ -36,26 +36,31 @@ pub(super) struct Layer<'a> {
 
 impl<'a> Stacks<'a> {
     /// Begins with the first stack.
-    pub(super) fn all(list: &'a FileList) -> Self {
-        Self::from(list, &START)
+    pub(super) fn all(family: &'a Family) -> Self {
+        Self::from(family, &START)
     }
 
     /// Begins at the first border of a stack.
-    pub(super) fn from(list: &'a FileList, from: &'a Border) -> Self {
-        let rests = list.runs().iter().map(|run| {
+    pub(super) fn from(family: &'a Family, from: &'a Border) -> Self {
+        let rests = family.runs().iter().map(|run| {
             let behind = run.pieces.partition_point(|piece| piece.range.end <= *from);
             (run.age, &run.pieces[behind..])
         });
-        Self { rests: rests.collect(), stack: Stack { range: from..from, layers: Vec::new() } }
+        let stack = Stack { range: from..from, layers: Vec::new(), masked_share: 0.0 };
+        Self { rests: rests.collect(), stack }
     }
 
     /// Goes on to the next stack; `None` after the last one.
     pub(super) fn next(&mut self) -> Option<&Stack<'a>> {
         let from = Some(self.stack.range.end).filter(|from| **from < END)?;
-        let to = match self.rests.first() {
-            Some((BASE, [piece, ..])) if piece.range.start <= *from => &piece.range.end,
-            Some((BASE, [piece, ..])) => &piece.range.start,
-            _ => &END,
+        let (to, file_bytes) = match self.rests.first() {
+            Some((BASE, [piece, others @ ..])) if piece.range.start <= *from => {
+                // Masks cut a file into several pieces.
+                let same = others.iter().take_while(|it| it.file.number == piece.file.number);
+                (&same.last().unwrap_or(piece).range.end, piece.file.bytes)
+            }
+            Some((BASE, [piece, ..])) => (&piece.range.start, 0),
+            _ => (&END, 0),
         };
         self.stack.range = from..to;
         self.stack.layers.clear();
@@ -77,6 +82,10 @@ impl<'a> Stacks<'a> {
             }
             self.stack.layers.push(layer);
         }
+        self.stack.masked_share = match file_bytes {
+            0 => 0.0,
+            _ => 1.0 - self.stack.base_bytes() / file_bytes as f64,
+        };
         Some(&self.stack)
     }
 }
@@ -99,8 +108,14 @@ impl<'a> Stack<'a> {
     /// Whether the newer runs exceed the base divided by `divisor`, and the stack's share of the slack.
     pub(super) fn outweighs_base(&self, divisor: f64, limits: Limits) -> bool {
         let bytes: f64 = self.newer().iter().map(|layer| layer.bytes).sum();
-        let share = || self.range.start.tokens_until(self.range.end) as f64 / RING;
+        let share = || self.range.start.tokens_until(self.range.end) as f64 / RING as f64;
         bytes > self.base_bytes() / divisor && bytes > limits.slack_bytes as f64 * share()
+    }
+
+    /// Whether a reclaim of the runs up to this age has work here.
+    pub(super) fn is_reclaimed(&self, age: u64) -> bool {
+        self.newer().first().is_some_and(|layer| layer.age <= age)
+            || self.masked_share >= RECLAIMED_MASKED_SHARE
     }
 
     /// The age of the newest run that a merge into the base should take.

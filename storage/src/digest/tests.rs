@@ -121,7 +121,7 @@ fn digests_with_too_many_buckets_merge_neighbouring_ones() {
     assert!(digests.bucket_count <= BUCKETS_MAX);
     assert_eq!(digests.floor_step_ms(), 2 << BUCKET_MS_BITS);
     let bytes = digests.encode();
-    assert!(bytes.len() < crate::small_file::DOCUMENT_BYTES_MAX - (4 << 20));
+    assert!(bytes.len() < 12 << 20);
     assert_eq!(Digests::decode(&bytes), Some(digests.clone()));
     let all = (0..9).fold(0, |all, number| all ^ (5_000 + number));
     assert_eq!(digests.leaf(Placement::new(3), 5, HybridTime::ZERO), all);
@@ -204,4 +204,27 @@ proptest! {
         prop_assert_eq!(digests.leaves(Placement::new(3), 0..LEAVES, floor), folded);
         prop_assert_eq!(Digests::decode(&digests.encode()), Some(digests));
     }
+}
+
+#[test]
+fn tables_go_back_to_the_shared_leaves_before_their_buckets_stop_garbage_collection() {
+    let (mut digests, vnodes) = (Digests::default(), VnodeCount::DEFAULT);
+    let (tables, placement) = ((1..=9).map(TableId), Placement::new(3));
+    for table in tables.clone() {
+        digests
+            .count(&Count { table, from: Bytes::new(), until: None, leaves: Vec::new() }, vnodes);
+        let bucket = BucketDelta { end: in_bucket(0).1, digest: 1 << table.0, pairs: 1 };
+        let delta = Delta { buckets: vec![bucket], bytes: table.0.into(), ..Delta::default() };
+        for leaf in 0..LEAVES {
+            let key = StoredKey::new(first_token(leaf), table, b"k", b"").expect("short");
+            digests.apply(&key, placement, &delta);
+        }
+    }
+    assert_eq!(digests.floor_step_ms(), 1 << BUCKET_MS_BITS);
+    assert!(digests.is_separate(TableId(8)) && !digests.is_separate(TableId(1)));
+    assert_eq!(
+        (digests.counts().count(), digests.leaf(placement, 5, HybridTime::ZERO)),
+        (0, 0x3fe)
+    );
+    assert_eq!(Digests::decode(&digests.encode()), Some(digests));
 }

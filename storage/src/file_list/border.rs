@@ -18,7 +18,7 @@ pub struct Border {
 }
 
 /// Number of tokens.
-const RING: u128 = 1 << 64;
+pub const RING: u128 = 1 << 64;
 
 impl Border {
     /// The border before all keys.

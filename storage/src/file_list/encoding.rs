@@ -1,7 +1,10 @@
 //! The bytes of a file list. Numbers are little-endian.
 //!
 //! ```text
-//! list:   "QTFILES" | u8 format | u64 generation | u64 sequence | u64 newest age | u32 count, files | u32 count, runs | u64 xxh3
+//! list:   "QTFILES" | u8 format | u64 generation | u64 sequence | u64 sequence of the last mask
+//!         | the shared family | u32 count, tables | u64 xxh3
+//! table:  u32 id | the border from which on the shared family has entries of it | family
+//! family: u64 newest age | u32 count, files | u32 count, runs
 //! file:   u64 number | u128 checksum | u64 bytes | u64 bytes of a block | first border | last border
 //! run:    u64 age | u32 count, pieces
 //! piece:  u64 number of its file | two borders
@@ -12,9 +15,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
+use quoit_ring::TableId;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Border, FileList, ListedFile, Piece, Run};
+use super::{Border, Family, FamilyId, FileList, ListedFile, Piece, Run};
 use crate::engine::Sequence;
 
 const MAGIC: &[u8; 7] = b"QTFILES";
@@ -40,25 +44,16 @@ impl FileList {
     /// Encodes the list, with a checksum.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = [&MAGIC[..], &[FORMAT]].concat();
-        for counter in [self.generation, self.sequence.0, self.newest_age] {
+        for counter in [self.generation, self.sequence.0, self.masked.0] {
             out.put_u64_le(counter);
         }
-        let files = self.files();
-        out.put_u32_le(files.len() as u32);
-        for file in files.values() {
-            out.put_u64_le(file.number);
-            out.put_u128_le(file.checksum);
-            out.put_u64_le(file.bytes);
-            out.put_u64_le(file.block_bytes);
-            put_borders([&file.first, &file.last], &mut out);
-        }
-        out.put_u32_le(self.runs.len() as u32);
-        for run in &self.runs {
-            out.put_u64_le(run.age);
-            out.put_u32_le(run.pieces.len() as u32);
-            for Piece { file, range } in &run.pieces {
-                out.put_u64_le(file.number);
-                put_borders([&range.start, &range.end], &mut out);
+        put_family(self.shared(), &mut out);
+        out.put_u32_le(self.families.len() as u32 - 1);
+        for (id, family) in &self.families {
+            if let FamilyId::Table(table) = id {
+                out.put_u32_le(table.0);
+                put_borders([&family.shared_from], &mut out);
+                put_family(family, &mut out);
             }
         }
         out.put_u64_le(xxh3_64(&out));
@@ -80,7 +75,29 @@ impl FileList {
     }
 }
 
-fn put_borders(borders: [&Border; 2], out: &mut Vec<u8>) {
+fn put_family(family: &Family, out: &mut Vec<u8>) {
+    out.put_u64_le(family.newest_age);
+    let files = family.files();
+    out.put_u32_le(files.len() as u32);
+    for file in files.values() {
+        out.put_u64_le(file.number);
+        out.put_u128_le(file.checksum);
+        out.put_u64_le(file.bytes);
+        out.put_u64_le(file.block_bytes);
+        put_borders([&file.first, &file.last], out);
+    }
+    out.put_u32_le(family.runs.len() as u32);
+    for run in &family.runs {
+        out.put_u64_le(run.age);
+        out.put_u32_le(run.pieces.len() as u32);
+        for Piece { file, range } in &run.pieces {
+            out.put_u64_le(file.number);
+            put_borders([&range.start, &range.end], out);
+        }
+    }
+}
+
+fn put_borders<const N: usize>(borders: [&Border; N], out: &mut Vec<u8>) {
     for key in borders.map(Border::key) {
         out.put_u32_le(key.map_or(END, |key| key.len() as u32));
         out.put_slice(key.map_or(&[], |key| key));
@@ -91,17 +108,29 @@ fn take_list(mut input: &[u8]) -> Option<FileList> {
     let input = &mut input;
     let generation = take_below(input, COUNTER_LIMIT)?;
     let sequence = Sequence(take_below(input, COUNTER_LIMIT)?);
+    let masked = Sequence(take_below(input, COUNTER_LIMIT)?);
+    let mut families = vec![(FamilyId::Shared, take_family(input, Border::END)?)];
+    families.extend(take_many(input, |input| {
+        let (table, shared_from) = (TableId(input.try_get_u32_le().ok()?), take_border(input)?);
+        Some((FamilyId::Table(table), take_family(input, shared_from)?))
+    })?);
+    let is_ascending = families.is_sorted_by(|one, next| one.0 < next.0);
+    let file_count: usize = families.iter().map(|(_, family)| family.files().len()).sum();
+    let list = FileList { generation, sequence, masked, families: families.into_iter().collect() };
+    (input.is_empty() && is_ascending && list.files().len() == file_count).then_some(list)
+}
+
+fn take_family(input: &mut &[u8], shared_from: Border) -> Option<Family> {
     let newest_age = take_below(input, COUNTER_LIMIT)?;
     let files = take_many(input, take_file)?;
     files.is_sorted_by(|one, next| one.number < next.number).then_some(())?;
     let files: BTreeMap<_, _> = files.into_iter().map(|it| (it.number, Arc::new(it))).collect();
     let runs = take_many(input, |input| take_run(input, &files).map(Arc::new))?;
-    let list = FileList { generation, sequence, newest_age, runs };
-    let is_sound = input.is_empty()
-        && list.runs.is_sorted_by(|one, next| one.age < next.age)
-        && list.runs.last().is_none_or(|run| run.age <= newest_age)
-        && list.files().len() == files.len();
-    is_sound.then_some(list)
+    let family = Family { shared_from, newest_age, runs };
+    let is_sound = family.runs.is_sorted_by(|one, next| one.age < next.age)
+        && family.runs.last().is_none_or(|run| run.age <= newest_age)
+        && family.files().len() == files.len();
+    is_sound.then_some(family)
 }
 
 fn take_file(input: &mut &[u8]) -> Option<ListedFile> {

@@ -17,14 +17,14 @@ pub(crate) fn sixteenths(from: u64, to: u64) -> KeyRange {
 }
 
 /// The numbers of the files that a get of a key in this sixteenth looks into, the oldest first.
-fn stack(list: &FileList, at: u64) -> Vec<u64> {
+fn stack(list: &Family, at: u64) -> Vec<u64> {
     let key = (at << 60 | 5).to_be_bytes();
     list.runs().iter().filter_map(|run| Some(run.pieces[run.index_of(&key)?].file.number)).collect()
 }
 
-/// A list after these flushes (`None`) and merges, and the ages and files that each sixteenth must then have.
-fn after(steps: &[Option<[u64; 4]>]) -> (FileList, [Vec<(u64, u64)>; 16]) {
-    let (mut list, mut model) = (FileList::default(), <[Vec<(u64, u64)>; 16]>::default());
+/// A family after these flushes (`None`) and merges, and the ages and files that each sixteenth must then have.
+fn after(steps: &[Option<[u64; 4]>]) -> (Family, [Vec<(u64, u64)>; 16]) {
+    let (mut list, mut model) = (Family::default(), <[Vec<(u64, u64)>; 16]>::default());
     for (number, step) in (0..).zip(steps) {
         let Some([one, other, young, old]) = *step else {
             list.add_flush(vec![piece(number, sixteenths(0, 16), 100)]);
@@ -63,8 +63,25 @@ proptest! {
     }
 
     #[test]
+    fn a_mask_takes_exactly_its_keys_out_of_all_runs(steps in steps(), masked: [bool; 16]) {
+        let (mut family, model) = after(&steps);
+        let ranges = (0..16).filter(|at| masked[*at as usize]).map(|at| sixteenths(at, at + 1));
+        family.mask(&ranges.collect::<Vec<_>>());
+        for ((at, expected), is_masked) in (0..).zip(&model).zip(masked) {
+            let numbers = expected.iter().map(|(_, number)| *number).filter(|_| !is_masked);
+            prop_assert_eq!(stack(&family, at), numbers.collect::<Vec<_>>());
+        }
+        let list = FileList::of_shared(family);
+        prop_assert_eq!(FileList::decode(&list.encode()), Ok(list));
+    }
+
+    #[test]
     fn a_list_reads_back_and_any_damage_is_noticed(steps in steps(), place: usize, bit in 0..8_u8) {
-        let (list, _) = after(&steps);
+        let mut list = FileList::of_shared(after(&steps).0);
+        list.add_family(TableId(3));
+        let own = list.family_mut(FamilyId::Table(TableId(3))).unwrap();
+        own.add_flush(vec![piece(99, sixteenths(0, 16), 100)]);
+        list.mask(&Mask { table: TableId(3), ranges: vec![sixteenths(2, 3)] }, Sequence(9));
         let mut bytes = list.encode();
         prop_assert_eq!(FileList::decode(&bytes), Ok(list));
         let place = place % bytes.len();
@@ -103,17 +120,21 @@ fn a_list_has_not_changed_its_bytes() {
     let (first, last) = (Border::before(b"a"), Border::before(b"bc"));
     let file = ListedFile { number: 9, checksum: 7, bytes: 300, block_bytes: 20, first, last };
     let mut list = FileList { generation: 2, sequence: Sequence(5), ..FileList::default() };
-    list.add_flush(vec![Piece { file: Arc::new(file), range: Border::START..Border::END }]);
+    let piece = Piece { file: Arc::new(file), range: Border::START..Border::END };
+    list.family_mut(FamilyId::Shared).unwrap().add_flush(vec![piece]);
+    list.add_family(TableId(4));
+    list.masked = Sequence(6);
     let word = |number: u64| number.to_le_bytes();
     let one = &[1, 0, 0, 0][..];
-    let head = [&b"QTFILES\x01"[..], &word(2), &word(5), &word(1)].concat();
+    let head = [&b"QTFILES\x01"[..], &word(2), &word(5), &word(6), &word(1)].concat();
     let keys = b"\x01\0\0\0a\x02\0\0\0bc";
     let files = [one, &word(9), &word(7), &word(0), &word(300), &word(20), keys].concat();
     let runs = [one, &word(1), one, &word(9), &[0; 4], &[0xff; 4]].concat();
+    let tables = [one, &[4, 0, 0, 0], &[0; 4], &word(0), &[0; 4], &[0; 4]].concat();
     let sealed = |mut bytes: Vec<u8>| {
         bytes.extend(word(xxhash_rust::xxh3::xxh3_64(&bytes)));
         bytes
     };
-    assert_eq!(list.encode(), sealed([head, files, runs].concat()));
+    assert_eq!(list.encode(), sealed([head, files, runs, tables].concat()));
     assert_eq!(FileList::decode(&sealed(b"QTFILES\x02".to_vec())), Err(ListError::Newer(2)));
 }

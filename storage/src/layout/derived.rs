@@ -7,6 +7,8 @@
 //! A row has the token of its item, so both are in one virtual node. It has no room for the partition key: the entry's value
 //! names the item. The due lists follow all keys, and precede the data for other nodes.
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::{HybridTime, TableId, Token};
 
@@ -78,6 +80,11 @@ pub fn due_prefix(table: TableId) -> Bytes {
     bytes.freeze()
 }
 
+/// The range of all due lists.
+pub fn due_lists() -> Range<Bytes> {
+    due_prefix(TableId(0))..due_prefix(TableId(u32::MAX))
+}
+
 fn put_prefix(token: Token, kind: u16, table: TableId, bytes: &mut BytesMut) {
     bytes.put_u64(token.0);
     bytes.put_u32(DERIVED);
@@ -91,7 +98,7 @@ mod tests {
     use quoit_ring::NodeId;
 
     use super::*;
-    use crate::layout::KEY_BYTES_MAX;
+    use crate::layout::{KEY_BYTES_MAX, table_of};
 
     proptest! {
         #[test]
@@ -105,6 +112,8 @@ mod tests {
             let (due, at) = (read(key.due_at(HybridTime(time))), read(key.row_key(&row).expect("short")));
             for entry in [&due, &at] {
                 prop_assert!(entry.is_derived() && entry.is_out_of_line() && !entry.is_for_others());
+                prop_assert_eq!(table_of(entry.bytes()), Some(key.table()));
+                prop_assert_eq!(due_lists().contains(entry.bytes()), *entry == due);
                 prop_assert!(entry.owner().is_none() && *entry > key && *entry < key.stand_in_for(NodeId(0)));
             }
             prop_assert_eq!((at.token(), at.due_key(), due.index_row()), (key.token(), None, None));

@@ -55,6 +55,7 @@ pub(super) fn open(
         disk,
         segment_bytes: options.segment_bytes,
         reserve_bytes: 0,
+        is_urgent: false,
         seed: seed_of(recovered.identity),
         header,
         segments: recovered.segments,

@@ -2,9 +2,10 @@
 
 use std::io;
 
-use super::Log;
 use super::segment::{self, CreateError, SHORT_SEGMENT_BYTES, SegmentHeader};
+use super::{Log, LogError};
 use crate::disk::DiskFile;
+use crate::engine::Sequence;
 
 impl Log {
     /// Makes new segments leave this much space of the disk free, for the flush that lets the caller remove old
@@ -12,6 +13,14 @@ impl Log {
     /// segment of at most [`SHORT_SEGMENT_BYTES`], until the older segments are removed.
     pub fn leave_free(&mut self, bytes: u64) {
         self.reserve_bytes = bytes;
+    }
+
+    /// Like [`Log::append`], but may take space of the reserve. For a short record that frees space.
+    pub fn append_urgently(&mut self, payload: &[u8]) -> Result<Sequence, LogError> {
+        self.is_urgent = true;
+        let appended = self.append([payload]);
+        self.is_urgent = false;
+        appended
     }
 
     /// Creates a segment with at least `needed` bytes: a whole one, or a short one if the disk is nearly full.
@@ -43,7 +52,7 @@ impl Log {
     fn may_use_reserve(&self, needed: u64) -> bool {
         let has_older = self.segments.len() > 1;
         if needed <= SHORT_SEGMENT_BYTES {
-            self.is_unused() || !self.is_short() || !has_older
+            self.is_urgent || self.is_unused() || !self.is_short() || !has_older
         } else {
             // Without any record, nothing waits for a flush.
             self.is_unused() && !has_older

@@ -3,15 +3,19 @@
 //! The whole read runs at the later moment. But its first accesses see copies from the earlier moment, so the result is
 //! that of a reading thread that was held up in between.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use quoit_ring::TableId;
 
 use super::Reader;
 use super::access::Access;
 use super::trust::Published;
-use crate::engine::{Change, Direction, Engine, EngineError, EngineSize, Pressure, Sequence};
+use crate::engine::{
+    Change, Direction, Engine, EngineError, EngineSize, Mask, Pressure, Scope, Sequence, Visit,
+};
 use crate::twin::engine::TwinTables;
 
 impl Reader {
@@ -66,16 +70,37 @@ impl Engine for Delayed {
 
     fn scan_in(
         &self,
+        scope: Scope<'_>,
         direction: Direction,
         from: &[u8],
         to: Option<&[u8]>,
-        visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
+        visit: &mut Visit<'_>,
     ) {
-        self.next().scan_in(direction, from, to, visit);
+        self.next().scan_in(scope, direction, from, to, visit);
     }
 
     fn insert(&self, changes: Vec<Change>, sequence: Sequence) -> Result<(), EngineError> {
         self.later.insert(changes, sequence)
+    }
+
+    fn want_separate(&self, tables: BTreeSet<TableId>) {
+        self.later.want_separate(tables);
+    }
+
+    fn is_separate(&self, table: TableId) -> bool {
+        self.later.is_separate(table)
+    }
+
+    fn mask(&self, masks: Vec<Mask>, sequence: Sequence) {
+        self.later.mask(masks, sequence);
+    }
+
+    fn masked_sequence(&self) -> Sequence {
+        self.later.masked_sequence()
+    }
+
+    fn has_unsaved_masks(&self) -> bool {
+        self.later.has_unsaved_masks()
     }
 
     fn memory_bytes(&self) -> u64 {

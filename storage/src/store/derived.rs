@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quoit_ring::{Placement, TableId, Token};
+use quoit_ring::{Placement, Token};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::held::Held;
@@ -20,7 +20,7 @@ use super::scan::after_damage;
 use super::{Writer, lock};
 use crate::codec;
 use crate::engine::{Engine, EngineError};
-use crate::layout::{StoredKey, after_prefix, due_prefix, token_of};
+use crate::layout::{StoredKey, after_prefix, due_lists, token_of};
 use crate::stored::{Flag, Stored};
 use crate::version::{SiblingSet, Version};
 
@@ -181,7 +181,7 @@ impl Writer {
 
     /// Notes that the tables lose these ranges of stored keys. Rows lie beside their keys, but a due list has keys of all tokens.
     pub(super) fn lose_derived(&mut self, lost: &[Range<Bytes>]) {
-        let lists = due_prefix(TableId(0))..due_prefix(TableId(u32::MAX));
+        let lists = due_lists();
         let mut underived = lock(&self.shared.underived);
         for range in lost {
             let from = Bytes::copy_from_slice(&token_of(&range.start).0.to_be_bytes());
@@ -220,7 +220,7 @@ impl Writer {
         &self,
         left: &Underived,
     ) -> Result<(Vec<StoredKey>, Option<Bytes>), EngineError> {
-        let end = after_prefix(&left.last.0.to_be_bytes()).unwrap_or(due_prefix(TableId(0)));
+        let end = after_prefix(&left.last.0.to_be_bytes()).unwrap_or(due_lists().start);
         let (mut sets, mut next, mut failed) = (Vec::new(), None, None);
         let (mut last, mut entries, mut bytes) = (left.from.clone(), 0, 0);
         self.engine.scan(&left.from, Some(&end), &mut |entry| {

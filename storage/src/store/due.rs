@@ -12,7 +12,7 @@ use quoit_ring::{HybridTime, Placement, TableId, VnodeIndex};
 
 use super::Writer;
 use super::derived::entries_of;
-use crate::engine::EngineError;
+use crate::engine::{Direction, EngineError, Scope};
 use crate::layout::{StoredKey, after_prefix, due_prefix};
 use crate::version::Dot;
 
@@ -86,6 +86,10 @@ struct Front {
 impl Fronts {
     pub(super) fn clear(&mut self) {
         self.0.clear();
+    }
+
+    pub(super) fn remove(&mut self, table: TableId) {
+        self.0.remove(&table);
     }
 
     /// Follows a committed change of a derived entry.
@@ -184,7 +188,8 @@ impl Writer {
         let has_room = front.bytes <= FRONT_BYTES_MAX / 2;
         let Some(from) = front.end.take_if(|_| is_needed && has_room) else { return Ok(()) };
         let (mut last, mut failed) = (from.clone(), None);
-        self.engine.scan(&from, after_prefix(&prefix).as_deref(), &mut |entry| {
+        let (scope, to) = (Scope::Tables(&[search.table]), after_prefix(&prefix));
+        self.engine.scan_in(scope, Direction::Ascending, &from, to.as_deref(), &mut |entry| {
             match entry {
                 Ok((at, _)) => {
                     // The scan's bytes would keep a whole block in memory.
@@ -230,7 +235,8 @@ impl Writer {
         if let Some(end) = front.end.as_ref().filter(|_| goes_on && front.ends_before(search.until))
         {
             let to = after_prefix(&due_prefix(search.table));
-            self.engine.scan(end.max(&search.from), to.as_deref(), &mut |entry| {
+            let (scope, from) = (Scope::Tables(&[search.table]), end.max(&search.from));
+            self.engine.scan_in(scope, Direction::Ascending, from, to.as_deref(), &mut |entry| {
                 entry.map_err(|error| failed = Some(error)).is_ok_and(|(at, _)| visit(at))
             });
         }

@@ -25,6 +25,7 @@ impl Writer {
         self.extend_lease(self.lease);
         self.commit()?;
         let last = self.log.last_sequence();
+        self.choose_separate();
         let shared = self.shared.clone();
         let mut checkpoints = lock(&shared.checkpoints);
         self.engine.rotate();
@@ -36,8 +37,8 @@ impl Writer {
 impl Maintainer {
     /// Flushes the memtable that was closed with `from`, and calls `hold` before anything else is flushed. `hold` takes
     /// hold of the tables' files, and must be quick. Returns the encoded state of the virtual nodes, for
-    /// [`super::Frozen::open`], and the result of `hold`. Returns `None` if the memtable has not been flushed: begin
-    /// again with [`Writer::begin_freeze`].
+    /// [`super::Frozen::open`], and the result of `hold`. Returns `None` if the memtable has not been flushed, or if
+    /// a mask has come since: begin again with [`Writer::begin_freeze`].
     ///
     /// # Errors
     /// A message for the operator. Nothing was lost.
@@ -51,9 +52,12 @@ impl Maintainer {
             self.flush_and_note_failure()?;
         }
         let flushed = lock(&self.shared.flushed).clone();
-        match flushed.filter(|flushed| flushed.sequence >= from) {
-            Some(flushed) => Ok(Some((flushed.encode(), hold()?))),
-            None => Ok(None),
-        }
+        let Some(flushed) = flushed.filter(|flushed| flushed.sequence >= from) else {
+            return Ok(None);
+        };
+        let held = hold()?;
+        // A later mask has taken data out of the files that this state still trusts. A restore would take it for deleted.
+        let is_whole = self.engine.masked_sequence() <= flushed.sequence;
+        Ok(is_whole.then(|| (flushed.encode(), held)))
     }
 }

@@ -18,9 +18,9 @@ pub struct Maintainer {
 }
 
 impl Maintainer {
-    /// Whether a closed memtable waits for its flush, or its checkpoint waits to be written.
+    /// Whether a closed memtable or a mask waits for a flush, or a checkpoint waits to be written.
     pub fn has_work(&self) -> bool {
-        !lock(&self.shared.checkpoints).is_empty()
+        self.engine.has_unsaved_masks() || !lock(&self.shared.checkpoints).is_empty()
     }
 
     /// Flushes closed memtables, writes their checkpoint, and lets the log be cut. Also keeps a spare segment ready.

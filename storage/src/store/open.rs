@@ -107,7 +107,9 @@ pub fn open(
         lost_actors: VecDeque::new(),
         stand_in_bytes: 0,
         fallback_actors: BTreeMap::new(),
+        masked_keys: 0,
     };
+    engine.want_separate(writer.digests.separate_tables());
     for (key, placement) in found.incomplete {
         writer.mark_incomplete(key, placement)?;
     }

@@ -15,6 +15,8 @@
 //!   10, lost keys:   u32 era | u32 virtual node | ranges of keys (see `lost_keys`)
 //!   11, distrust:    u32 era | u32 number of virtual nodes, at least 1 | u64 zero
 //!                    | for each, ascending: u32 virtual node
+//!   12, count:       a step of the count of a separate table (see `record::separate`)
+//!   13, masks:       the removal of separate tables, or of their virtual nodes (see `record::separate`)
 //!
 //! change of the digests: u64 XOR of the leaf | i8 live keys | i8 tombstones | i64 bytes
 //!                    | u32 buckets, for each: u64 end, u64 XOR, i32 pairs
@@ -33,19 +35,22 @@
 //! One record has both, so no crash can leave one of them undone.
 
 mod check;
+mod separate;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::{HybridTime, Placement, VnodeIndex};
 
 use super::distrust::PlacementSet;
 use super::lost_keys::KeyRanges;
+use super::masks::Masking;
 use crate::codec;
-use crate::digest::{BUCKET_BYTES, BucketDelta, Delta, Digests};
+use crate::digest::{BUCKET_BYTES, BucketDelta, Count, Delta, Digests};
 use crate::layout::StoredKey;
 use crate::stored::{Era, Standing};
 use crate::version::SiblingSet;
 
 pub(crate) use check::check_record;
+pub(super) use separate::{count_record, masks_record};
 
 const KIND_LEASE: u8 = 2;
 const KIND_VALUE: u8 = 4;
@@ -56,6 +61,8 @@ const KIND_FLOOR: u8 = 8;
 const KIND_KEY: u8 = 9;
 const KIND_LOST_KEYS: u8 = 10;
 const KIND_DISTRUST: u8 = 11;
+const KIND_COUNT: u8 = 12;
+const KIND_MASKS: u8 = 13;
 const OVER_DAMAGE: u8 = 1;
 const GONE: u8 = 2;
 const RELABELLED: u8 = 4;
@@ -97,6 +104,10 @@ pub(super) enum Record {
     Floor(VnodeIndex, HybridTime),
     /// An entry that is no key's set was written; `None` removes it.
     Value { at: StoredKey, bytes: Option<Bytes> },
+    /// Some keys of a table move to its own leaves of the digests.
+    Count(Count),
+    /// Everything that came earlier is removed from separate tables, or from some of their virtual nodes.
+    Masks(Vec<Masking>),
 }
 
 /// The change of the digests that a key's record makes.
@@ -382,6 +393,8 @@ impl Record {
                 (!is_end || rest.is_empty())
                     .then_some(Self::Value { at, bytes: (!is_end).then_some(rest) })
             }
+            KIND_COUNT => separate::take_count(input).map(Self::Count),
+            KIND_MASKS => separate::take_masks(input).map(Self::Masks),
             _ => None,
         }
     }

@@ -14,13 +14,15 @@ use bytes::Bytes;
 
 use quoit_ring::{Placement, Token};
 
+use super::StoreOptions;
+use super::checkpoint::{CHECKPOINT_FILE, CHECKPOINT_FORMAT, Checkpoint, CheckpointError};
 use super::held::Held;
+use super::masks::Masking;
 use super::record::{DamagedRecord, Record};
 use super::report::{OpenError, StoreReport};
 use super::scan::{ERAS_BEHIND_DAMAGE, scan};
-use super::{CHECKPOINT_FILE, CHECKPOINT_FORMAT, Checkpoint, CheckpointError, StoreOptions};
 use crate::disk::Disk;
-use crate::engine::{Change, Engine, EngineError, Pressure, Sequence};
+use crate::engine::{Change, Engine, EngineError, Mask, Pressure, Sequence};
 use crate::layout::{HintKind, StoredKey};
 use crate::log::{LogOptions, Lost, RecoveredEntry, Recovery, Tail};
 use crate::small_file::{SmallFile, SmallFileError};
@@ -154,6 +156,7 @@ impl<'a> Replay<'a> {
             .with_count(given)
             .map_err(|stored| OpenError::Vnodes { stored: stored.get(), given: given.get() })?;
         self.checkpoint = Checkpoint { vnodes, ..checkpoint };
+        self.checkpoint.digests.follow_vnodes(given);
         Ok(())
     }
 
@@ -187,7 +190,8 @@ impl<'a> Replay<'a> {
         let persisted = if self.tables_lost { Sequence(0) } else { self.checkpoint.sequence };
         let is_new = !self.had_checkpoint && self.tables_persisted == Sequence(0);
         let known = self.tables_persisted.max(self.checkpoint.tables).max(self.checkpoint.sequence);
-        let known = (!is_new).then_some(known);
+        // The files may have a mask that is later than all their entries. The distrust that allowed it must not be lost.
+        let known = (!is_new).then_some(known.max(self.engine.masked_sequence()));
         LogOptions { segment_bytes, persisted, known, identity }
     }
 
@@ -249,6 +253,31 @@ impl<'a> Replay<'a> {
                 self.checkpoint.lease = self.checkpoint.lease.max(lease);
                 self.is_lease_lost = false;
             }
+            Record::Count(step) => {
+                if sequence > self.checkpoint.sequence {
+                    self.checkpoint.digests.count(&step, self.checkpoint.vnodes.count());
+                }
+            }
+            Record::Masks(maskings) => self.take_masks(sequence, &maskings),
+        }
+    }
+
+    fn take_masks(&mut self, sequence: Sequence, maskings: &[Masking]) {
+        let count = self.checkpoint.vnodes.count();
+        let masks: Vec<Mask> = maskings.iter().map(|it| it.mask(count)).collect();
+        for damaged in [&mut self.incomplete, &mut self.lost_values] {
+            damaged.retain(|key, _| !masks.iter().any(|mask| mask.covers(key.bytes())));
+        }
+        if sequence > self.checkpoint.sequence {
+            for masking in maskings {
+                // The table is not separate if a step of its count was lost.
+                self.checkpoint.recount_due |= !self.checkpoint.digests.is_separate(masking.table);
+                masking.apply(&mut self.checkpoint.digests, count);
+            }
+        }
+        // Files with later records have the mask already. A repetition would take these records too.
+        if sequence > self.tables_persisted {
+            self.engine.mask(masks, sequence);
         }
     }
 
@@ -409,7 +438,7 @@ impl<'a> Replay<'a> {
         if is_recounted {
             // The damaged records have changes of the digests, of the lease and of the era that nobody knows. The
             // tables tell them.
-            let scanned = scan(self.engine);
+            let scanned = scan(self.engine, &self.checkpoint.digests);
             must_derive = scanned.has_derived;
             self.checkpoint.digests = scanned.digests;
             self.checkpoint.recount_due = false;

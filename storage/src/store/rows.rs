@@ -5,7 +5,7 @@ use quoit_ring::{Placement, TableId, Token};
 
 use super::derived::source_of;
 use super::{Reader, lock};
-use crate::engine::Direction;
+use crate::engine::{Direction, Scope};
 use crate::layout::{StoredKey, after_prefix, rows_prefix};
 
 /// A range of the rows that one partition key has in a local index.
@@ -62,7 +62,8 @@ impl Reader {
         if to.as_ref().is_some_and(|to| *to <= from) {
             return Some((rows, more));
         }
-        self.engine.scan_in(search.direction, &from, to.as_deref(), &mut |entry| {
+        let scope = Scope::Tables(&[search.table]);
+        self.engine.scan_in(scope, search.direction, &from, to.as_deref(), &mut |entry| {
             let entry = entry.map_err(|error| self.note_damage(&error)).ok();
             let found = entry.and_then(|(at, value)| {
                 let at = StoredKey::from_bytes(at).ok()?;

@@ -5,10 +5,10 @@ use quoit_ring::HybridTime;
 
 use super::derived::has_entries;
 use crate::codec;
-use crate::digest::{self, Digests};
-use crate::engine::Engine;
-use crate::layout::{StoredKey, leaf_range};
-use crate::stored::{Era, Stored};
+use crate::digest::{self, Delta, Digests, LEAVES, leaf_of};
+use crate::engine::{Direction, Engine, Scope};
+use crate::layout::{StoredKey, leaf_range, token_of};
+use crate::stored::{Era, Standing, Stored};
 use crate::version::SiblingSet;
 
 /// Number of eras to skip after damage. The unreadable part may have records of later eras than the readable one, but
@@ -28,14 +28,19 @@ pub(super) struct Scanned {
 }
 
 /// Reads the whole tables. Skips what cannot be read.
-pub(super) fn scan(engine: &dyn Engine) -> Scanned {
-    scan_range(engine, &[], None)
+pub(super) fn scan(engine: &dyn Engine, before: &Digests) -> Scanned {
+    scan_range(engine, before, &[], None)
 }
 
-/// Reads the tables from `from` (included) to `to` (excluded).
-pub(super) fn scan_range(engine: &dyn Engine, from: &[u8], to: Option<&[u8]>) -> Scanned {
+/// Reads the tables from `from` (included) to `to` (excluded). The new digests have the same separate tables as those `before`.
+pub(super) fn scan_range(
+    engine: &dyn Engine,
+    before: &Digests,
+    from: &[u8],
+    to: Option<&[u8]>,
+) -> Scanned {
     let mut scanned = Scanned {
-        digests: Digests::default(),
+        digests: before.emptied(),
         greatest_time: HybridTime::ZERO,
         greatest_era: Era(0),
         hides_keys: false,
@@ -80,19 +85,47 @@ impl Scanned {
         self.has_derived |= has_entries(&set, standing.flag);
         self.greatest_era = self.greatest_era.max(standing.era);
         self.greatest_time = self.greatest_time.max(set.vector().greatest());
-        let mut delta = digest::delta(&key, &SiblingSet::default(), &set);
-        if standing.incomplete {
-            delta.permanent ^= digest::mark_digest(&key);
-        }
-        self.digests.apply(&key, standing.placement, &delta);
+        self.digests.apply(&key, standing.placement, &delta_of(&key, standing, &set));
         Some(())
     }
 }
 
+/// The change that adds a stored key to empty digests.
+pub(super) fn delta_of(key: &StoredKey, standing: Standing, set: &SiblingSet) -> Delta {
+    let mut delta = digest::delta(key, &SiblingSet::default(), set);
+    if standing.incomplete {
+        delta.permanent ^= digest::mark_digest(key);
+    }
+    delta
+}
+
 /// Where to continue after damage at or after `from`: at the first key of the next digest leaf.
 pub(super) fn after_damage(from: &[u8]) -> Option<Bytes> {
-    let mut leaf = [0; 2];
-    let known = from.len().min(2);
-    leaf[..known].copy_from_slice(&from[..known]);
-    leaf_range(usize::from(u16::from_be_bytes(leaf))).1
+    leaf_range(leaf_of(token_of(from))).1
+}
+
+/// The first leaf at or after `first` from whose beginning the tables can be read again. In a small store one
+/// damaged block covers many leaves, so the search doubles its steps, and then bisects the last one.
+pub(super) fn first_readable_leaf(engine: &dyn Engine, scope: Scope<'_>, first: usize) -> usize {
+    let is_readable = |leaf: usize| {
+        let mut is_readable = true;
+        if leaf < LEAVES {
+            engine.scan_in(scope, Direction::Ascending, &leaf_range(leaf).0, None, &mut |entry| {
+                is_readable = entry.is_ok();
+                false
+            });
+        }
+        is_readable
+    };
+    let (mut step, mut end) = (1, first);
+    while !is_readable(end) {
+        end = (end + step).min(LEAVES);
+        step *= 2;
+    }
+    let mut bad = first.max(end.saturating_sub(step / 2));
+    while bad < end {
+        let middle = bad + (end - bad) / 2;
+        if is_readable(middle) { end = middle } else { bad = middle + 1 }
+    }
+    end
 }

@@ -1,5 +1,5 @@
-//! The scrub: reads and verifies everything in steps of limited size. Finds damage before a client does, data of
-//! dropped tables and of virtual nodes that were handed over, out-of-line values without a set, and wrong derived entries.
+//! The scrub: reads and verifies everything in steps of limited size. Finds damage before a client does, data that a
+//! cleanup has missed, out-of-line values without a set, and wrong derived entries.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -8,10 +8,11 @@ use bytes::Bytes;
 use quoit_ring::{Placement, TableId, VnodeIndex};
 
 use super::derived::{lacks_entries, seems_surplus};
-use super::scan::scan_range;
-use super::{Reader, Writer, compare::Unknown};
+use super::scan::{first_readable_leaf, scan_range};
+use super::{Reader, Unwanted, Writer, compare::Unknown};
 use crate::codec;
 use crate::digest::{LEAVES, first_token, leaf_of};
+use crate::engine::Scope;
 use crate::layout::{StoredKey, leaf_range, token_of};
 use crate::stored::Stored;
 use crate::version::Dot;
@@ -25,12 +26,8 @@ pub struct ScrubStep {
     pub entries_max: usize,
     /// Approximate maximum number of bytes.
     pub bytes_max: usize,
-    /// The existing tables.
-    pub tables: BTreeSet<TableId>,
-    /// The id of the next new table. Tables with lower ids that are not in `tables` were dropped.
-    pub table_id_next: TableId,
-    /// Virtual nodes that this node has handed over: everything in them is listed in [`Scrubbed::foreign`].
-    pub foreign: BTreeSet<VnodeIndex>,
+    /// Data that is not verified, but reported for a cleanup.
+    pub unwanted: Unwanted,
 }
 
 /// The result of a step.
@@ -46,11 +43,10 @@ pub struct Scrubbed {
     pub damaged: Vec<StoredKey>,
     /// Leaves of the digests where damage hides keys.
     pub hidden: Option<Range<usize>>,
-    /// Keys of dropped tables, each with its placement.
-    pub dropped: Vec<(StoredKey, Placement)>,
-    /// Keys and out-of-line values of the virtual nodes in [`ScrubStep::foreign`]. Intact keys have the placement
-    /// of their table.
-    pub foreign: Vec<(StoredKey, Option<Placement>)>,
+    /// Dropped tables that still have entries.
+    pub dropped: BTreeSet<TableId>,
+    /// Virtual nodes of [`Unwanted::vnodes`] that still have entries.
+    pub foreign: BTreeSet<VnodeIndex>,
     /// Out-of-line values to which no set refers: the key and the dot of each.
     pub strays: Vec<(StoredKey, Dot)>,
     /// Keys that seem to lack derived entries, and derived entries that seem surplus. Pass each to [`Writer::rederive`].
@@ -68,10 +64,6 @@ impl Reader {
         let (mut last, mut failed) = (step.from.clone(), false);
         let (mut sets, mut values, mut derived) = (Vec::new(), Vec::new(), Vec::new());
         let vnodes = self.vnodes.get().count();
-        // Data for other nodes seems to be in the last virtual node, but belongs to none.
-        let is_foreign = |key: &StoredKey| {
-            !key.is_for_others() && step.foreign.contains(&vnodes.vnode_of(key.token()))
-        };
         self.engine.scan(&step.from, None, &mut |entry| {
             let Ok((bytes, sealed)) = entry.map_err(|error| self.note_damage(&error)) else {
                 failed = true;
@@ -86,32 +78,19 @@ impl Reader {
             found.bytes += (bytes.len() + sealed.len()) as u64;
             last.clone_from(&bytes);
             let Ok(key) = StoredKey::from_bytes(bytes) else { return true };
-            if key.is_derived() {
+            if let Some(table) = step.unwanted.dropped_table_of(&key) {
+                found.dropped.insert(table);
+            } else if let Some(vnode) = step.unwanted.vnode_of(&key, vnodes) {
+                found.foreign.insert(vnode);
+            } else if key.is_derived() {
                 derived.push((key, sealed));
-                return true;
-            }
-            if is_foreign(&key) {
-                let stored = match key.is_out_of_line() {
-                    true => None,
-                    false => Stored::open(key.bytes(), &sealed).ok(),
-                };
-                found.foreign.push((key, stored.map(|stored| stored.standing.placement)));
-                return true;
-            }
-            if key.is_out_of_line() {
+            } else if key.is_out_of_line() {
                 values.push(key);
-                return true;
-            }
-            let is_dropped =
-                key.table() < step.table_id_next && !step.tables.contains(&key.table());
-            match Stored::open(key.bytes(), &sealed) {
-                Ok(stored) if is_dropped => found.dropped.push((key, stored.standing.placement)),
-                // No replica could rebuild it. Its placement is lost too, and any will do: its pairs are unknown, so its
-                // deletion takes nothing out of the digests.
-                Err(_) if is_dropped => found.dropped.push((key, Placement::new(1))),
-                Ok(stored) if stored.standing.incomplete => found.damaged.push(key),
-                Ok(stored) => sets.push((key, stored)),
-                Err(_) => found.damaged.push(key),
+            } else {
+                match Stored::open(key.bytes(), &sealed) {
+                    Ok(stored) if !stored.standing.incomplete => sets.push((key, stored)),
+                    Ok(_) | Err(_) => found.damaged.push(key),
+                }
             }
             true
         });
@@ -123,7 +102,7 @@ impl Reader {
         if failed {
             // The damage begins after the last readable key. Which keys it covers is unknown, so report whole leaves.
             let first = leaf_of(token_of(&last));
-            let end = self.first_leaf_after_damage(first + 1);
+            let end = first_readable_leaf(&*self.engine, Scope::All, first + 1);
             found.hidden = Some(first..end);
             found.until = (end < LEAVES).then(|| leaf_range(end).0);
         }
@@ -142,32 +121,6 @@ impl Reader {
             found.damaged.append(&mut unknown.keys);
         }
     }
-
-    /// The first leaf at or after `first` from whose beginning the tables can be read again. In a small store one
-    /// damaged block covers many leaves, so the search doubles its steps, and then bisects the last one.
-    fn first_leaf_after_damage(&self, first: usize) -> usize {
-        let is_readable = |leaf: usize| {
-            let mut is_readable = true;
-            if leaf < LEAVES {
-                self.engine.scan(&leaf_range(leaf).0, None, &mut |entry| {
-                    is_readable = entry.is_ok();
-                    false
-                });
-            }
-            is_readable
-        };
-        let (mut step, mut end) = (1, first);
-        while !is_readable(end) {
-            end = (end + step).min(LEAVES);
-            step *= 2;
-        }
-        let mut bad = first.max(end.saturating_sub(step / 2));
-        while bad < end {
-            let middle = bad + (end - bad) / 2;
-            if is_readable(middle) { end = middle } else { bad = middle + 1 }
-        }
-        end
-    }
 }
 
 impl Writer {
@@ -180,10 +133,10 @@ impl Writer {
             return false;
         }
         let (from, to) = (leaf_range(leaves.start).0, leaf_range(leaves.end - 1).1);
-        let scanned = scan_range(&*self.engine, &from, to.as_deref());
+        let scanned = scan_range(&*self.engine, &self.digests, &from, to.as_deref());
+        self.digests.replace_leaves(leaves.clone(), &scanned.digests);
         let placements: Vec<Placement> = self.digests.placements().collect();
         for leaf in leaves {
-            self.digests.replace_leaf(leaf, &scanned.digests);
             let vnode = self.options.vnodes.vnode_of(first_token(leaf));
             placements.iter().for_each(|it| self.trees.on_changed(*it, vnode));
         }

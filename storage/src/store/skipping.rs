@@ -1,13 +1,13 @@
 //! Scans for one table, which seek past the large partitions of other tables.
 //!
-//! Keys are ordered by token first, so the tables of a virtual node are interleaved. A scan must step over each partition
+//! Keys are ordered by token first, so the tables that share their files are interleaved. A scan must step over each partition
 //! key of another table, but not over each of its items.
 
 use bytes::Bytes;
 use quoit_ring::TableId;
 
 use super::PageRange;
-use crate::engine::{Direction, Engine, EngineError};
+use crate::engine::{Direction, Engine, Scope, Visit};
 use crate::layout::{after_prefix, foreign_prefix};
 
 /// Number of entries of another table's partition after which a scan seeks past the rest. A seek begins anew in each
@@ -20,7 +20,7 @@ pub(super) fn scan_table(
     engine: &dyn Engine,
     table: TableId,
     range: PageRange<'_>,
-    visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
+    visit: &mut Visit<'_>,
 ) {
     let mut seek = scan_until_seek(engine, table, range, visit);
     // The loop ends, because each seek makes the range shorter.
@@ -38,10 +38,10 @@ fn scan_until_seek(
     engine: &dyn Engine,
     table: TableId,
     PageRange { from, to, direction }: PageRange<'_>,
-    visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
+    visit: &mut Visit<'_>,
 ) -> Option<Bytes> {
     let (mut previous, mut steps, mut seek) = (None, 0, None);
-    engine.scan_in(direction, from, to, &mut |entry| {
+    engine.scan_in(Scope::Tables(&[table]), direction, from, to, &mut |entry| {
         let prefix = entry.as_ref().ok().and_then(|(key, _)| foreign_prefix(key, table));
         steps = if prefix == previous { steps + 1 } else { 1 };
         previous = prefix;

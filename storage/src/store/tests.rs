@@ -1,5 +1,6 @@
 //! Helpers of the store's tests: a store on a simulated disk and simulated tables.
 
+mod cleanup;
 mod compare;
 mod damage;
 mod derived;
@@ -30,9 +31,11 @@ use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, HybridTime, Placement, TableId, Token, VnodeCount, VnodeIndex};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::checkpoint::*;
 use super::*;
 use crate::codec;
 use crate::digest::{self, Delta, Digests, LEAVES};
+use crate::engine::Sequence;
 use crate::layout::StoredKey;
 use crate::stored::Stored;
 use crate::twin::disk::TwinDisk;
@@ -110,6 +113,12 @@ fn merge(key: &StoredKey, set: SiblingSet) -> Mutation {
 
 fn rebuild(key: &StoredKey, set: SiblingSet) -> Mutation {
     mutation(key, Change::Merge { set, rebuild: true, authority: None })
+}
+
+/// All tables but these are dropped, and these virtual nodes are handed over.
+fn all_but(tables: &[TableId], vnodes: &[VnodeIndex]) -> Unwanted {
+    let (tables, vnodes) = (tables.iter().copied().collect(), vnodes.iter().copied().collect());
+    Unwanted { tables, table_id_next: TableId(100), vnodes }
 }
 
 fn is_merged(outcome: &MutationOutcome) -> bool {

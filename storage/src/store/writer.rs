@@ -17,13 +17,13 @@ use super::held::Held;
 use super::lost_keys::KeyRanges;
 use super::promises::Promises;
 use super::record::{
-    DigestChange, distrust_record, era_record, floor_record, lease_record, lost_keys_record,
-    trust_record,
+    DigestChange, count_record, distrust_record, era_record, floor_record, lease_record,
+    lost_keys_record, trust_record,
 };
 use super::stand_in_data::StandInChanges;
 use super::vnodes::Vnodes;
-use super::{Checkpoint, Shared, StoreOptions, lock};
-use crate::digest::Digests;
+use super::{Checkpoint, Shared, StoreOptions, Unwanted, lock};
+use crate::digest::{Count, Digests};
 use crate::disk::{Disk, is_full};
 use crate::engine::{self, Engine, Pressure, Sequence};
 use crate::layout::StoredKey;
@@ -117,6 +117,8 @@ pub struct Writer {
     pub(super) stand_in_bytes: i64,
     /// The last actor of this node's own writes as a fallback, for each primary.
     pub(super) fallback_actors: BTreeMap<NodeId, Actor>,
+    /// Number of keys of dropped tables that masks have removed, and that no step of a cleanup has reported yet.
+    pub(super) masked_keys: u64,
 }
 
 /// The changes since the last commit.
@@ -127,6 +129,10 @@ pub(super) struct Batch {
     /// Records about whole virtual nodes. They come first in the batch. So if a crash cuts off its end, the log has no
     /// key of an era without the beginning of that era.
     vnode_records: Vec<Bytes>,
+    /// A step of a count. It describes the last commit, so it comes before the entries.
+    pub(super) count: Option<Count>,
+    /// The data that is masked after the batch (see `masks`).
+    pub(super) unwanted: Option<Unwanted>,
     /// Whether the batch is synced even with [`Durability::Periodic`].
     is_sync_requested: bool,
     /// The state of the virtual nodes after the batch, if it changes them.
@@ -144,7 +150,10 @@ pub(super) struct Batch {
 
 impl Batch {
     fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.lease.is_none() && self.vnode_records.is_empty()
+        self.entries.is_empty()
+            && self.lease.is_none()
+            && self.vnode_records.is_empty()
+            && self.count.is_none()
     }
 
     /// Whether the batch is synced even with [`Durability::Periodic`].
@@ -249,7 +258,7 @@ impl Writer {
 
     /// Whether anything waits for a commit.
     pub fn has_prepared(&self) -> bool {
-        !self.batch.is_empty()
+        !self.batch.is_empty() || self.batch.unwanted.is_some()
     }
 
     /// Makes all prepared changes durable with one write and one fsync, then visible to readers.
@@ -257,6 +266,13 @@ impl Writer {
     /// # Errors
     /// See [`CommitError`]. The batch is dropped after either error.
     pub fn commit(&mut self) -> Result<(), CommitError> {
+        let Some(unwanted) = self.take_unwanted() else { return self.commit_batch() };
+        // Also after a batch that has found the disk full: masks are the way out of that.
+        let committed = self.commit_batch();
+        self.commit_masks(&unwanted).and(committed)
+    }
+
+    fn commit_batch(&mut self) -> Result<(), CommitError> {
         // The next batch is probably as large as this one.
         let entries = Vec::with_capacity(self.batch.entries.len());
         let batch = std::mem::replace(&mut self.batch, Batch { entries, ..Batch::default() });
@@ -292,10 +308,12 @@ impl Writer {
 
     /// Writes a batch to the log, in the order that [`Batch`] describes.
     fn append(&mut self, batch: &Batch) -> Result<Sequence, LogError> {
-        let lease = batch.lease.map(lease_record);
+        let (count, lease) =
+            (batch.count.as_ref().map(count_record), batch.lease.map(lease_record));
         let records = || {
             let entries = batch.entries.iter().map(|entry| &entry.record);
-            batch.vnode_records.iter().chain(entries).chain(&lease).map(|record| &record[..])
+            let first = batch.vnode_records.iter().chain(&count);
+            first.chain(entries).chain(&lease).map(|record| &record[..])
         };
         let mut appended = self.log.append(records());
         self.is_log_full = matches!(appended, Err(LogError::Full(_)));
@@ -315,7 +333,7 @@ impl Writer {
         self.lost_actors.drain(..surplus);
     }
 
-    fn sync_log(&mut self) -> Result<(), LogError> {
+    pub(super) fn sync_log(&mut self) -> Result<(), LogError> {
         self.log.sync()?;
         self.shared.durable.store(self.log.synced_sequence().0, Ordering::Release);
         Ok(())
@@ -381,6 +399,7 @@ impl Writer {
         if self.options.durability == Durability::Periodic && self.sync().is_err() {
             return;
         }
+        self.choose_separate();
         // Lock the checkpoints before closing the memtable. Otherwise a flush could write the memtable before its
         // checkpoint is in the list, and save an older one for it.
         let shared = self.shared.clone();
@@ -401,7 +420,7 @@ impl Writer {
     }
 
     /// Makes a batch visible that is in the log up to `last`: in the tables, the digests and the shared state.
-    fn publish(&mut self, batch: Batch, last: Sequence) -> Result<(), CommitError> {
+    pub(super) fn publish(&mut self, batch: Batch, last: Sequence) -> Result<(), CommitError> {
         // Readers learn of a new era first: the batch may delete data of the virtual nodes that it distrusts.
         if let Some(vnodes) = batch.vnodes.as_ref().filter(|it| it.era() > self.vnodes.era()) {
             self.shared.vnodes.set(Arc::new(vnodes.clone()));
@@ -415,8 +434,10 @@ impl Writer {
         }
         #[cfg(test)]
         super::tests::interleavings::let_others_run();
-        let leaf = |entry: &BatchEntry| Some((entry.key.token(), entry.digest_change.as_ref()?.0));
-        self.digests.prefetch(batch.entries.iter().filter_map(leaf));
+        batch.count.iter().for_each(|step| self.digests.count(step, self.options.vnodes));
+        let entries = batch.entries.iter();
+        self.digests
+            .prefetch(entries.filter_map(|it| Some((&it.key, it.digest_change.as_ref()?.0))));
         for entry in &batch.entries {
             if let Some((placement, change)) = &entry.digest_change {
                 let vnode = self.options.vnodes.vnode_of(entry.key.token());
@@ -459,7 +480,7 @@ impl Writer {
     }
 
     /// Stops the store after a disk error: see [`CommitError::Poisoned`].
-    fn poison(&mut self, error: &dyn std::fmt::Display) -> CommitError {
+    pub(super) fn poison(&mut self, error: &dyn std::fmt::Display) -> CommitError {
         let reason = error.to_string();
         if self.poisoned.is_none() {
             self.poisoned = Some(reason.clone());

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::engine::{Change, Direction, Engine, EngineError, Pressure, Sequence};
+use crate::engine::{Change, Direction, Engine, EngineError, Pressure, Scope, Sequence};
 
 /// Opens the same tables again, as after a crash. Drops the engine that was open before, if any.
 pub type Reopen<'a> = dyn FnMut(Option<Box<dyn Engine>>) -> Box<dyn Engine> + 'a;
@@ -206,7 +206,7 @@ fn check_flushes(engine: &dyn Engine) {
     assert_eq!(keys(engine, b"k3", Some(b"k1")), [""; 0]);
     for direction in Direction::ALL {
         let mut visits = 0;
-        engine.scan_in(direction, b"", None, &mut |_| {
+        engine.scan_in(Scope::All, direction, b"", None, &mut |_| {
             visits += 1;
             visits < 2
         });
@@ -292,7 +292,7 @@ fn read_in(
     to: Option<&[u8]>,
 ) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
     let mut read = Ok(Vec::new());
-    engine.scan_in(direction, from, to, &mut |item| match (&mut read, item) {
+    engine.scan_in(Scope::All, direction, from, to, &mut |item| match (&mut read, item) {
         (Ok(read), Ok(item)) => {
             read.push(item);
             true

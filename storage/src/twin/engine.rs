@@ -7,15 +7,19 @@
 //! The data is in `BTreeMap`s with copy-on-write, so a scan sees the state in which it began, while others insert.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     iter::Peekable,
     ops::Bound,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use bytes::Bytes;
+use quoit_ring::TableId;
 
-use crate::engine::{Change, Direction, Engine, EngineError, EngineSize, Pressure, Sequence};
+use crate::engine::{
+    Change, Direction, Engine, EngineError, EngineSize, Mask, Pressure, Scope, Sequence, Visit,
+};
+use crate::layout::table_of;
 
 /// Number of closed memtables that wait for a flush at which the writer should slow down.
 const SEALED_SLOW: usize = 3;
@@ -48,6 +52,13 @@ struct State {
     incarnation: u64,
     stored: Arc<Layer>,
     persisted: Sequence,
+    /// The separate tables, and the sequence of the last mask that `stored` has.
+    separate: BTreeSet<TableId>,
+    masked: Sequence,
+    /// See [`Engine::want_separate`]; `None` before the first call.
+    wanted: Option<BTreeSet<TableId>>,
+    /// Masks that hide entries of `stored` until a crash.
+    unsaved: Vec<(Mask, Sequence)>,
     /// The persisted sequence when the tables were opened. A replay may begin before it.
     opened_at: Sequence,
     published: Sequence,
@@ -63,11 +74,29 @@ impl State {
     fn layers(&self) -> Vec<Arc<Layer>> {
         let mut layers = vec![self.active.clone()];
         layers.extend(self.sealed.iter().rev().map(|sealed| sealed.layer.clone()));
-        layers.push(self.stored.clone());
+        let mut stored = self.stored.clone();
+        self.unsaved.iter().for_each(|(mask, _)| apply(mask, &mut stored));
+        layers.push(stored);
         layers
     }
 
+    /// Makes the masks durable, and the wanted tables separate.
+    fn save_list(&mut self) {
+        for (mask, sequence) in std::mem::take(&mut self.unsaved) {
+            apply(&mask, &mut self.stored);
+            self.masked = self.masked.max(sequence);
+        }
+        let Some(wanted) = &self.wanted else { return };
+        let has_files = |table: TableId| self.stored.keys().any(|key| table_of(key) == Some(table));
+        self.separate.retain(|table| {
+            wanted.contains(table) || self.masked > self.persisted || has_files(*table)
+        });
+        self.separate.extend(wanted);
+    }
+
     fn drop_memory(&mut self) {
+        self.wanted = None;
+        self.unsaved.clear();
         self.active = Arc::default();
         self.active_bytes = 0;
         self.sealed.clear();
@@ -130,7 +159,8 @@ impl TwinTables {
     pub fn copy(&self) -> Self {
         let state = lock(&self.state);
         let (stored, persisted) = (state.stored.clone(), state.persisted);
-        let state = State { stored, persisted, ..State::default() };
+        let (separate, masked) = (state.separate.clone(), state.masked);
+        let state = State { stored, persisted, separate, masked, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
@@ -139,7 +169,8 @@ impl TwinTables {
         let state = lock(&self.state);
         let sealed = state.sealed.clone();
         let (stored, active) = (state.stored.clone(), state.active.clone());
-        let state = State { stored, active, sealed, ..State::default() };
+        let (separate, unsaved) = (state.separate.clone(), state.unsaved.clone());
+        let state = State { stored, separate, unsaved, active, sealed, ..State::default() };
         TwinEngine { state: Arc::new(Mutex::new(state)), incarnation: 0 }
     }
 
@@ -159,7 +190,8 @@ impl TwinTables {
         let mut state = lock(&self.state);
         state.incarnation += 1;
         state.stored = Arc::default();
-        state.persisted = Sequence(0);
+        state.separate.clear();
+        (state.persisted, state.masked) = (Sequence(0), Sequence(0));
         state.drop_memory();
     }
 }
@@ -220,21 +252,27 @@ impl Engine for TwinEngine {
 
     fn scan_in(
         &self,
+        scope: Scope<'_>,
         direction: Direction,
         from: &[u8],
         to: Option<&[u8]>,
-        visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
+        visit: &mut Visit<'_>,
     ) {
         if to.is_some_and(|to| to <= from) {
             return;
         }
-        let layers = match self.alive() {
-            Ok(state) => state.layers(),
+        let (layers, separate) = match self.alive() {
+            Ok(state) => (state.layers(), state.separate.clone()),
             Err(error) => {
                 visit(Err(error));
                 return;
             }
         };
+        let reads_shared = match scope {
+            Scope::All => true,
+            Scope::Tables(tables) => tables.iter().any(|table| !separate.contains(table)),
+        };
+        let is_shared = |key: &[u8]| table_of(key).is_none_or(|table| !separate.contains(&table));
         let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
         let mut sources: Vec<_> = layers
             .iter()
@@ -242,6 +280,7 @@ impl Engine for TwinEngine {
             .collect();
         while let Some((key, entry)) = next_newest(&mut sources, direction) {
             let goes_on = match entry {
+                _ if !(scope.has(key) || reads_shared && is_shared(key)) => true,
                 Entry::Value(value) => visit(Ok((key.clone(), value.clone()))),
                 Entry::Removed => true,
                 Entry::Damaged => {
@@ -274,13 +313,44 @@ impl Engine for TwinEngine {
         Ok(())
     }
 
+    fn want_separate(&self, tables: BTreeSet<TableId>) {
+        if let Ok(mut state) = self.alive() {
+            state.wanted = Some(tables);
+        }
+    }
+
+    fn is_separate(&self, table: TableId) -> bool {
+        lock(&self.state).separate.contains(&table)
+    }
+
+    fn mask(&self, masks: Vec<Mask>, sequence: Sequence) {
+        let Ok(mut state) = self.alive() else { return };
+        let state = &mut *state;
+        for mask in masks {
+            if sequence > state.opened_at && state.separate.contains(&mask.table) {
+                apply(&mask, &mut state.active);
+                state.sealed.iter_mut().for_each(|sealed| apply(&mask, &mut sealed.layer));
+                state.unsaved.push((mask, sequence));
+            }
+        }
+    }
+
+    fn masked_sequence(&self) -> Sequence {
+        let state = lock(&self.state);
+        state.unsaved.iter().map(|(_, sequence)| *sequence).fold(state.masked, Sequence::max)
+    }
+
+    fn has_unsaved_masks(&self) -> bool {
+        !lock(&self.state).unsaved.is_empty()
+    }
+
     fn memory_bytes(&self) -> u64 {
         lock(&self.state).active_bytes
     }
 
     fn rotate(&self) -> Option<Sequence> {
         let mut state = self.alive().ok()?;
-        if state.active.is_empty() {
+        if state.active_bytes == 0 {
             return None;
         }
         let sequence = state.published;
@@ -292,6 +362,7 @@ impl Engine for TwinEngine {
 
     fn flush(&self) -> Result<Sequence, EngineError> {
         let mut state = self.alive()?;
+        state.save_list();
         if state.flush_failures_left > 0 {
             state.flush_failures_left -= 1;
             return Err(EngineError::Io("a simulated fault: flush".into()));
@@ -311,14 +382,14 @@ impl Engine for TwinEngine {
             }
         }
         // Records without changes for the tables need no flush: the log may drop them.
-        if state.active.is_empty() {
+        if state.active_bytes == 0 {
             state.persisted = state.published;
         }
         Ok(state.persisted)
     }
 
     fn compact(&self) -> Result<(), EngineError> {
-        self.alive().map(drop)
+        self.alive().map(|mut state| state.save_list())
     }
 
     fn persisted_sequence(&self) -> Sequence {
@@ -366,6 +437,10 @@ where
     newest
 }
 
+fn apply(mask: &Mask, layer: &mut Arc<Layer>) {
+    Arc::make_mut(layer).retain(|key, _| !mask.covers(key));
+}
+
 fn entry_bytes(entry: &Entry) -> usize {
     match entry {
         Entry::Value(value) => value.len(),
@@ -383,127 +458,4 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::twin::contract::{self, Step};
-
-    fn reopen(tables: &TwinTables) -> impl FnMut(Option<Box<dyn Engine>>) -> Box<dyn Engine> {
-        let tables = tables.clone();
-        move |_| Box::new(tables.open())
-    }
-
-    fn change(key: &'static str, value: Option<&'static str>) -> Change {
-        Change {
-            key: Bytes::from_static(key.as_bytes()),
-            value: value.map(|value| Bytes::from_static(value.as_bytes())),
-        }
-    }
-
-    fn flush_all(engine: &TwinEngine) {
-        engine.rotate();
-        engine.flush().unwrap();
-    }
-
-    #[test]
-    fn the_twin_keeps_the_contract() {
-        contract::check(&mut reopen(&TwinTables::new()));
-    }
-
-    proptest! {
-        #[test]
-        fn random_steps_agree_with_the_model(
-            codes in proptest::collection::vec(any::<(u8, u16, u16)>(), 1..120),
-        ) {
-            let steps: Vec<Step> = codes.into_iter().map(Step::from_code).collect();
-            contract::run(&steps, &mut reopen(&TwinTables::new()));
-        }
-    }
-
-    #[test]
-    fn damage_is_reported_until_a_newer_insert_is_flushed_over_it() {
-        let engine = TwinEngine::new();
-        engine.insert(vec![change("a", Some("1")), change("b", Some("1"))], Sequence(1)).unwrap();
-        flush_all(&engine);
-        engine.tables().damage(b"a");
-        assert!(matches!(engine.get(b"a"), Err(EngineError::Damaged(_))));
-        assert_eq!(engine.get(b"b").unwrap().unwrap(), "1");
-        let mut seen = Vec::new();
-        engine.scan(b"", None, &mut |item| {
-            seen.push(item.is_ok());
-            true
-        });
-        assert_eq!(seen, [false], "a scan ends at the damage");
-
-        engine.insert(vec![change("a", Some("2"))], Sequence(2)).unwrap();
-        assert_eq!(engine.get(b"a").unwrap().unwrap(), "2");
-        let engine = engine.crash();
-        assert!(matches!(engine.get(b"a"), Err(EngineError::Damaged(_))));
-        engine.insert(vec![change("a", None)], Sequence(2)).unwrap();
-        flush_all(&engine);
-        assert_eq!(engine.crash().get(b"a").unwrap(), None);
-    }
-
-    #[test]
-    fn a_failed_flush_loses_nothing() {
-        let engine = TwinEngine::new();
-        engine.insert(vec![change("a", Some("1"))], Sequence(1)).unwrap();
-        engine.rotate();
-        engine.tables().fail_flushes(1);
-        assert!(matches!(engine.flush(), Err(EngineError::Io(_))));
-        assert_eq!(engine.persisted_sequence(), Sequence(0));
-        assert_eq!(engine.get(b"a").unwrap().unwrap(), "1");
-        assert_eq!(engine.flush().unwrap(), Sequence(1));
-    }
-
-    #[test]
-    fn a_flush_with_space_for_one_memtable_writes_the_oldest() {
-        let engine = TwinEngine::new();
-        for sequence in 1..=2 {
-            engine.insert(vec![change("a", Some("1"))], Sequence(sequence)).unwrap();
-            engine.rotate();
-        }
-        engine.tables().flush_singly(true);
-        assert!(matches!(engine.flush(), Err(EngineError::Io(_))));
-        assert_eq!(engine.persisted_sequence(), Sequence(1));
-        assert_eq!(engine.flush().unwrap(), Sequence(2));
-    }
-
-    #[test]
-    fn an_engine_from_before_a_crash_fails() {
-        let engine = TwinEngine::new();
-        let after = engine.crash();
-        assert!(engine.get(b"a").is_err());
-        assert!(engine.insert(vec![], Sequence(1)).is_err());
-        assert!(engine.flush().is_err());
-        assert!(after.get(b"a").is_ok());
-    }
-
-    #[test]
-    fn a_scan_keeps_its_state_while_its_visitor_inserts() {
-        let engine = TwinEngine::new();
-        engine.insert(vec![change("a", Some("1")), change("b", Some("1"))], Sequence(1)).unwrap();
-        let mut seen = Vec::new();
-        engine.scan(b"", None, &mut |item| {
-            seen.push(item.unwrap().1);
-            let next = Sequence(1 + seen.len() as u64);
-            engine.insert(vec![change("b", Some("2")), change("c", Some("2"))], next).unwrap();
-            flush_all(&engine);
-            true
-        });
-        assert_eq!(seen, ["1", "1"]);
-    }
-
-    #[test]
-    fn lost_tables_are_empty() {
-        let engine = TwinEngine::new();
-        engine.insert(vec![change("a", Some("1"))], Sequence(1)).unwrap();
-        flush_all(&engine);
-        let tables = engine.tables();
-        tables.lose();
-        let engine = tables.open();
-        assert_eq!(engine.get(b"a").unwrap(), None);
-        assert_eq!(engine.persisted_sequence(), Sequence(0));
-    }
-}
+mod tests;

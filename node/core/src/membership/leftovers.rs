@@ -9,7 +9,7 @@
 //!    Only an owner that is trusted counts: one that is being refilled could accept what was deleted long ago.
 //! 3. **Keep.** The data stays for a while, so that snapshots of different nodes have all data together.
 //! 4. **Distrust**, durably. So no later record can make this node an owner that is trusted, but empty.
-//! 5. **Delete.** The scrub deletes the keys (`repair::scrub`).
+//! 5. **Delete.** The cleanup removes the keys (`repair::cleanup`).
 //!
 //! After a cancelled move, a learner takes the same steps, but does not keep the data. It cannot tell its copy from data of
 //! an earlier ownership, which the owners may never have got.
@@ -226,7 +226,7 @@ impl Leftovers {
         !self.to_look.contains(&vnode) && self.looks.values().all(|look| look.vnode != vnode)
     }
 
-    /// The virtual nodes whose keys the scrub may delete: those without a seat and without a move to this node, which
+    /// The virtual nodes whose keys the cleanup may delete: those without a seat and without a move to this node, which
     /// the store distrusts, and of which the present owners lack nothing.
     fn to_delete(&self, recovery: &Recovery) -> BTreeSet<VnodeIndex> {
         let is_free =

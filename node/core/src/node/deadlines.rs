@@ -71,6 +71,9 @@ impl NodeCore {
                 &self.shard.leftover_vnodes,
             );
         }
+        if self.shard.cleanup.next_deadline().is_some_and(|wake| wake <= now.instant) {
+            self.shard.cleanup.on_deadline(&mut turn);
+        }
         if self.shard.handoff.next_deadline().is_some_and(|wake| wake <= now.instant) {
             self.shard.handoff.on_deadline(
                 &mut turn,

@@ -47,7 +47,7 @@ impl NodeCore {
             &self.shard.floors,
             &mut self.shard.leftover_vnodes,
         );
-        self.shard.scrub.on_moves(&turn, &self.shard.leftover_vnodes);
+        self.shard.cleanup.on_moves(&turn, &self.shard.leftover_vnodes);
         let mut events = Vec::new();
         let consensus = &mut self.cluster.consensus;
         consensus.set_own_changes(changes, now.instant, effects, &mut events);

@@ -78,7 +78,7 @@ impl NodeCore {
                  the node tries again, but it refuses writes once memory or the log is full"
             ));
         }
-        let scrub = self.shard.scrub.status();
+        let scrub = self.shard.scrub.status(self.shard.cleanup.dropped_keys);
         if scrub.waiting > 0 || scrub.hidden > 0 {
             problems.push(format!(
                 "the scrub has found damage: {} keys are being rebuilt from the other replicas, and \

@@ -158,6 +158,7 @@ impl NodeCore {
             | StorageAnswer::Gathered(..)
             | StorageAnswer::Hints(_)
             | StorageAnswer::Scrubbed(_)
+            | StorageAnswer::Cleaned(_)
             | StorageAnswer::Mislabelled(_)
             | StorageAnswer::Listed(_)
             | StorageAnswer::Recounted { .. }
@@ -267,17 +268,15 @@ impl NodeCore {
             }
             (CoreTask::Scrub, StorageAnswer::Scrubbed(found)) => {
                 let mut turn = turn!(self, now, effects);
-                if let Some(wanted) = self.shard.scrub.on_scrubbed(
-                    *found,
-                    &mut turn,
-                    &self.shard.pacing,
-                    &self.shard.leftover_vnodes,
-                ) {
+                self.shard.cleanup.on_scrubbed(&found, &turn);
+                let leftovers = &self.shard.leftover_vnodes;
+                if let Some(wanted) = self.shard.scrub.on_scrubbed(*found, &mut turn, leftovers) {
                     self.shard.anti_entropy.run(wanted, now.instant);
                 }
             }
-            (CoreTask::Scrub, StorageAnswer::Saved(_)) => {
-                self.shard.scrub.on_earlier_writes_done(now.instant);
+            (CoreTask::Cleanup, answer) => {
+                let cleaned = if let StorageAnswer::Cleaned(it) = answer { Some(it) } else { None };
+                self.shard.cleanup.on_cleaned(cleaned, &self.shard.pacing, now.instant);
             }
             (CoreTask::Scrub, _) => self.shard.scrub.on_failed(now.instant),
             (CoreTask::ScrubRead, StorageAnswer::Found(read)) => {

@@ -77,7 +77,7 @@ impl NodeCore {
             self.shard.due.follow(&mut turn!(self, now, effects));
             self.on_new_record(now, effects);
             self.on_configurations(now, effects);
-            self.update_scrubbed_tables(now.instant);
+            self.follow_dropped_tables(now.instant);
             self.wake_holds(now);
             self.shard
                 .transactions

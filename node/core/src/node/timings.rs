@@ -23,7 +23,7 @@ impl NodeCore {
             Tag::PeerExchange { is_hint: true, .. } => Work::Hints,
             Tag::PeerExchange { .. } => Work::Serving,
             Tag::Transfer(_) | Tag::Sweep(_) => Work::Moves,
-            Tag::Settling(_) => Work::GarbageCollection,
+            Tag::Settling(_) | Tag::Core(CoreTask::Cleanup) => Work::GarbageCollection,
             Tag::Core(CoreTask::NextHints { .. } | CoreTask::Handoff { .. }) => Work::Hints,
             Tag::Core(_) => return,
         };

@@ -9,25 +9,24 @@
 //!   the damage is gone, everything in them counts again, and garbage is collected there.
 //! - **A wrong entry** of a due list or of a local index is derived again from its key.
 //!
-//! The same pass deletes the data of dropped tables, and of virtual nodes that this node has handed over to other
-//! members. Once there is such data, an urgent pass begins after all earlier writes. The position of the pass is saved
-//! from time to time, so that also a node that restarts every day completes its passes.
+//! Data that a cleanup has missed is reported to it. The position of the pass is saved from time to time, so that also a node
+//! that restarts every day completes its passes.
 
-mod handed_over;
-
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range as Span;
 
 use bytes::Bytes;
 use quoit_protocol::status::ScrubStatus;
-use quoit_ring::{ClusterRecord, Placement, Table, TableId, VnodeIndex};
+use quoit_ring::{ClusterRecord, Placement, Table, VnodeIndex};
 use quoit_storage::digest::first_token;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{Change, Found, Mutation, Portion, ScrubStep, Scrubbed};
 use quoit_storage::version::Dot;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::anti_entropy::{Wanted, request_rebuild};
+use super::cleanup::unwanted;
 use crate::event::{CoreTask, StorageRequest};
 use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::shard::pacing::Pacing;
@@ -46,10 +45,6 @@ const STEP_ENTRIES: usize = 4_096;
 /// Minimum rate of a pass, in bytes per second. So a small store is verified quickly, and the next pass begins after
 /// a longer pause.
 const RATE_MIN: u64 = 512 << 10;
-/// Minimum rate of an urgent pass, in bytes per second.
-const URGENT_RATE: u64 = 16 << 20;
-/// Minimum rate of an urgent pass while clients are active, in bytes per second.
-const BUSY_URGENT_RATE: u64 = 2 << 20;
 /// Shortest and longest pause between two steps, in milliseconds.
 const PAUSE_MS: (u64, u64) = (5, 60_000);
 /// Pause after a failed step, in milliseconds.
@@ -75,32 +70,31 @@ pub struct ScrubState {
     pub began_ms: u64,
     /// When the last complete pass ended, in milliseconds since 1970; 0 if there was none.
     pub ended_ms: u64,
-    /// The tables that existed when the position was saved.
-    pub tables: BTreeSet<TableId>,
-    /// Virtual nodes that this node has handed over, and for which an urgent pass has begun.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub handed_over: BTreeSet<VnodeIndex>,
 }
+
+/// The document of earlier releases. Its last two fields told the scrub what to delete.
+#[derive(Deserialize)]
+struct EarlierState(Vec<u8>, u64, u64, IgnoredAny, #[serde(default)] IgnoredAny);
 
 impl ScrubState {
     /// Decodes the document. If it cannot be decoded, the pass begins again, which does no harm.
     pub fn read(bytes: Option<&[u8]>) -> Self {
-        bytes.and_then(|bytes| rmp_serde::from_slice(bytes).ok()).unwrap_or_default()
+        let earlier = |bytes| {
+            let EarlierState(from, began_ms, ended_ms, ..) = rmp_serde::from_slice(bytes).ok()?;
+            Some(Self { from, began_ms, ended_ms })
+        };
+        let read = |bytes| rmp_serde::from_slice(bytes).ok().or_else(|| earlier(bytes));
+        bytes.and_then(read).unwrap_or_default()
     }
 }
 
 /// The scrub of this node.
 pub(crate) struct Scrub {
     state: ScrubState,
-    /// Whether the storage worker reads a step, or carries out the writes before an urgent pass.
+    /// Whether the storage worker reads a step.
     is_reading: bool,
-    /// Whether writes from before the urgent pass may be unfinished. A step does not wait for them.
-    has_earlier_writes: bool,
-    /// The pass has begun again since the storage worker began its step.
-    has_restarted: bool,
     next_at: Instant,
     save_at: Instant,
-    is_urgent: bool,
     bytes: u64,
     total_bytes: u64,
     /// Damaged keys, and when each is checked again.
@@ -117,7 +111,6 @@ pub(crate) struct Scrub {
     recounting: VecDeque<Instant>,
     damaged_found: u64,
     rebuilt: u64,
-    dropped: u64,
 }
 
 impl Scrub {
@@ -125,11 +118,8 @@ impl Scrub {
         Self {
             state,
             is_reading: false,
-            has_earlier_writes: false,
-            has_restarted: false,
             next_at: now.plus_ms(PAUSE_MS.0),
             save_at: now.plus_ms(SAVE_MS),
-            is_urgent: false,
             bytes: 0,
             total_bytes: 0,
             damaged: BTreeMap::new(),
@@ -141,7 +131,6 @@ impl Scrub {
             recounting: VecDeque::new(),
             damaged_found: 0,
             rebuilt: 0,
-            dropped: 0,
         }
     }
 
@@ -151,8 +140,8 @@ impl Scrub {
         [step_at, self.check_at, self.recount_at].into_iter().flatten().min()
     }
 
-    /// Progress and results, for `quoit scrub status`.
-    pub(crate) fn status(&self) -> ScrubStatus {
+    /// Progress and results, for `quoit scrub status`, which also shows the number of keys of `dropped` tables that were removed.
+    pub(crate) fn status(&self, dropped: u64) -> ScrubStatus {
         ScrubStatus {
             began_ms: self.state.began_ms,
             ended_ms: self.state.ended_ms,
@@ -163,46 +152,8 @@ impl Scrub {
             mended: self.rebuilt,
             waiting: self.damaged.len() as u64,
             hidden: u32::try_from(self.hidden.len()).unwrap_or(u32::MAX),
-            dropped: self.dropped,
+            dropped,
         }
-    }
-
-    /// Follows the tables of the record. If one was dropped, an urgent pass deletes its data.
-    pub(crate) fn on_record(&mut self, tables: BTreeSet<TableId>, now: Instant) {
-        if !self.state.tables.is_subset(&tables) {
-            self.begin_urgent_pass(now);
-        }
-        self.state.tables = tables;
-    }
-
-    /// Follows the virtual nodes that this node has handed over. If there is a new one, an urgent pass deletes its
-    /// keys. Call this after each change of [`LeftoverVnodes::to_delete`]: a virtual node that
-    /// returns to this node for a moment, and is given up again, has new keys to delete.
-    pub(crate) fn on_moves(&mut self, turn: &Turn<'_>, leftover_vnodes: &LeftoverVnodes) {
-        let (to_delete, unsent) = (&leftover_vnodes.to_delete, &leftover_vnodes.unsent);
-        let record = turn.cluster.consensus.current().filter(|record| record.layout.is_some());
-        let Some(record) = record else { return };
-        // After a start, `to_delete` is empty for a while. The virtual nodes stay known meanwhile, unless the node finds
-        // keys there. So another pass begins only if there is something to delete.
-        let is_stored = handed_over::stored_by(record, turn.own());
-        let may_have_keys = |vnode: VnodeIndex| is_stored(vnode) || unsent.contains(&vnode);
-        let known = &mut self.state.handed_over;
-        known.retain(|vnode| to_delete.contains(vnode) || !may_have_keys(*vnode));
-        if !to_delete.is_subset(known) {
-            known.extend(to_delete);
-            self.begin_urgent_pass(turn.instant());
-        }
-    }
-
-    /// Begins the pass again, at the rate of an urgent one, because it may be past some of the data that is to be
-    /// deleted.
-    fn begin_urgent_pass(&mut self, now: Instant) {
-        self.is_urgent = true;
-        self.has_earlier_writes = true;
-        self.state.from.clear();
-        // A step that is under way does not know yet what is to be deleted, so its end is not the new position.
-        self.has_restarted = true;
-        self.next_at = now;
     }
 
     /// Reads the next step, and checks damaged keys and hidden ranges again, as far as they are due.
@@ -219,7 +170,7 @@ impl Scrub {
         if self.recount_at.is_some_and(|at| at <= now) {
             self.recount_next(turn);
         }
-        let is_off = turn.cluster.config.scrub_period_ms == 0 && !self.is_urgent;
+        let is_off = turn.cluster.config.scrub_period_ms == 0;
         if self.is_reading || self.next_at > now {
             return;
         }
@@ -231,10 +182,6 @@ impl Scrub {
             self.next_at = now.plus_ms(RETRY_MS);
             return;
         }
-        if self.has_earlier_writes {
-            (self.is_reading, self.has_restarted) = (true, false);
-            return turn.outbox.ask_storage_for_core(CoreTask::Scrub, StorageRequest::Barrier);
-        }
         if self.state.from.is_empty() {
             self.state.began_ms = turn.now.wall.0;
             self.bytes = 0;
@@ -244,20 +191,10 @@ impl Scrub {
             from: Bytes::copy_from_slice(&self.state.from),
             entries_max: STEP_ENTRIES,
             bytes_max: if is_busy { BUSY_STEP_BYTES } else { STEP_BYTES },
-            tables: self.state.tables.clone(),
-            table_id_next: record.table_id_next,
-            foreign: leftover_vnodes.to_delete.clone(),
+            unwanted: unwanted(record, turn.own(), &leftover_vnodes.to_delete),
         };
-        (self.is_reading, self.has_restarted) = (true, false);
+        self.is_reading = true;
         turn.outbox.ask_storage_for_core(CoreTask::Scrub, StorageRequest::Scrub(Box::new(step)));
-    }
-
-    /// The storage worker has carried out, or refused, all writes that it had before [`StorageRequest::Barrier`].
-    pub(crate) fn on_earlier_writes_done(&mut self, now: Instant) {
-        self.is_reading = false;
-        // If the pass has begun again since the request, there may be further writes.
-        self.has_earlier_writes = self.has_restarted;
-        self.next_at = now;
     }
 
     /// Handles the result of a step. Returns what an exchange should compare soon.
@@ -265,7 +202,6 @@ impl Scrub {
         &mut self,
         found: Scrubbed,
         turn: &mut Turn<'_>,
-        pacing: &Pacing,
         leftover_vnodes: &LeftoverVnodes,
     ) -> Option<Wanted> {
         let now = turn.instant();
@@ -279,19 +215,15 @@ impl Scrub {
                 self.check_at = Some(now);
             }
         }
-        self.delete_dropped(found.dropped, turn);
         delete_strays(found.strays, turn);
         if !found.misderived.is_empty() {
             let request = StorageRequest::Rederive(found.misderived);
             turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
         }
-        handed_over::delete(found.foreign, turn, leftover_vnodes);
-        let hidden =
-            found.hidden.filter(|leaves| !handed_over::has_all(leaves, turn, leftover_vnodes));
+        let hidden = found.hidden.filter(|leaves| !are_handed_over(leaves, turn, leftover_vnodes));
         let wanted = hidden.and_then(|leaves| self.recount(leaves, turn));
-        self.next_at = now.plus_ms(self.pause_ms(found.bytes, turn, pacing));
+        self.next_at = now.plus_ms(self.pause_ms(found.bytes, turn));
         match found.until {
-            _ if self.has_restarted => {}
             Some(until) => self.state.from = until.to_vec(),
             None => self.end_pass(turn),
         }
@@ -302,14 +234,9 @@ impl Scrub {
     }
 
     /// Pause after a step with this many bytes, so that the pass keeps its rate.
-    fn pause_ms(&self, bytes: u64, turn: &Turn<'_>, pacing: &Pacing) -> u64 {
+    fn pause_ms(&self, bytes: u64, turn: &Turn<'_>) -> u64 {
         let period_ms = turn.cluster.config.scrub_period_ms.max(1);
-        let usual = (self.total_bytes.saturating_mul(1_000) / period_ms).max(RATE_MIN);
-        let rate = match (self.is_urgent, pacing.foreground.is_busy(turn.instant())) {
-            (true, false) => usual.max(URGENT_RATE),
-            (true, true) => usual.max(BUSY_URGENT_RATE),
-            (false, _) => usual,
-        };
+        let rate = (self.total_bytes.saturating_mul(1_000) / period_ms).max(RATE_MIN);
         (bytes.saturating_mul(1_000) / rate).clamp(PAUSE_MS.0, PAUSE_MS.1)
     }
 
@@ -317,7 +244,6 @@ impl Scrub {
         let now = turn.instant();
         self.state.from.clear();
         self.state.ended_ms = turn.now.wall.0;
-        self.is_urgent = false;
         // A small store is verified long before the next pass is due.
         let period_ms = turn.cluster.config.scrub_period_ms;
         let took_ms = turn.now.wall.0.saturating_sub(self.state.began_ms);
@@ -331,26 +257,6 @@ impl Scrub {
         let bytes = rmp_serde::to_vec(&self.state).expect("plain data always encodes").into();
         let request = StorageRequest::Save { name: SCRUB_FILE, bytes };
         turn.outbox.ask_storage_for_core(CoreTask::ScrubProgress, request);
-    }
-
-    /// Deletes keys of dropped tables.
-    fn delete_dropped(&mut self, keys: Vec<(StoredKey, Placement)>, turn: &mut Turn<'_>) {
-        if keys.is_empty() {
-            return;
-        }
-        self.dropped += keys.len() as u64;
-        let mutation = |(key, placement)| Mutation {
-            key,
-            placement,
-            policy: quoit_ring::ConflictPolicy::Latest,
-            change: Change::Drop,
-            values: Vec::new(),
-        };
-        let mutations = keys.into_iter().map(mutation).collect();
-        turn.outbox.ask_storage_for_core(
-            CoreTask::FireAndForget,
-            StorageRequest::ApplyMany { mutations, is_synced: false },
-        );
     }
 
     /// Has the digests of leaves computed again in which damage hides keys. Returns what an exchange should compare.
@@ -455,6 +361,16 @@ impl Scrub {
     }
 }
 
+/// Whether all of these leaves are in virtual nodes that this node has handed over. Keys that damage hides there need
+/// no repair.
+fn are_handed_over(leaves: &Span<usize>, turn: &Turn<'_>, leftovers: &LeftoverVnodes) -> bool {
+    let is_in = |record: &ClusterRecord| {
+        let mut vnodes = leaves.clone().map(|leaf| record.vnodes.vnode_of(first_token(leaf)));
+        vnodes.all(|vnode| leftovers.to_delete.contains(&vnode))
+    };
+    !leftovers.to_delete.is_empty() && turn.cluster.consensus.current().is_some_and(is_in)
+}
+
 /// Deletes out-of-line values whose sibling set never arrived.
 fn delete_strays(strays: Vec<(StoredKey, Dot)>, turn: &mut Turn<'_>) {
     if strays.is_empty() {
@@ -490,22 +406,6 @@ mod tests {
     use super::*;
     use crate::turn::bench::{Bench, record};
 
-    /// Has the scrub begin its next step.
-    #[track_caller]
-    fn next_step(scrub: &mut Scrub, bench: &mut Bench) -> ScrubStep {
-        bench.at_ms += PAUSE_MS.1;
-        bench.call(|state, turn| scrub.on_deadline(turn, &state.pacing, &state.leftover_vnodes));
-        let mut asked = bench.asked();
-        if asked == [StorageRequest::Barrier] {
-            scrub.on_earlier_writes_done(bench.now());
-            bench
-                .call(|state, turn| scrub.on_deadline(turn, &state.pacing, &state.leftover_vnodes));
-            asked = bench.asked();
-        }
-        let [StorageRequest::Scrub(step)] = &asked[..] else { panic!("{asked:?}") };
-        (**step).clone()
-    }
-
     #[test]
     fn slow_recounts_do_not_pile_up_and_leave_the_store_most_of_its_time() {
         let mut bench = Bench::new(record(1, Vec::new()));
@@ -534,60 +434,11 @@ mod tests {
     }
 
     #[test]
-    fn an_urgent_pass_reads_nothing_before_all_earlier_writes_are_done() {
-        let mut bench = Bench::new(record(1, Vec::new()));
-        let mut scrub = Scrub::new(ScrubState::default(), bench.now());
-        bench.state.leftover_vnodes.to_delete = BTreeSet::from([VnodeIndex(0)]);
-        bench.call(|state, turn| scrub.on_moves(turn, &state.leftover_vnodes));
-        bench.call(|state, turn| scrub.on_deadline(turn, &state.pacing, &state.leftover_vnodes));
-        assert_eq!(bench.asked(), [StorageRequest::Barrier]);
-        // A table is dropped meanwhile.
-        scrub.on_record([TableId(1)].into(), bench.now());
-        scrub.on_record(BTreeSet::new(), bench.now());
-        scrub.on_earlier_writes_done(bench.now());
-        bench.call(|state, turn| scrub.on_deadline(turn, &state.pacing, &state.leftover_vnodes));
-        assert_eq!(bench.asked(), [StorageRequest::Barrier]);
-        scrub.on_earlier_writes_done(bench.now());
-        assert_eq!(next_step(&mut scrub, &mut bench).foreign, BTreeSet::from([VnodeIndex(0)]));
-    }
-
-    #[test]
-    fn keys_that_are_found_after_a_start_are_deleted_although_an_earlier_pass_has_ended() {
-        let mut bench = Bench::new(record(1, Vec::new()));
-        let handed_over = BTreeSet::from([VnodeIndex(0)]);
-        let state = ScrubState { handed_over: handed_over.clone(), ..ScrubState::default() };
-        let mut scrub = Scrub::new(state, bench.now());
-        bench.call(|state, turn| scrub.on_moves(turn, &state.leftover_vnodes));
-        bench.state.leftover_vnodes.to_delete.clone_from(&handed_over);
-        bench.call(|state, turn| scrub.on_moves(turn, &state.leftover_vnodes));
-        assert!(!scrub.is_urgent, "the keys were deleted before the start");
-        // The node has found keys, and gives them to the present owners first.
-        bench.state.leftover_vnodes.to_delete.clear();
-        bench.state.leftover_vnodes.unsent.clone_from(&handed_over);
-        bench.call(|state, turn| scrub.on_moves(turn, &state.leftover_vnodes));
-        bench.state.leftover_vnodes.unsent.clear();
-        bench.state.leftover_vnodes.to_delete.clone_from(&handed_over);
-        bench.call(|state, turn| scrub.on_moves(turn, &state.leftover_vnodes));
-        assert!(scrub.is_urgent);
-    }
-
-    #[test]
-    fn the_pass_begins_again_if_a_table_is_dropped_during_a_step() {
-        let (kept, dropped) = (TableId(1), TableId(2));
-        // The step ends in the middle of the store, or at its end.
-        for until in [Some(Bytes::from_static(b"middle")), None] {
-            let mut bench = Bench::new(record(1, Vec::new()));
-            let mut scrub = Scrub::new(ScrubState::default(), bench.now());
-            scrub.on_record([kept, dropped].into(), bench.now());
-            next_step(&mut scrub, &mut bench);
-            scrub.on_record([kept].into(), bench.now());
-            let found = Scrubbed { until, ..Scrubbed::default() };
-            bench.call(|state, turn| {
-                scrub.on_scrubbed(found, turn, &state.pacing, &state.leftover_vnodes)
-            });
-            let step = next_step(&mut scrub, &mut bench);
-            assert!(step.from.is_empty() && scrub.is_urgent);
-            assert_eq!(step.tables, BTreeSet::from([kept]));
+    fn the_position_of_an_earlier_release_is_kept() {
+        let state = ScrubState { from: vec![7], began_ms: 8, ended_ms: 9 };
+        let (short, long) = (([7], 8, 9, [1, 2]), ([7], 8, 9, [1, 2], [3]));
+        for bytes in [rmp_serde::to_vec(&short), rmp_serde::to_vec(&long)] {
+            assert_eq!(ScrubState::read(bytes.ok().as_deref()), state);
         }
     }
 }

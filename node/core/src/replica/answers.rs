@@ -52,6 +52,7 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
         | StorageAnswer::Gathered(..)
         | StorageAnswer::Hints(_)
         | StorageAnswer::Scrubbed(_)
+        | StorageAnswer::Cleaned(_)
         | StorageAnswer::Mislabelled(_)
         | StorageAnswer::Listed(_)
         | StorageAnswer::Recounted { .. }

@@ -1,5 +1,5 @@
 //! The virtual nodes of which this node holds data without having a seat there. [`crate::membership`] finds them. Settled
-//! time and the scrub must respect them.
+//! time, the scrub and the cleanup must respect them.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +15,6 @@ pub(crate) struct LeftoverVnodes {
     pub(crate) is_searching: bool,
     /// Virtual nodes without a seat in which this node has found keys that the present owners may lack.
     pub(crate) unsent: BTreeSet<VnodeIndex>,
-    /// Virtual nodes whose keys the scrub deletes: this node has handed them over, and its store distrusts them.
+    /// Virtual nodes whose keys the cleanup removes: this node has handed them over, and its store distrusts them.
     pub(crate) to_delete: BTreeSet<VnodeIndex>,
 }

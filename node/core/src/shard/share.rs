@@ -35,6 +35,7 @@ pub(crate) enum Work {
     Hints,
     /// Moves, and the lists of sweeps.
     Moves,
+    /// Garbage collection, and the cleanup.
     GarbageCollection,
     AntiEntropy,
 }

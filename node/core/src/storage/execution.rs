@@ -148,7 +148,7 @@ impl StorageRequest {
             | Self::BeginEra
             | Self::Distrust { .. }
             | Self::ForgetPromises { .. }
-            | Self::Forget { .. }
+            | Self::Clean { .. }
             | Self::Trust { .. }
             | Self::NoteLoss
             | Self::Barrier
@@ -262,12 +262,10 @@ impl StorageRequest {
                 writer.forget_promises(&vnodes, only);
                 (None, StorageAnswer::Saved(Ok(())))
             }
-            Self::Forget { keys } => {
-                let mut keys = keys.iter();
-                let forgotten =
-                    keys.try_for_each(|(key, placement)| writer.forget(key, *placement));
-                (None, StorageAnswer::Saved(forgotten.map_err(str::to_owned)))
-            }
+            Self::Clean { unwanted, position } => match writer.clean(*unwanted, position) {
+                Ok(cleaned) => (None, StorageAnswer::Cleaned(cleaned)),
+                Err(reason) => (None, StorageAnswer::Saved(Err(reason.to_owned()))),
+            },
             // The store has lost data since the core decided to trust this virtual node. The core must learn of the
             // loss first, and decide again.
             Self::Trust { .. } if writer.has_unconfirmed_loss() => {
@@ -360,6 +358,7 @@ impl StorageAnswer {
             // `Older` may refer to a dot of this same batch, which the store does not hold after all.
             Self::Applied(MutationOutcome::Merged(_) | MutationOutcome::Older(_))
             | Self::AppliedMany(_)
+            | Self::Cleaned(_)
             | Self::Promised(_) => {
                 *self = Self::NotCommitted(reason.to_owned());
             }

@@ -87,6 +87,7 @@ impl Tag {
                 | CoreTask::Scrub
                 | CoreTask::ScrubRead
                 | CoreTask::Recount
+                | CoreTask::Cleanup
                 | CoreTask::Due
                 | CoreTask::Flag { .. }
                 | CoreTask::FireAndForget,
@@ -135,6 +136,8 @@ pub enum CoreTask {
     ScrubRead,
     /// Computes leaf digests anew.
     Recount,
+    /// Runs a step of the cleanup.
+    Cleanup,
     /// Searches the due lists.
     Due,
     /// Reads or changes the flag of a key.
@@ -146,7 +149,7 @@ pub enum CoreTask {
         /// Whether the table's feed was active when the request arrived.
         is_active: bool,
     },
-    /// Deletes keys of dropped tables or of virtual nodes that were handed over, corrects derived entries, names the
+    /// Deletes stray values, corrects derived entries, names the
     /// flagged tables, or confirms a reported loss. Nothing depends on the answer.
     FireAndForget,
     /// Saves the progress of the scrub.

@@ -41,15 +41,10 @@ pub(super) fn us_between(earlier: quoit_core::Instant, later: quoit_core::Instan
 }
 
 pub(super) fn is_mutation(request: &StorageRequest) -> bool {
-    use StorageRequest::{Accept, Apply, ApplyMany, FallbackWrite, Forget, Learn};
+    use StorageRequest::{Accept, Apply, ApplyMany, FallbackWrite, Learn};
     matches!(
         request,
-        Apply { .. }
-            | Learn { .. }
-            | Accept { .. }
-            | ApplyMany { .. }
-            | FallbackWrite { .. }
-            | Forget { .. }
+        Apply { .. } | Learn { .. } | Accept { .. } | ApplyMany { .. } | FallbackWrite { .. }
     )
 }
 

@@ -34,6 +34,10 @@ const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after its request a mutation may wait for flushes and compactions to catch up; then it is
 /// refused.
 const TABLES_PATIENCE_MS: u64 = 1_000;
+/// How often the writer looks whether a table has become large, and after a failed commit how often it counts one.
+const SEPARATION_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after a step of such a count while requests come, as a multiple of its duration.
+const SEPARATION_PAUSE_FACTOR: u32 = 9;
 
 /// What the writer's thread receives.
 pub(super) enum Work {
@@ -111,9 +115,11 @@ impl WriterThread {
     /// Runs until the last sender of the channel is dropped.
     pub(super) fn run(mut self) {
         let mut interval_ends_at = Instant::now() + self.periodic_interval;
+        let mut separate_at = Instant::now();
         loop {
             let until = self.clock.instant_of(interval_ends_at);
-            let (batch, bytes) = match self.polling.receive(&self.incoming, until) {
+            let wakes_at = until.min(self.clock.instant_of(separate_at));
+            let (batch, bytes) = match self.polling.receive(&self.incoming, wakes_at) {
                 Ok(work) => self.gather(work),
                 Err(RecvTimeoutError::Timeout) => {
                     // Otherwise a full disk would get back the log's space only with the next write.
@@ -122,7 +128,10 @@ impl WriterThread {
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             };
-            if !batch.is_empty() {
+            if self.clock.instant() >= self.clock.instant_of(separate_at) {
+                separate_at = self.continue_separating(!batch.is_empty());
+            }
+            if !batch.is_empty() || self.writer.has_prepared() {
                 self.commit_batch(batch, bytes);
             }
             // After the commit, so that a snapshot includes everything that was submitted before it.
@@ -142,6 +151,19 @@ impl WriterThread {
                 %error, "the last writes may not be durable"
             );
         }
+    }
+
+    /// Adds a step of the separation of large tables to the next commit, if one is due. Returns when to call again.
+    fn continue_separating(&mut self, has_requests: bool) -> Instant {
+        let began = Instant::now();
+        let pause = match self.writer.continue_separating()
+            && self.failure_logged.is_none_or(|at| at.elapsed() > FAILURE_LOG_INTERVAL)
+        {
+            true if has_requests => began.elapsed() * SEPARATION_PAUSE_FACTOR,
+            true => began.elapsed(),
+            false => SEPARATION_INTERVAL,
+        };
+        Instant::now() + pause
     }
 
     /// Adds the requests that are already waiting, up to the limits of a commit. Also returns the number of bytes of

@@ -4,21 +4,23 @@
 //! compaction leaves nothing behind. Replaced files are marked once both copies of the list are durable. Whatever a crash
 //! leaves, the next open deletes.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use lsm_tree::Table;
 use quoit_storage::file_list::FileList;
 
 use super::Tables;
 use super::failure::Failure;
-use super::files::TableFile;
+use super::files::{Files, TableFile};
 use super::list_copies::{self, SaveError};
 
 /// What commits remember of each other.
 pub(super) struct Commits {
     /// The generation of the last list that may have reached the disk.
     generation: u64,
+    /// The files of the last list that is known to be durable. Readers see them without what unsaved masks remove.
+    durable: Arc<Files>,
     /// The new files of commits whose outcome is unknown. A restart may need them, until a later commit succeeds.
     doubtful: Vec<Table>,
 }
@@ -32,26 +34,29 @@ pub(super) enum Memtables {
 }
 
 impl Commits {
-    pub(super) fn after(list: &FileList) -> Self {
-        Self { generation: list.generation, doubtful: Vec::new() }
+    pub(super) fn after(durable: Arc<Files>) -> Self {
+        Self { generation: durable.list.generation, durable, doubtful: Vec::new() }
     }
 }
 
 impl Tables {
-    /// Changes the list durably, and then shows it to readers. `added` are the files that `edit` adds. After an error, readers
-    /// see what they saw before.
+    /// Changes the list durably, and then shows it to readers. The list gets all unsaved masks, and then `edit`, which
+    /// adds the files `added` unless they are masked. After an error, readers see what they saw before.
     pub(super) fn commit(
         &self,
-        added: Vec<TableFile>,
+        mut added: Vec<TableFile>,
         memtables: Memtables,
         edit: impl FnOnce(&mut FileList),
     ) -> Result<(), Failure> {
         let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = self.views.files();
+        let before = commits.durable.clone();
         let mut list = before.list.clone();
-        edit(&mut list);
+        let saved_masks = self.masks.edit(&mut list, edit);
         commits.generation += 1;
         list.generation = commits.generation;
+        let listed = list.files();
+        // The others are deleted here.
+        added.retain(|file| listed.contains_key(&file.table.id()));
         match list_copies::save(&*self.operations, &self.paths.directory, &list) {
             Ok(()) => added.iter().for_each(|file| set_deleted(&file.table, false)),
             Err(SaveError::Unchanged(error)) => return Err(error.into()),
@@ -62,11 +67,12 @@ impl Tables {
             }
         }
         commits.doubtful.drain(..).for_each(|table| set_deleted(&table, true));
-        let listed = list.files();
         let replaced = before.tables().into_iter().filter(|(it, _)| !listed.contains_key(it));
         replaced.for_each(|(_, table)| set_deleted(table, true));
-        let outdated = self.views.replace(before.followed_by(list, added), memtables);
+        commits.durable = Arc::new(before.followed_by(list, added));
+        let outdated = self.show_commit(commits.durable.clone(), saved_masks, memtables);
         drop(commits);
+        drop(before);
         outdated.free();
         Ok(())
     }

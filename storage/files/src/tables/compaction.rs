@@ -3,19 +3,22 @@
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
-use std::time::Instant;
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::{Duration, Instant};
 
 use lsm_tree::{CompressionType, Table};
-use quoit_storage::compaction::{Job, Situation, choose, space_to_finish};
+use quoit_storage::compaction::{
+    Chosen, Outlook, choose_among, has_reclaimable, separation, space_to_finish,
+};
 use quoit_storage::engine::EngineError;
-use quoit_storage::file_list::{BASE, FileList};
+use quoit_storage::file_list::{FamilyId, FileList};
 
 use super::commit::Memtables;
 use super::failure::{Failure, caught};
 use super::files::Files;
+use super::masks::Watch;
 use super::merge::{Inputs, read_through};
-use super::output::Written;
+use super::output::{Output, Written};
 use super::{Compression, Tables, excision};
 use crate::disk::free_bytes;
 
@@ -23,6 +26,8 @@ use crate::disk::free_bytes;
 const ROOMY_JOBS: u64 = 4;
 /// Compactions compress once the files have the size of this many memtables. A smaller store is rewritten often, and gains little.
 const COMPRESSED_MEMTABLES: u64 = 16;
+/// Pause of the separation of tables after a failure. Nothing waits for it, and each attempt may read a GiB.
+const SEPARATION_PAUSE: Duration = Duration::from_secs(60);
 
 /// The compactions of all threads.
 #[derive(Default)]
@@ -40,10 +45,27 @@ pub(super) struct Compactions {
 
 #[derive(Default)]
 struct State {
-    running: Vec<Job>,
-    /// The last job that has met damage.
-    damaged: Option<Job>,
+    running: Vec<Chosen>,
+    /// The last merge that has met damage.
+    damaged: Option<Chosen>,
     reclaim: Reclaim,
+    /// When the last separation has failed.
+    separation_failed: Option<Instant>,
+    /// Whether the last merge that has begun is a separation.
+    has_separated: bool,
+}
+
+/// A merge that has begun.
+struct Merge {
+    chosen: Chosen,
+    /// The list from which it was chosen.
+    list: FileList,
+    /// A merge keeps only its inputs, so that others can delete theirs meanwhile.
+    inputs: Inputs,
+    watch: Watch,
+    compression: CompressionType,
+    /// Size of the output after which a job ends.
+    bytes_max: u64,
 }
 
 /// The state of the last reclaim.
@@ -52,16 +74,18 @@ pub enum Reclaim {
     /// It is complete, or there was none.
     #[default]
     Done,
-    /// The runs up to this age are being merged into the base.
-    Running(u64),
+    /// The runs of this family up to this age are being merged into its base.
+    Running(FamilyId, u64),
     /// A flush or a compaction has failed, so the reclaim was ended.
     GivenUp,
 }
 
 impl Tables {
-    /// Has the next compactions merge all present files into the base, which leaves out removed entries.
-    pub fn begin_reclaim(&self) {
-        self.compactions.state().reclaim = Reclaim::Running(self.views.files().list.newest_age());
+    /// Has the next compactions merge all present files of a family into its base, which leaves out removed and masked entries.
+    pub fn begin_reclaim(&self, id: FamilyId) {
+        let age = self.views.files().list.families().get(&id).map(|family| family.newest_age());
+        self.compactions.state().reclaim =
+            age.map_or(Reclaim::Done, |age| Reclaim::Running(id, age));
     }
 
     /// How far the last [`Tables::begin_reclaim`] has come.
@@ -77,29 +101,29 @@ impl Tables {
     /// Runs the next job, if one is due beside those of other threads.
     pub(super) fn compact_once(&self) -> Result<(), EngineError> {
         let _disk = self.compactions.disk.read().unwrap_or_else(PoisonError::into_inner);
-        let Some((job, bytes_max, files)) = self.begin_job() else { return Ok(()) };
-        // A job keeps only its inputs, so that other jobs can delete theirs meanwhile.
-        let inputs = files.inputs_of(&job);
-        let compression = self.compression_for(&files);
-        drop(files);
-        let began = Instant::now();
-        let done = self.merge(&job, &inputs, (compression, bytes_max));
-        if job.is_reclaim {
+        let Some(merge) = self.begin_merge() else { return Ok(()) };
+        let (began, is_reclaim) = (Instant::now(), merge.chosen.values().all(|job| job.is_reclaim));
+        let done = self.merge(&merge);
+        if is_reclaim {
             let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
             self.compactions.reclaim_us.fetch_add(took_us, Ordering::Relaxed);
         }
-        self.compactions.state().running.retain(|other| *other != job);
+        self.compactions.state().running.retain(|other| *other != merge.chosen);
         let Some(failure) = done.err().filter(|_| !self.compactions.is_stopped()) else {
             return Ok(());
         };
         self.compactions.give_up_reclaim();
-        // A full disk must not be taken for damage, so look whether the inputs can be read. A reclaim is no reason to give
-        // damaged blocks up.
-        let tables = inputs.iter().flatten().map(|(table, _)| table);
-        if job.is_reclaim || !failure.may_be_damage() || !excision::has_damage(tables) {
+        if merge.is_separation() {
+            self.compactions.state().separation_failed = Some(Instant::now());
+        }
+        // A full disk must not be taken for damage, so look whether the inputs can be read. Work that no writer waits for is no
+        // reason to give damaged blocks up.
+        let tables = merge.inputs.iter().flatten().map(|(table, _)| table);
+        let is_optional = is_reclaim || merge.is_separation();
+        if is_optional || !failure.may_be_damage() || !excision::has_damage(tables) {
             return Err(failure.of_write());
         }
-        self.compactions.state().damaged = Some(job);
+        self.compactions.state().damaged = Some(merge.chosen);
         Err(failure.of_read())
     }
 
@@ -110,32 +134,55 @@ impl Tables {
         inputs.into_iter().flatten().map(|(table, _)| table).collect()
     }
 
-    /// Chooses a job. Also returns the size of the output after which it ends, and the files that it was chosen from.
-    fn begin_job(&self) -> Option<(Job, u64, Arc<Files>)> {
+    fn begin_merge(&self) -> Option<Merge> {
         // The files are read under the lock. So a job that is not running any more is in their list, or has failed.
         let mut state = self.compactions.state();
-        let files = self.views.files();
-        let reclaimed_age = match state.follow_reclaim(&files.list) {
-            Reclaim::Running(age) => age,
-            Reclaim::Done | Reclaim::GivenUp => BASE,
+        let (files, watch) = self.masks.watch(|| self.views.files());
+        let (chosen, bytes_max) = self.choose(&mut state, &files)?;
+        state.has_separated = chosen.len() > 1;
+        state.running.push(chosen.clone());
+        let (list, inputs) = (files.list.clone(), files.inputs_of(&chosen));
+        Some(Merge {
+            chosen,
+            list,
+            inputs,
+            watch,
+            compression: self.compression_for(&files),
+            bytes_max,
+        })
+    }
+
+    /// Chooses a merge. Also returns the size of the output after which it ends.
+    fn choose(&self, state: &mut State, files: &Files) -> Option<(Chosen, u64)> {
+        let reclaim = match state.follow_reclaim(&files.list) {
+            Reclaim::Running(id, age) => Some((id, age)),
+            Reclaim::Done | Reclaim::GivenUp => None,
         };
-        if self.compactions.is_stopped() || (files.backlog.bytes == 0 && reclaimed_age == BASE) {
+        let may_separate = state.separation_failed.is_none_or(|at| at.elapsed() > SEPARATION_PAUSE)
+            && files.list.families().values().any(|family| !family.is_separate());
+        let is_idle = files.backlog.bytes == 0 && reclaim.is_none() && !may_separate;
+        if self.compactions.is_stopped() || is_idle {
             return None;
         }
-        let mut limits = self.options.limits();
-        let reserved: u64 = state.running.iter().map(|job| job.bytes).sum();
-        let free = self.free_bytes().saturating_sub(reserved);
-        let is_short_of_space = free < ROOMY_JOBS * limits.job_bytes;
+        let bytes_of = |chosen: &Chosen| chosen.values().map(|job| job.bytes).sum::<u64>();
+        let free = self.free_bytes().saturating_sub(state.running.iter().map(bytes_of).sum());
+        let job_bytes = self.options.limits().job_bytes;
+        let is_short_of_space = free < ROOMY_JOBS * job_bytes;
         // The first job always tries, because its result may be much smaller than its input.
         if is_short_of_space && !state.running.is_empty() {
             return None;
         }
-        limits.job_bytes = limits.job_bytes.min(free / 2).max(self.options.file_bytes);
-        let running = &state.running;
-        let job =
-            choose(&files.list, &Situation { limits, running, reclaimed_age, is_short_of_space })?;
-        state.running.push(job.clone());
-        Some((job, limits.job_bytes, files))
+        let job_bytes = job_bytes.min(free / 2).max(self.options.file_bytes);
+        let outlook = Outlook { job_bytes, running: &state.running, reclaim, is_short_of_space };
+        let has_room = |it: &Chosen| free / 2 >= bytes_of(it) + self.options.flush_bytes();
+        let separation = may_separate.then(|| separation(&files.list, &outlook)).flatten();
+        let separation = separation.filter(has_room).map(|it| (it, u64::MAX));
+        let other = || Some((choose_among(&files.list, &files.backlogs, &outlook)?, job_bytes));
+        // They take turns, unless writers wait for compactions.
+        match state.has_separated || files.backlog.lag > 0 {
+            true => other().or(separation),
+            false => separation.or_else(other),
+        }
     }
 
     fn free_bytes(&self) -> u64 {
@@ -143,13 +190,16 @@ impl Tables {
     }
 
     /// Fails if the result of a job would keep the space that flushes need, or that the rest of its inputs needs.
-    fn check_space(&self, job: &Job, written: &Written) -> io::Result<()> {
-        let free = self.free_bytes();
+    fn check_space(&self, merge: &Merge, written: &Written) -> io::Result<()> {
+        let (free, files) = (self.free_bytes(), self.views.files());
         if free >= ROOMY_JOBS * self.options.limits().job_bytes {
             return Ok(());
         }
-        let merged = (&written.range, job.ages.clone());
-        let rest = space_to_finish(&self.views.files().list, merged, written.bytes());
+        // The first family is the only one, or the shared one of a separation.
+        let rest = merge.chosen.first_key_value().and_then(|(id, job)| {
+            let merged = (&written.range, job.ages.clone());
+            space_to_finish(files.list.families().get(id)?, merged, written.bytes())
+        });
         // Whole inputs leave nothing behind. Their result may be a little larger than they were.
         let needed = rest.filter(|rest| *rest > 0).map_or(0, |it| it + self.options.flush_bytes());
         if free >= needed {
@@ -167,28 +217,39 @@ impl Tables {
         }
     }
 
-    fn merge(
-        &self,
-        job: &Job,
-        inputs: &Inputs,
-        output: (CompressionType, u64),
-    ) -> Result<(), Failure> {
+    fn merge(&self, merge: &Merge) -> Result<(), Failure> {
+        let Merge { chosen, list, inputs, watch, compression, bytes_max } = merge;
+        let (&first, job) = chosen.first_key_value().expect("a merge has a job");
         self.end_doubt()?;
-        let written = caught(|| {
+        // A separation takes everything that is older, and its first family is the shared one.
+        let drops_removals = job.drops_removals(&list.families()[&first]);
+        let family_of = &|key: &[u8]| match merge.is_separation() {
+            true => Some(list.family_of(key)).filter(|id| chosen.contains_key(id)).unwrap_or(first),
+            false => first,
+        };
+        let mut written = caught(|| {
             let entries = read_through(inputs)
                 .map(|entry| match self.compactions.is_stopped() {
                     true => Err(io::Error::other("the node is stopping").into()),
                     false => entry,
                 })
                 .filter(|entry| {
-                    !(job.drops_removals() && entry.as_ref().is_ok_and(|it| it.key.is_tombstone()))
+                    !(drops_removals && entry.as_ref().is_ok_and(|it| it.key.is_tombstone()))
                 });
+            let output = Output { family_of, compression: *compression, bytes_max: *bytes_max };
             self.write_files(entries, job.range.clone(), output)
         })?;
-        self.check_space(job, &written)?;
+        self.check_space(merge, &written)?;
         let bytes = written.bytes();
         self.commit(written.files, Memtables::Stay, |list| {
-            list.add_merge(&written.range, job.ages.clone(), written.pieces);
+            for (id, job) in chosen {
+                let family = list.family_mut(*id).expect("a family with a job is not removed");
+                let pieces = watch.unmasked(*id, written.pieces.remove(id).unwrap_or_default());
+                family.add_merge(&written.range, job.ages.clone(), pieces);
+                if merge.is_separation() && *id != FamilyId::Shared {
+                    family.shared_from = written.range.end.clone();
+                }
+            }
         })?;
         self.compactions.completed.fetch_add(1, Ordering::Relaxed);
         self.compactions.written_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -196,11 +257,26 @@ impl Tables {
     }
 }
 
+impl Merge {
+    fn is_separation(&self) -> bool {
+        self.chosen.len() > 1
+    }
+}
+
 impl Compactions {
+    #[cfg(test)]
+    pub(super) fn end_pause(&self) {
+        self.state().separation_failed = None;
+    }
+
+    pub(super) fn is_running_in(&self, id: FamilyId) -> bool {
+        self.state().running.iter().any(|chosen| chosen.contains_key(&id))
+    }
+
     /// Ends a reclaim after a failure. On a full disk, its attempts would take the space that flushes need.
     pub(super) fn give_up_reclaim(&self) {
         let mut state = self.state();
-        if let Reclaim::Running(_) = state.reclaim {
+        if let Reclaim::Running(..) = state.reclaim {
             state.reclaim = Reclaim::GivenUp;
         }
     }
@@ -215,10 +291,10 @@ impl Compactions {
 }
 
 impl State {
-    /// Notes the end of the reclaim if the list has none of its runs any more. Returns its state.
+    /// Notes the end of the reclaim if it has no work left. Returns its state.
     fn follow_reclaim(&mut self, list: &FileList) -> Reclaim {
-        if let Reclaim::Running(age) = self.reclaim
-            && !list.runs().iter().any(|run| (BASE + 1..=age).contains(&run.age))
+        if let Reclaim::Running(id, age) = self.reclaim
+            && !list.families().get(&id).is_some_and(|family| has_reclaimable(family, age))
         {
             self.reclaim = Reclaim::Done;
         }

@@ -1,12 +1,15 @@
 //! The operations of [`Engine`] on the tables: reads, inserts, flushes and compactions.
 
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use lsm_tree::table::filter::standard_bloom::Builder;
+use quoit_ring::TableId;
 use quoit_storage::compaction::{LAG_MAX, RUNS_HALT};
 use quoit_storage::engine::{
-    Change, Direction, Engine, EngineError, EngineSize, Pressure, Sequence,
+    Change, Direction, Engine, EngineError, EngineSize, Mask, Pressure, Scope, Sequence, Visit,
 };
 
 use super::Tables;
@@ -40,17 +43,17 @@ impl Engine for Tables {
 
     fn scan_in(
         &self,
+        scope: Scope<'_>,
         direction: Direction,
         from: &[u8],
         to: Option<&[u8]>,
-        visit: &mut dyn FnMut(Result<(Bytes, Bytes), EngineError>) -> bool,
+        visit: &mut Visit<'_>,
     ) {
         if to.is_some_and(|to| to <= from) {
             return;
         }
-        if let Err(error) =
-            self.visit_range(direction, from, to, &mut |key, value| visit(Ok((key, value))))
-        {
+        let intact = &mut |key, value| visit(Ok((key, value)));
+        if let Err(error) = self.visit_range(scope, direction, (from, to), intact) {
             visit(Err(error));
         }
     }
@@ -68,6 +71,26 @@ impl Engine for Tables {
         self.active_bytes.store(*active_bytes, Ordering::Relaxed);
         self.published.store(sequence.0, Ordering::Release);
         Ok(())
+    }
+
+    fn want_separate(&self, tables: BTreeSet<TableId>) {
+        *self.wanted.lock().unwrap_or_else(PoisonError::into_inner) = Some(tables);
+    }
+
+    fn is_separate(&self, table: TableId) -> bool {
+        self.views.files().list.is_separate(table)
+    }
+
+    fn mask(&self, masks: Vec<Mask>, sequence: Sequence) {
+        self.apply_masks(masks, sequence);
+    }
+
+    fn masked_sequence(&self) -> Sequence {
+        self.views.files().list.masked
+    }
+
+    fn has_unsaved_masks(&self) -> bool {
+        !self.masks.are_saved()
     }
 
     /// Size of the memtable that inserts go to, without closed ones: compare it with a limit to decide when to rotate.
@@ -96,7 +119,9 @@ impl Engine for Tables {
     }
 
     fn compact(&self) -> Result<(), EngineError> {
-        let compacted = self.compact_once();
+        // On a full disk the compaction may free the space that this needs.
+        let added = self.add_families_between_flushes().map_err(Failure::of_write);
+        let compacted = self.compact_once().and(added);
         self.views.pin_indexes(PINNED_BY_COMPACTION_MAX);
         compacted
     }

@@ -1,19 +1,21 @@
 //! What the files hold, and how much work they cause. No figure reads the disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quoit_storage::compaction::Backlog;
-use quoit_storage::file_list::BASE;
+use quoit_storage::file_list::{BASE, Family, FamilyId, Piece};
 
 use super::Tables;
 
-/// What the files hold. A file counts as a whole, although parts of it may have been merged already.
+/// What the files of a family hold. A file counts as a whole, although parts of it may have been merged already.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FileContents {
     /// Size of the files.
     pub bytes: u64,
+    /// Estimated size of the parts for which the files of the base no longer count.
+    pub masked_bytes: u64,
     /// Number of entries, with removals and what they have replaced.
     pub entries: u64,
     /// Number of removals outside the base, which a reclaim drops.
@@ -38,19 +40,37 @@ pub struct TablesWork {
 }
 
 impl Tables {
-    /// Counts what the files hold.
-    pub fn file_contents(&self) -> FileContents {
+    /// Counts what the files of each family hold.
+    pub fn file_contents(&self) -> BTreeMap<FamilyId, FileContents> {
         let files = self.views.files();
-        let runs = files.list.runs().iter().filter(|run| run.age != BASE);
-        let pieces = runs.flat_map(|run| &run.pieces);
-        let newer: BTreeMap<u64, u64> = pieces.map(|it| (it.file.number, it.file.bytes)).collect();
-        let (tables, newer_bytes) = (files.tables(), newer.values().sum::<u64>());
-        FileContents {
-            bytes: files.size.disk_bytes,
-            entries: files.size.keys_estimate,
-            removals: newer.keys().map(|number| tables[number].metadata.tombstone_count).sum(),
-            reclaim_bytes_max: newer_bytes + self.options.limits().job_bytes,
-        }
+        let tables = files.tables();
+        let contents_of = |family: &Family| {
+            let mut contents = FileContents {
+                reclaim_bytes_max: self.options.limits().job_bytes,
+                ..Default::default()
+            };
+            let (mut counted, mut masked_bytes) = (BTreeSet::new(), 0.0);
+            for run in family.runs() {
+                for Piece { file, range } in &run.pieces {
+                    if run.age == BASE {
+                        masked_bytes -= file.bytes_between(&range.start, &range.end);
+                    }
+                    if counted.insert(file.number) {
+                        let metadata = &tables[&file.number].metadata;
+                        contents.bytes += file.bytes;
+                        contents.entries += metadata.item_count;
+                        if run.age == BASE {
+                            masked_bytes += file.bytes as f64;
+                        } else {
+                            contents.removals += metadata.tombstone_count;
+                            contents.reclaim_bytes_max += file.bytes;
+                        }
+                    }
+                }
+            }
+            FileContents { masked_bytes: masked_bytes as u64, ..contents }
+        };
+        files.list.families().iter().map(|(id, family)| (*id, contents_of(family))).collect()
     }
 
     /// The work so far. Never waits for a flush or a compaction.

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use lsm_tree::{InternalValue, Table};
-use quoit_storage::compaction::{Backlog, Job, Limits, backlog};
-use quoit_storage::engine::EngineSize;
-use quoit_storage::file_list::{Border, FileList, KeyRange, ListedFile, Run};
+use quoit_storage::compaction::{Backlog, Backlogs, Chosen, Limits};
+use quoit_storage::engine::{EngineSize, Scope};
+use quoit_storage::file_list::{Border, Family, FamilyId, FileList, KeyRange, ListedFile, Run};
 
 use super::TablesOptions;
 use super::key_filter::KeyFilter;
@@ -16,10 +16,12 @@ use super::pinned::{BlockReader, PinnedIndex, Reach};
 /// A file list with its open files. While they are held, none of them is deleted.
 pub(super) struct Files {
     pub(super) list: FileList,
+    pub(super) backlogs: Backlogs,
+    /// The total of `backlogs`.
     pub(super) backlog: Backlog,
     pub(super) size: EngineSize,
     /// The file of each piece, in the order of the list.
-    runs: Vec<Vec<TableFile>>,
+    runs: BTreeMap<FamilyId, Vec<Vec<TableFile>>>,
     limits: Limits,
     /// Maximum size of all pinned indexes.
     pinned_bytes_max: u64,
@@ -44,7 +46,7 @@ impl Files {
 
     /// The files of the next list, which keep what is in memory for the present ones.
     pub(super) fn followed_by(&self, list: FileList, added: Vec<TableFile>) -> Self {
-        let files = self.runs.iter().flatten().cloned().chain(added);
+        let files = self.all().cloned().chain(added);
         Self::with(list, files, self.limits, self.pinned_bytes_max)
     }
 
@@ -58,7 +60,10 @@ impl Files {
         let (mut placed, mut pinned_bytes) = (BTreeMap::new(), 0);
         let mut size = EngineSize::default();
         // The newest files get the memory, because every get looks into them first.
-        for piece in list.runs().iter().rev().flat_map(|run| &run.pieces) {
+        let from_top = list.families().values().flat_map(|it| it.runs().iter().rev().enumerate());
+        let mut from_top: Vec<_> = from_top.collect();
+        from_top.sort_by_key(|(depth, _)| *depth);
+        for piece in from_top.into_iter().flat_map(|(_, run)| &run.pieces) {
             let Some(mut file) = unplaced.remove(&piece.file.number) else { continue };
             pinned_bytes += PinnedIndex::bytes_of(&file.table);
             file.pinned =
@@ -70,8 +75,10 @@ impl Files {
         let files_of = |run: &Arc<Run>| -> Vec<TableFile> {
             run.pieces.iter().map(|piece| placed[&piece.file.number].clone()).collect()
         };
-        let runs = list.runs().iter().map(files_of).collect();
-        Self { backlog: backlog(&list, limits), list, size, runs, limits, pinned_bytes_max }
+        let runs_of = |family: &Family| family.runs().iter().map(files_of).collect();
+        let runs = list.families().iter().map(|(id, family)| (*id, runs_of(family))).collect();
+        let backlogs = Backlogs::of(&list, limits);
+        Self { backlog: backlogs.total(), backlogs, list, size, runs, limits, pinned_bytes_max }
     }
 
     /// The newest version of a key. `hash` is that of lsm-tree's filters.
@@ -81,7 +88,23 @@ impl Files {
         blocks: &BlockReader,
         reach: Reach,
     ) -> lsm_tree::Result<Option<InternalValue>> {
-        for (run, files) in self.list.runs().iter().zip(&self.runs).rev() {
+        let id = self.list.family_of(key);
+        match self.find_in(id, (key, hash), blocks, reach)? {
+            None if !self.list.families()[&id].shared_from.is_after(key) => {
+                self.find_in(FamilyId::Shared, (key, hash), blocks, reach)
+            }
+            found => Ok(found),
+        }
+    }
+
+    fn find_in(
+        &self,
+        id: FamilyId,
+        (key, hash): (&[u8], u64),
+        blocks: &BlockReader,
+        reach: Reach,
+    ) -> lsm_tree::Result<Option<InternalValue>> {
+        for (run, files) in self.runs_of(id).rev() {
             // A flush has a file or two. Their filters are cheaper to ask than their ranges of keys.
             if files.iter().all(|file| file.keys.as_ref().is_some_and(|it| !it.may_have(hash))) {
                 continue;
@@ -101,50 +124,75 @@ impl Files {
         Ok(None)
     }
 
-    /// The age of each run, and its parts in a range.
+    /// The parts in a range of each run that a scan needs.
     pub(super) fn parts_in<'a>(
         &'a self,
+        scope: Scope<'a>,
         range: &'a KeyRange,
-    ) -> impl Iterator<Item = (u64, impl DoubleEndedIterator<Item = Part>)> {
-        self.list.runs().iter().zip(&self.runs).map(move |(run, files)| {
-            let part = move |at: usize| {
-                Some((files[at].table.clone(), run.pieces[at].part(range.clone())?.range))
-            };
-            (run.age, run.indexes_in(range).filter_map(part))
-        })
+    ) -> impl Iterator<Item = impl DoubleEndedIterator<Item = Part>> {
+        let needed = self.runs.keys().filter(move |id| self.list.is_needed(**id, scope));
+        needed.flat_map(|id| self.runs_of(*id)).map(|(run, files)| parts_of(run, files, range))
     }
 
-    /// What a job reads.
-    pub(super) fn inputs_of(&self, job: &Job) -> Inputs {
-        let runs = self.parts_in(&job.range).filter(|(age, _)| job.ages.contains(age));
-        runs.map(|(_, parts)| parts.collect()).collect()
+    /// What a merge reads.
+    pub(super) fn inputs_of(&self, chosen: &Chosen) -> Inputs {
+        let present = chosen.iter().filter(|(id, _)| self.runs.contains_key(id));
+        let runs = present.flat_map(|(id, job)| {
+            let runs = self.runs_of(*id).filter(|(run, _)| job.ages.contains(&run.age));
+            runs.map(|(run, files)| parts_of(run, files, &job.range).collect())
+        });
+        runs.collect()
     }
 
     /// All files, by their numbers.
     pub(super) fn tables(&self) -> BTreeMap<u64, &Table> {
-        self.runs.iter().flatten().map(|file| (file.table.id(), &file.table)).collect()
+        self.all().map(|file| (file.table.id(), &file.table)).collect()
     }
 
     /// The ranges of keys for which a file counts.
     pub(super) fn ranges_of(&self, number: u64) -> impl Iterator<Item = &KeyRange> {
-        let pieces = self.list.runs().iter().flat_map(|run| &run.pieces);
+        let pieces = self.list.families().values().flat_map(Family::pieces);
         pieces.filter(move |piece| piece.file.number == number).map(|piece| &piece.range)
     }
 
-    /// The files whose index is to be pinned, the newest first.
+    /// The files whose index is to be pinned, the last written first.
     pub(super) fn to_pin(&self) -> impl Iterator<Item = &TableFile> {
         let is_due = |file: &&TableFile| file.pinned.as_ref().is_some_and(|it| it.get().is_none());
-        self.runs.iter().rev().flatten().filter(is_due)
+        let due = self.all().filter(is_due).map(|file| (file.table.id(), file));
+        due.collect::<BTreeMap<_, _>>().into_values().rev()
     }
 
-    /// The numbers of the files whose index is pinned, the newest first.
+    /// The numbers of the files whose index is pinned, in each family the newest first.
     #[cfg(test)]
     pub(super) fn pinned(&self) -> Vec<u64> {
         let is_pinned = |file: &&TableFile| {
             matches!(file.pinned.as_deref().and_then(OnceLock::get), Some(Some(_)))
         };
-        self.runs.iter().rev().flatten().filter(is_pinned).map(|file| file.table.id()).collect()
+        self.all().filter(is_pinned).map(|file| file.table.id()).collect()
     }
+
+    /// The runs of a family with their files, the oldest first.
+    fn runs_of(
+        &self,
+        id: FamilyId,
+    ) -> impl DoubleEndedIterator<Item = (&Arc<Run>, &Vec<TableFile>)> {
+        self.list.families()[&id].runs().iter().zip(&self.runs[&id])
+    }
+
+    /// The file of each piece.
+    fn all(&self) -> impl Iterator<Item = &TableFile> {
+        self.runs.values().flat_map(|runs| runs.iter().rev().flatten())
+    }
+}
+
+fn parts_of<'a>(
+    run: &'a Run,
+    files: &'a [TableFile],
+    range: &'a KeyRange,
+) -> impl DoubleEndedIterator<Item = Part> {
+    let part =
+        move |at: usize| Some((files[at].table.clone(), run.pieces[at].part(range.clone())?.range));
+    run.indexes_in(range).filter_map(part)
 }
 
 impl TableFile {

@@ -3,6 +3,7 @@
 //! If the disk was full for a while, several memtables wait, and together they need more space than one. Once the
 //! oldest is flushed, the log can drop its records, which frees space for the next.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
@@ -16,8 +17,10 @@ use quoit_storage::prefetch;
 use super::commit::Memtables;
 use super::failure::{Failure, caught};
 use super::key_filter::KeyFilter;
+use super::masks::Watch;
 use super::memtable::{Entry, Merged};
-use super::row_cache::FlushedRow;
+use super::output::Output;
+use super::row_cache::{FlushedRow, Update};
 use super::view::Closed;
 use super::{NUMBERS_START, Tables};
 
@@ -27,16 +30,20 @@ const OVERHEAD_DIVISOR: u64 = 8;
 const GROUP_BYTES: usize = 256 << 10;
 
 impl Tables {
-    /// Flushes the memtables that are closed now. Later ones must wait: otherwise steady writes could keep the call from
-    /// returning, and the caller from cutting the log.
+    /// Flushes the memtables that were closed before the call. Later ones must wait: otherwise steady writes could keep the call
+    /// from returning, and the caller from cutting the log.
     pub(super) fn flush_closed(&self) -> Result<(), EngineError> {
         let mut has_failed = self.flushing.lock().expect("a flush does not panic");
         let closed_count = self.closed_count.load(Ordering::Acquire);
-        for oldest in (0..closed_count).map_while(|_| self.views.oldest_closed()) {
+        // First, because masks free the space that the memtables may lack.
+        self.update_families(&has_failed).map_err(Failure::of_write)?;
+        for _ in 0..closed_count {
             let disk = &self.compactions.disk;
             let _alone = has_failed.then(|| disk.write().unwrap_or_else(PoisonError::into_inner));
+            let begin = || (self.views.oldest_closed(), self.rows.update());
+            let ((Some(oldest), rows), watch) = self.masks.watch(begin) else { break };
             let bytes = oldest.bytes;
-            let flushed = self.flush_oldest(oldest);
+            let flushed = self.flush_oldest(oldest, &rows, &watch);
             *has_failed = flushed.is_err();
             flushed.map_err(|failure| {
                 self.compactions.give_up_reclaim();
@@ -59,29 +66,45 @@ impl Tables {
     }
 
     /// Writes the oldest closed memtable to new files, which take its place in the view.
-    fn flush_oldest(&self, Closed { memtable, last, .. }: Closed) -> Result<(), Failure> {
+    fn flush_oldest(
+        &self,
+        Closed { memtable, last, .. }: Closed,
+        rows: &Update<'_>,
+        watch: &Watch,
+    ) -> Result<(), Failure> {
         self.end_doubt()?;
-        let (sorted, mut keys) = ([memtable.sorted()], KeyFilter::with_room(memtable.len()));
-        // If the flush fails, the memtable stays in the view, and hides the rows that were updated.
-        let rows = self.rows.update();
+        let (sorted, list) = ([memtable.sorted()], self.views.files().list.clone());
+        let (family_of, mut hashes) = (&|key: &[u8]| list.family_of(key), BTreeMap::new());
         let mut written = caught(|| {
             let entries: Vec<&Entry> = Merged::new(&sorted, &[], None).collect();
             let items = groups(&entries)
                 .inspect(|group| {
                     prefetch::slices(group.iter().map(|entry| entry.bytes()));
                     let flushed: Vec<FlushedRow<'_>> = group.iter().copied().map(row_of).collect();
-                    flushed.iter().for_each(|row| keys.add(row.hash));
+                    for row in &flushed {
+                        hashes.entry(family_of(row.key)).or_insert_with(Vec::new).push(row.hash);
+                    }
+                    // If the flush fails, the memtable stays in the view, and hides the rows that were updated.
                     rows.set(flushed);
                 })
                 .flatten()
                 .map(|entry| Ok(item_of(entry, NUMBERS_START + last.0)));
             // Compactions soon rewrite these files, so they are not compressed.
-            self.write_files(items, Border::START..Border::END, (CompressionType::None, u64::MAX))
+            let (compression, bytes_max) = (CompressionType::None, u64::MAX);
+            let output = Output { family_of, compression, bytes_max };
+            self.write_files(items, Border::START..Border::END, output)
         })?;
-        let (keys, bytes) = (Arc::new(keys), written.bytes());
-        written.files.iter_mut().for_each(|file| file.keys = Some(keys.clone()));
+        let filters: BTreeMap<_, _> =
+            hashes.into_iter().map(|(id, of)| (id, Arc::new(KeyFilter::of(&of)))).collect();
+        for file in &mut written.files {
+            file.keys = filters.get(&family_of(file.table.metadata.key_range.min())).cloned();
+        }
+        let bytes = written.bytes();
         self.commit(written.files, Memtables::OldestLeaves, |list| {
-            list.add_flush(written.pieces);
+            for (id, pieces) in written.pieces {
+                let family = list.family_mut(id).expect("no family is removed during a flush");
+                family.add_flush(watch.unmasked(id, pieces));
+            }
             list.sequence = last;
         })?;
         self.closed_count.fetch_sub(1, Ordering::Release);

@@ -14,15 +14,14 @@ pub(super) struct KeyFilter {
 }
 
 impl KeyFilter {
-    /// An empty filter for this number of keys.
-    pub(super) fn with_room(keys: usize) -> Self {
-        Self { words: vec![0; keys / KEYS_PER_WORD + 1].into() }
-    }
-
-    /// Adds a key by its hash.
-    pub(super) fn add(&mut self, hash: u64) {
-        let (word, bits) = self.place_of(hash);
-        self.words[word] |= bits;
+    /// The filter of the keys with these hashes.
+    pub(super) fn of(hashes: &[u64]) -> Self {
+        let mut filter = Self { words: vec![0; hashes.len() / KEYS_PER_WORD + 1].into() };
+        for hash in hashes {
+            let (word, bits) = filter.place_of(*hash);
+            filter.words[word] |= bits;
+        }
+        filter
     }
 
     /// Whether a key with this hash may have been added. Always true for a key that was.
@@ -49,9 +48,8 @@ mod tests {
     fn a_filter_has_every_key_that_was_added_and_few_others() {
         const KEYS: u64 = 130_000;
         let hash = |number: u64| xxh3_64(&number.to_le_bytes());
-        let mut filter = KeyFilter::with_room(KEYS as usize);
-        assert!(!filter.may_have(hash(0)));
-        (0..KEYS).for_each(|number| filter.add(hash(number)));
+        assert!(!KeyFilter::of(&[]).may_have(hash(0)));
+        let filter = KeyFilter::of(&Vec::from_iter((0..KEYS).map(hash)));
         assert!((0..KEYS).all(|number| filter.may_have(hash(number))));
         let wrong = (KEYS..2 * KEYS).filter(|number| filter.may_have(hash(*number))).count();
         assert!(wrong < KEYS as usize / 100, "{wrong}");

@@ -108,6 +108,19 @@ impl Memtable {
         Self::with_room(self.len(), self.blocks().next())
     }
 
+    /// A copy without some entries; `None` if the memtable has none of them. It shares the bytes of the others.
+    pub(super) fn without(&self, is_removed: impl Fn(&[u8]) -> bool) -> Option<Self> {
+        let mut newest = self.contents().newest.clone();
+        let count = newest.len();
+        newest.retain(|entry| !is_removed(entry.key()));
+        (newest.len() < count).then(|| Self {
+            contents: RwLock::new(Contents { unsorted: newest.iter().cloned().collect(), newest }),
+            sorted: Mutex::default(),
+            blocks: Mutex::new(self.blocks().next()),
+            seed: self.seed,
+        })
+    }
+
     /// An empty memtable with room for `keys` keys. Readers wait while the hash table grows beyond that.
     fn with_room(keys: usize, blocks: Blocks) -> Self {
         Self {

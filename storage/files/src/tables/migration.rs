@@ -3,11 +3,13 @@
 //! The table files have not changed, so a migration copies no data. The first open:
 //!
 //! 1. builds the file list from lsm-tree's version file, and saves it;
-//! 2. raises the format in the marker. Only now does the list count, and older programs refuse the directory;
+//! 2. raises the format in the marker. From then on the list counts, and older programs refuse the directory;
 //! 3. deletes the files that only format 1 has.
 //!
 //! After a crash before step 2, the next open begins again, so an older program may have run in between. Snapshots are read
 //! in the same way, and are not changed.
+//!
+//! All these files are in the shared family. Large tables leave it afterwards, as they do when they grow.
 
 mod excised;
 mod persisted;
@@ -19,7 +21,7 @@ use std::{fs, io};
 
 use lsm_tree::Table;
 use quoit_storage::engine::Sequence;
-use quoit_storage::file_list::{Border, FileList, ListedFile, Piece};
+use quoit_storage::file_list::{Border, Family, FileList, ListedFile, Piece};
 
 use self::excised::Excised;
 use self::persisted::{PERSISTED_FILE, Persisted};
@@ -59,7 +61,7 @@ pub(super) fn open(paths: &TablesPaths, blocks: &BlockReader) -> Result<Contents
         }
         runs.push(pieces_of(files)?);
     }
-    let mut list = FileList::of_runs(runs);
+    let mut list = FileList::of_shared(Family::of_runs(runs));
     // The record lags behind after a crash, and the entries do after a compaction has dropped the newest removals.
     let highest = tables.iter().map(Table::get_highest_seqno).max().unwrap_or(0);
     list.sequence = persisted.sequence.max(Sequence(highest.saturating_sub(NUMBERS_START)));

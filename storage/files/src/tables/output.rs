@@ -1,5 +1,6 @@
 //! Writing the new files of a flush or a compaction.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::num::NonZeroU64;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use std::sync::atomic::Ordering;
 use lsm_tree::table::Writer;
 use lsm_tree::{CompressionType, InternalValue, Slice};
 use quoit_storage::compaction::cut_between;
-use quoit_storage::file_list::{KeyRange, Piece};
+use quoit_storage::file_list::{Border, FamilyId, KeyRange, Piece};
 use rustix::fs::Advice;
 
 use super::Tables;
@@ -29,12 +30,24 @@ const PAGE_BYTES: u64 = 4_096;
 pub(super) struct Written {
     /// The keys that the files stand for.
     pub(super) range: KeyRange,
-    pub(super) pieces: Vec<Piece>,
+    /// The ascending pieces of each family that has got entries.
+    pub(super) pieces: BTreeMap<FamilyId, Vec<Piece>>,
     pub(super) files: Vec<TableFile>,
+}
+
+/// How new files are written.
+pub(super) struct Output<'a> {
+    /// The family that gets the entry with a key.
+    pub(super) family_of: &'a dyn Fn(&[u8]) -> FamilyId,
+    pub(super) compression: CompressionType,
+    /// Once the files have this size, the range ends with the present file. Only for the output of a single family.
+    pub(super) bytes_max: u64,
 }
 
 /// A file that is being written.
 struct Growing {
+    /// Where the file's piece begins.
+    start: Border,
     writer: Writer,
     path: Unfinished,
     /// The same file as that of `writer`.
@@ -50,43 +63,46 @@ struct Growing {
 struct Unfinished(Option<PathBuf>);
 
 impl Tables {
-    /// Writes ascending entries of a range to new files. Once these have `bytes_max`, the range ends with the present file.
+    /// Writes ascending entries of a range to new files.
     pub(super) fn write_files(
         &self,
         entries: impl Iterator<Item = lsm_tree::Result<InternalValue>>,
         range: KeyRange,
-        (compression, bytes_max): (CompressionType, u64),
+        Output { family_of, compression, bytes_max }: Output<'_>,
     ) -> lsm_tree::Result<Written> {
-        let mut written = Written { range: range.clone(), pieces: Vec::new(), files: Vec::new() };
-        let (mut start, mut growing) = (range.start, None::<Growing>);
+        let mut written =
+            Written { range: range.clone(), pieces: BTreeMap::new(), files: Vec::new() };
+        let mut growing = BTreeMap::<FamilyId, Growing>::new();
         for entry in entries {
             let entry = entry?;
-            let border = growing.as_ref().and_then(|file| {
+            let id = family_of(&entry.key.user_key);
+            let mut start = None;
+            if let Some(file) = growing.get_mut(&id) {
                 let keys = (&*file.last_key, &*entry.key.user_key);
-                cut_between((&start, file.bytes), keys, self.options.file_bytes)
-            });
-            if let Some(border) = border
-                && let Some(file) = growing.take()
-            {
-                self.finish_file(file, start..border.clone(), &mut written)?;
+                start = cut_between((&file.start, file.bytes), keys, self.options.file_bytes);
+                if start.is_none() {
+                    file.add(entry)?;
+                    continue;
+                }
+            }
+            if let Some((file, border)) = growing.remove(&id).zip(start.as_ref()) {
+                self.finish_file(id, file, border, &mut written)?;
                 if written.bytes() >= bytes_max {
-                    written.range.end = border;
+                    written.range.end = border.clone();
                     return Ok(written);
                 }
-                start = border;
             }
-            match &mut growing {
-                Some(file) => file.add(entry)?,
-                None => growing.insert(self.begin_file(compression)?).add(entry)?,
-            }
+            let file =
+                self.begin_file(start.unwrap_or_else(|| range.start.clone()), compression)?;
+            growing.entry(id).or_insert(file).add(entry)?;
         }
-        if let Some(file) = growing {
-            self.finish_file(file, start..range.end, &mut written)?;
+        for (id, file) in growing {
+            self.finish_file(id, file, &range.end, &mut written)?;
         }
         Ok(written)
     }
 
-    fn begin_file(&self, compression: CompressionType) -> lsm_tree::Result<Growing> {
+    fn begin_file(&self, start: Border, compression: CompressionType) -> lsm_tree::Result<Growing> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let path = self.paths.table(number);
         // An open reads only the tops of a partitioned index and filter, so damage in the rest costs only some keys.
@@ -95,14 +111,23 @@ impl Tables {
             .use_partitioned_filter()
             .use_data_block_compression(compression);
         let (file, path) = (File::open(&path), Unfinished(Some(path)));
-        Ok(Growing { writer, path, file: file?, last_key: Slice::empty(), bytes: 0, advised: 0 })
+        Ok(Growing {
+            start,
+            writer,
+            path,
+            file: file?,
+            last_key: Slice::empty(),
+            bytes: 0,
+            advised: 0,
+        })
     }
 
     /// Syncs a file and its name, and opens it for reading.
     fn finish_file(
         &self,
-        Growing { writer, mut path, file, .. }: Growing,
-        range: KeyRange,
+        id: FamilyId,
+        Growing { start, writer, mut path, file, .. }: Growing,
+        end: &Border,
         written: &mut Written,
     ) -> lsm_tree::Result<()> {
         let (number, checksum) = writer.finish()?.expect("a file begins with an entry");
@@ -110,7 +135,8 @@ impl Tables {
         set_deleted(&table, true);
         path.0 = None;
         let listed = describe(&table, checksum.into_u128(), file.metadata()?.len());
-        written.pieces.push(Piece { file: Arc::new(listed), range });
+        let piece = Piece { file: Arc::new(listed), range: start..end.clone() };
+        written.pieces.entry(id).or_default().push(piece);
         written.files.push(TableFile::of(table));
         Ok(())
     }
@@ -119,7 +145,7 @@ impl Tables {
 impl Written {
     /// The size of the files.
     pub(super) fn bytes(&self) -> u64 {
-        self.pieces.iter().map(|piece| piece.file.bytes).sum()
+        self.pieces.values().flatten().map(|piece| piece.file.bytes).sum()
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use lsm_tree::Table;
-use quoit_storage::engine::{Direction, EngineError};
+use quoit_storage::engine::{Direction, EngineError, Scope};
 use quoit_storage::file_list::Border;
 use quoit_storage::store::is_held_by_others;
 
@@ -134,7 +134,7 @@ impl Tables {
                     Border::START..Border::before(&[key, &[0][..]].concat())
                 }
             };
-            for (_, parts) in files.parts_in(&beyond) {
+            for parts in files.parts_in(Scope::All, &beyond) {
                 let tables = direction.walk(parts).take(FILES_SEARCHED);
                 found.extend(tables.map(|(table, _)| (table.id(), table)));
             }

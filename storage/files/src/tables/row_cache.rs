@@ -27,6 +27,8 @@ pub(super) struct RowCache {
     shards: Box<[Mutex<Shard>]>,
     /// See [`Generation`].
     generation: AtomicU64,
+    /// Number of calls of [`RowCache::clear`].
+    clearings: AtomicU64,
 }
 
 /// Counts the changes of what the files hold. A row that was read in an earlier generation may be outdated.
@@ -34,7 +36,11 @@ pub(super) struct RowCache {
 pub(super) struct Generation(u64);
 
 /// The changes of one flush.
-pub(super) struct Update<'a>(&'a RowCache);
+pub(super) struct Update<'a> {
+    cache: &'a RowCache,
+    /// [`RowCache::clearings`] when the flush began. After a clearing, a mask may have removed entries that the flush writes.
+    clearings: u64,
+}
 
 /// An entry that a flush writes.
 pub(super) struct FlushedRow<'a> {
@@ -49,7 +55,8 @@ impl RowCache {
     pub(super) fn new(bytes_max: u64) -> Self {
         let count = bytes_max.div_ceil(SHARD_BYTES).max(1);
         let shard = |_| Mutex::new(Shard::new((bytes_max / count) as usize));
-        Self { shards: (0..count).map(shard).collect(), generation: AtomicU64::new(0) }
+        let (generation, clearings) = Default::default();
+        Self { shards: (0..count).map(shard).collect(), generation, clearings }
     }
 
     /// The value of a key that no memtable has; `None` if the files must be read.
@@ -87,12 +94,13 @@ impl RowCache {
     /// Begins the update for a flush.
     pub(super) fn update(&self) -> Update<'_> {
         self.generation.fetch_add(1, Ordering::SeqCst);
-        Update(self)
+        Update { cache: self, clearings: self.clearings.load(Ordering::SeqCst) }
     }
 
     /// Drops all rows, because the files may have lost some. Gets must then agree with scans about what is left.
     pub(super) fn clear(&self) {
         self.generation.fetch_add(1, Ordering::SeqCst);
+        self.clearings.fetch_add(1, Ordering::SeqCst);
         self.shards.iter().for_each(|shard| lock(shard).clear());
     }
 
@@ -112,14 +120,15 @@ impl Update<'_> {
     ///
     /// The rows are scattered over the whole cache. So those of one shard are loaded from memory together.
     pub(super) fn set(&self, mut rows: Vec<FlushedRow<'_>>) {
-        let shard_of = |row: &FlushedRow<'_>| self.0.shard_index(row.hash);
+        let shard_of = |row: &FlushedRow<'_>| self.cache.shard_index(row.hash);
         rows.sort_unstable_by_key(|row| row.hash);
         let of_shards = rows.chunk_by(|one, other| shard_of(one) == shard_of(other));
         for group in of_shards.flat_map(|rows| rows.chunks(LOCKED_ROWS_MAX)) {
-            let mut shard = self.0.shard(group[0].hash);
+            let mut shard = self.cache.shard(group[0].hash);
             Shard::prefetch(group.iter().map(|row| (&*shard, row.hash)));
+            let is_current = self.clearings == self.cache.clearings.load(Ordering::SeqCst);
             for &FlushedRow { key, hash, value } in group {
-                match value {
+                match value.filter(|_| is_current) {
                     Some(value) if shard.has_room(key, value) || shard.get(key, hash).is_some() => {
                         shard.put(key, hash, value);
                     }

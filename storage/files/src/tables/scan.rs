@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use lsm_tree::{InternalValue, Slice};
-use quoit_storage::engine::{Direction, EngineError};
+use quoit_storage::engine::{Direction, EngineError, Scope};
 use quoit_storage::file_list::Border;
 
 use super::Tables;
@@ -18,9 +18,9 @@ impl Tables {
     /// Does the work of [`Engine::scan_in`](quoit_storage::engine::Engine::scan_in), but returns the error that ends it.
     pub(super) fn visit_range(
         &self,
+        scope: Scope<'_>,
         direction: Direction,
-        from: &[u8],
-        to: Option<&[u8]>,
+        (from, to): (&[u8], Option<&[u8]>),
         visit: &mut Visit<'_>,
     ) -> Result<(), EngineError> {
         let range = Border::before(from)..to.map_or(Border::END, Border::before);
@@ -33,9 +33,9 @@ impl Tables {
         // A commit waits for the last use of a view.
         drop(view);
         let is_removal = |entry: &Read| entry.as_ref().is_ok_and(|it| it.key.is_tombstone());
-        let runs = files.parts_in(&range).map(|(_, parts)| parts);
-        let mut stored = seek(runs).filter(|entry| !is_removal(entry));
-        let mut in_memory = direction.walk(Merged::new(&memtables, from, to)).peekable();
+        let mut stored = seek(files.parts_in(scope, &range)).filter(|entry| !is_removal(entry));
+        let in_memory = direction.walk(Merged::new(&memtables, from, to));
+        let mut in_memory = in_memory.filter(|entry| scope.has(entry.key())).peekable();
         let mut last = start.map(Slice::from);
         loop {
             let stored = contained(|| direction.next(&mut stored).transpose())

@@ -13,12 +13,14 @@ use std::{
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quoit_ring::TableId;
 use quoit_storage::{
-    engine::{Change, Direction, Engine, EngineError, Pressure, Sequence},
+    engine::{Change, Direction, Engine, EngineError, Pressure, Scope, Sequence},
+    file_list::FamilyId,
     twin::contract::{self, Step},
 };
 
-use super::{Compression, OpenReport, Reclaim, Tables, TablesError, TablesOptions};
+use super::{Compression, FileContents, OpenReport, Reclaim, Tables, TablesError, TablesOptions};
 
 mod crashes;
 mod damage;
@@ -26,6 +28,7 @@ mod excision;
 mod flush;
 mod gets;
 mod leftovers;
+mod masks;
 mod migration;
 mod runs;
 
@@ -79,12 +82,18 @@ fn flush_all(tables: &Tables) -> Sequence {
     tables.flush().unwrap()
 }
 
-/// Merges all files into the base, however few there are.
+/// Merges all files into their bases, however few there are.
 fn compact_all(tables: &Tables) {
-    tables.begin_reclaim();
-    while tables.reclaim() != Reclaim::Done {
-        tables.compact().unwrap();
+    for id in tables.file_contents().into_keys() {
+        tables.begin_reclaim(id);
+        while tables.reclaim() != Reclaim::Done {
+            tables.compact().unwrap();
+        }
     }
+}
+
+fn shared_contents(tables: &Tables) -> FileContents {
+    tables.file_contents()[&FamilyId::Shared]
 }
 
 /// Runs all compactions that are due.
@@ -94,10 +103,12 @@ fn settle(tables: &Tables) {
     }
 }
 
-/// A stored key. Every third one is in the same partition.
+/// A stored key of one of the tables 1 to 4. Every third one is in the same partition.
 fn random_key(number: u64) -> Bytes {
     let partition = if number.is_multiple_of(3) { 1 } else { number };
-    [partition.wrapping_mul(0x9e37_79b9_7f4a_7c15), number].map(u64::to_be_bytes).concat().into()
+    let table = if number.is_multiple_of(3) { 1 } else { 1 + number / 3 % 4 };
+    let token = partition.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    [token, table << 32 | number].map(u64::to_be_bytes).concat().into()
 }
 
 /// Changes of random keys, of which a fifth are removals. The same round always has the same ones.
@@ -128,12 +139,22 @@ fn assert_holds(tables: &Tables, model: &BTreeMap<Bytes, Bytes>) {
     assert_eq!(read_all(tables), Vec::from_iter(model.clone()));
     let (from, to) = (random_key(2), random_key(300));
     let mut expected = model.range(from.clone()..to.clone()).rev();
-    tables.scan_in(Direction::Descending, &from, Some(&to), &mut |entry| {
+    tables.scan_in(Scope::All, Direction::Descending, &from, Some(&to), &mut |entry| {
         let (key, value) = entry.unwrap();
         assert_eq!(expected.next(), Some((&key, &value)));
         true
     });
     assert_eq!(expected.next(), None);
+    for table in [1, 4].map(TableId) {
+        let scope = Scope::Tables(&[table]);
+        let mut expected = model.iter().filter(|(key, _)| scope.has(key));
+        tables.scan_in(scope, Direction::Ascending, b"", None, &mut |entry| {
+            let (key, value) = entry.unwrap();
+            assert!(!scope.has(&key) || expected.next() == Some((&key, &value)), "{key:?}");
+            true
+        });
+        assert_eq!(expected.next(), None);
+    }
 }
 
 /// The size of all files in the folder of the table files.
@@ -347,7 +368,7 @@ fn the_persisted_sequence_stays_when_the_newest_removals_are_compacted_away() {
     tables.insert(vec![change("a", None)], Sequence(2)).unwrap();
     flush_all(&tables);
     compact_all(&tables);
-    assert_eq!(tables.file_contents().entries, 0);
+    assert_eq!(shared_contents(&tables).entries, 0);
     drop(tables);
     let (tables, _) = open(directory.path());
     assert_eq!(tables.persisted_sequence(), Sequence(2));

@@ -7,7 +7,7 @@ use std::{mem, thread};
 
 use bytes::Bytes;
 use lsm_tree::Slice;
-use quoit_storage::engine::{EngineSize, Sequence};
+use quoit_storage::engine::{EngineSize, Mask, Sequence};
 
 use super::commit::Memtables;
 use super::files::{Files, TableFile};
@@ -85,9 +85,9 @@ pub(super) struct Views {
 pub(super) struct Outdated(Arc<View>);
 
 impl Views {
-    pub(super) fn new(files: Files) -> Self {
+    pub(super) fn new(files: Arc<Files>) -> Self {
         let (runs, lag) = (files.backlog.runs.into(), files.backlog.lag.into());
-        let (active, files) = (Arc::new(Memtable::first()), Arc::new(files));
+        let active = Arc::new(Memtable::first());
         Self {
             current: RwLock::new(Arc::new(View { active, closed: Vec::new(), files })),
             runs,
@@ -141,14 +141,31 @@ impl Views {
     }
 
     /// Shows readers the files of a commit. One call at a time.
-    pub(super) fn replace(&self, files: Files, memtables: Memtables) -> Outdated {
-        self.runs.store(files.backlog.runs, Ordering::Relaxed);
-        self.lag.store(files.backlog.lag, Ordering::Relaxed);
-        let files = Arc::new(files);
+    pub(super) fn replace(&self, files: Arc<Files>, memtables: Memtables) -> Outdated {
+        self.note_backlog(&files);
         Outdated(self.change(|view| {
             view.closed.drain(..usize::from(memtables == Memtables::OldestLeaves));
             view.files = files;
         }))
+    }
+
+    /// Shows readers masked files, together with copies of the memtables that lack the masked entries. No other change of the
+    /// view, and no insert, may run meanwhile.
+    pub(super) fn mask(&self, files: Arc<Files>, masks: &[Mask]) {
+        self.note_backlog(&files);
+        let mut masked = View { files, ..View::clone(&self.current()) };
+        let closed = masked.closed.iter_mut().map(|closed| &mut closed.memtable);
+        for memtable in closed.chain([&mut masked.active]) {
+            if let Some(copy) = memtable.without(|key| masks.iter().any(|mask| mask.covers(key))) {
+                *memtable = Arc::new(copy);
+            }
+        }
+        drop(self.change(|view| *view = masked));
+    }
+
+    fn note_backlog(&self, files: &Files) {
+        self.runs.store(files.backlog.runs, Ordering::Relaxed);
+        self.lag.store(files.backlog.lag, Ordering::Relaxed);
     }
 
     /// Replaces the view by a changed copy, and returns the old one.

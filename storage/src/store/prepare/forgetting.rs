@@ -1,6 +1,6 @@
-//! Deleting the data of a virtual node that this node has handed over to another one.
+//! Deleting single entries that this node does not need any more (see `cleanup`).
 
-use quoit_ring::Placement;
+use quoit_ring::{Placement, VnodeIndex};
 
 use super::{Held, NewState, UNREADABLE, Writer};
 use crate::layout::StoredKey;
@@ -8,26 +8,28 @@ use crate::store::Distrust;
 use crate::version::SiblingSet;
 
 impl Writer {
-    /// Deletes a key with its values, or an out-of-line value, with the next commit. `placement` is that of the table.
+    /// Whether the data of a virtual node may be deleted. Not while it is trusted: if this node became an owner again, it would
+    /// report the deleted keys as absent.
+    pub(in crate::store) fn may_forget(&self, vnode: VnodeIndex) -> bool {
+        self.pending_vnodes().distrust(vnode) == Some(Distrust::All)
+    }
+
+    /// Deletes a key with its values and derived entries, or a single such entry, with the next commit.
     ///
-    /// Afterwards nothing is known of the key, as of all absent keys of a distrusted virtual node. A dropped key
-    /// ([`Change::Drop`](super::Change::Drop)) is known to be absent, and so leaves an entry in such a virtual node.
+    /// Afterwards nothing is known of the key, as of all absent keys of a distrusted virtual node. A key that is removed by
+    /// [`Change::Drop`](super::Change::Drop) is known to be absent, and so leaves an entry in such a virtual node.
     ///
     /// # Errors
-    /// The reason why the key stays. One reason is that its virtual node is trusted: if this node became an owner
-    /// again, it would report the deleted key as absent.
-    pub fn forget(&mut self, key: &StoredKey, placement: Placement) -> Result<(), &'static str> {
+    /// The reason why the key stays.
+    pub(in crate::store) fn forget(&mut self, key: &StoredKey) -> Result<(), &'static str> {
         self.check_writable()?;
-        let vnodes = self.pending_vnodes();
-        let is_distrusted = vnodes.distrust(vnodes.vnode_of(key.token())) == Some(Distrust::All);
-        if key.is_for_others() || !is_distrusted {
-            return Err("this node still trusts its data there");
-        }
+        // Any placement will do. An intact key has a label, and the deletion of a damaged one takes nothing out of the digests.
+        let placement = Placement::new(1);
         if key.is_out_of_line() {
             self.put_value(key.clone(), placement, None);
             return Ok(());
         }
-        let era = vnodes.absent_era(key, placement);
+        let era = self.pending_vnodes().absent_era(key, placement);
         let held = self.held(key, placement).map_err(|_| UNREADABLE)?;
         let before = Held { is_marked: false, era, ..held };
         let nothing = NewState { completes: false, ..NewState::of(SiblingSet::default()) };

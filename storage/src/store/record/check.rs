@@ -26,6 +26,8 @@ pub(crate) fn check_record(payload: &Bytes) {
         Record::Trust(era, vnode, except) => trust_record(*era, *vnode, *except),
         Record::LostKeys(era, vnode, keys) => lost_keys_record(*era, *vnode, keys),
         Record::Floor(vnode, floor) => floor_record(*vnode, *floor),
+        Record::Count(step) => count_record(step),
+        Record::Masks(maskings) => masks_record(maskings),
         Record::Value { at, bytes } => {
             let (_, placement, _) = record_key(payload).expect("it was read");
             value_record(at, placement, bytes.as_ref())

@@ -101,9 +101,7 @@ fn scrub(rig: &mut Rig) -> usize {
         from: Bytes::new(),
         entries_max: 1_000,
         bytes_max: 1 << 20,
-        tables: BTreeSet::from([TABLE]),
-        table_id_next: TableId(10),
-        foreign: BTreeSet::new(),
+        unwanted: all_but(&[TABLE], &[]),
     });
     assert_eq!((found.strays.len(), found.dropped.len()), (0, 0));
     found.misderived.iter().for_each(|at| rig.writer.rederive(at).unwrap());
@@ -132,7 +130,7 @@ fn entries_come_and_go_with_their_states_and_count_nowhere_else() {
 
     rig.apply(mutation(&item(1), Change::Drop));
     rig.writer.distrust(&[VnodeIndex(0)]);
-    rig.writer.forget(&item(2), N).unwrap();
+    rig.writer.forget(&item(2)).unwrap();
     rig.writer.commit().unwrap();
     assert_eq!((derived_entries(&rig), rows(&rig)), (0, None));
 }

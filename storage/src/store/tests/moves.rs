@@ -1,8 +1,7 @@
 //! Virtual nodes that move from one node to another: the new owner distrusts and copies them, and the former owner
-//! distrusts and deletes them.
+//! distrusts them before its cleanup.
 
 use super::*;
-use quoit_ring::NodeId;
 
 /// The virtual node of the keys 2 to 5.
 const MOVED: VnodeIndex = VnodeIndex(1);
@@ -151,117 +150,4 @@ fn a_learner_asks_only_for_out_of_line_values_that_it_lacks() {
     let whole = Mutation { values: vec![value], ..bare.clone() };
     assert!(is_merged(&learn(&mut rig, whole)));
     assert!(is_merged(&learn(&mut rig, bare)));
-}
-
-/// Number of entries in the tables.
-fn entries(rig: &Rig) -> usize {
-    let mut count = 0;
-    rig.writer.engine.scan(&[], None, &mut |_| {
-        count += 1;
-        true
-    });
-    count
-}
-
-#[test]
-fn deleted_keys_of_a_former_owner_are_unknown_and_leave_nothing_behind() {
-    let mut rig = filled();
-    assert!(rig.writer.forget(&key(2), Placement::new(3)).is_err(), "the virtual node is trusted");
-    distrust(&mut rig, MOVED);
-    assert!(
-        rig.writer.forget(&key(0), Placement::new(3)).is_err(),
-        "the key is in another virtual node"
-    );
-    // Keys that are complete or marked, in spite of the distrust, are deleted like the others.
-    rig.apply(rebuild(&key(3), set(&key(3), 1, "old")));
-    rig.writer.mark_incomplete(key(4), placement(&key(4))).unwrap();
-    rig.writer.commit().unwrap();
-    for number in 2..=5 {
-        rig.writer.forget(&key(number), placement(&key(number))).unwrap();
-    }
-    let late = merge(&key(3), set(&key(3), 7, "late"));
-    assert_eq!(rig.writer.prepare(late), MutationOutcome::Incomplete);
-    rig.writer.forget(&key(3), placement(&key(3))).unwrap();
-    rig.writer.commit().unwrap();
-    let held = [0, 1, 6].map(|number| (key(number), set(&key(number), 1, "old"))).into();
-    for _ in 0..2 {
-        assert_eq!(unreadable(&rig), [2, 3, 4, 5]);
-        assert_eq!(entries(&rig), 3);
-        rig.check_digests(&held);
-        rig.flush();
-        rig = rig.crash();
-    }
-}
-
-fn scrub(rig: &Rig, foreign: VnodeIndex) -> Scrubbed {
-    rig.reader.scrub(&ScrubStep {
-        from: Bytes::new(),
-        entries_max: 100,
-        bytes_max: 1 << 20,
-        tables: [TableId(1), TableId(2)].into(),
-        table_id_next: TableId(3),
-        foreign: [foreign].into(),
-    })
-}
-
-#[test]
-fn the_scrub_lists_the_data_of_a_former_owner_and_reports_no_damage_there() {
-    let mut rig = filled();
-    rig.flush();
-    rig.tables.misplace(key(2).bytes(), key(0).bytes());
-    let found = scrub(&rig, MOVED);
-    assert!(found.damaged.is_empty(), "{found:?}");
-    let expected = [
-        (2, None),
-        (3, Some(Placement::new(1))),
-        (4, Some(Placement::new(3))),
-        (5, Some(Placement::new(1))),
-    ];
-    assert_eq!(found.foreign, expected.map(|(number, placement)| (key(number), placement)));
-    // Data for other nodes follows all keys, but is not part of the last virtual node.
-    let (primary, mutation) = (NodeId(2), write(&key(0), 9, "for another node"));
-    rig.writer.write_as_fallback(FallbackWrite { primary, time: HybridTime(1), mutation });
-    rig.writer.commit().unwrap();
-    let found = scrub(&rig, VnodeIndex(7));
-    assert!(found.foreign.is_empty() && found.damaged == [key(2)], "{found:?}");
-}
-
-#[test]
-fn the_scrub_lists_a_damaged_key_of_a_dropped_table_for_deletion() {
-    let mut rig = filled();
-    rig.flush();
-    rig.tables.misplace(key(2).bytes(), key(0).bytes());
-    let step = ScrubStep {
-        from: Bytes::new(),
-        entries_max: 100,
-        bytes_max: 1 << 20,
-        tables: [TableId(2)].into(),
-        table_id_next: TableId(3),
-        foreign: [].into(),
-    };
-    for (key, placement) in rig.reader.scrub(&step).dropped {
-        rig.apply(Mutation { placement, ..mutation(&key, Change::Drop) });
-    }
-    let found = rig.reader.scrub(&step);
-    assert!(found.damaged.is_empty() && found.dropped.is_empty(), "{found:?}");
-}
-
-#[test]
-fn out_of_line_values_are_deleted_with_or_without_their_key() {
-    let key = StoredKey::new(Token(2 << 60), TableId(2), b"k", b"").unwrap();
-    let mut rig = out_of_line::rig();
-    rig.apply(out_of_line::write_long(&key, VersionVector::default(), 1, 1));
-    distrust(&mut rig, MOVED);
-    let dot = Dot { time: HybridTime(1), actor: Actor(1) };
-    let both = [(key.clone(), Some(Placement::new(1))), (key.value_key(dot), None)];
-    assert_eq!(scrub(&rig, MOVED).foreign, both);
-    for first in [0, 1] {
-        let (disk, tables) = rig.copy_killed();
-        let mut rig = try_open(&disk, &tables, &rig.options, None).unwrap();
-        for (key, _) in [&both[first], &both[1 - first]] {
-            rig.writer.forget(key, Placement::new(1)).unwrap();
-            rig.writer.commit().unwrap();
-        }
-        assert_eq!(entries(&rig), 0);
-    }
 }

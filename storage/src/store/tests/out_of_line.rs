@@ -231,9 +231,7 @@ fn values_may_come_before_their_set_and_are_removed_if_it_never_comes() {
         from: Bytes::new(),
         entries_max: 100,
         bytes_max: 1 << 20,
-        tables: [key.table()].into(),
-        table_id_next: TableId(9),
-        foreign: [].into(),
+        unwanted: all_but(&[key.table()], &[]),
     };
     assert_eq!(rig.reader.scrub(&step()).strays, [], "its set may be under way");
     let seen = VersionVector::new([(Actor(9), HybridTime(10))]);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Mutex;
 
+use super::masks::{Record, random_mask};
 use super::*;
 use crate::file_operations::{FileOperations, FileSystem};
 
@@ -236,6 +237,58 @@ fn so_does_a_crash_after_operations_have_failed() {
         let (_, failures) = run(18, failing);
         assert!(failures > 8, "{failures}");
     }
+}
+
+/// Like [`run`], while tables become separate and are masked. After each crash the log is replayed. Returns the number of crashes.
+fn run_with_masks(rounds: u64, failing: u64) -> usize {
+    let directory = tempfile::tempdir().unwrap();
+    drop(open(directory.path()));
+    let (path, crashes) = (directory.path().join("tables"), Crashes::of(directory.path(), failing));
+    let options = TablesOptions { memtable_bytes: 1_000, ..small_options() };
+    let (tables, _) = Tables::open_with(&path, options, crashes.clone()).unwrap();
+    let (mut log, mut model, mut count) = (Vec::new(), BTreeMap::new(), 0);
+    for round in 1..=rounds {
+        tables.want_separate((1..=(round / 2).min(3) as u32).map(TableId).collect());
+        let changes = random_changes(round, if round == 1 { 150 } else { 12 });
+        let mask = Some(random_mask(round)).filter(|it| tables.is_separate(it.table));
+        for record in [Record::Insert(changes)].into_iter().chain(mask.map(Record::Mask)) {
+            record.apply(&tables, Sequence(log.len() as u64 + 1), &mut model);
+            log.push(record);
+        }
+        // In every other round the masks are ahead of the files.
+        if round % 2 == 1 {
+            tables.rotate();
+        }
+        for step in [|it: &Tables| it.flush().map(drop), Tables::compact, Tables::compact] {
+            assert!(!matches!(step(&tables), Err(EngineError::Damaged(_))));
+            // Otherwise a failure would end the separations of this test.
+            tables.compactions.end_pause();
+            assert_holds(&tables, &model);
+            for image in crashes.take() {
+                let directory = restore(&image);
+                let ((tables, report), mut again) =
+                    (open_unsynced(directory.path()), BTreeMap::new());
+                assert_eq!(report, OpenReport::Opened);
+                assert_eq!(
+                    bytes_on_disk(&tables),
+                    tables.size().disk_bytes,
+                    "leftovers are deleted"
+                );
+                (1..).zip(&log).for_each(|(at, it)| it.apply(&tables, Sequence(at), &mut again));
+                assert_eq!(read_all(&tables), Vec::from_iter(model.clone()));
+                count += 1;
+            }
+        }
+    }
+    let masks = log.iter().filter(|record| matches!(record, Record::Mask(_))).count();
+    assert!(masks >= 3 && tables.is_separate(TableId(3)), "{masks}");
+    count
+}
+
+#[test]
+fn a_replay_completes_what_a_crash_has_left_of_separations_and_masks() {
+    assert!(run_with_masks(14, u64::MAX) > 150);
+    run_with_masks(20, 23);
 }
 
 #[test]

@@ -123,7 +123,7 @@ fn check_scan_in(sample: &Sample, tables: &Tables, file: &Path, direction: Direc
         .walk(sample.expected.iter())
         .filter_map(|(key, value)| Some((key, value.as_ref()?)));
     let mut whole = true;
-    tables.scan_in(direction, b"", None, &mut |item| {
+    tables.scan_in(Scope::All, direction, b"", None, &mut |item| {
         match item {
             Ok((key, value)) => assert_eq!(expected.next(), Some((&key, &value)), "{file:?}"),
             Err(EngineError::Damaged(_)) => whole = false,

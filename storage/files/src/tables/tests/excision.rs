@@ -115,7 +115,7 @@ fn a_compaction_goes_on_once_damaged_blocks_are_cut_out() {
 /// Whether a scan of all keys meets no damage.
 fn scans_whole(tables: &Tables, direction: Direction) -> bool {
     let mut whole = true;
-    tables.scan_in(direction, b"", None, &mut |item| {
+    tables.scan_in(Scope::All, direction, b"", None, &mut |item| {
         whole &= item.is_ok();
         true
     });
@@ -212,7 +212,9 @@ fn a_damaged_block_loses_only_the_keys_for_which_its_file_still_counts() {
     flush_all(&tables);
     // As after a job that has merged the first keys, and has found nothing to keep.
     let merged = Border::START..Border::before(&key(50));
-    let edit = |list: &mut FileList| list.add_merge(&merged, 0..=1, Vec::new());
+    let edit = |list: &mut FileList| {
+        list.family_mut(FamilyId::Shared).unwrap().add_merge(&merged, 0..=1, Vec::new())
+    };
     assert!(tables.commit(Vec::new(), Memtables::Stay, edit).is_ok());
     damage(&tables.paths.table(0), 100, u64::MAX >> 1);
     assert_eq!(tables.get(&key(49)).unwrap(), None);
@@ -227,7 +229,7 @@ fn a_reclaim_that_meets_damage_gives_up_no_block() {
     let directory = tempfile::tempdir().unwrap();
     let (tables, _) = idle_sample(directory.path());
     damage(&tables.paths.table(1), 100, u64::MAX >> 1);
-    tables.begin_reclaim();
+    tables.begin_reclaim(FamilyId::Shared);
     assert!(matches!(tables.compact(), Err(EngineError::Io(_))));
     assert!(tables.reclaim() == Reclaim::GivenUp && tables.prepare_excision().unwrap().is_none());
 }

@@ -94,7 +94,7 @@ fn old_tables_open_without_a_copy_of_their_data_and_are_compacted() {
         assert_eq!(tables.pressure(), Pressure::None);
         assert_holds(&tables, &model);
         compact_all(&tables);
-        assert_eq!(tables.file_contents().entries, model.len() as u64);
+        assert_eq!(shared_contents(&tables).entries, model.len() as u64);
         drop(tables);
         assert_holds(&open(directory.path()).0, &model);
     }
@@ -137,7 +137,10 @@ fn the_oldest_run_becomes_the_base_also_with_removals() {
     let (directory, mut model) = (tempfile::tempdir().unwrap(), Map::new());
     add_run(&old_tree(directory.path()), 1, 400, &mut model);
     let (tables, _) = open(directory.path());
-    assert_eq!((tables.views.files().list.runs()[0].age, tables.file_contents().removals), (0, 0));
+    assert_eq!(
+        (tables.views.files().list.shared().runs()[0].age, shared_contents(&tables).removals),
+        (0, 0)
+    );
     assert_holds(&tables, &model);
 }
 

@@ -66,7 +66,7 @@ fn no_job_writes_much_more_than_its_limit_even_in_one_large_partition() {
         assert_holds(&tables, &model);
     }
     assert!(tables.work().compactions > 3);
-    assert_eq!((tables.work().backlog.runs, tables.file_contents().removals), (1, 0));
+    assert_eq!((tables.work().backlog.runs, shared_contents(&tables).removals), (1, 0));
     assert_eq!(bytes_on_disk(&tables), tables.size().disk_bytes);
 }
 
@@ -101,19 +101,19 @@ fn a_reclaim_drops_removed_entries_unless_it_fails_or_the_node_stops() {
     let directory = tempfile::tempdir().unwrap();
     let ((tables, _), mut model) = (open(directory.path()), BTreeMap::new());
     (1..=3).for_each(|round| write_round(&tables, round, &mut model));
-    let before = tables.file_contents();
+    let before = shared_contents(&tables);
     assert!(before.removals > 0);
-    tables.begin_reclaim();
+    tables.begin_reclaim(FamilyId::Shared);
     let no_commits = NoCommits::of(&tables);
     assert!(matches!(tables.compact(), Err(EngineError::Io(_))));
     drop(no_commits);
     tables.compact().unwrap();
-    assert_eq!((tables.reclaim(), tables.file_contents()), (Reclaim::GivenUp, before));
+    assert_eq!((tables.reclaim(), shared_contents(&tables)), (Reclaim::GivenUp, before));
     compact_all(&tables);
-    let after = tables.file_contents();
+    let after = shared_contents(&tables);
     assert_eq!((after.entries, after.removals), (model.len() as u64, 0));
     write_round(&tables, 4, &mut model);
-    tables.begin_reclaim();
+    tables.begin_reclaim(FamilyId::Shared);
     tables.stop_compactions();
     tables.compact().unwrap();
     assert_eq!(tables.work().backlog.runs, 2);

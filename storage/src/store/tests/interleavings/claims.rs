@@ -1,6 +1,5 @@
 //! The functions of [`Reader`], and what their results claim.
 
-use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use super::stories::PRIMARIES;
@@ -196,9 +195,7 @@ fn scrub(reader: &Reader) -> Claims {
         from: Bytes::new(),
         entries_max: 99,
         bytes_max: 1 << 20,
-        tables: BTreeSet::from([TableId(1)]),
-        table_id_next: TableId(2),
-        foreign: BTreeSet::new(),
+        unwanted: all_but(&[TableId(1)], &[]),
     };
     let Scrubbed { damaged, hidden, dropped, strays, .. } = reader.scrub(&step);
     Claims::of((dropped, hidden.map(|leaves| leaves.start)))

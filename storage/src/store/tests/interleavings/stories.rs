@@ -151,7 +151,7 @@ fn fill(rig: &mut Rig, time: u64) {
 }
 
 fn forget(rig: &mut Rig) {
-    rig.writer.forget(&near(0), N).unwrap();
+    rig.writer.forget(&near(0)).unwrap();
 }
 
 fn lost() -> std::ops::Range<Bytes> {
