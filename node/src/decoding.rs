@@ -63,7 +63,7 @@ pub fn run(name: &str, bytes: &[u8]) -> bool {
 /// an equal one. The files of a cgroup may hold any text too.
 pub fn configurations(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    Resources::of(text, |_| Some(text.to_owned()));
+    Resources::of(text, text, |_| Some(text.to_owned()));
     let (directory, environment) = (Path::new("/nowhere"), BTreeMap::new());
     match Config::parse(text, directory, &environment) {
         Ok(config) => {

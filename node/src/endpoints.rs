@@ -243,6 +243,7 @@ pub(crate) mod tests {
             require_token: false,
             connections_max: 64,
             connections_per_source_max: 64,
+            threads: 2,
             in_flight_max: 1,
             connects_at_once: false,
         };

@@ -2,7 +2,7 @@
 //! HTTP, with the library's routing, retries and deadlines.
 //!
 //! Requests for keys of this node go through QUIC as well. A direct path into the event loop would be faster for
-//! those, but would need its own retries and deadlines. Also, HTTP has a thread of its own, so that TLS and JSON do
+//! those, but would need its own retries and deadlines. Also, HTTP has threads of its own, so that TLS and JSON do
 //! not delay replication.
 //!
 //! The gateway connects with the node's certificate, because nodes accept clients with the certificate of a node too.

@@ -7,7 +7,7 @@ use crate::{Caller, Gateway, HttpResponse};
 /// A request whose body has not been read.
 pub type HttpRequest = hyper::Request<Incoming>;
 
-/// An API over HTTP. All requests run on the one thread of the server, so an endpoint must not block.
+/// An API over HTTP. All requests share the few threads of the server, so an endpoint must not block.
 pub trait Endpoint: Send + Sync + 'static {
     /// Answers a request. The caller is not authenticated yet: see [`Gateway::authenticate`].
     fn serve(

@@ -12,7 +12,7 @@ use quoit_ring::access::Access;
 
 use crate::Refusal;
 
-/// The node in which a gateway runs. The methods are called on the gateway's thread, and must not wait.
+/// The node in which a gateway runs. The methods are called on the gateway's threads, and must not wait.
 pub trait Host: Debug + Send + Sync {
     /// Whether the node is alive and serves.
     fn health(&self) -> Health;

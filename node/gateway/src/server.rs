@@ -1,6 +1,6 @@
 //! The HTTP server: accepts connections, decrypts them, and passes their requests to an [`Endpoint`].
 //!
-//! The server runs on a thread of its own. Three limits keep a slow or silent client from holding a connection:
+//! The server runs on threads of its own. Three limits keep a slow or silent client from holding a connection:
 //! a TLS handshake, the head of a request and the pause between two requests may take [`HEAD_TIMEOUT`] each; a client
 //! that reads nothing of an answer is disconnected after [`WRITE_TIMEOUT`]; and if all connections are taken, the one
 //! that has waited longest for a request is closed for a new one (`connections`).
@@ -137,17 +137,20 @@ impl HttpServer {
         self.address
     }
 
-    /// Runs the server on a thread of its own, until the returned value is stopped or dropped.
+    /// Runs the server on threads of its own, until the returned value is stopped or dropped.
     ///
     /// # Errors
     /// [`HttpError::Thread`].
     pub fn start(self, endpoint: impl Endpoint) -> Result<HttpThread, HttpError> {
         let (stop, stopping) = watch::channel(false);
         let (end, ended) = oneshot::channel::<()>();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(HttpError::Thread)?;
+        // One thread alone needs no work stealing, and wakes no other for a new connection.
+        let mut builder = match self.settings.threads {
+            1 => tokio::runtime::Builder::new_current_thread(),
+            _ => tokio::runtime::Builder::new_multi_thread(),
+        };
+        builder.worker_threads(self.settings.threads).thread_name("http").enable_all();
+        let runtime = builder.build().map_err(HttpError::Thread)?;
         let run = move || {
             if let Err(error) = runtime.block_on(self.serve(endpoint, stopping)) {
                 tracing::error!(target: log_target::SERVER, %error, "HTTP has stopped");

@@ -22,6 +22,8 @@ pub struct GatewaySettings {
     pub connections_per_source_max: usize,
     /// Maximum number of admitted requests in progress.
     pub in_flight_max: usize,
+    /// Number of threads that serve requests.
+    pub threads: usize,
     /// Whether the gateway connects to the cluster at its start. Otherwise it connects when a request needs the cluster.
     pub connects_at_once: bool,
 }

@@ -41,6 +41,8 @@ pub struct HttpSettings {
     pub connections_per_source_max: usize,
     /// `in_flight_max`: maximum number of concurrent data requests.
     pub in_flight_max: usize,
+    /// `threads`: number of threads that serve HTTP and the DynamoDB endpoint. 0: half of the cores.
+    pub threads: usize,
 }
 
 impl HttpSettings {
@@ -65,6 +67,7 @@ impl HttpSettings {
             connections_max: self.connections_max,
             connections_per_source_max: self.connections_per_source_max,
             in_flight_max: self.in_flight_max,
+            threads: if self.threads == 0 { fitting_threads() } else { self.threads },
             // For the page alone, the gateway connects when the page is first opened.
             connects_at_once: self.data,
         }
@@ -134,6 +137,7 @@ pub(super) fn read(
             default,
         ),
         in_flight_max: count(section, "in_flight_max", 1..=4_096, IN_FLIGHT_MAX),
+        threads: count(section, "threads", 0..=256, 0),
     };
     if (data || page) && !listen.ip().is_loopback() && !settings.is_guarded() {
         let (served, what) = match data {
@@ -150,4 +154,10 @@ pub(super) fn read(
         );
     }
     settings
+}
+
+/// Half of the cores that the process may use. The others are for the event loop and the storage threads.
+fn fitting_threads() -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (cores / 2).clamp(1, 16)
 }

@@ -59,6 +59,7 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "connections_max = {}", http.connections_max)?;
     writeln!(text, "connections_per_source_max = {}", http.connections_per_source_max)?;
     writeln!(text, "in_flight_max = {}", http.in_flight_max)?;
+    writeln!(text, "threads = {}", http.threads)?;
     writeln!(text, "\n[tls]")?;
     match tls {
         CredentialSource::Files(files) => {

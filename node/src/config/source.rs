@@ -49,6 +49,8 @@ impl Source {
     ) -> Result<Config, Vec<Problem>> {
         let parse = |resources| Config::parse_within(text, directory, environment, resources);
         // A default must not make settings wrong: caches that are set too large for it keep their sizes.
-        parse(self.resources).or_else(|_| parse(Resources { memory_bytes: None, ..self.resources }))
+        parse(self.resources).or_else(|_| {
+            parse(Resources { memory_bytes: None, host_bytes: None, ..self.resources })
+        })
     }
 }

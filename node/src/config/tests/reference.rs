@@ -39,7 +39,10 @@ const DEFAULTS_IN_WORDS: &[(&str, &str)] = &[
     ("http.listen", "loopback, 100 above the node's port"),
     ("http.page", "`true` on loopback, or with `data`"),
     ("storage.poll_us", "`1000`; `0` with a quota of processor time"),
-    ("limits.memory_mib", "three quarters of the cgroup's limit, or `0`"),
+    (
+        "limits.memory_mib",
+        "three quarters of the cgroup's limit, or [a quarter of a large host](limits.md#memory), or `0`",
+    ),
     ("repair.busy_mib_per_second", "as `mib_per_second`"),
 ];
 

@@ -2,7 +2,8 @@
 
 use super::*;
 
-const LIMITED: Resources = Resources { memory_bytes: Some(1 << 30), has_cpu_quota: true };
+const LIMITED: Resources =
+    Resources { memory_bytes: Some(1 << 30), host_bytes: None, has_cpu_quota: true };
 
 /// Loads the settings of a node that joins, with further variables.
 fn load(more: &[(&str, &str)]) -> Result<Config, ConfigError> {
