@@ -43,6 +43,7 @@ mod derived;
 mod distrust;
 mod due;
 mod early_values;
+mod empty_vnodes;
 mod flags;
 mod flushed;
 mod freeze;

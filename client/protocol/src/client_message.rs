@@ -19,8 +19,8 @@ use crate::table_change::ChangeTables;
 use crate::trace::{TraceId, Traced};
 use crate::transaction::{Transact, Transacted};
 use crate::{
-    AcceptLoss, AskRepair, AskStatus, Body, Export, Failure, Get, Got, Head, Page, Scan,
-    ScanDescending, Write, Written,
+    AcceptLoss, AskRepair, AskStatus, Body, Export, ExportSpan, Failure, Get, Got, Head, Page,
+    Scan, ScanDescending, SpanPage, Write, Written,
 };
 
 requests! {
@@ -52,6 +52,7 @@ requests! {
         QueryIndex(Box<QueryIndex>) = 44,
         ExportIndex(Box<ExportIndex>) = 45,
         Transact(Box<Transact>) = 47,
+        ExportSpan(Box<ExportSpan>) = 48,
     }
 }
 
@@ -91,6 +92,7 @@ crate::messages! {
         Lane(LanePage) = 96,
         IndexPage(IndexPage) = 99,
         Transacted(Box<Transacted>) = 102,
+        SpanPage(Box<SpanPage>) = 103,
     }
 }
 
@@ -109,6 +111,7 @@ impl ClientResponse {
             | Self::Page(_)
             | Self::Lane(_)
             | Self::IndexPage(_)
+            | Self::SpanPage(_)
             | Self::Record(_)
             | Self::Failure(_)
             | Self::Traced(_)

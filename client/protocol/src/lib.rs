@@ -39,7 +39,7 @@ pub use frame::{Frame, FrameError};
 pub use get::{Get, Got, Sibling};
 pub use hello::{Hello, Limits, Welcome};
 pub use message::*;
-pub use page::{Export, Item, Page, Scan, ScanDescending};
+pub use page::{Export, ExportSpan, Item, Page, Scan, ScanDescending, SpanPage};
 pub use record::{AskRecord, RecordAnswer, SharedRecord};
 pub use repair::{AcceptLoss, AskRepair};
 pub use seen::Seen;

@@ -1,7 +1,7 @@
 //! Scans and exports, which are answered in pages.
 
 use bytes::Bytes;
-use quoit_ring::HybridTime;
+use quoit_ring::{HybridTime, TableId};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
@@ -10,6 +10,8 @@ use crate::{Head, Key, Sibling};
 
 /// The oldest client protocol that has [`ScanDescending`].
 const DESCENDING_SINCE: u16 = 7;
+/// The oldest client protocol that has [`ExportSpan`].
+const SPANS_SINCE: u16 = 7;
 
 /// Reads a page of one partition key's items, ascending by sort key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +108,45 @@ impl Describe for Export {
     fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
         report(Part::Other, self.after.as_ref().map_or(0, Key::size_bytes));
     }
+}
+
+/// Reads a page of a run of virtual nodes, for the export of a table or a global index with few items. The answer goes on past
+/// the first virtual node only if that has hardly any. Since protocol 7.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExportSpan {
+    /// The table, the first virtual node, and the key in it after which the page begins.
+    pub export: Export,
+    /// The id of a global index, if its entries are read instead of the table's items.
+    pub index: Option<TableId>,
+    /// The virtual node at which the run ends (excluded).
+    pub end: u32,
+}
+
+impl Describe for ExportSpan {
+    type Answer = Box<SpanPage>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { version_min: SPANS_SINCE, ..self.export.facts() }
+    }
+
+    fn blank(&mut self) -> Blank<'_> {
+        self.export.blank()
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        self.export.measure(report);
+    }
+}
+
+/// The answer to an [`ExportSpan`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpanPage {
+    /// The items, in the order of the ring. If it has a key to continue after, this key is in the virtual node `next`.
+    pub page: Page,
+    /// The first virtual node that the page has not read to its end.
+    pub next: u32,
+    /// For an index, the table's lag at the node that answers, in milliseconds. Otherwise 0.
+    pub lag_ms: u64,
 }
 
 /// One item of a page.

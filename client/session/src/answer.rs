@@ -172,6 +172,10 @@ impl Session {
                 check::verify_page(&answer.page, &check::plain_request(asked), routing(), record)
                     .map(|()| Answer::Other(answer.into()))
             }
+            ClientResponse::SpanPage(answer) => {
+                let record = self.record.as_ref().expect("the operation was sent");
+                check::verify_span(&answer, asked, record).map(|()| Answer::Other(answer.into()))
+            }
             ClientResponse::Members(members) => self.checked_members(node, members, effects),
             ClientResponse::Status(status) => {
                 self.on_epoch(node, status.epoch, effects);

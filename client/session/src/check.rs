@@ -6,8 +6,8 @@ use quoit_protocol::facts::Part;
 use quoit_protocol::feed::{LanePage, LanePosition};
 use quoit_protocol::frame::BODY_BYTES_MAX;
 use quoit_protocol::{
-    ClientRequest, ClientResponse, Got, Item, Limits, Page, Scan, ScanDescending, Sibling,
-    value_checksum,
+    ClientRequest, ClientResponse, Got, Item, Key, Limits, Page, Scan, ScanDescending, Sibling,
+    SpanPage, value_checksum,
 };
 use quoit_ring::{ClusterRecord, HybridTime, Token};
 
@@ -125,6 +125,39 @@ pub(crate) fn verify_page(
     verify_order(page, request)
 }
 
+/// Like [`verify_page`], for a run of virtual nodes.
+pub(crate) fn verify_span(
+    SpanPage { page, next, .. }: &SpanPage,
+    request: &ClientRequest,
+    record: &ClusterRecord,
+) -> Result<(), AnswerFault> {
+    let ClientRequest::ExportSpan(span) = request else { unreachable!("the kind was checked") };
+    let vnode_of = |key: &Key| record.vnodes.vnode_of(record.token(&key.partition)).0;
+    let (first, end) = (span.export.head.vnode.0, next.saturating_add(page.after.is_some().into()));
+    let advances = *next > first
+        || (*next == first && page.after.is_some() && page.after != span.export.after);
+    if !advances || end > span.end || page.after.as_ref().is_some_and(|it| vnode_of(it) != *next) {
+        return Err(AnswerFault::Wrong("a page does not advance"));
+    }
+    for item in &page.items {
+        if !(first..end).contains(&vnode_of(&item.key)) {
+            return Err(AnswerFault::Wrong("a page holds an item that was not asked for"));
+        }
+        if item.siblings.is_empty() {
+            return Err(AnswerFault::Wrong("a page holds an item without a value"));
+        }
+        verify_siblings(&item.siblings, record.token(&item.key.partition))?;
+    }
+    let is_in_order = |a: &Item, b: &Item| match a.key.partition == b.key.partition {
+        true => a.key.sort < b.key.sort,
+        false => vnode_of(&a.key) <= vnode_of(&b.key),
+    };
+    page.items
+        .is_sorted_by(is_in_order)
+        .then_some(())
+        .ok_or(AnswerFault::Wrong("a page is not in order"))
+}
+
 /// The scan or export whose rules hold for the page of a request for an index.
 pub(crate) fn plain_request(request: &ClientRequest) -> ClientRequest {
     match request {
@@ -200,6 +233,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         ClientResponse::Page(page) => page.time,
         ClientResponse::Lane(page) => page.time,
         ClientResponse::IndexPage(answer) => answer.page.time,
+        ClientResponse::SpanPage(answer) => answer.page.time,
         ClientResponse::Record(answer) => answer.time,
         ClientResponse::Failure(failure) => failure.time,
         ClientResponse::Status(_)

@@ -4,7 +4,7 @@
 //! While an attempt is uncertain, the write is sent again only if it may be done twice, and it can end only in
 //! success or as [`OperationError::Unknown`].
 
-use quoit_protocol::{Failure, FailureCode, PROTOCOL_VERSION_MIN};
+use quoit_protocol::{ClientRequest, Failure, FailureCode, PROTOCOL_VERSION_MIN};
 use quoit_ring::{HybridTime, NodeId};
 
 use crate::pending::{Attempt, Phase};
@@ -392,6 +392,10 @@ impl Session {
         let are_older = || match request.only_node {
             Some(node) => {
                 self.peers.nodes.get(&node).is_some_and(|peer| peer.is_older_than(version))
+            }
+            // The caller then asks for each virtual node, which older nodes understand. That is better than a wait.
+            None if matches!(request.message, ClientRequest::ExportSpan(_)) => {
+                self.peers.nodes.values().any(|peer| peer.is_older_than(version))
             }
             None => self.peers.are_older_than(version),
         };

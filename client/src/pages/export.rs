@@ -1,12 +1,14 @@
 //! Exports: reads of a whole table or of a part of it, virtual node by virtual node.
+//!
+//! While few items are found, one request names all virtual nodes that are left, and the node skips the empty ones.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use quoit_protocol::index::{ExportIndex, IndexPage};
-use quoit_protocol::{Head, Key};
+use quoit_protocol::{ClientResponse, ExportSpan, FailureCode, Head, Key, SpanPage};
 use quoit_ring::{TableId, VnodeCount, VnodeIndex};
-use quoit_session::Request;
+use quoit_session::{Answer, Request};
 
 use super::read_ahead::ReadAhead;
 use super::{Pages, State, page_with_lag};
@@ -17,6 +19,8 @@ use crate::{ReadError, Table};
 const UNORDERED_REQUESTS_MIN: usize = 8;
 /// Reading ahead takes at most one of this many equal shares of the client's limit on requests in flight.
 const CLIENT_SHARES: usize = 8;
+/// Number of virtual nodes for each item from which on one request names many of them.
+const SPARSE_VNODES_PER_ITEM: u64 = 2;
 
 impl Table {
     /// Reads the whole table, several virtual nodes at a time. Each item is read at the read level. The result is
@@ -112,6 +116,10 @@ pub(crate) struct Export {
     /// Virtual nodes with more pages, and those whose last request failed.
     waiting: VecDeque<Position>,
     in_flight: VecDeque<(Position, Submission)>,
+    /// The request for all of `unasked`. No other one is in flight meanwhile.
+    span: Option<Submission>,
+    /// Whether such requests are made. Nodes of earlier releases do not know them.
+    uses_spans: bool,
     /// Whether each virtual node is returned whole before the next one.
     is_ordered: bool,
     read_ahead: ReadAhead,
@@ -124,6 +132,13 @@ struct Position {
     after: Option<Key>,
 }
 
+impl Position {
+    fn request(&self, table: &Table, limit: u32) -> quoit_protocol::Export {
+        let head = Head { vnode: self.vnode, ..Head::of(table.definition().id) };
+        quoit_protocol::Export { head, after: self.after.clone(), limit }
+    }
+}
+
 impl Export {
     fn new(vnodes: Range<u32>, is_ordered: bool) -> Self {
         Self {
@@ -132,6 +147,8 @@ impl Export {
             unasked: vnodes,
             waiting: VecDeque::new(),
             in_flight: VecDeque::new(),
+            span: None,
+            uses_spans: true,
             is_ordered,
             read_ahead: ReadAhead::default(),
         }
@@ -174,6 +191,14 @@ impl Export {
         table: &Table,
         page_items: u32,
     ) -> Result<Option<IndexPage>, ReadError> {
+        if self.is_sparse() && self.waiting.is_empty() && self.in_flight.is_empty() {
+            match self.next_span(table, page_items).await {
+                Err(ReadError::Refused { code: FailureCode::Protocol, .. }) => {
+                    self.uses_spans = false
+                }
+                page => return page.map(Some),
+            }
+        }
         self.fill(table, page_items)?;
         let Some((_, submission)) = self.in_flight.front_mut() else { return Ok(None) };
         // The submission stays in the queue while it is awaited. So no page is lost if the caller drops this
@@ -195,18 +220,49 @@ impl Export {
         }
     }
 
+    /// Whether most virtual nodes that are left are probably empty.
+    fn is_sparse(&self) -> bool {
+        let finished = self.finished_vnodes().map_or(0, |last| last.0 + 1 - self.first);
+        self.uses_spans
+            && !self.unasked.is_empty()
+            && self.read_ahead.items() * SPARSE_VNODES_PER_ITEM <= finished.into()
+    }
+
+    /// Reads on through the virtual nodes that were not asked yet, with one request.
+    async fn next_span(&mut self, table: &Table, page_items: u32) -> Result<IndexPage, ReadError> {
+        let submission = match &mut self.span {
+            Some(submission) => submission,
+            unsent => {
+                let position = Position { vnode: VnodeIndex(self.unasked.start), after: None };
+                let (export, index) = (position.request(table, page_items), self.index);
+                let span = Box::new(ExportSpan { export, index, end: self.unasked.end });
+                unsent.insert(table.read(Request::new(span))?)
+            }
+        };
+        let outcome = submission.wait(table.name()).await;
+        self.span = None;
+        let SpanPage { page, next, lag_ms } = match outcome?.answer {
+            Answer::Other(ClientResponse::SpanPage(answer)) => *answer,
+            other => unreachable!("the session answers with a page, not {other:?}"),
+        };
+        self.unasked.start = next + u32::from(page.after.is_some());
+        if page.after.is_some() {
+            self.waiting.push_back(Position { vnode: VnodeIndex(next), after: page.after.clone() });
+        }
+        self.read_ahead.note(&page.items);
+        Ok(IndexPage { page, lag_ms })
+    }
+
     /// Sends the requests of all waiting virtual nodes, and as many others as [`ReadAhead`] allows.
     fn fill(&mut self, table: &Table, page_items: u32) -> Result<(), ReadError> {
         let least = if self.is_ordered { 1 } else { UNORDERED_REQUESTS_MIN };
         let share = table.driver.in_flight_max / CLIENT_SHARES;
         let requests = self.read_ahead.requests(page_items).min(share).max(least);
+        // A span follows once the requests in flight have ended.
+        let requests = if self.is_sparse() { 0 } else { requests };
         // A waiting virtual node is asked even if too many requests are in flight: its page may be the next to return.
         while let Some(position) = self.waiting.pop_front().or_else(|| self.begin_vnode(requests)) {
-            let export = quoit_protocol::Export {
-                head: Head { vnode: position.vnode, ..Head::of(table.definition().id) },
-                after: position.after.clone(),
-                limit: page_items,
-            };
+            let export = position.request(table, page_items);
             let request = match self.index {
                 Some(index) => Request::new(Box::new(ExportIndex { export, index })),
                 None => Request::new(export),

@@ -1,6 +1,6 @@
 //! How many virtual nodes an export reads at the same time.
 //!
-//! An export must ask every virtual node, even for a table of ten items. It therefore keeps many requests in flight while the
+//! An export asks for each virtual node, unless most of them are empty and the nodes can skip these. It therefore keeps many requests in flight while the
 //! pages are empty or small. But a caller may want only the first items of a large table, and pages take memory until they
 //! are returned. Partition keys are spread evenly over the ring, so the pages so far predict the next ones. The export
 //! reads about as much ahead as it has returned, within fixed limits.
@@ -36,6 +36,11 @@ impl ReadAhead {
         self.pages += 1;
         self.items += items.len() as u64;
         self.bytes += items.iter().map(bytes).sum::<usize>() as u64;
+    }
+
+    /// Number of items so far.
+    pub(super) fn items(&self) -> u64 {
+        self.items
     }
 
     /// Number of requests that should be in flight, if each asks for `page_items` items. At least 1.

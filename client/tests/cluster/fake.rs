@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
@@ -394,7 +395,26 @@ impl State {
             ClientRequest::QueryIndex(_) | ClientRequest::ExportIndex(_) => {
                 self.serve_index(node, request)
             }
+            ClientRequest::ExportSpan(span) => self.serve_span(node, *span),
             _ => self.serve_items(node, request),
+        }
+    }
+
+    /// Answers with the first virtual node that has items, but looks at no more than five.
+    fn serve_span(&self, node: NodeId, span: quoit_protocol::ExportSpan) -> ClientResponse {
+        let quoit_protocol::ExportSpan { mut export, index, end } = span;
+        let end = end.min(export.head.vnode.0 + 5);
+        let lag_ms = index.map_or(0, |_| self.lag_ms.load(Ordering::Relaxed));
+        export.head.table = index.unwrap_or(export.head.table);
+        loop {
+            let ClientResponse::Page(page) = self.serve_items(node, export.clone().into()) else {
+                unreachable!("an export is answered by a page")
+            };
+            let next = export.head.vnode.0 + u32::from(page.after.is_none());
+            if !page.items.is_empty() || next == end {
+                return Box::new(quoit_protocol::SpanPage { page, next, lag_ms }).into();
+            }
+            (export.head.vnode.0, export.after) = (next, None);
         }
     }
 

@@ -27,6 +27,7 @@ async fn start_counting() -> (FakeCluster, Table, Arc<Mutex<Vec<u32>>>) {
         seen.lock().expect("no holder panics").extend(match request {
             ClientRequest::ScanDescending(scan) => Some(scan.0.limit),
             ClientRequest::Export(export) => Some(export.limit),
+            ClientRequest::ExportSpan(span) => Some(span.export.limit),
             _ => None,
         });
         Reaction::Serve
@@ -110,7 +111,9 @@ async fn an_export_that_fails_tells_how_far_it_has_come_and_continues_there() {
     let broken = Arc::new(AtomicU32::new(5));
     let refused = Arc::clone(&broken);
     let (_cluster, table) = start(move |request| match request {
-        ClientRequest::Export(it) if it.head.vnode.0 == refused.load(Ordering::Relaxed) => {
+        ClientRequest::ExportSpan(it)
+            if it.export.head.vnode.0 == refused.load(Ordering::Relaxed) =>
+        {
             Reaction::Refuse(failure(FailureCode::Invalid, false, "not now"))
         }
         _ => Reaction::Serve,
@@ -123,4 +126,23 @@ async fn an_export_that_fails_tells_how_far_it_has_come_and_continues_there() {
     broken.store(u32::MAX, Ordering::Relaxed);
     assert_eq!(pages.next().await, Ok(None));
     assert_eq!(pages.finished_vnodes(), Some(VnodeIndex(15)));
+}
+
+#[tokio::test]
+async fn an_export_skips_empty_virtual_nodes_unless_the_nodes_are_too_old_for_that() {
+    let (_cluster, table, limits) = start_counting().await;
+    put_keys(&table, 1).await;
+    assert_eq!(table.export().collect().await.unwrap().len(), 1);
+    let requests = limits.lock().unwrap().len();
+    assert!(requests <= 5, "{requests} requests for 16 virtual nodes");
+
+    let (_cluster, table) = start(|request| match request {
+        ClientRequest::ExportSpan(_) => {
+            Reaction::Refuse(failure(FailureCode::Protocol, false, "old"))
+        }
+        _ => Reaction::Serve,
+    })
+    .await;
+    put_keys(&table, 3).await;
+    assert_eq!(table.export().collect().await.unwrap().len(), 3);
 }

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quoit_protocol::{
-    ClientResponse, Export, Failure, FailureCode, Get, Head, Hello, Key, PROTOCOL_VERSION,
-    PROTOCOL_VERSION_MIN, RecordAnswer, Scan, Seen, Welcome, Write,
+    ClientResponse, Export, ExportSpan, Failure, FailureCode, Get, Head, Hello, Key,
+    PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RecordAnswer, Scan, Seen, Welcome, Write,
 };
 use quoit_ring::{
     ClusterRecord, HybridTime, Level, Quorum, Table, TableId, TableOptions, TableSchema,
@@ -31,6 +31,7 @@ use crate::coordinator::operation::{OperationId, Origin, Routing, not_done};
 use crate::coordinator::quorum::Tally;
 use crate::coordinator::read::ReadParts;
 use crate::coordinator::scan::ScanParts;
+use crate::coordinator::span::SpanParts;
 use crate::coordinator::write::WriteParts;
 use crate::messages::context;
 use crate::replica::PAGE_ROWS_MAX;
@@ -383,6 +384,36 @@ pub(crate) fn admit_export(
         level,
         tally,
     })
+}
+
+/// Checks a page of a run of virtual nodes. The page of each virtual node is checked again when it begins.
+pub(crate) fn admit_span(
+    id: OperationId,
+    origin: Origin,
+    ExportSpan { export, index, end }: ExportSpan,
+    turn: &mut Turn<'_>,
+) -> Result<SpanParts, Failure> {
+    let Admitted { deadline, .. } = admit(&export.head, turn)?;
+    if !(export.head.vnode.0 + 1..=turn.cluster.record()?.vnodes.get()).contains(&end) {
+        return Err(not_done(
+            FailureCode::Invalid,
+            "the run of virtual nodes is empty or too long",
+        ));
+    }
+    let first = Export { limit: rows(export.limit), ..export };
+    Ok(SpanParts { id, origin, deadline, first, index, end })
+}
+
+/// The replicas whose pages of a virtual node are enough at a level; `None` if its owners are changing, or are too few.
+pub(crate) fn settled_tally(
+    routing: Routing,
+    level: Option<Level>,
+    cluster: &Cluster,
+) -> Option<Tally> {
+    let record = cluster.record().ok().filter(|it| it.joint_move(routing.vnode).is_none())?;
+    let options = &record.table_by_id(routing.table)?.options;
+    strict_tally(routing, options, level_of(level.unwrap_or(options.read_level), options), cluster)
+        .ok()
 }
 
 /// The answer to a client's `Hello`.

@@ -33,6 +33,7 @@ pub mod quorum;
 pub mod read;
 pub(crate) mod register;
 pub mod scan;
+pub(crate) mod span;
 pub(crate) mod unacknowledged;
 pub mod write;
 

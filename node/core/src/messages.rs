@@ -11,6 +11,7 @@ pub mod handshake;
 pub(crate) mod holds;
 pub(crate) mod parts;
 pub mod peer;
+pub(crate) mod spans;
 pub(crate) mod sweeps;
 pub mod tasks;
 pub mod transactions;

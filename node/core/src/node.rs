@@ -21,6 +21,7 @@ mod names;
 mod peers;
 mod queries;
 mod registers;
+mod spans;
 mod status;
 mod storage;
 mod sweeps;
@@ -449,6 +450,7 @@ impl NodeCore {
             }
             Operation::Scan(_)
             | Operation::Query(_)
+            | Operation::Span(_)
             | Operation::Register(_)
             | Operation::Forward(_) => {}
         }

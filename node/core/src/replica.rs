@@ -4,6 +4,8 @@
 
 mod answers;
 
+use std::ops::Range;
+
 use quoit_protocol::Key;
 use quoit_ring::layout::RunningMove;
 use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, NodeId, Table, VnodeIndex};
@@ -19,9 +21,9 @@ pub(crate) use answers::merged;
 use crate::cluster::Cluster;
 use crate::event::{Fence, StorageRequest};
 use crate::messages::peer::{
-    MergeAnswer, PageAnswer, PeerAccept, PeerHead, PeerMerge, PeerMessage, PeerPage,
-    PeerPageDescending, PeerPromise, PeerRead, PeerRows, ReadAnswer, Refusal, RelayedRequest,
-    RowsAnswer, WireIndexRow, WireRow, WireSet, out_of_line_values,
+    EmptyVnodesAnswer, MergeAnswer, PageAnswer, PeerAccept, PeerEmptyVnodes, PeerHead, PeerMerge,
+    PeerMessage, PeerPage, PeerPageDescending, PeerPromise, PeerRead, PeerRows, ReadAnswer,
+    Refusal, RelayedRequest, RowsAnswer, WireIndexRow, WireRow, WireSet, out_of_line_values,
 };
 use crate::turn::Turn;
 
@@ -41,6 +43,8 @@ pub enum ReplicaRequest {
     Page(PeerPage, Direction),
     /// Read rows of a local index.
     Rows(PeerRows),
+    /// Name the virtual nodes in which a table has no keys.
+    EmptyVnodes(PeerEmptyVnodes),
     /// Promise to accept no lower ballot, and read the key.
     Promise(PeerPromise),
     /// Accept a state.
@@ -69,6 +73,8 @@ pub enum ReplicaAnswer {
     Page(Result<(Vec<WireRow>, bool), Refusal>, HybridTime),
     /// The rows of a local index, and whether the range goes on after them.
     Rows(Result<(Vec<WireIndexRow>, bool), Refusal>),
+    /// The runs of virtual nodes without keys.
+    EmptyVnodes(Result<Vec<Range<u32>>, Refusal>),
 }
 
 impl ReplicaRequest {
@@ -79,6 +85,7 @@ impl ReplicaRequest {
             Self::Merge(merge) => &merge.head,
             Self::Page(page, _) => &page.head,
             Self::Rows(rows) => &rows.head,
+            Self::EmptyVnodes(asked) => &asked.head,
             Self::Promise(promise) => &promise.head,
             Self::Accept(accept) => &accept.head,
         }
@@ -89,6 +96,7 @@ impl ReplicaRequest {
         let epoch = match self {
             Self::Promise(promise) => Some(promise.epoch),
             Self::Accept(accept) => Some(accept.epoch),
+            Self::EmptyVnodes(asked) => Some(asked.epoch),
             Self::Read(_) | Self::Merge(_) | Self::Page(..) | Self::Rows(_) => None,
         };
         Fence { epoch, ..self.head().fence() }
@@ -101,6 +109,7 @@ impl ReplicaRequest {
             Self::Merge(_) | Self::Accept(_) => ReplicaAnswer::Merge(Err(refusal)),
             Self::Page(..) => ReplicaAnswer::Page(Err(refusal), HybridTime::ZERO),
             Self::Rows(_) => ReplicaAnswer::Rows(Err(refusal)),
+            Self::EmptyVnodes(_) => ReplicaAnswer::EmptyVnodes(Err(refusal)),
         }
     }
 
@@ -110,7 +119,7 @@ impl ReplicaRequest {
             Self::Read(read) => read.takes_floor,
             Self::Page(page, _) => page.takes_floor,
             Self::Promise(_) => true,
-            Self::Merge(_) | Self::Accept(_) | Self::Rows(_) => false,
+            Self::Merge(_) | Self::Accept(_) | Self::Rows(_) | Self::EmptyVnodes(_) => false,
         }
     }
 
@@ -122,6 +131,7 @@ impl ReplicaRequest {
             Self::Page(page, Direction::Ascending) => page.into(),
             Self::Page(page, Direction::Descending) => PeerPageDescending(page).into(),
             Self::Rows(rows) => Box::new(rows).into(),
+            Self::EmptyVnodes(asked) => asked.into(),
             Self::Promise(promise) => promise.into(),
             Self::Accept(accept) => accept.into(),
         }
@@ -136,6 +146,7 @@ impl ReplicaAnswer {
             Self::Merge(merged) => merged.as_ref().err(),
             Self::Page(page, _) => page.as_ref().err(),
             Self::Rows(rows) => rows.as_ref().err(),
+            Self::EmptyVnodes(empty) => empty.as_ref().err(),
         }
     }
 
@@ -147,6 +158,7 @@ impl ReplicaAnswer {
             Self::Merge(_) => Self::Merge(Err(refusal)),
             Self::Page(..) => Self::Page(Err(refusal), HybridTime::ZERO),
             Self::Rows(_) => Self::Rows(Err(refusal)),
+            Self::EmptyVnodes(_) => Self::EmptyVnodes(Err(refusal)),
         }
     }
 
@@ -158,6 +170,7 @@ impl ReplicaAnswer {
             Self::Merge(merged) => MergeAnswer { time, merged }.into(),
             Self::Page(page, floor) => PageAnswer { time, page, floor: sent(floor) }.into(),
             Self::Rows(rows) => RowsAnswer { time, rows }.into(),
+            Self::EmptyVnodes(empty) => EmptyVnodesAnswer { time, empty }.into(),
         }
     }
 }
@@ -225,6 +238,7 @@ pub fn admit(
         // rounds that rely on a promise which another replica has lost (invariant 27).
         ReplicaRequest::Promise(PeerPromise { epoch, .. })
         | ReplicaRequest::Accept(PeerAccept { epoch, .. })
+        | ReplicaRequest::EmptyVnodes(PeerEmptyVnodes { epoch, .. })
             if *epoch != record.epoch =>
         {
             Err(Refusal::WrongConfiguration)
@@ -259,6 +273,11 @@ pub fn admit(
         }
         // Coordinators never ask a learner for a page, because a part of the rows may be missing.
         ReplicaRequest::Page(..) | ReplicaRequest::Rows(_) if learns => Err(Refusal::Learning),
+        ReplicaRequest::EmptyVnodes(asked) => Ok(StorageRequest::EmptyVnodes {
+            table: table.id,
+            placement,
+            vnodes: head.vnode.0..asked.end,
+        }),
         ReplicaRequest::Rows(rows) => admit_rows(record, table, rows),
         ReplicaRequest::Page(page, direction) => {
             // The configuration number and the trust of this replica hold for one virtual node, so the range must not
@@ -370,6 +389,11 @@ pub(crate) fn fenced(fence: Fence, answer: ReplicaAnswer, cluster: &Cluster) -> 
     if fence.epoch.is_some_and(|epoch| epoch != consensus.epoch()) {
         return answer.refused_as(Refusal::WrongConfiguration);
     }
+    // The cleanup may have removed the keys before the storage worker has looked.
+    let is_dropped = |record: &ClusterRecord| record.table_by_id(fence.table).is_none();
+    if !matches!(answer, ReplicaAnswer::Merge(_)) && consensus.current().is_some_and(is_dropped) {
+        return answer.refused_as(Refusal::UnknownTable);
+    }
     // Without a layout no owner has ever changed, so the configuration number needs no second check.
     let Some(record) = consensus.current().filter(|record| record.layout.is_some()) else {
         return answer;
@@ -423,4 +447,21 @@ fn stored_key(record: &ClusterRecord, head: &PeerHead, key: &Key) -> Result<Stor
         return Err(Refusal::Invalid);
     }
     StoredKey::new(token, head.table, &key.partition, &key.sort).map_err(|_| Refusal::Invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    use quoit_ring::{ConfigurationNumber, TableId};
+
+    use super::*;
+    use crate::turn::bench::{Bench, record};
+
+    #[test]
+    fn a_read_that_ends_after_the_drop_of_its_table_does_not_report_an_absent_key() {
+        let bench = Bench::new(record(1, Vec::new()));
+        let (vnode, configuration) = (VnodeIndex(0), ConfigurationNumber::default());
+        let fence = Fence { table: TableId(99), vnode, configuration, epoch: None };
+        let absent = ReplicaAnswer::Read(Ok(Default::default()), HybridTime::ZERO);
+        assert_eq!(fenced(fence, absent, &bench.cluster).refusal(), Some(&Refusal::UnknownTable));
+    }
 }

@@ -87,6 +87,15 @@ pub enum StorageRequest {
         /// Maximum number of rows.
         rows_max: usize,
     },
+    /// Find virtual nodes in which a table has no keys. Answered by [`StorageAnswer::EmptyVnodes`].
+    EmptyVnodes {
+        /// The table.
+        table: TableId,
+        /// N of the table.
+        placement: Placement,
+        /// The virtual nodes to search.
+        vnodes: Span<u32>,
+    },
     /// Merge a mutation into its key.
     ///
     /// If `wants_prepared` and the merge succeeds, [`StorageAnswer::Prepared`] comes first, before the commit. In
@@ -382,6 +391,8 @@ pub enum StorageAnswer {
     Page(Option<(Vec<PageRow>, bool)>, HybridTime),
     /// The rows of a local index and whether more may follow; `None` if rows may be missing, as in a page.
     IndexRows(Option<(Vec<WireIndexRow>, bool)>),
+    /// Ascending runs of trusted virtual nodes without keys.
+    EmptyVnodes(Vec<Span<u32>>),
     /// The mutation was merged, and this is the encoded set that the key will hold. Not durable yet.
     Prepared(Bytes),
     /// Result of a mutation. It is durable if the outcome is `MutationOutcome::Merged`.
@@ -470,7 +481,9 @@ impl StorageRequest {
             Self::Read { .. } | Self::ReadFlag(..) | Self::Figures | Self::Durable => {
                 Some(ReadClass::Foreground)
             }
-            Self::Page { .. } | Self::IndexRows { .. } => Some(ReadClass::Bulk),
+            Self::Page { .. } | Self::IndexRows { .. } | Self::EmptyVnodes { .. } => {
+                Some(ReadClass::Bulk)
+            }
             Self::Gather { .. } | Self::ReadStandIns { .. } | Self::NextHints { .. } => {
                 Some(ReadClass::Handoff)
             }

@@ -162,6 +162,7 @@ impl Turn<'_> {
             ClientResponse::Page(page) => page.time = time,
             ClientResponse::Lane(page) => page.time = time,
             ClientResponse::IndexPage(answer) => answer.page.time = time,
+            ClientResponse::SpanPage(answer) => answer.page.time = time,
             // The coordinator of a forwarded request has named the time that it accepts.
             ClientResponse::Failure(Failure {
                 code: FailureCode::TimeAhead, time: named, ..

@@ -76,6 +76,10 @@ fn all_requests_have_the_listed_facts() {
         (crate::ScanDescending(scan.clone()).into(), "7 read Hedged - Scan -"),
         (scan.into(), "5 read Hedged - Scan -"),
         (export.clone().into(), "5 read Hedged - Export -"),
+        (
+            Box::new(crate::ExportSpan { export: export.clone(), index: None, end: 9 }).into(),
+            "7 read Hedged - Export -",
+        ),
         (Box::new(query).into(), "7 read Hedged - Scan -"),
         (Box::new(ExportIndex { export, index: TableId(2) }).into(), "7 read Hedged - Export -"),
         (ChangeTables::new(create).into(), "5 change InSequence unknown Table create_table t"),

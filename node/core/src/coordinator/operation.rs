@@ -27,7 +27,7 @@ pub enum Origin {
         /// The peer's id for the request.
         request: u64,
     },
-    /// A scan of this node, which reads one of its keys separately.
+    /// A scan of this node, which reads one of its keys separately; or a span, which reads one of its virtual nodes.
     Scan {
         /// The scan's id for the request.
         request: u64,

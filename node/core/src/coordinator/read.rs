@@ -321,7 +321,8 @@ impl ReadOperation {
             ReplicaAnswer::Read(..)
             | ReplicaAnswer::Merge(_)
             | ReplicaAnswer::Page(..)
-            | ReplicaAnswer::Rows(_) => Progress::Continue,
+            | ReplicaAnswer::Rows(_)
+            | ReplicaAnswer::EmptyVnodes(_) => Progress::Continue,
         }
     }
 

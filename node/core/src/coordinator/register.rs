@@ -337,7 +337,8 @@ impl RegisterOperation {
                 ReplicaAnswer::Read(..)
                 | ReplicaAnswer::Merge(_)
                 | ReplicaAnswer::Page(..)
-                | ReplicaAnswer::Rows(_),
+                | ReplicaAnswer::Rows(_)
+                | ReplicaAnswer::EmptyVnodes(_),
             ) => Progress::Continue,
         }
     }

@@ -223,7 +223,8 @@ impl ScanOperation {
             ReplicaAnswer::Read(..)
             | ReplicaAnswer::Merge(_)
             | ReplicaAnswer::Page(..)
-            | ReplicaAnswer::Rows(_) => Progress::Continue,
+            | ReplicaAnswer::Rows(_)
+            | ReplicaAnswer::EmptyVnodes(_) => Progress::Continue,
         }
     }
 

@@ -332,7 +332,10 @@ impl WriteOperation {
             ReplicaAnswer::Read(read, _) if from == turn.own() => {
                 return self.on_read(slot, read, turn);
             }
-            ReplicaAnswer::Read(..) | ReplicaAnswer::Page(..) | ReplicaAnswer::Rows(_) => {
+            ReplicaAnswer::Read(..)
+            | ReplicaAnswer::Page(..)
+            | ReplicaAnswer::Rows(_)
+            | ReplicaAnswer::EmptyVnodes(_) => {
                 return Progress::Continue;
             }
         };

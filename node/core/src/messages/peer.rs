@@ -11,6 +11,7 @@ use quoit_protocol::{Failure, Key, Stage, TraceId, Write, Written};
 use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, NodeId, TableId, VnodeIndex, WallTime};
 use serde::{Deserialize, Serialize};
 
+pub use super::spans::{EmptyVnodesAnswer, PeerEmptyVnodes};
 pub use crate::cluster::continuity::Life;
 pub use crate::cluster::record::messages::{
     Accept, Accepted, AskRecord, Ballot, Decided, NotMember, Prepare, Promise,
@@ -376,6 +377,8 @@ quoit_protocol::messages! {
         FlagAnswer(Box<FlagAnswer>) = 188,
         PartReport(Box<PartReport>) = 191,
         RetirementReport(Box<RetirementReport>) = 192,
+        EmptyVnodes(PeerEmptyVnodes) = 193,
+        EmptyVnodesAnswer(EmptyVnodesAnswer) = 194,
     }
 }
 
@@ -403,6 +406,8 @@ impl PeerMessage {
             | Self::PageDescending(_)
             | Self::PageAnswer(_)
             | Self::Rows(_)
+            | Self::EmptyVnodes(_)
+            | Self::EmptyVnodesAnswer(_)
             | Self::RowsAnswer(_)
             | Self::Forward(_)
             | Self::Forwarded(_)
@@ -476,6 +481,7 @@ impl PeerMessage {
                 | Self::MergeAnswer(_)
                 | Self::PageAnswer(_)
                 | Self::RowsAnswer(_)
+                | Self::EmptyVnodesAnswer(_)
                 | Self::FlagAnswer(_)
                 | Self::Forwarded(_)
                 | Self::Promise(_)

@@ -1,7 +1,7 @@
 //! Handlers for the requests of clients. Also starts writes that a peer has forwarded.
 
 use quoit_protocol::{
-    ClientRequest, Failure, FailureCode, Get, RecordAnswer, Scan, StageKind, Write,
+    ClientRequest, Export, Failure, FailureCode, Get, RecordAnswer, Scan, StageKind, Write,
 };
 use quoit_ring::{NodeId, TableId};
 use quoit_storage::engine::Direction;
@@ -134,13 +134,22 @@ impl NodeCore {
             ClientRequest::ExportIndex(export) => {
                 self.on_export_index(origin, *export, now, effects)
             }
-            ClientRequest::Export(export) => {
-                let id = self.new_id(origin);
-                let mut turn = turn!(self, now, effects);
-                let parts = admission::admit_export(id, origin, export, &mut turn);
-                self.begin_scan(origin, parts, now, effects);
-            }
+            ClientRequest::Export(export) => self.on_export(origin, export, now, effects),
+            ClientRequest::ExportSpan(span) => self.on_export_span(origin, *span, now, effects),
         }
+    }
+
+    pub(super) fn on_export(
+        &mut self,
+        origin: Origin,
+        export: Export,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let id = self.new_id(origin);
+        let mut turn = turn!(self, now, effects);
+        let parts = admission::admit_export(id, origin, export, &mut turn);
+        self.begin_scan(origin, parts, now, effects);
     }
 
     pub(super) fn on_scan(

@@ -73,6 +73,7 @@ impl NodeCore {
             | Operation::Read(_)
             | Operation::Scan(_)
             | Operation::Query(_)
+            | Operation::Span(_)
             | Operation::Forward(_) => {}
         }
     }

@@ -6,6 +6,7 @@ use super::{NodeCore, turn};
 use crate::admission;
 use crate::event::{CoreTask, Effects, StorageRequest};
 use crate::time::Now;
+use crate::turn::outbox::ScanRead;
 use crate::turn::rebuilds::Rebuild;
 use crate::turn::relays;
 
@@ -154,8 +155,13 @@ impl NodeCore {
                 self.on_answer(self.cluster.config.node, request, answer, now, effects);
             } else if let Some(rebuild) = self.shard.pending.rebuilds.queue.pop_front() {
                 self.begin_rebuild(&rebuild, now, effects);
-            } else if let Some((request, get)) = self.shard.pending.scan_reads.pop_front() {
-                self.begin_scan_read(request, get, now, effects);
+            } else if let Some((request, read)) = self.shard.pending.scan_reads.pop_front() {
+                match read {
+                    ScanRead::Key(get) => self.begin_scan_read(request, get, now, effects),
+                    ScanRead::Vnode(export, index) => {
+                        self.begin_span_read(request, export, index, now, effects);
+                    }
+                }
             } else if let Some((request, response)) = self.shard.pending.scan_answers.pop_front() {
                 self.on_scan_read(request, response, now, effects);
             } else if let Some(message) = self.shard.pending.own_messages.pop_front() {

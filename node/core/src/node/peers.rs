@@ -67,6 +67,19 @@ impl NodeCore {
                 self.adopt_peer_time(answer.time, now);
                 self.on_answer(from, request, ReplicaAnswer::Rows(answer.rows), now, effects);
             }
+            PeerMessage::EmptyVnodes(asked) => {
+                self.serve_peer(from, request, &ReplicaRequest::EmptyVnodes(asked), now, effects);
+            }
+            PeerMessage::EmptyVnodesAnswer(answer) => {
+                self.adopt_peer_time(answer.time, now);
+                self.on_answer(
+                    from,
+                    request,
+                    ReplicaAnswer::EmptyVnodes(answer.empty),
+                    now,
+                    effects,
+                );
+            }
             PeerMessage::PromiseKey(promise) => {
                 self.serve_peer(from, request, &ReplicaRequest::Promise(promise), now, effects);
             }
@@ -389,6 +402,7 @@ impl NodeCore {
             | Operation::Read(_)
             | Operation::Scan(_)
             | Operation::Query(_)
+            | Operation::Span(_)
             | Operation::Register(_) => Progress::Continue,
         });
     }

@@ -165,6 +165,7 @@ impl NodeCore {
         self.with_operation(id, now, effects, |operation, turn, _| match operation {
             Operation::Scan(scan) => scan.on_key_read(slot, response, turn),
             Operation::Query(query) => query.on_key_read(slot, response, turn),
+            Operation::Span(span) => span.on_page(slot, response, turn),
             _ => Progress::Continue,
         });
     }

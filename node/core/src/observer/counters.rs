@@ -144,7 +144,9 @@ impl Counters {
                 }
             },
             ClientResponse::Lane(page) => self.watched_events += page.events.len() as u64,
-            ClientResponse::Page(_) | ClientResponse::IndexPage(_) => self.pages += 1,
+            ClientResponse::Page(_)
+            | ClientResponse::IndexPage(_)
+            | ClientResponse::SpanPage(_) => self.pages += 1,
             ClientResponse::Failure(failure) if failure.code == FailureCode::Overloaded => {
                 self.overloaded += 1;
             }

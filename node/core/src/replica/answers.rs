@@ -29,6 +29,7 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
             ReplicaAnswer::Page(Ok((rows, more)), floor)
         }
         StorageAnswer::IndexRows(rows) => ReplicaAnswer::Rows(rows.ok_or(Refusal::Unreadable)),
+        StorageAnswer::EmptyVnodes(empty) => ReplicaAnswer::EmptyVnodes(Ok(empty)),
         StorageAnswer::Promised(Ok(promised)) => {
             let Promised { set, values, floor } = *promised;
             ReplicaAnswer::Read(Ok((set, wire_values(values))), floor)

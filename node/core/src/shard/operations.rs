@@ -13,6 +13,7 @@ use crate::coordinator::operation::{OperationId, Progress, Routing};
 use crate::coordinator::read::ReadOperation;
 use crate::coordinator::register::RegisterOperation;
 use crate::coordinator::scan::ScanOperation;
+use crate::coordinator::span::SpanExport;
 use crate::coordinator::write::WriteOperation;
 use crate::event::Fence;
 use crate::index::local::LocalQuery;
@@ -28,6 +29,8 @@ pub(crate) enum Operation {
     Scan(Box<ScanOperation>),
     /// A query of a local index.
     Query(Box<LocalQuery>),
+    /// A page of a run of virtual nodes.
+    Span(Box<SpanExport>),
     /// A round for a key of a `register` table.
     Register(Box<RegisterOperation>),
     Forward(ForwardOperation),
@@ -40,12 +43,13 @@ impl Operation {
             Self::Read(read) => read.next_deadline(),
             Self::Scan(scan) => scan.next_deadline(),
             Self::Query(query) => query.next_deadline(),
+            Self::Span(span) => span.next_deadline(),
             Self::Register(round) => round.next_deadline(),
             Self::Forward(forward) => forward.next_deadline(),
         }
     }
 
-    /// The routing of the operation's requests to replicas; `None` for a forwarded request, which has none.
+    /// The routing of the operation's requests to replicas; `None` for a forwarded request, which has none, and for a span.
     pub(crate) fn routing(&self) -> Option<Routing> {
         match self {
             Self::Write(write) => Some(write.routing()),
@@ -53,7 +57,7 @@ impl Operation {
             Self::Scan(scan) => Some(scan.routing()),
             Self::Query(query) => Some(query.routing()),
             Self::Register(round) => Some(round.routing()),
-            Self::Forward(_) => None,
+            Self::Span(_) | Self::Forward(_) => None,
         }
     }
 
@@ -62,6 +66,7 @@ impl Operation {
     pub(crate) fn fence(&self) -> Option<Fence> {
         match self {
             Self::Register(round) => Some(round.fence()),
+            Self::Span(span) => span.fence(),
             other => other.routing().map(|routing| routing.fence()),
         }
     }
@@ -73,7 +78,7 @@ impl Operation {
             Self::Read(read) => read.on_new_configuration(turn),
             Self::Scan(scan) => scan.on_new_configuration(),
             Self::Query(query) => query.on_new_configuration(),
-            Self::Register(_) | Self::Forward(_) => Progress::Continue,
+            Self::Span(_) | Self::Register(_) | Self::Forward(_) => Progress::Continue,
         }
     }
 
@@ -92,6 +97,7 @@ impl Operation {
             }
             Self::Scan(scan) => scan.on_answer(from, slot, answer, turn),
             Self::Query(query) => query.on_answer(from, answer, turn),
+            Self::Span(span) => span.on_answer(from, answer, turn),
             Self::Register(round) => {
                 round.on_answer(from, slot, answer, turn, &mut lent.for_round())
             }
@@ -110,6 +116,7 @@ impl Operation {
             Self::Read(read) => read.on_peer_lost(node, turn, lent.floors),
             Self::Scan(scan) => scan.on_peer_lost(node, turn),
             Self::Query(query) => query.on_peer_lost(node, turn),
+            Self::Span(span) => span.on_peer_lost(node, turn),
             Self::Register(round) => round.on_peer_lost(node, turn, &mut lent.for_round()),
             Self::Forward(forward) => forward.on_peer_lost(node, turn),
         }
@@ -120,7 +127,9 @@ impl Operation {
         match self {
             Self::Write(write) => write.waits_for_lease(),
             Self::Register(round) => round.waits_for_lease(),
-            Self::Read(_) | Self::Scan(_) | Self::Query(_) | Self::Forward(_) => false,
+            Self::Read(_) | Self::Scan(_) | Self::Query(_) | Self::Span(_) | Self::Forward(_) => {
+                false
+            }
         }
     }
 
@@ -129,7 +138,9 @@ impl Operation {
         match self {
             Self::Write(write) => write.on_lease(turn, lent.dots, lent.hints),
             Self::Register(round) => round.on_lease(turn, &mut lent.for_round()),
-            Self::Read(_) | Self::Scan(_) | Self::Query(_) | Self::Forward(_) => Progress::Continue,
+            Self::Read(_) | Self::Scan(_) | Self::Query(_) | Self::Span(_) | Self::Forward(_) => {
+                Progress::Continue
+            }
         }
     }
 
@@ -139,6 +150,7 @@ impl Operation {
             Self::Read(read) => read.on_deadline(turn, lent.floors),
             Self::Scan(scan) => scan.on_deadline(turn),
             Self::Query(query) => query.on_deadline(turn),
+            Self::Span(span) => span.on_deadline(turn),
             Self::Register(round) => round.on_deadline(turn, &mut lent.for_round()),
             Self::Forward(forward) => forward.on_deadline(turn),
         }
@@ -233,6 +245,7 @@ impl Operations {
             Operation::Read(_)
             | Operation::Scan(_)
             | Operation::Query(_)
+            | Operation::Span(_)
             | Operation::Forward(_) => None,
         });
         dots.min()
@@ -246,6 +259,7 @@ impl Operations {
             Operation::Read(_)
             | Operation::Scan(_)
             | Operation::Query(_)
+            | Operation::Span(_)
             | Operation::Forward(_) => false,
         })
     }

@@ -94,6 +94,9 @@ impl StorageRequest {
                     bytes_max: ROWS_BYTES_MAX,
                 }))
             }
+            Self::EmptyVnodes { table, placement, vnodes } => {
+                StorageAnswer::EmptyVnodes(reader.empty_vnodes(table, placement, vnodes))
+            }
             Self::Figures => StorageAnswer::Figures(reader.figures()),
             Self::Durable => {
                 let lost = reader.take_loss();
@@ -320,6 +323,7 @@ impl StorageRequest {
             other @ (Self::Read { .. }
             | Self::Page { .. }
             | Self::IndexRows { .. }
+            | Self::EmptyVnodes { .. }
             | Self::Survey { .. }
             | Self::Reconcile { .. }
             | Self::Gather { .. }

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use quoit_protocol::{ClientResponse, Get, Key};
-use quoit_ring::{HybridClock, NodeId, VnodeIndex};
+use quoit_protocol::{ClientResponse, Export, Get, Key};
+use quoit_ring::{HybridClock, NodeId, TableId, VnodeIndex};
 
 use super::in_flight::InFlight;
 use super::overload_backoff::OverloadBackoff;
@@ -51,7 +51,7 @@ pub(crate) struct Pending {
     pub(crate) own_refusals: VecDeque<(u64, ReplicaAnswer)>,
     pub(crate) rebuilds: Rebuilds,
     /// Reads of single keys that scans need, with the numbers of their requests.
-    pub(crate) scan_reads: VecDeque<(u64, Get)>,
+    pub(crate) scan_reads: VecDeque<(u64, ScanRead)>,
     /// Answers of the reads that scans have begun for single keys, with the numbers of their requests.
     pub(crate) scan_answers: VecDeque<(u64, ClientResponse)>,
     pub(crate) own_messages: OwnMessages,
@@ -126,7 +126,12 @@ impl<'a> Outbox<'a> {
 
     /// Requests the read of a single key for a scan. The read begins at the end of the event.
     pub(crate) fn read_for_scan(&mut self, request: u64, get: Get) {
-        self.pending.scan_reads.push_back((request, get));
+        self.pending.scan_reads.push_back((request, ScanRead::Key(get)));
+    }
+
+    /// Requests a page of one virtual node for a span: of a table, or of its global index. It begins at the end of the event.
+    pub(crate) fn export_for_span(&mut self, request: u64, export: Export, index: Option<TableId>) {
+        self.pending.scan_reads.push_back((request, ScanRead::Vnode(export, index)));
     }
 
     /// Makes a request of a background job. The job gets the answer under this number.
@@ -153,4 +158,11 @@ impl<'a> Outbox<'a> {
     pub(crate) fn silences(&self) -> &Silences {
         &self.pending.silences
     }
+}
+
+/// A read that is a part of another operation.
+pub(crate) enum ScanRead {
+    Key(Get),
+    /// A page of a table, or of the global index with this id.
+    Vnode(Export, Option<TableId>),
 }

@@ -3,6 +3,7 @@
 mod flags;
 mod holds;
 mod rows;
+mod spans;
 mod sweeps;
 mod tasks;
 mod transactions;
@@ -256,6 +257,7 @@ fn samples() -> Vec<PeerMessage> {
     samples.extend(flags::samples());
     samples.extend(holds::samples());
     samples.extend(rows::samples());
+    samples.extend(spans::samples());
     samples.extend(sweeps::samples());
     samples.extend(transactions::samples());
     samples

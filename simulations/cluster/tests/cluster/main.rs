@@ -46,6 +46,7 @@ mod sessions;
 mod settle;
 mod siblings;
 mod sloppy;
+mod spans;
 mod storage;
 mod transactions;
 mod waits;

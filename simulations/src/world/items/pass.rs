@@ -5,7 +5,10 @@
 use quoit_items::Item;
 use quoit_protocol::edit::{EditAction, EditKey, ItemEdit, ReturnedItems};
 use quoit_protocol::schema::ItemRules;
-use quoit_protocol::{AskRecord, ChangeTables, Export, Head, Key, Page, Sibling, TableChange};
+use quoit_protocol::{
+    AskRecord, ChangeTables, ClientResponse, Export, ExportSpan, Head, Key, Page, Sibling,
+    TableChange,
+};
 use quoit_ring::{ClusterRecord, NodeId, TableSchema, VnodeIndex};
 use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::{SimulatedCluster, index_of};
@@ -136,7 +139,15 @@ impl World {
             }
             Some(Progress { next: Some((vnode, after)), .. }) => {
                 let head = Head { vnode: *vnode, ..Head::of(table) };
-                Request::new(Export { head, after: after.clone(), limit: PAGE_ITEMS })
+                let export = Export { head, after: after.clone(), limit: PAGE_ITEMS };
+                match self.schedule.seed % 2 {
+                    0 => Request::new(export),
+                    _ => Request::new(Box::new(ExportSpan {
+                        export,
+                        index: None,
+                        end: self.schedule.vnodes,
+                    })),
+                }
             }
             Some(Progress { is_followed: false, .. }) => return self.end_pass(cluster),
             Some(Progress { schema, began_us, .. }) => {
@@ -155,6 +166,15 @@ impl World {
         outcome: Result<Answer, OperationError>,
     ) {
         let (vnodes, mut delay_us) = (self.schedule.vnodes, 0);
+        let outcome = match (outcome, &mut self.items.pass.progress) {
+            (Ok(Answer::Other(ClientResponse::SpanPage(span))), Some(progress)) => {
+                // From here on it is a page of the last virtual node that it has reached.
+                progress.next =
+                    Some((VnodeIndex(span.next - u32::from(span.page.after.is_none())), None));
+                Ok(Answer::Page(span.page))
+            }
+            (outcome, _) => outcome,
+        };
         match (outcome, &mut self.items.pass.progress) {
             (Ok(Answer::Record(record)), progress @ None) => {
                 *progress = Progress::begin(cluster, &record);

@@ -151,3 +151,20 @@ fn a_learner_asks_only_for_out_of_line_values_that_it_lacks() {
     assert!(is_merged(&learn(&mut rig, whole)));
     assert!(is_merged(&learn(&mut rig, bare)));
 }
+
+#[test]
+fn only_trusted_and_readable_virtual_nodes_without_keys_count_as_empty() {
+    let mut rig = filled();
+    let empty =
+        |rig: &Rig, table| rig.reader.empty_vnodes(TableId(table), Placement::new(3), 0..99);
+    let runs = |runs: &[(u32, u32)]| Vec::from_iter(runs.iter().map(|(from, to)| *from..*to));
+    assert_eq!(
+        [1, 2, 3].map(|it| empty(&rig, it)),
+        [runs(&[(3, 8)]), runs(&[(2, 8)]), runs(&[(0, 8)])]
+    );
+    distrust(&mut rig, VnodeIndex(5));
+    assert_eq!(empty(&rig, 1), runs(&[(3, 5), (6, 8)]));
+    rig.flush();
+    rig.tables.damage(key(6).bytes());
+    assert_eq!(empty(&rig, 3), runs(&[(0, 1)]));
+}

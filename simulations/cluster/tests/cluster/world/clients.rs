@@ -7,10 +7,12 @@ use quoit_core::peer::PeerMessage;
 use quoit_core::{ConnectionId, Event};
 use quoit_protocol::rights::Rights;
 use quoit_protocol::{
-    ChangeTables, ClientRequest, ClientResponse, Expiry, Export, Failure, Get, Got, Head, Key,
-    Page, Scan, Seen, TableChange, Write, WriteId, Written, value_checksum,
+    ChangeTables, ClientRequest, ClientResponse, Expiry, Export, ExportSpan, Failure, Get, Got,
+    Head, Key, Page, Scan, Seen, TableChange, Write, WriteId, Written, value_checksum,
 };
-use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, Level, NodeId, TableId, TableOptions};
+use quoit_ring::{
+    ClusterRecord, ConflictPolicy, HybridTime, Level, NodeId, TableId, TableOptions, VnodeIndex,
+};
 use quoit_storage::layout::StoredKey;
 
 use super::World;
@@ -241,6 +243,30 @@ impl World {
         let from = Bytes::copy_from_slice(from);
         let request = self.send(id, Scan { head, partition, from, to: None, limit });
         self.page(request)
+    }
+
+    /// All keys of a table by spans at a level, and the number of requests.
+    pub fn export_spans(
+        &mut self,
+        id: NodeId,
+        table: TableId,
+        (level, limit): (Level, u32),
+    ) -> (Vec<Key>, usize) {
+        let (end, mut keys) = (self.record(id).vnodes.get(), Vec::new());
+        let (mut vnode, mut after, mut requests) = (VnodeIndex(0), None, 0);
+        while vnode.0 < end {
+            let (configuration, level) = (self.record(id).configuration(vnode), Some(level));
+            let head = Head { vnode, configuration, level, ..self.head(id, table, b"") };
+            let export = Export { head, after, limit };
+            let request = self.send(id, Box::new(ExportSpan { export, index: None, end }));
+            let ClientResponse::SpanPage(span) = self.wait(request) else {
+                panic!("a quorum answers")
+            };
+            assert!(span.page.items.len() <= limit as usize, "a page is not longer than its limit");
+            keys.extend(span.page.items.into_iter().map(|item| item.key));
+            (vnode, after, requests) = (VnodeIndex(span.next), span.page.after, requests + 1);
+        }
+        (keys, requests)
     }
 
     /// All keys of a table, virtual node by virtual node.

@@ -60,7 +60,14 @@ pub(super) struct Function {
     pub(super) call: fn(&Reader) -> Claims,
 }
 
-pub(super) static FUNCTIONS: [Function; 19] = [
+pub(super) static FUNCTIONS: [Function; 20] = [
+    Function {
+        name: "empty_vnodes",
+        call: |reader| {
+            let is_empty = reader.empty_vnodes(TableId(1), N, 0..1).len() == 1;
+            Claims::default().and_under((HybridTime::ZERO, is_empty), "is empty", is_empty)
+        },
+    },
     Function { name: "read", call: |reader| read(reader, 0, Reader::read) },
     Function { name: "read of the second key", call: |reader| read(reader, 1, Reader::read) },
     Function {
