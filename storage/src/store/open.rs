@@ -108,6 +108,7 @@ pub fn open(
         stand_in_bytes: 0,
         fallback_actors: BTreeMap::new(),
         masked_keys: 0,
+        paused_counts: BTreeMap::new(),
     };
     engine.want_separate(writer.digests.separate_tables());
     for (key, placement) in found.incomplete {

@@ -17,9 +17,13 @@ use crate::engine::{Direction, EngineError, Scope};
 use crate::layout::{StoredKey, due_lists};
 use crate::stored::Stored;
 
-/// The least size of a further separate table doubles with this number of them. Each costs a file in every flush, and up to
+/// The least size of a further separate table doubles with up to this number of them. Each costs a file in every flush, and up to
 /// 640 KiB in every checkpoint. So a small store has few, and a large table finds room however many small ones came first.
-const TABLES_PER_DOUBLING: usize = 4;
+const TABLES_PER_DOUBLING_MAX: u64 = 4;
+/// A store gets one table for each doubling for this size of its memtable. Small memtables cause many checkpoints.
+const MEMTABLE_BYTES_PER_TABLE: u64 = 32 << 20;
+/// Number of chances for a step that a count leaves out after it has met damage. Each such read empties the row cache.
+const PAUSE_STEPS: u32 = 600;
 /// Maximum number of entries that a step of a count reads.
 const ENTRIES_MAX: usize = 1_024;
 /// A step ends once it has read this many bytes.
@@ -31,10 +35,19 @@ impl Writer {
     pub fn continue_separating(&mut self) -> bool {
         self.choose_separate();
         if self.batch.count.is_none() && self.check_writable().is_ok() {
+            self.paused_counts.retain(|_, steps| {
+                *steps -= 1;
+                *steps > 0
+            });
             // In shared files, each count would read all other tables too.
             let counts = self.digests.counts().filter(|(table, _)| self.engine.is_separate(*table));
-            let step = counts.into_iter().find_map(|(table, from)| self.count_step(table, from));
-            self.batch.count = step;
+            for (table, from) in counts {
+                if self.batch.count.is_none() && !self.paused_counts.contains_key(&table) {
+                    self.batch.count = self.count_step(table, from);
+                    self.paused_counts
+                        .extend(self.batch.count.is_none().then_some((table, PAUSE_STEPS)));
+                }
+            }
         }
         self.batch.count.is_some()
     }
@@ -42,8 +55,10 @@ impl Writer {
     /// Chooses further tables to be separate, the largest first.
     pub(super) fn choose_separate(&mut self) {
         let mut separate = self.digests.separate_tables();
+        let per_doubling = (self.options.memory_bytes_max / MEMTABLE_BYTES_PER_TABLE)
+            .clamp(1, TABLES_PER_DOUBLING_MAX);
         loop {
-            let doublings = (separate.len() / TABLES_PER_DOUBLING).min(63);
+            let doublings = (separate.len() as u64 / per_doubling).min(63);
             let bytes_min = self.options.separate_bytes_min.saturating_mul(1 << doublings);
             let large = self.digests.tables().iter().filter(|(_, it)| it.bytes >= bytes_min);
             let others = large.filter(|(table, _)| !separate.contains(table));

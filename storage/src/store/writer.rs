@@ -119,6 +119,8 @@ pub struct Writer {
     pub(super) fallback_actors: BTreeMap<NodeId, Actor>,
     /// Number of keys of dropped tables that masks have removed, and that no step of a cleanup has reported yet.
     pub(super) masked_keys: u64,
+    /// The tables whose counts have met damage, each with the number of chances for a step that it still leaves out.
+    pub(super) paused_counts: BTreeMap<TableId, u32>,
 }
 
 /// The changes since the last commit.
@@ -156,9 +158,13 @@ impl Batch {
             && self.count.is_none()
     }
 
-    /// Whether the batch is synced even with [`Durability::Periodic`].
+    /// Whether the batch is synced even with [`Durability::Periodic`]. A record without entries must be: a flush of the empty
+    /// memtable takes its sequence, and a log that ends before the files counts as a loss.
     fn must_sync(&self) -> bool {
-        self.is_sync_requested || self.lease.is_some() || !self.vnode_records.is_empty()
+        self.is_sync_requested
+            || self.lease.is_some()
+            || !self.vnode_records.is_empty()
+            || self.count.is_some()
     }
 }
 

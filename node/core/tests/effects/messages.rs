@@ -285,7 +285,7 @@ fn every_message_is_decoded_to_itself() {
             .chain(178..=179)
             .chain(182..=183)
             .chain(187..=188)
-            .chain(191..=192)
+            .chain(191..=194)
             .collect(),
         "each kind has a sample here"
     );

@@ -243,7 +243,9 @@ fn an_older_log_beside_masked_files_is_a_loss() {
 
 #[test]
 fn a_count_waits_at_damage_and_further_tables_must_be_larger() {
-    let mut rig = Rig::with(4, StoreOptions { separate_bytes_min: 30, ..with_tables(true) });
+    let options =
+        StoreOptions { separate_bytes_min: 30, memory_bytes_max: 128 << 20, ..with_tables(true) };
+    let mut rig = Rig::with(4, options);
     let of_table = |id| StoredKey::new(Token(1), TableId(id), b"k", b"").unwrap();
     for (id, bytes) in (1..).zip([20, 30, 30, 30, 30, 200, 1]) {
         rig.apply(write(&of_table(id), 1, &"v".repeat(bytes)));
@@ -254,6 +256,18 @@ fn a_count_waits_at_damage_and_further_tables_must_be_larger() {
     let digests = rig.writer.digests();
     assert_eq!(digests.separate_tables(), [3, 4, 5, 6].map(TableId).into());
     assert!(digests.is_separate(TableId(3)) && !digests.is_separate(TableId(6)));
+    assert!(rig.writer.paused_counts.keys().eq(&[TableId(6)]));
+}
+
+#[test]
+fn a_count_is_synced_because_a_flush_may_take_its_sequence() {
+    let mut rig =
+        Rig::with(4, StoreOptions { durability: Durability::Periodic, ..with_tables(true) });
+    rig.apply(write(&key(0), 1, "one"));
+    rig.flush();
+    rig.separate();
+    assert!(rig.writer.digests().is_separate(TableId(1)));
+    assert_eq!(rig.writer.log.synced_sequence(), rig.writer.log.last_sequence());
 }
 
 /// The key with this number of 2,500. A count takes several steps for the table 1, and has many keys in one leaf.
