@@ -110,7 +110,7 @@ impl SpanExport {
         if let (Step::Searching(search), ReplicaAnswer::EmptyVnodes(empty)) =
             (&mut self.step, answer)
         {
-            search.on_answer(from, &empty.unwrap_or_default());
+            search.on_answer(from, empty.as_deref().ok());
         }
         self.advance(turn)
     }

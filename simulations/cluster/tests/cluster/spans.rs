@@ -85,6 +85,16 @@ fn the_level_decides_how_many_replicas_must_call_a_virtual_node_empty() {
 }
 
 #[test]
+fn a_replica_that_has_missed_a_key_does_not_hide_it_from_one_that_has_answered() {
+    let (mut world, table) = world(3, ConflictPolicy::Latest, 0);
+    world.crash(node(3), false);
+    world.put(node(1), table, put("missed", "v")).expect("two are up");
+    world.recover_all();
+    world.run_ms(2_000);
+    assert_eq!(world.export_spans(node(1), table, (Level::One, 9)).0, [key("missed")]);
+}
+
+#[test]
 fn replicas_of_an_earlier_release_are_read_virtual_node_by_virtual_node() {
     let (mut world, table) = world(3, ConflictPolicy::Latest, 10);
     for old in [2, 3].map(node) {

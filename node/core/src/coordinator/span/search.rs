@@ -1,7 +1,8 @@
 //! The search for the empty virtual nodes of a span, with one request to each replica.
 //!
-//! A virtual node is skipped only if as many replicas as the level needs have no key of the table there. Their pages would be
-//! empty, so a read would neither return nor repair anything. In case of any doubt the virtual node is read.
+//! A virtual node is skipped only if as many replicas as the level needs have no key of the table there, and no replica that
+//! has answered may have one. Their pages would be empty, so a read would neither return nor repair anything. The own replica is
+//! always heard, as in a read.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::iter::once;
@@ -63,16 +64,20 @@ impl Search {
         Some(Self { fence, ends_at: turn.instant().plus_ms(patience_ms), tallies })
     }
 
-    /// A replica has named ascending runs of empty virtual nodes.
-    pub(super) fn on_answer(&mut self, from: NodeId, empty: &[Range<u32>]) {
-        for (vnode, tally) in &mut self.tallies {
-            let Some(tally) = tally.as_mut().filter(|tally| tally.is_waiting(from)) else {
+    /// A replica has named ascending runs of empty virtual nodes, or has refused.
+    pub(super) fn on_answer(&mut self, from: NodeId, empty: Option<&[Range<u32>]>) {
+        for (vnode, open) in &mut self.tallies {
+            let Some(tally) = open.as_mut().filter(|tally| tally.is_waiting(from)) else {
                 continue;
             };
-            let at = empty.partition_point(|run| run.end <= *vnode);
-            match empty.get(at).is_some_and(|run| run.contains(vnode)) {
-                true => _ = tally.count(from),
-                false => tally.refuse(from),
+            let is_empty = |runs: &[Range<u32>]| {
+                let at = runs.partition_point(|run| run.end <= *vnode);
+                runs.get(at).is_some_and(|run| run.contains(vnode))
+            };
+            match empty.map(is_empty) {
+                Some(true) => _ = tally.count(from),
+                Some(false) => *open = None,
+                None => tally.refuse(from),
             }
         }
     }
@@ -84,7 +89,10 @@ impl Search {
 
     /// The virtual nodes that must be read, ascending; `None` while an answer may still spare one of them.
     pub(super) fn result(&self, turn: &Turn<'_>) -> Option<VecDeque<u32>> {
-        let is_open = |it: &Tally| !it.is_reached() && it.has_waiting() && it.can_be_reached();
+        let is_open = |it: &Tally| match it.is_reached() {
+            true => it.is_waiting(turn.cluster.own()),
+            false => it.has_waiting() && it.can_be_reached(),
+        };
         let waits = self.tallies.iter().flat_map(|(_, tally)| tally).any(is_open);
         let is_current = self.fence.epoch == Some(turn.cluster.consensus.epoch());
         let is_empty =
