@@ -45,10 +45,13 @@ impl ExpiryPasses {
         self.due().insert(table, Instant::now());
         self.begun.notify_one();
         let deadline = Instant::now() + END_TIMEOUT;
-        // Passes run on this thread, so none ends between the two conditions.
-        while self.due().contains_key(&table)
-            && timeout_at(deadline, self.ended.notified()).await.is_ok()
-        {}
+        loop {
+            // Before the look, because the pass may end on another thread.
+            let ended = self.ended.notified();
+            if !self.due().contains_key(&table) || timeout_at(deadline, ended).await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Makes passes, until the future is dropped.
