@@ -32,6 +32,16 @@ expect() {
     [ "$2" = "$3" ] || { echo "but it should be $2"; exit 1; }
 }
 
+# Runs the example `bank` until it has made transfers. A single run may end before: its transfers can wait for a node that is killed.
+transfer_again() {
+    for _ in $(seq 20); do
+        example bank 1
+        tail -n 1 "$scratch/bank" | grep -q '^0 transfers' || return 0
+    done
+    echo "the bank makes no transfers"
+    exit 1
+}
+
 # Starts the example `mirror`, after it has killed the one that runs.
 restart_mirror() {
     [ -z "${mirror:-}" ] || { kill -9 "$mirror"; wait "$mirror" 2>/dev/null || [ $? = 137 ]; }
@@ -72,7 +82,7 @@ expect_mirror "that began during writes" 1
 example counter
 example seats
 example leader
-example bank 1
+transfer_again
 for node in n1 n2 n3; do
     ten_times counter & running=($!)
     ten_times seats & running+=($!)
@@ -87,6 +97,7 @@ for node in n1 n2 n3; do
         restart_mirror
     done
     for process in "${running[@]}"; do wait "$process"; done
+    transfer_again
     start_again "$node"
 done
 
@@ -95,7 +106,6 @@ expect "buyers with a seat" 93 "$(grep -c 'has the seat' "$scratch/seats")"
 expect "seats that are sold" 93 "$("$program" export --table seats 2>/dev/null | wc -l)"
 expect "tokens of the leaders" "1 2 3 4 5 6 7" "$(grep -oP 'with token \K[0-9]+' "$scratch/leader" | sort -n | xargs)"
 expect "totals of the bank" 500 "$(grep -oP 'the total is \K[0-9]+' "$scratch/bank" | sort -u | xargs)"
-expect "runs of the bank with transfers" 4 "$(grep -c '^[1-9][0-9]* transfers' "$scratch/bank")"
 
 expect_mirror "after the kills" 1
 # The changes while the feed is off have no events.
