@@ -42,18 +42,35 @@ const OTHER_ISSUER: [&str; 2] = ["UnknownIssuer", "BadSignature"];
 /// Initial size of the buffer for outgoing frames.
 const QUEUE_BYTES_START: usize = 16 << 10;
 
+/// One of the connections of a [link](crate::link).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ConnectionId {
+    pub(crate) link: LinkId,
+    /// The index of the node's shard whose port the connection goes to.
+    pub(crate) shard: usize,
+    /// Tells the successive connections to one shard apart.
+    pub(crate) attempt: u32,
+}
+
+impl ConnectionId {
+    /// The connection to the node's usual port. It lives as long as its link.
+    pub(crate) fn main(link: LinkId) -> Self {
+        Self { link, shard: 0, attempt: 0 }
+    }
+}
+
 /// An event of a connection, for the driver.
 #[derive(Debug)]
 pub(crate) enum LinkEvent {
     Opened {
-        link: LinkId,
+        id: ConnectionId,
     },
     Received {
-        link: LinkId,
+        id: ConnectionId,
         responses: Vec<(u64, ClientResponse)>,
     },
     Lost {
-        link: LinkId,
+        id: ConnectionId,
         failure: LinkFailure,
     },
     /// The host names of the contact points have resolved to these addresses.
@@ -64,7 +81,7 @@ pub(crate) enum LinkEvent {
 
 /// What is needed to open a connection.
 pub(crate) struct Target {
-    pub(crate) link: LinkId,
+    pub(crate) id: ConnectionId,
     pub(crate) address: SocketAddr,
     pub(crate) server_name: String,
     pub(crate) credentials: Arc<Credentials>,
@@ -168,17 +185,17 @@ pub(crate) async fn run(
     outgoing: Arc<Outgoing>,
     events: mpsc::Sender<LinkEvent>,
 ) {
-    let link = target.link;
+    let id = target.id;
     let opened = tokio::select! {
         opened = open(&target, &endpoint) => opened,
         _ = outgoing.closed() => return,
     };
     let failure = match opened {
         Ok((connection, send, receive)) => {
-            if events.send(LinkEvent::Opened { link }).await.is_err() {
+            if events.send(LinkEvent::Opened { id }).await.is_err() {
                 return;
             }
-            match converse(link, &connection, send, receive, &outgoing, &events).await {
+            match converse(id, &connection, send, receive, &outgoing, &events).await {
                 EndReason::Closed(_) => return,
                 EndReason::Broken(what) => LinkFailure::Unreachable(what),
                 EndReason::Lost => lost(&target, &connection.closed().await),
@@ -187,7 +204,7 @@ pub(crate) async fn run(
         Err(failure) => failure,
     };
     // An error means that the driver has ended.
-    let _ = events.send(LinkEvent::Lost { link, failure }).await;
+    let _ = events.send(LinkEvent::Lost { id, failure }).await;
 }
 
 /// Why a connection has ended.
@@ -202,7 +219,7 @@ enum EndReason {
 
 /// Writes and reads until the connection ends, and closes it if it is still open.
 async fn converse(
-    link: LinkId,
+    id: ConnectionId,
     connection: &Connection,
     mut send: SendStream,
     mut receive: RecvStream,
@@ -211,8 +228,8 @@ async fn converse(
 ) -> EndReason {
     let ended = tokio::select! {
         ended = write(connection, &mut send, outgoing) => ended,
-        ended = read_shared(link, &mut receive, events) => ended,
-        ended = read_large(link, connection, events) => ended,
+        ended = read_shared(id, &mut receive, events) => ended,
+        ended = read_large(id, connection, events) => ended,
     };
     // Both streams must exist until here. Dropping a stream earlier sends its end to the node, and the packet that
     // closes the connection then waits for congestion control.
@@ -336,7 +353,7 @@ async fn write_large(connection: Connection, frame: Bytes, outgoing: Arc<Outgoin
 
 /// Reads the shared stream. Responses that arrive together are passed on together.
 async fn read_shared(
-    link: LinkId,
+    id: ConnectionId,
     stream: &mut RecvStream,
     events: &mpsc::Sender<LinkEvent>,
 ) -> EndReason {
@@ -353,7 +370,7 @@ async fn read_shared(
             Err(what) => return EndReason::Broken(what),
         };
         if !responses.is_empty()
-            && events.send(LinkEvent::Received { link, responses }).await.is_err()
+            && events.send(LinkEvent::Received { id, responses }).await.is_err()
         {
             return EndReason::Closed("the client is gone".into());
         }
@@ -362,7 +379,7 @@ async fn read_shared(
 
 /// Reads the large responses, each from its own stream.
 async fn read_large(
-    link: LinkId,
+    id: ConnectionId,
     connection: &Connection,
     events: &mpsc::Sender<LinkEvent>,
 ) -> EndReason {
@@ -381,7 +398,7 @@ async fn read_large(
                     Ok(Err(what)) => return EndReason::Broken(what),
                     Err(error) => return EndReason::Broken(format!("a stream's reader ended: {error}")),
                 };
-                if events.send(LinkEvent::Received { link, responses }).await.is_err() {
+                if events.send(LinkEvent::Received { id, responses }).await.is_err() {
                     return EndReason::Closed("the client is gone".into());
                 }
             }
@@ -485,7 +502,8 @@ mod tests {
         let outgoing = Arc::new(Outgoing::default());
         outgoing.close("the client is closed".to_owned());
         let (events, _events) = mpsc::channel(1);
-        converse(LinkId(1), &pair.client, send, receive, &outgoing, &events).await;
+        converse(ConnectionId::main(LinkId(1)), &pair.client, send, receive, &outgoing, &events)
+            .await;
         // Without the packet, the idle timeout would end the connection.
         let end = pair.node.closed().await;
         assert!(matches!(end, ConnectionError::ApplicationClosed(_)), "{end}");

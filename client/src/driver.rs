@@ -1,6 +1,7 @@
 //! The driver: a task that runs the session. It makes no decisions: it passes all waiting events to the session,
 //! and executes the effects.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,19 +9,21 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quinn::Endpoint;
+use quoit_protocol::{ClientRequest, Hello, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
 use quoit_ring::ClusterId;
 use quoit_session::{
-    Answer, Configuration, Effect, Event, Instant, LinkId, OperationError, OperationId, Seed,
-    Service, Session,
+    Answer, Configuration, Effect, Event, Instant, LinkFailure, LinkId, OperationError,
+    OperationId, Seed, Service, Session,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Sleep;
 
 use crate::client::{Answered, Clock, Command, DroppedCount, Ended, Known};
 use crate::coalescing::{Coalescing, may_wait};
-use crate::connection::{self, CLOSE_TIMEOUT, LinkEvent, Outgoing, Target};
+use crate::connection::{self, CLOSE_TIMEOUT, ConnectionId, LinkEvent, Target};
 use crate::contacts::Contacts;
 use crate::credentials::Credentials;
+use crate::link::{Link, MAIN, Opening};
 use crate::metrics::{Kind, Metrics};
 use crate::tls;
 
@@ -41,7 +44,9 @@ pub(crate) struct Driver {
     known: watch::Sender<Known>,
     link_event_sender: mpsc::Sender<LinkEvent>,
     link_events: mpsc::Receiver<LinkEvent>,
-    links: BTreeMap<LinkId, Arc<Outgoing>>,
+    links: BTreeMap<LinkId, Link>,
+    /// The first request on the connection to a shard. The session sends that of a main connection.
+    hello: Hello,
     /// Whether the names of the contact points must be resolved again.
     is_cut_off: watch::Sender<bool>,
     coalescing: Coalescing,
@@ -81,6 +86,12 @@ impl Driver {
         known: watch::Sender<Known>,
     ) -> Self {
         let (link_event_sender, link_events) = mpsc::channel(LINK_EVENTS_MAX);
+        let hello = Hello {
+            version_min: PROTOCOL_VERSION_MIN,
+            version_max: PROTOCOL_VERSION,
+            cluster: Some(configuration.cluster),
+            client: configuration.client.clone(),
+        };
         Self {
             cluster: configuration.cluster,
             session: Session::new(configuration, seed),
@@ -92,6 +103,7 @@ impl Driver {
             link_event_sender,
             link_events,
             links: BTreeMap::new(),
+            hello,
             is_cut_off: watch::Sender::new(true),
             coalescing: Coalescing::default(),
             replies: HashMap::new(),
@@ -170,21 +182,9 @@ impl Driver {
     ) -> Option<oneshot::Sender<()>> {
         let mut close = None;
         self.handle(Event::Tick);
+        let now = self.clock.now();
         for link_event in link_events.drain(..) {
-            match link_event {
-                LinkEvent::Opened { link } => self.handle(Event::Opened { link }),
-                LinkEvent::Lost { link, failure } => {
-                    tracing::debug!(?link, %failure, "a connection was lost");
-                    self.links.remove(&link);
-                    self.handle(Event::Lost { link, failure });
-                }
-                LinkEvent::Resolved { addresses } => self.handle(Event::Resolved { addresses }),
-                LinkEvent::Received { link, responses } => {
-                    for (request, response) in responses {
-                        self.handle(Event::Received { link, request, response });
-                    }
-                }
-            }
+            self.on_link_event(now, link_event);
         }
         // Before new operations are submitted, so that dropped ones do not count towards the limit.
         if self.dropped_count.swap(0, Ordering::Acquire) > 0 {
@@ -213,9 +213,39 @@ impl Driver {
         if is_cut_off != *self.is_cut_off.borrow() {
             self.is_cut_off.send_replace(is_cut_off);
         }
-        let flush = |link| self.links.get(&link).into_iter().for_each(|outgoing| outgoing.flush());
+        let flush = |link| self.links.get_mut(&link).into_iter().for_each(Link::flush);
         self.coalescing.release(self.clock.now(), |link| self.session.in_flight_on(link), flush);
         close
+    }
+
+    fn on_link_event(&mut self, now: Instant, link_event: LinkEvent) {
+        match link_event {
+            LinkEvent::Opened { id } if id.shard == MAIN => {
+                self.handle(Event::Opened { link: id.link });
+            }
+            // The hello of a shard's connection is in its queue already.
+            LinkEvent::Opened { .. } => {}
+            LinkEvent::Lost { id, failure } => self.on_lost(now, id, failure),
+            LinkEvent::Resolved { addresses } => self.handle(Event::Resolved { addresses }),
+            LinkEvent::Received { id, responses } => {
+                let link = self.links.get_mut(&id.link);
+                if link.is_some_and(|link| link.on_received(now, id, &responses)) {
+                    for (request, response) in responses {
+                        self.handle(Event::Received { link: id.link, request, response });
+                    }
+                }
+            }
+        }
+    }
+
+    fn on_lost(&mut self, now: Instant, id: ConnectionId, failure: LinkFailure) {
+        tracing::debug!(link = ?id.link, shard = id.shard, %failure, "a connection was lost");
+        if let Entry::Occupied(mut link) = self.links.entry(id.link)
+            && link.get_mut().on_lost(now, id)
+        {
+            link.remove().close("another connection to the node was lost".to_owned());
+            self.handle(Event::Lost { link: id.link, failure });
+        }
     }
 
     /// Ends the operations that their callers have dropped, because they would count towards the limit.
@@ -247,33 +277,18 @@ impl Driver {
     fn execute(&mut self, now: Instant, effect: Effect) -> Option<Event> {
         match effect {
             Effect::Connect { link, address, node: _ } => {
-                let outgoing = Arc::new(Outgoing::default());
-                self.links.insert(link, Arc::clone(&outgoing));
-                let target = Target {
-                    link,
-                    address,
-                    server_name: tls::server_name(self.cluster),
-                    credentials: Arc::clone(&self.credentials),
-                };
-                let link_events = self.link_event_sender.clone();
-                tokio::spawn(connection::run(target, self.endpoint.clone(), outgoing, link_events));
+                let (connections, main) = Link::new(link, address);
+                self.links.insert(link, connections);
+                self.open(main);
             }
             Effect::Close { link, reason } => {
-                if let Some(outgoing) = self.links.remove(&link) {
-                    outgoing.close(reason);
+                if let Some(connections) = self.links.remove(&link) {
+                    connections.close(reason);
                 }
             }
             Effect::Send { link, request, message } => {
-                let outgoing = self.links.get(&link);
-                let Some(outgoing) = outgoing.filter(|outgoing| outgoing.put(request, &message))
-                else {
+                if !self.send(now, link, request, &message) {
                     return Some(Event::NotSent { link, request });
-                };
-                if self.session.record().is_some_and(|record| may_wait(&message, record)) {
-                    self.coalescing.add(link, now);
-                } else {
-                    outgoing.flush();
-                    self.coalescing.on_sent(link);
                 }
             }
             Effect::Complete { operation, outcome, service } => {
@@ -287,6 +302,37 @@ impl Driver {
             }
         }
         None
+    }
+
+    /// Queues a request. Returns `false` if the link is closed, or its queue is full.
+    fn send(&mut self, now: Instant, link: LinkId, request: u64, message: &ClientRequest) -> bool {
+        let Some(connections) = self.links.get_mut(&link) else { return false };
+        let record = self.session.record();
+        let shard = record.map_or(MAIN, |record| connections.shard_of(message, record));
+        if !connections.put(shard, request, message) {
+            return false;
+        }
+        if record.is_some_and(|record| may_wait(message, record)) {
+            self.coalescing.add(link, now);
+        } else {
+            connections.flush();
+            self.coalescing.on_sent(link);
+        }
+        if let Some(opening) = connections.on_request(now, shard, &self.hello) {
+            self.open(opening);
+        }
+        true
+    }
+
+    fn open(&self, Opening { id, address, outgoing }: Opening) {
+        let target = Target {
+            id,
+            address,
+            server_name: tls::server_name(self.cluster),
+            credentials: Arc::clone(&self.credentials),
+        };
+        let link_events = self.link_event_sender.clone();
+        tokio::spawn(connection::run(target, self.endpoint.clone(), outgoing, link_events));
     }
 
     fn reply(
@@ -311,8 +357,8 @@ impl Driver {
     async fn shut_down(self) {
         let Self { endpoint, links, mut link_events, link_event_sender, replies, .. } = self;
         drop(replies);
-        for outgoing in links.into_values() {
-            outgoing.close("the client is closed".to_owned());
+        for link in links.into_values() {
+            link.close("the client is closed".to_owned());
         }
         // Each connection's task has a sender, and drops it once the node has been informed. This takes a moment,
         // while `Endpoint::wait_idle` would wait another 90 ms to answer late packets.

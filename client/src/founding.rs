@@ -15,7 +15,7 @@ use quoit_protocol::{
 use quoit_ring::ClusterId;
 use quoit_session::{LinkFailure, LinkId};
 
-use crate::connection::{Target, close, lost, open};
+use crate::connection::{ConnectionId, Target, close, lost, open};
 use crate::credentials::Credentials;
 use crate::{ConnectError, tls};
 
@@ -42,7 +42,7 @@ impl FoundingClient {
     /// [`ConnectError::Forbidden`], if this client is no administrator.
     pub async fn ask(&self, address: SocketAddr, request: Found) -> Result<Finding, ConnectError> {
         let target = Target {
-            link: LinkId(0),
+            id: ConnectionId::main(LinkId(0)),
             address,
             server_name: tls::server_name(self.cluster),
             credentials: Arc::clone(&self.credentials),

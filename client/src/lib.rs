@@ -92,6 +92,7 @@ mod founding;
 pub mod index;
 mod key;
 pub mod large;
+mod link;
 #[cfg(test)]
 mod loopback;
 mod many;

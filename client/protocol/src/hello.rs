@@ -51,6 +51,10 @@ pub struct Welcome {
     pub time: HybridTime,
     /// The node's limits.
     pub limits: Limits,
+    /// The UDP ports of the node's shards 1, 2, ...; empty if the node has one shard. Every port accepts every request, but the port
+    /// of the request's shard saves a step inside the node. Only for clients of version 7 or later: older ones refuse the field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shard_ports: Vec<u16>,
 }
 
 /// Limits on the size and the number of values.

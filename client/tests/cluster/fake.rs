@@ -142,6 +142,14 @@ struct State {
     registers: Mutex<Registers>,
     /// The lag that pages of the index show.
     lag_ms: std::sync::atomic::AtomicU64,
+    /// The ports that each welcome names.
+    shard_ports: Mutex<Vec<u16>>,
+}
+
+/// The node that answers at a port, and its reactions there.
+#[derive(Clone)]
+struct Port {
+    node: NodeId,
     react: React,
 }
 
@@ -173,12 +181,34 @@ impl FakeCluster {
             items: Mutex::default(),
             registers: Mutex::default(),
             lag_ms: 0.into(),
-            react: Arc::new(react),
+            shard_ports: Mutex::default(),
         });
+        let react: React = Arc::new(react);
         for (id, endpoint) in (1..).zip(&endpoints) {
-            tokio::spawn(serve(NodeId(id), endpoint.clone(), Arc::clone(&state)));
+            let port = Port { node: NodeId(id), react: Arc::clone(&react) };
+            tokio::spawn(serve(port, endpoint.clone(), Arc::clone(&state)));
         }
         Self { contact_points, endpoints, state }
+    }
+
+    /// Opens a further port at which a node answers, with other reactions. Returns the port's number.
+    pub(crate) fn open_port(
+        &self,
+        authority: &Authority,
+        node: NodeId,
+        react: impl Fn(NodeId, &ClientRequest) -> Reaction + Send + Sync + 'static,
+    ) -> u16 {
+        let config = authority.server_config(node);
+        let endpoint = Endpoint::server(config, "127.0.0.1:0".parse().unwrap()).unwrap();
+        let number = endpoint.local_addr().unwrap().port();
+        let port = Port { node, react: Arc::new(react) };
+        tokio::spawn(serve(port, endpoint, Arc::clone(&self.state)));
+        number
+    }
+
+    /// Has all later welcomes name these ports as those of shards 1, 2, ...
+    pub(crate) fn name_shard_ports(&self, ports: Vec<u16>) {
+        *self.state.shard_ports.lock().unwrap() = ports;
     }
 
     /// Has this number of requests for the record answered with the present one, whatever changes.
@@ -284,13 +314,13 @@ fn record(addresses: &[SocketAddr]) -> ClusterRecord {
     record
 }
 
-async fn serve(node: NodeId, endpoint: Endpoint, state: Arc<State>) {
+async fn serve(port: Port, endpoint: Endpoint, state: Arc<State>) {
     while let Some(incoming) = endpoint.accept().await {
-        let state = Arc::clone(&state);
+        let (port, state) = (port.clone(), Arc::clone(&state));
         tokio::spawn(async move {
             if let Ok(connection) = incoming.await {
                 // An error means that the test's client has closed the connection.
-                let _ = converse(node, connection.clone(), Arc::clone(&state)).await;
+                let _ = converse(&port, connection.clone(), Arc::clone(&state)).await;
                 if let ConnectionError::ApplicationClosed(_) = connection.closed().await {
                     state.explicit_closes.send_modify(|count| *count += 1);
                 }
@@ -301,7 +331,7 @@ async fn serve(node: NodeId, endpoint: Endpoint, state: Arc<State>) {
 
 type Broken = Box<dyn std::error::Error + Send + Sync>;
 
-async fn converse(node: NodeId, connection: Connection, state: Arc<State>) -> Result<(), Broken> {
+async fn converse(port: &Port, connection: Connection, state: Arc<State>) -> Result<(), Broken> {
     let (mut send, mut receive) = connection.accept_bi().await?;
     let mut buffer = BytesMut::new();
     loop {
@@ -311,7 +341,7 @@ async fn converse(node: NodeId, connection: Connection, state: Arc<State>) -> Re
                 buffer.extend_from_slice(&chunk.bytes);
                 let mut answers = BytesMut::new();
                 while let Some(frame) = take_frame(&mut buffer, SHARED_STREAM_BODY_BYTES_MAX)? {
-                    answer(node, &connection, &frame, &state, &mut answers).await?;
+                    answer(port, &connection, &frame, &state, &mut answers).await?;
                 }
                 send.write_chunk(answers.freeze()).await?;
             }
@@ -321,7 +351,7 @@ async fn converse(node: NodeId, connection: Connection, state: Arc<State>) -> Re
                     .ok_or("not a whole frame")?;
                 assert!(frame.body.len() > SHARED_STREAM_BODY_BYTES_MAX, "it should be shared");
                 let mut answers = BytesMut::new();
-                answer(node, &connection, &frame, &state, &mut answers).await?;
+                answer(port, &connection, &frame, &state, &mut answers).await?;
                 send.write_chunk(answers.freeze()).await?;
             }
         }
@@ -329,14 +359,15 @@ async fn converse(node: NodeId, connection: Connection, state: Arc<State>) -> Re
 }
 
 async fn answer(
-    node: NodeId,
+    port: &Port,
     connection: &Connection,
     frame: &Frame,
     state: &State,
     answers: &mut BytesMut,
 ) -> Result<(), Broken> {
     let request = ClientRequest::read(frame)?;
-    let response = match (state.react)(node, &request) {
+    let node = port.node;
+    let response = match (port.react)(node, &request) {
         Reaction::Serve => state.serve(node, request),
         Reaction::ServeAt(time) => match state.serve(node, request) {
             ClientResponse::Got(got) if got.siblings.is_empty() => {
@@ -425,7 +456,8 @@ impl State {
             ClientRequest::Hello(_) => {
                 let record = Some(self.record.lock().unwrap().clone().into());
                 let (version, limits) = (PROTOCOL_VERSION, Limits::default());
-                Box::new(Welcome { version, node, record, time, limits }).into()
+                let shard_ports = self.shard_ports.lock().unwrap().clone();
+                Box::new(Welcome { version, node, record, time, limits, shard_ports }).into()
             }
             ClientRequest::Get(get) => {
                 let items = self.items.lock().unwrap();
@@ -513,6 +545,7 @@ impl State {
             MembersChange::Cancel => Change::Cancel,
             MembersChange::Apply(plan) | MembersChange::ApplyInstead(plan) => Change::Apply(plan),
             MembersChange::Claim(_) => unreachable!("only nodes claim names"),
+            MembersChange::Shards(_) => unreachable!("this node cannot split"),
             MembersChange::StageReplicas(table, replicas) => Change::StageReplicas(table, replicas),
             MembersChange::Rescale(staged) => Change::Rescale(staged),
             MembersChange::Recover(record) => {

@@ -7,6 +7,7 @@ mod large;
 mod members;
 mod pages;
 mod registers;
+mod shards;
 mod tables;
 
 use std::fs;

@@ -205,7 +205,8 @@ fn trail(attempts: u32, entries: &[(u64, &str)]) -> Trail {
 fn welcome(node: u64, record: ClusterRecord) -> ClientResponse {
     let (node, record) = (NodeId(node), Some(record.into()));
     let (time, limits) = (HybridTime(5), Limits::default());
-    Box::new(Welcome { version: PROTOCOL_VERSION, node, record, time, limits }).into()
+    let shard_ports = Vec::new();
+    Box::new(Welcome { version: PROTOCOL_VERSION, node, record, time, limits, shard_ports }).into()
 }
 
 fn key() -> Key {
