@@ -18,7 +18,10 @@ pub const GROUPS: [(&str, &[&str]); 8] = [
     ("Watch and measure", &["status", "top", "ring", "bench"]),
     (
         "Change members",
-        &["join", "leave", "replace", "remove", "alter", "plan", "apply", "cancel", "resize"],
+        &[
+            "join", "leave", "replace", "remove", "alter", "plan", "apply", "cancel", "resize",
+            "shards",
+        ],
     ),
     ("Repair and recover", &["hints", "scrub", "repair", "recover"]),
     ("Control access", &["ca", "access", "token"]),

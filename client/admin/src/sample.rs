@@ -7,7 +7,9 @@ use bytes::Bytes;
 use quoit_client::{Context, Reading, Service, Trail, Value};
 use quoit_protocol::activity::{Activity, HotKey, LargeSet, Measured, OperationActivity, ShownKey};
 use quoit_protocol::feed::lag_entry;
-use quoit_protocol::status::{MemberStatus, NodeStatus, StorageStatus, TableStatus};
+use quoit_protocol::status::{
+    MemberStatus, NodeStatus, SHARDS, StorageStatus, TableStatus, shard_counter,
+};
 use quoit_ring::layout::{Change, Staged, apply};
 use quoit_ring::tracking::{FeedOptions, IndexDefinition, IndexField, IndexKind, TrackingChange};
 use quoit_ring::{
@@ -184,6 +186,13 @@ pub fn status(id: u64, down: &[u64]) -> NodeStatus {
         },
         counters: Vec::new(),
     }
+}
+
+/// Returns [`status`] of a node with several shards, which have answered these numbers of requests.
+pub fn sharded_status(id: u64, requests: &[u64]) -> NodeStatus {
+    let counters = requests.iter().enumerate().map(|(index, count)| (shard_counter(index), *count));
+    let counters = counters.chain([(SHARDS.to_owned(), requests.len() as u64)]).collect();
+    NodeStatus { counters, ..status(id, &[]) }
 }
 
 /// Returns a view of [`record`] with these answers, in which the nodes in `silent` have not answered.

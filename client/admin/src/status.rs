@@ -9,6 +9,7 @@ mod datacenters;
 mod file_rules;
 mod placement;
 mod problems;
+mod shards;
 mod tracking;
 mod waits;
 
@@ -54,6 +55,7 @@ impl ClusterView {
                 "incarnation": status.map(|status| status.incarnation),
                 "replica_vnodes": status.map(|status| status.replica_vnodes),
                 "recovering_vnodes": status.map(|status| status.recovering_vnodes),
+                "shards": status.map(NodeStatus::shards),
                 "uptime_ms": status.map(|status| status.uptime_ms),
                 "version": status.map(|status| &status.version),
                 "disk_bytes": status.map(|status| status.storage.disk_bytes),

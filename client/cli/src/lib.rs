@@ -86,6 +86,7 @@ pub use keys::KeysArguments;
 pub use members::{
     AlterArguments, ApplyArguments, CancelArguments, InitArguments, JoinArguments, LeaveArguments,
     PlanArguments, RecoverArguments, RemoveArguments, ReplaceArguments, ResizeArguments,
+    ShardsArguments,
 };
 pub use order::Order;
 pub use output::{Output, confirm, note, say, say_words, write_out};
@@ -195,6 +196,7 @@ pub enum ClusterCommand {
     Plan(PlanArguments),
     Apply(ApplyArguments),
     Cancel(CancelArguments),
+    Shards(ShardsArguments),
     Recover(RecoverArguments),
     Access(AccessArguments),
     Token(TokenArguments),
@@ -234,6 +236,7 @@ impl ClusterCommand {
             Self::Plan(arguments) => members::plan(&client, arguments, output).await,
             Self::Apply(arguments) => members::apply(&client, arguments, of_change).await,
             Self::Cancel(arguments) => members::cancel(&client, arguments, of_change).await,
+            Self::Shards(arguments) => members::shards(&client, arguments, output).await,
             Self::Access(arguments) => access::run(&client, arguments, output).await,
             Self::Token(arguments) => access::run_token(&client, arguments, output).await,
             Self::Recover(arguments) => members::recover(&client, arguments, of_change).await,

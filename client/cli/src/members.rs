@@ -5,7 +5,8 @@
 //! differs from what was shown. `cancel` discards staged changes and ends a plan. `recover` is for a cluster that has
 //! lost a majority of its voters. [`quoit_ring::layout`] explains moves and their terms.
 //!
-//! `init` and `resize` are for nodes with names. They need no operator, and wait for the nodes.
+//! `init` and `resize` are for nodes with names. They need no operator, and wait for the nodes. `shards` splits
+//! all members at once, without a plan.
 
 mod addresses;
 mod answers;
@@ -16,6 +17,7 @@ mod plan;
 mod recover;
 mod rescale;
 mod resize;
+mod shards;
 mod stage;
 
 use quoit_client::MembersError;
@@ -25,6 +27,7 @@ pub use self::init::InitArguments;
 pub use self::plan::PlanArguments;
 pub use self::recover::RecoverArguments;
 pub use self::resize::ResizeArguments;
+pub use self::shards::ShardsArguments;
 pub use self::stage::{
     AlterArguments, CancelArguments, JoinArguments, LeaveArguments, RemoveArguments,
     ReplaceArguments, stage_missing,
@@ -37,6 +40,7 @@ pub(crate) use self::plan::show as plan;
 pub(crate) use self::recover::recover;
 pub(crate) use self::rescale::stage as stage_replicas;
 pub(crate) use self::resize::resize;
+pub(crate) use self::shards::run as shards;
 pub(crate) use self::stage::{alter, cancel, join, leave, remove, replace};
 
 use crate::command;

@@ -96,6 +96,9 @@ fn render(view: &ClusterView) -> String {
     if let Some(explanation) = view.shared_datacenters() {
         text.push_str(&format!("{explanation}\n\n"));
     }
+    if let Some(shards) = view.shards_text() {
+        text.push_str(&format!("shards: {shards}\n\n"));
+    }
     if let Some(backups) = view.backups() {
         text.push_str(&format!("backups: {}\n\n", backups.text()));
     }
@@ -183,6 +186,15 @@ mod tests {
         let healthy = view((1..=3).map(|id| sample::status(id, &[])).collect(), &[]);
         let text = render(&ClusterView { record: record.into(), ..healthy });
         assert!(text.contains("The datacenters dc2 and local count as one: "), "{text}");
+    }
+
+    #[test]
+    fn the_status_names_a_member_with_fewer_shards() {
+        let split = |id| sample::sharded_status(id, &[0; 4]);
+        let view = view(vec![split(1), sample::status(2, &[]), split(3)], &[]);
+        let text = render(&view);
+        assert!(text.contains("\nshards: 4, but only 1 on n2\n"), "{text}");
+        assert_eq!(view.json()["nodes"][0]["shards"], 4);
     }
 
     #[derive(Debug, clap::Parser)]

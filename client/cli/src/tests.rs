@@ -102,6 +102,8 @@ fn valid_lines_parse() {
         "quoit apply",
         "quoit apply 7c41 --wait --yes",
         "quoit cancel",
+        "quoit shards --json",
+        "quoit shards 16 --yes",
         "quoit recover --lost n2,n3 --yes",
         "quoit serve",
     ] {
@@ -175,6 +177,11 @@ fn wrong_lines_are_refused_with_a_reason() {
         ("quoit alter n3 --zone r2", "such as dc1/r2"),
         ("quoit alter n3 --capacity 0", "0 is not in 1.."),
         ("quoit recover", "--lost"),
+        ("quoit shards 0", "a power of two from 1 to 64"),
+        ("quoit shards 3", "a power of two from 1 to 64"),
+        ("quoit shards 128", "a power of two from 1 to 64"),
+        ("quoit shards many", "a power of two from 1 to 64"),
+        ("quoit shards --yes", "required"),
     ] {
         let error = parse(line).expect_err(line).to_string();
         assert!(error.contains(reason), "{line}: {error}");
@@ -206,6 +213,7 @@ fn every_command_says_what_it_does() {
         ("plan", "Show which data would move"),
         ("apply", "Start the plan"),
         ("cancel", "Discard the staged changes"),
+        ("shards", "Show the shards of each member"),
         ("recover", "Continue a cluster"),
         ("access", "Give roles to clients"),
         ("token", "Create and delete access tokens"),
