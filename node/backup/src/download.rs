@@ -1,6 +1,6 @@
 //! Turns a backup in the bucket into the folders of a snapshot, for a restore. Nothing in the bucket is changed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use std::thread;
 
 use quoit_ring::NodeId;
 use quoit_ring::backup::BackupTime;
+use quoit_storage_files::snapshot::split_file_name;
 
 use crate::error::BackupError;
 use crate::name::name_of;
@@ -134,12 +135,22 @@ fn download_part(
     folder: &Path,
     on_bytes: &(dyn Fn(u64) + Sync),
 ) -> Result<(), BackupError> {
-    // A snapshot has this folder even if it has no table file.
-    let tables = folder.join("tables");
-    fs::create_dir_all(&tables).map_err(BackupError::io("made", &tables))?;
-    for (object, file) in part.objects() {
-        let path = folder.join(&file.name);
+    let stores: BTreeSet<&str> = part.files.iter().map(|it| split_file_name(&it.name).0).collect();
+    for store in stores {
+        // A store has this folder even if it has no table file.
+        let tables = folder.join(store).join("tables");
+        fs::create_dir_all(&tables).map_err(BackupError::io("made", &tables))?;
+    }
+    let mut downloaded = BTreeMap::new();
+    for file in &part.files {
+        let (object, path) = (file.object(part.time), folder.join(&file.name));
         let unwritable = BackupError::io("written", &path);
+        // Shards share the files from before their split.
+        if let Some(twin) = downloaded.insert(object.clone(), path.clone()) {
+            let linked = fs::hard_link(&twin, &path);
+            linked.or_else(|_| fs::copy(&twin, &path).map(drop)).map_err(&unwritable)?;
+            continue;
+        }
         let mut target = File::create(&path).map_err(&unwritable)?;
         series.get_file((part.node, &object), file, &mut |piece| {
             on_bytes(piece.len() as u64);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::backup::BackupTime;
 use quoit_ring::{ClusterRecord, Epoch, NodeId, Placement, VnodeCount, VnodeIndex};
+use quoit_storage_files::snapshot::split_file_name;
 use serde::{Deserialize, Serialize};
 
 use crate::name::name_of;
@@ -19,7 +20,7 @@ pub(crate) struct Part {
     /// The record that the node followed when it made the part.
     pub(crate) record: ClusterRecord,
     pub(crate) distrust: Distrust,
-    /// All files of the snapshot's folder.
+    /// All files of the snapshot's folder. A program that knows no shards refuses the names of files in a shard's folder.
     pub(crate) files: Vec<PartFile>,
     /// The hold under which the part was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -54,33 +55,38 @@ impl Part {
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.files.iter().fold(0, |sum, file| sum.saturating_add(file.bytes))
+        self.objects().fold(0, |sum, (_, file)| sum.saturating_add(file.bytes))
     }
 
-    /// Each file with the name of its object.
+    /// The name of each object, with its file. An object that several shards share comes once.
     pub(crate) fn objects(&self) -> impl Iterator<Item = (String, &PartFile)> {
-        self.files.iter().map(|file| (file.object(self.time), file))
+        let mut seen = BTreeSet::new();
+        let all = self.files.iter().map(|file| (file.object(self.time), file));
+        all.filter(move |(object, _)| seen.insert(object.clone()))
     }
 }
 
 impl PartFile {
     /// The name of the file's object in the backup of this time.
     ///
-    /// Backups share table files. Their numbers repeat after a node has lost its disk, so the name has the checksum too. The
+    /// Backups share table files. Their numbers repeat among shards, and after a node has lost its disk, so the name has the
+    /// checksum too. It leaves out the shard, so that no file is uploaded again because a split has given it to several shards. The
     /// few other files are never shared: the same content may come back, after its object's deletion was requested.
     pub(crate) fn object(&self, time: BackupTime) -> String {
-        match self.name.strip_prefix(TABLES) {
+        match split_file_name(&self.name).1.strip_prefix(TABLES) {
             Some(number) => format!("{number}-{}", self.checksum),
-            None => format!("{}.{}-{}", name_of(time), self.name, self.checksum),
+            None => format!("{}.{}-{}", name_of(time), self.name.replace('/', "."), self.checksum),
         }
     }
 
+    #[cfg(test)]
     pub(crate) fn is_table(&self) -> bool {
-        self.name.starts_with(TABLES)
+        split_file_name(&self.name).1.starts_with(TABLES)
     }
 
     fn is_valid(&self) -> bool {
-        let name = self.name.strip_prefix(TABLES).unwrap_or(&self.name);
+        let (_, name) = split_file_name(&self.name);
+        let name = name.strip_prefix(TABLES).unwrap_or(name);
         name.starts_with(|c: char| c.is_ascii_alphanumeric())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'))
             && self.checksum.len() == 32

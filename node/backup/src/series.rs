@@ -1,7 +1,7 @@
 //! A series: the backups of one cluster under one key, and where their objects are.
 //!
 //! ```text
-//! PREFIX/SERIES/n1/files/17-CHECKSUM            a table file, which several backups may share
+//! PREFIX/SERIES/n1/files/17-CHECKSUM            a table file, which several backups and shards may share
 //!                  manifests/20270101T060000Z   a part; uploaded after all its files, and deleted before them
 //!                  damaged/17-CHECKSUM          says that a verification has found this object damaged
 //! ```

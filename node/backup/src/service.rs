@@ -46,8 +46,8 @@ pub trait Host: Send + Sync {
         id: u64,
     ) -> Result<Duration, String>;
 
-    /// Takes hold of the present table files.
-    fn hold_tables(&self) -> HeldTables;
+    /// Takes hold of the present table files of each shard.
+    fn hold_tables(&self) -> Vec<HeldTables>;
 }
 
 /// Makes, uploads and deletes a node's parts of backups, and inspects the bucket for operators. No method waits for the disk

@@ -2,16 +2,14 @@
 //! restart, so the upload continues with the files that the bucket still lacks.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quoit_ring::backup::BackupTime;
 use quoit_ring::with_sources;
-use quoit_storage::store::FrozenTrust;
 use quoit_storage_files::snapshot::{
-    MANIFEST_FILE, Snapshot, SnapshotError, SnapshotName, Snapshots,
+    MANIFEST_FILE, Manifest, Snapshot, SnapshotError, SnapshotName, Snapshots,
 };
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -82,7 +80,7 @@ impl Spool for SnapshotSpool {
     fn open(&self, time: BackupTime) -> Result<(Part, PathBuf), BackupError> {
         let folder = self.snapshots.folder(&snapshot_name(time));
         let snapshot = Snapshot::open(&folder).map_err(|error| failed(&error))?;
-        let trust: FrozenTrust = snapshot.trust().map_err(|error| failed(&error))?;
+        let is_trusted = snapshot.trust().map_err(|error| failed(&error))?;
         let path = folder.join(MANIFEST_FILE);
         let own = fs::read(&path).map_err(BackupError::io("read", &path))?;
         let (node, manifest) = (snapshot.manifest.node(), snapshot.manifest);
@@ -93,9 +91,7 @@ impl Spool for SnapshotSpool {
         let part = Part {
             time,
             node: node.expect("the manifest was checked"),
-            distrust: Distrust::new(manifest.record.vnodes, |vnode, placement| {
-                trust.is_trusted(vnode, placement)
-            }),
+            distrust: Distrust::new(manifest.record.vnodes, is_trusted),
             record: manifest.record,
             files: files.collect(),
             hold: manifest.hold,
@@ -105,9 +101,9 @@ impl Spool for SnapshotSpool {
 
     fn takes_space(&self, time: BackupTime) -> bool {
         // A part that cannot be read will never be uploaded.
-        let Ok((part, folder)) = self.open(time) else { return true };
-        let mut tables = part.files.iter().filter(|file| file.is_table());
-        tables.any(|file| fs::metadata(folder.join(&file.name)).is_ok_and(|it| it.nlink() == 1))
+        let Ok((_, folder)) = self.open(time) else { return true };
+        let Ok(manifest) = Manifest::read(&folder) else { return true };
+        manifest.own_files(&folder).iter().any(|file| file.is_table())
     }
 
     fn discard(&self, time: BackupTime) -> Result<(), BackupError> {
@@ -124,14 +120,16 @@ impl Spool for SnapshotSpool {
             let (part, folder) = self.open(time)?;
             held.paths.extend(part.objects().map(|(object, it)| (object, folder.join(&it.name))));
         }
-        let tables = self.host.hold_tables();
-        for table in &tables.tables {
-            let (name, checksum) = (table.name.clone(), checksum_text(table.checksum));
-            // The object of a table file has the same name in all backups.
-            let object = PartFile { name, bytes: 0, checksum }.object(BackupTime(0));
-            held.paths.insert(object, tables.directory.join(&table.name));
+        let shards = self.host.hold_tables();
+        for tables in &shards {
+            for table in &tables.tables {
+                let (name, checksum) = (table.name.clone(), checksum_text(table.checksum));
+                // The object of a table file has the same name in all backups and all shards.
+                let object = PartFile { name, bytes: 0, checksum }.object(BackupTime(0));
+                held.paths.insert(object, tables.directory.join(&table.name));
+            }
         }
-        Ok(Held { _guard: Some(Box::new(tables)), ..held })
+        Ok(Held { _guard: Some(Box::new(shards)), ..held })
     }
 }
 

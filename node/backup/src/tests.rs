@@ -3,6 +3,7 @@
 mod bucket;
 mod outages;
 mod runs;
+mod shards;
 mod world;
 
 use quoit_ring::NodeId;

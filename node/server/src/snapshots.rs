@@ -4,7 +4,9 @@
 //! answer. One snapshot is made at a time, on a thread of its own. The client polls the list until the snapshot is
 //! there: if the folder is on another file system, files are copied, which may take long.
 //!
-//! Cost for the node: the writer closes its memtable between two batches, with one fsync. The memtable is then
+//! A node's part has the stores of all its shards.
+//!
+//! Cost for each shard: the writer closes its memtable between two batches, with one fsync. The memtable is then
 //! flushed as usual, and files are linked. In a cluster with transactions, the core says when the store is frozen (`freezing`).
 
 mod freezing;
@@ -21,9 +23,11 @@ use quoit_protocol::snapshot::{
     NodeSnapshots, Origin, Origins, SnapshotAction, SnapshotInfo, SnapshotState,
 };
 use quoit_protocol::{ClientResponse, Failure, FailureCode};
-use quoit_ring::NodeId;
+use quoit_ring::{NodeId, ShardCount};
 use quoit_storage::store::Durability;
-use quoit_storage_files::snapshot::{Listed, Manifest, SnapshotError, SnapshotName, Snapshots};
+use quoit_storage_files::snapshot::{
+    HeldStore, Listed, Manifest, SnapshotError, SnapshotName, Snapshots,
+};
 use quoit_storage_files::tables::HeldTables;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -97,12 +101,12 @@ impl From<SnapshotError> for SnapshotRefusal {
 impl SnapshotService {
     /// Creates the service, and removes unfinished snapshots that a crash has left. If the folder cannot be used, for
     /// example because its disk is not mounted, the node serves nevertheless, and requests for snapshots get an
-    /// error.
+    /// error. `freezers` has one entry for each shard, by index.
     pub fn new(
         directory: &Path,
         node: NodeId,
         durability: Durability,
-        freezer: Freezer,
+        freezers: Vec<Freezer>,
         clock: Clock,
         answers: UnboundedSender<SnapshotAnswer>,
     ) -> Self {
@@ -123,7 +127,7 @@ impl SnapshotService {
             node,
             durability,
             snapshots,
-            freezing: Freezing::new(freezer, clock, answers.clone()),
+            freezing: Freezing::new(freezers, clock, answers.clone()),
             last,
             questions,
             freeable: Mutex::default(),
@@ -154,9 +158,9 @@ impl SnapshotService {
         self.inner.freezing.take_step(snapshot, step);
     }
 
-    /// Takes hold of the present table files.
-    pub fn hold_tables(&self) -> HeldTables {
-        self.inner.freezing.freezer.tables().hold()
+    /// Takes hold of the present table files of each shard.
+    pub fn hold_tables(&self) -> Vec<HeldTables> {
+        self.inner.freezing.freezers.iter().map(|freezer| freezer.tables().hold()).collect()
     }
 
     /// How much deleting all snapshots would free at least on the file system of `data`, in bytes. Returns the last
@@ -324,7 +328,8 @@ impl Inner {
             made_ms,
             node: self.node.to_string(),
             cluster: record.cluster.to_string(),
-            sequence: frozen.sequence.0,
+            shards: ShardCount::at_most(frozen.len()),
+            sequence: frozen[0].sequence.0,
             durability: self.durability.to_owned(),
             tables: Manifest::tables_of(&record),
             files: Vec::new(),
@@ -334,8 +339,9 @@ impl Inner {
             let name = &manifest.name;
             tracing::warn!(target: log_target::SNAPSHOTS, %name, reason = LACKS_HOLD, "a part does not count");
         }
+        let stores = frozen.iter().map(|it| HeldStore { tables: &it.tables, flushed: &it.flushed });
         snapshots
-            .create(manifest, &frozen.tables, &frozen.flushed)
+            .create(manifest, &Vec::from_iter(stores))
             .map_err(|error| quoit_ring::with_sources(&error))
     }
 

@@ -17,8 +17,9 @@ use quoit_core::transaction::decision::{Decision, committed_pair, key_of};
 use quoit_ring::{ClusterRecord, HybridTime, TableId};
 use quoit_storage::engine::EngineError;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{Frozen, FrozenRow, Known, Stream};
+use quoit_storage::store::{FrozenRow, Known, Stream};
 use quoit_storage::version::{Content, OutOfLineValue, Version};
+use quoit_storage_files::snapshot::FrozenShards;
 
 use super::expiry::Expiries;
 
@@ -32,7 +33,7 @@ pub(super) struct Source {
     pub(super) node: NodeId,
     /// The record that the node followed when the folder was made.
     pub(super) record: ClusterRecord,
-    pub(super) frozen: Frozen,
+    pub(super) frozen: FrozenShards,
 }
 
 /// A key to restore, with at least one value.

@@ -48,7 +48,7 @@ impl Host for Server {
         self.snapshots.make_in(snapshots, name, id)
     }
 
-    fn hold_tables(&self) -> HeldTables {
+    fn hold_tables(&self) -> Vec<HeldTables> {
         self.snapshots.hold_tables()
     }
 }

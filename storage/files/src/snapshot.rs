@@ -7,6 +7,8 @@
 //!                tables/17 ...   the table files: links to the node's own files, which never change
 //! ```
 //!
+//! A node with several shards has one manifest, and the other files once for each shard, in `shard-0`, `shard-1` and so on.
+//!
 //! A snapshot is created under the name `.making-NAME`, and renamed once everything is durable. Before it is deleted,
 //! it is renamed to `.deleting-NAME`. So a folder with a plain name is always complete, and the next start removes
 //! the folders that a crash has left. Links need no space at first. But files that the node's compactions replace
@@ -14,26 +16,31 @@
 
 mod manifest;
 mod read;
+mod shards;
 
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quoit_ring::{ShardCount, ShardId};
 use xxhash_rust::xxh3::xxh3_128;
 
 pub use manifest::{
     MANIFEST_FILE, Manifest, ManifestError, NameError, SnapshotFile, SnapshotName, TablePolicy,
 };
 pub use read::{FileDamage, ReadError, Snapshot};
+pub use shards::{FrozenShards, split_file_name};
 
 use crate::file_operations::{FileOperations, FileSystem};
 use crate::tables::HeldTables;
-use manifest::checksum_text;
+use manifest::{SHARDED_FORMAT, checksum_text};
+use shards::{count_of, folder_of};
 
 /// Maximum number of snapshots.
 pub const SNAPSHOTS_MAX: usize = 64;
@@ -97,6 +104,40 @@ pub struct Listed {
     pub manifest: Result<Manifest, String>,
     /// The space that deleting the snapshot frees: the size of the files that only the snapshot uses.
     pub own_bytes: u64,
+}
+
+/// The state of one shard's store, of which a snapshot is created.
+#[derive(Clone, Copy)]
+pub struct HeldStore<'a> {
+    /// The files of the tables.
+    pub tables: &'a HeldTables,
+    /// The encoded state of the virtual nodes that belongs to these files.
+    pub flushed: &'a [u8],
+}
+
+impl HeldStore<'_> {
+    /// The names and contents of the files that are written, and not linked.
+    fn small(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        let small = self.tables.small.iter().map(|(name, bytes)| (name.as_str(), &bytes[..]));
+        small.chain([(FLUSHED_FILE, self.flushed)])
+    }
+
+    /// The manifest's entries for the store of this shard.
+    fn files(&self, shard: ShardId) -> Result<Vec<SnapshotFile>, SnapshotError> {
+        let entry = |name: &str, bytes, checksum| SnapshotFile {
+            name: folder_of(shard) + name,
+            bytes,
+            checksum: checksum_text(checksum),
+        };
+        let small = self.small().map(|(name, it)| entry(name, it.len() as u64, xxh3_128(it)));
+        let mut files: Vec<_> = small.collect();
+        for table in &self.tables.tables {
+            let path = self.tables.directory.join(&table.name);
+            let bytes = fs::metadata(&path).map_err(SnapshotError::io("read", &path))?.len();
+            files.push(entry(&table.name, bytes, table.checksum));
+        }
+        Ok(files)
+    }
 }
 
 /// The folder of a node's snapshots.
@@ -176,10 +217,7 @@ impl Snapshots {
         let listed = |name: SnapshotName| {
             let folder = self.folder(&name);
             let manifest = Manifest::read(&folder).map_err(|error| error.to_string());
-            let files = manifest.iter().flat_map(|manifest| &manifest.files);
-            let own = files.filter(|file| {
-                fs::metadata(folder.join(&file.name)).is_ok_and(|found| found.nlink() == 1)
-            });
+            let own = manifest.iter().flat_map(|manifest| manifest.own_files(&folder));
             let own_bytes = own.map(|file| file.bytes).sum();
             Listed { name, manifest, own_bytes }
         };
@@ -203,24 +241,28 @@ impl Snapshots {
         if names.len() >= SNAPSHOTS_MAX { Err(SnapshotError::TooMany) } else { Ok(()) }
     }
 
-    /// Creates a snapshot of the held files. This function adds the list of the files to `manifest`. One call at a
-    /// time.
+    /// Creates a snapshot of the stores of all shards, which are given by shard index. This function adds the list of the files
+    /// and the number of shards to `manifest`. One call at a time.
     ///
     /// # Errors
     /// [`SnapshotError`]. The partial snapshot is removed.
     pub fn create(
         &self,
         mut manifest: Manifest,
-        held: &HeldTables,
-        flushed: &[u8],
+        stores: &[HeldStore<'_>],
     ) -> Result<Manifest, SnapshotError> {
         self.check_new(&manifest.name)?;
-        let small = || held.small.iter().map(|(name, bytes)| (name.as_str(), &bytes[..]));
-        let small = || small().chain([(FLUSHED_FILE, flushed)]);
-        manifest.files = self.files(held, small())?;
-        self.check_space(held, &manifest)?;
+        manifest.shards = count_of(stores);
+        if manifest.shards > ShardCount::ONE {
+            manifest.format = SHARDED_FORMAT;
+        }
+        manifest.files.clear();
+        for (shard, store) in manifest.shards.all().zip(stores) {
+            manifest.files.extend(store.files(shard)?);
+        }
+        self.check_space(stores, &manifest)?;
         let making = self.root.join(format!("{MAKING}{}", manifest.name));
-        let made = self.fill(&making, &manifest, held, small());
+        let made = self.fill(&making, &manifest, stores);
         let made = made.and_then(|()| {
             let folder = self.folder(&manifest.name);
             self.operations
@@ -235,33 +277,18 @@ impl Snapshots {
         made.map(|()| manifest)
     }
 
-    fn files<'a>(
-        &self,
-        held: &HeldTables,
-        small: impl Iterator<Item = (&'a str, &'a [u8])>,
-    ) -> Result<Vec<SnapshotFile>, SnapshotError> {
-        let of_small = |(name, bytes): (&str, &[u8])| SnapshotFile {
-            name: name.to_owned(),
-            bytes: bytes.len() as u64,
-            checksum: checksum_text(xxh3_128(bytes)),
-        };
-        let mut files: Vec<_> = small.map(of_small).collect();
-        for table in &held.tables {
-            let path = held.directory.join(&table.name);
-            let bytes = fs::metadata(&path).map_err(SnapshotError::io("read", &path))?.len();
-            let checksum = checksum_text(table.checksum);
-            files.push(SnapshotFile { name: table.name.clone(), bytes, checksum });
-        }
-        Ok(files)
-    }
-
     /// Checks the free space. Links need none; copies to another file system do.
-    fn check_space(&self, held: &HeldTables, manifest: &Manifest) -> Result<(), SnapshotError> {
+    fn check_space(
+        &self,
+        stores: &[HeldStore<'_>],
+        manifest: &Manifest,
+    ) -> Result<(), SnapshotError> {
         self.operations
             .make_directory(&self.root)
             .map_err(SnapshotError::io("made", &self.root))?;
         let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
-        let copied_bytes = match device(&self.root) == device(&held.directory) {
+        let is_linked = |it: &HeldStore<'_>| device(&self.root) == device(&it.tables.directory);
+        let copied_bytes = match stores.iter().all(is_linked) {
             true => 0,
             false => manifest.bytes(),
         };
@@ -276,27 +303,35 @@ impl Snapshots {
     }
 
     /// Durably fills a folder. The manifest comes last, so a folder with a manifest is complete.
-    fn fill<'a>(
+    fn fill(
         &self,
         making: &Path,
         manifest: &Manifest,
-        held: &HeldTables,
-        small: impl Iterator<Item = (&'a str, &'a [u8])>,
+        stores: &[HeldStore<'_>],
     ) -> Result<(), SnapshotError> {
-        let (operations, tables) = (&self.operations, making.join("tables"));
+        let operations = &self.operations;
         let failed = |action, path: &Path| SnapshotError::io(action, path);
         operations.remove(making).map_err(failed("removed", making))?;
-        operations.make_directory(&tables).map_err(failed("made", &tables))?;
-        for table in &held.tables {
-            let to = making.join(&table.name);
-            operations
-                .link_or_copy(&held.directory.join(&table.name), &to)
-                .map_err(failed("linked", &to))?;
-        }
-        operations.sync_directory(&tables).map_err(failed("synced", &tables))?;
-        for (name, bytes) in small {
-            let to = making.join(name);
-            operations.write(&to, bytes).map_err(failed("written", &to))?;
+        let mut placed = BTreeMap::new();
+        for (shard, store) in manifest.shards.all().zip(stores) {
+            let folder = making.join(folder_of(shard));
+            let tables = folder.join("tables");
+            operations.make_directory(&tables).map_err(failed("made", &tables))?;
+            for table in &store.tables.tables {
+                let to = folder.join(&table.name);
+                // A file that several shards have is copied to another file system only once.
+                let earlier = placed.insert((&table.name, table.checksum), to.clone());
+                let from = earlier.unwrap_or_else(|| store.tables.directory.join(&table.name));
+                operations.link_or_copy(&from, &to).map_err(failed("linked", &to))?;
+            }
+            operations.sync_directory(&tables).map_err(failed("synced", &tables))?;
+            for (name, bytes) in store.small() {
+                let to = folder.join(name);
+                operations.write(&to, bytes).map_err(failed("written", &to))?;
+            }
+            if !shard.is_whole() {
+                operations.sync_directory(&folder).map_err(failed("synced", &folder))?;
+            }
         }
         let (partial, whole) = (making.join(".manifest"), making.join(MANIFEST_FILE));
         let written = manifest

@@ -1,12 +1,13 @@
-//! Freezes the store for a part of a snapshot, at the moment that the core chooses.
+//! Freezes the stores of all shards for a part of a snapshot, at the moment that the core chooses.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use quoit_core::event::{Event, PartEvent, PartStep};
-use quoit_ring::{ClusterRecord, Epoch};
+use quoit_ring::{ClusterRecord, Epoch, ShardCount};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::SnapshotAnswer;
@@ -18,30 +19,33 @@ const STEP_MAX: Duration = Duration::from_secs(120);
 
 /// Connects the threads that make parts with the event loop.
 pub(super) struct Freezing {
-    pub(super) freezer: Freezer,
+    /// By shard index.
+    pub(super) freezers: Vec<Freezer>,
     clock: Clock,
     events: UnboundedSender<SnapshotAnswer>,
     /// The threads that wait for steps, by the name of their snapshot.
     waiting: Mutex<BTreeMap<String, Sender<PartStep>>>,
 }
 
-/// The state of the store, with what a manifest says about it.
+/// The state of the stores, with what a manifest says about them.
 pub(super) struct FrozenPart {
-    pub(super) frozen: FrozenStore,
+    /// By shard index.
+    pub(super) frozen: Vec<FrozenStore>,
     pub(super) record: ClusterRecord,
     pub(super) made_ms: u64,
     pub(super) hold: Option<Epoch>,
-    /// How long the store took to freeze, without the waits for a hold.
+    /// How long the stores took to freeze, without the waits for a hold.
     pub(super) took: Duration,
 }
 
 impl Freezing {
     pub(super) fn new(
-        freezer: Freezer,
+        freezers: Vec<Freezer>,
         clock: Clock,
         events: UnboundedSender<SnapshotAnswer>,
     ) -> Self {
-        Self { freezer, clock, events, waiting: Mutex::default() }
+        assert_eq!(ShardCount::at_most(freezers.len()).get(), freezers.len(), "one for each shard");
+        Self { freezers, clock, events, waiting: Mutex::default() }
     }
 
     /// Takes the state for this node's part of a snapshot. Blocks until the core knows whether the part counts.
@@ -67,7 +71,7 @@ impl Freezing {
             match steps.recv_timeout(STEP_MAX).map_err(|_| "the node is stopping")? {
                 PartStep::Freeze(record) => {
                     let (made_ms, began) = (self.clock.wall().0, Instant::now());
-                    let frozen = self.freezer.freeze().map_err(|error| error.to_string())?;
+                    let frozen = self.freeze_stores()?;
                     let record = ClusterRecord::clone(&record);
                     part = Some(FrozenPart {
                         frozen,
@@ -86,6 +90,27 @@ impl Freezing {
                 }
             }
         }
+    }
+
+    /// Freezes all stores at the same time, so that a hold has to last for only one flush.
+    fn freeze_stores(&self) -> Result<Vec<FrozenStore>, String> {
+        if let [only] = &self.freezers[..] {
+            return Ok(vec![only.freeze().map_err(|error| error.to_string())?]);
+        }
+        thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for freezer in &self.freezers {
+                let builder = thread::Builder::new().name("quoit-snapshot".into());
+                let spawned = builder.spawn_scoped(scope, move || freezer.freeze());
+                threads.push(spawned.map_err(|error| error.to_string())?);
+            }
+            let mut stores = Vec::new();
+            for (shard, thread) in threads.into_iter().enumerate() {
+                let frozen = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+                stores.push(frozen.map_err(|error| format!("shard {shard}: {error}"))?);
+            }
+            Ok(stores)
+        })
     }
 
     fn tell(&self, snapshot: &str, event: PartEvent) {

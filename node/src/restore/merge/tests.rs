@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use quoit_ring::layout::Layout;
 use quoit_ring::{
-    ClusterId, ConfigurationNumber, ConflictPolicy, Epoch, Member, Placement, RingKey, Table,
-    TableOptions, VnodeCount, WallTime, Zone,
+    ClusterId, ConfigurationNumber, ConflictPolicy, Epoch, Member, Placement, RingKey, ShardCount,
+    Table, TableOptions, VnodeCount, WallTime, Zone,
 };
 use quoit_storage::store::{
-    self, Change, FallbackWrite, Mutation, MutationOutcome, Opened, StoreOptions,
+    self, Change, FallbackWrite, Frozen, Mutation, MutationOutcome, Opened, StoreOptions,
 };
 use quoit_storage::twin::disk::TwinDisk;
 use quoit_storage::twin::engine::TwinTables;
@@ -78,13 +78,23 @@ impl Node {
         self.opened.writer.commit().unwrap();
     }
 
-    fn freeze(mut self) -> Source {
+    fn freeze(self) -> Source {
+        joined(vec![self])
+    }
+
+    fn freeze_store(mut self) -> Frozen {
         let from = self.opened.writer.begin_freeze().unwrap();
         let hold = || Ok(self.tables.copy());
         let (flushed, tables) = self.opened.maintainer.freeze(from, hold).unwrap().unwrap();
-        let frozen = Frozen::open(Arc::new(tables.open()), &flushed).unwrap();
-        Source { node: self.id, record: record(), frozen }
+        Frozen::open(Arc::new(tables.open()), &flushed).unwrap()
     }
+}
+
+/// The folder of a node with these shards.
+fn joined(shards: Vec<Node>) -> Source {
+    let node = shards[0].id;
+    let stores = shards.into_iter().map(Node::freeze_store).collect();
+    Source { node, record: record(), frozen: FrozenShards::new(stores, record().vnodes) }
 }
 
 fn stored(key: &str) -> StoredKey {
@@ -194,4 +204,65 @@ fn a_folder_from_before_n_was_raised_does_not_say_that_a_key_is_deleted() {
     assert!(merged(&sources, 999).0.is_empty(), "a replica with this floor has deleted the key");
     sources[1].record.tables[0].options.replication = 1;
     assert_eq!(merged(&sources, 999).0["kept"], ["value"]);
+}
+
+#[test]
+fn stale_copies_in_other_shards_bring_no_deleted_key_back() {
+    let names = |kind: &'static str| (0..20).map(move |number| format!("{kind} {number}"));
+    let mut shards = Vec::new();
+    for shard in ShardCount::new(4).unwrap().all() {
+        // Each shard has inherited the keys of all shards, and the writes for another node.
+        let mut node = Node::new(1);
+        let is_foreign = |key: &String| !shard.has_token(stored(key).token());
+        names("kept").for_each(|key| node.write(write(&key, 1, Some("old"), &[], 0)));
+        names("held").for_each(|key| node.take(2, write(&key, 9, Some("held"), &[], 0)));
+        // Of these keys, their own shard has no trace any more.
+        for key in names("deleted").filter(is_foreign) {
+            node.write(write(&key, 8, Some("stale"), &[], 0));
+            node.take(2, write(&key, 9, Some("stale"), &[], 0));
+        }
+        node.opened.writer.keep_only(shard).unwrap();
+        for key in names("kept").filter(|key| !is_foreign(key)) {
+            node.write(write(&key, 2, Some("new"), &[(1, 1)], 0));
+        }
+        shards.push(node);
+    }
+    // The other member has not been split yet.
+    let mut whole = Node::new(2);
+    names("kept").for_each(|key| whole.write(write(&key, 1, Some("old"), &[], 0)));
+    let sources = [joined(shards), whole.freeze()];
+    let kept = names("kept").map(|key| (key, vec!["new".to_owned()]));
+    let expected = kept.chain(names("held").map(|key| (key, vec!["held".to_owned()]))).collect();
+    assert_eq!(merged(&sources, 999), (expected, MergeCounts::default()));
+    let (record, expiries) = (record(), Expiries::default());
+    let live = |key: String| {
+        let key = Key { partition: key.into(), sort: Bytes::new() };
+        is_live(&sources, &record, &record.tables[0], &key, &expiries, HybridTime(99)).unwrap()
+    };
+    assert!(names("kept").all(live) && names("held").all(live) && !names("deleted").any(live));
+}
+
+#[test]
+fn only_the_floor_of_its_own_shard_says_that_a_key_is_deleted() {
+    let names = || (0..20).map(|number| format!("key {number}"));
+    let mut replica = Node::new(1);
+    names().for_each(|key| replica.write(write(&key, 1, Some("value"), &[], 0)));
+    let (count, mut shards) = (ShardCount::new(2).unwrap(), Vec::new());
+    for shard in count.all() {
+        let mut node = Node::new(2);
+        node.opened.writer.keep_only(shard).unwrap();
+        for vnode in shard.vnodes(record().vnodes).filter(|_| !shard.is_first()) {
+            node.opened.writer.raise_floor(vnode, HybridTime(5));
+        }
+        node.opened.writer.commit().unwrap();
+        shards.push(node);
+    }
+    let found = merged(&[replica.freeze(), joined(shards)], 999).0;
+    for key in names() {
+        assert_eq!(
+            found.contains_key(&key),
+            count.first().has_token(stored(&key).token()),
+            "{key}"
+        );
+    }
 }

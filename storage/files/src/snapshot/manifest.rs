@@ -1,20 +1,26 @@
 //! The manifest of a snapshot's folder: it lists the content, is written last, and has a checksum.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::str::FromStr;
 
-use quoit_ring::{ClusterRecord, Epoch, NodeId, RecordError};
+use quoit_ring::{ClusterRecord, Epoch, NodeId, RecordError, ShardCount};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::split_file_name;
+
 /// Name of the manifest's file.
 pub const MANIFEST_FILE: &str = "manifest.json";
 /// The newest format. Raise it if an older program cannot read the folder any more.
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
+/// The format of a folder with several shards.
+pub(super) const SHARDED_FORMAT: u32 = 4;
 /// Maximum length of a manifest: room for the record of a large cluster and 100,000 files.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 /// Maximum length of a snapshot's name, which is also the name of its folder.
@@ -78,6 +84,11 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotFile {
+    /// Whether this is a table file, of any shard.
+    pub fn is_table(&self) -> bool {
+        split_file_name(&self.name).1.starts_with("tables/")
+    }
+
     /// Whether the name stays inside the folder.
     fn is_inside(&self) -> bool {
         let plain = |part: &str| !part.is_empty() && part != "." && part != "..";
@@ -130,7 +141,10 @@ pub struct Manifest {
     pub node: String,
     /// The cluster's id.
     pub cluster: String,
-    /// The snapshot contains every record of the node's commit log up to this one.
+    /// The number of the node's shards. The record may already ask for more.
+    #[serde(default, skip_serializing_if = "is_one")]
+    pub shards: ShardCount,
+    /// The snapshot contains every record of the first shard's commit log up to this one.
     pub sequence: u64,
     /// The node's durability: with `group`, each write is synced before it is acknowledged.
     pub durability: String,
@@ -193,8 +207,8 @@ struct Format {
 }
 
 impl Manifest {
-    /// The format of new snapshots.
-    pub const FORMAT: u32 = FORMAT;
+    /// The format of new snapshots of one shard, which programs that know no shards can read too.
+    pub const FORMAT: u32 = 3;
 
     /// Whether the part needed a hold, and was made outside of it.
     pub fn lacks_hold(&self) -> bool {
@@ -206,9 +220,35 @@ impl Manifest {
         self.node.parse().ok()
     }
 
-    /// The total length of all files.
+    /// The total length of all files. A table file that several shards have counts once.
     pub fn bytes(&self) -> u64 {
-        self.files.iter().map(|file| file.bytes).sum()
+        let distinct = self.files_with_twins().filter(|(_, twin)| twin.is_none());
+        distinct.map(|(file, _)| file.bytes).sum()
+    }
+
+    /// Each file, with the same table file of an earlier shard if there is one. Shards inherit such files in a split. Later files
+    /// have equal numbers too, but other checksums.
+    pub(super) fn files_with_twins(
+        &self,
+    ) -> impl Iterator<Item = (&SnapshotFile, Option<&SnapshotFile>)> {
+        let mut seen = BTreeMap::new();
+        self.files.iter().map(move |file| {
+            let twin = seen.insert((split_file_name(&file.name).1, &file.checksum), file);
+            (file, twin.filter(|_| file.is_table()))
+        })
+    }
+
+    /// The files that have no link outside of the snapshot's folder. A file with several names there is returned once.
+    pub fn own_files(&self, folder: &Path) -> Vec<&SnapshotFile> {
+        let mut links = BTreeMap::<u64, u64>::new();
+        let is_last_link = |file: &&SnapshotFile| {
+            fs::metadata(folder.join(&file.name)).is_ok_and(|found| {
+                let seen = links.entry(found.ino()).or_default();
+                *seen += 1;
+                found.nlink() == 1 || found.nlink() == *seen
+            })
+        };
+        self.files.iter().filter(is_last_link).collect()
     }
 
     /// The options of the tables in a cluster record.
@@ -275,11 +315,18 @@ impl Manifest {
         let manifest: Self =
             serde_json::from_str(text).map_err(|error| damaged(error.to_string()))?;
         manifest.record.check().map_err(|RecordError(what)| damaged(what.to_owned()))?;
-        if !manifest.files.iter().all(SnapshotFile::is_inside) || manifest.node().is_none() {
+        if !manifest.files.iter().all(SnapshotFile::is_inside)
+            || manifest.node().is_none()
+            || u32::from(manifest.shards) > manifest.record.vnodes.get()
+        {
             return Err(damaged("it names what cannot be".to_owned()));
         }
         Ok(manifest)
     }
+}
+
+fn is_one(shards: &ShardCount) -> bool {
+    *shards == ShardCount::ONE
 }
 
 fn is_absent(error: &io::Error) -> bool {

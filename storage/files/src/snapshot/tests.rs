@@ -16,6 +16,8 @@ use super::*;
 use crate::disk::FileDisk;
 use crate::tables::{Tables, TablesOptions};
 
+mod shards;
+
 const KEYS: u64 = 50;
 
 struct Node {
@@ -27,8 +29,12 @@ fn open(directory: &Path) -> Node {
     let disk = Arc::new(FileDisk::open(directory).unwrap());
     let tables = Tables::open(&directory.join("tables"), TablesOptions::default()).unwrap().0;
     let tables = Arc::new(tables);
-    let options =
-        StoreOptions { memory_bytes_max: 64 << 10, segment_bytes: 64 << 10, ..Default::default() };
+    let options = StoreOptions {
+        vnodes: VnodeCount::new(4).unwrap(),
+        memory_bytes_max: 64 << 10,
+        segment_bytes: 64 << 10,
+        ..Default::default()
+    };
     let opened = store::open(disk, tables.clone(), options, None, 5).unwrap();
     Node { opened, tables }
 }
@@ -47,7 +53,11 @@ fn set(number: u64, time: u64) -> SiblingSet {
 
 /// Writes all keys.
 fn fill(node: &mut Node, time: u64) {
-    for number in 0..KEYS {
+    fill_shard(node, ShardId::WHOLE, time);
+}
+
+fn fill_shard(node: &mut Node, shard: ShardId, time: u64) {
+    for number in (0..KEYS).filter(|number| shard.has_token(key(*number).token())) {
         let change = Change::Merge { set: set(number, time), rebuild: false, authority: None };
         let (policy, values) = (ConflictPolicy::Latest, Vec::new());
         let mutation =
@@ -62,6 +72,10 @@ fn freeze(node: &mut Node) -> (Bytes, HeldTables) {
     let from = node.opened.writer.begin_freeze().unwrap();
     let hold = || Ok(node.tables.hold());
     node.opened.maintainer.freeze(from, hold).unwrap().expect("all that was closed is flushed")
+}
+
+fn store((flushed, tables): &(Bytes, HeldTables)) -> HeldStore<'_> {
+    HeldStore { tables, flushed }
 }
 
 fn name(text: &str) -> SnapshotName {
@@ -100,6 +114,7 @@ fn manifest(text: &str) -> Manifest {
         made_ms: 1,
         node: "n1".to_owned(),
         cluster: record.cluster.to_string(),
+        shards: ShardCount::ONE,
         sequence: 1,
         durability: "group".to_owned(),
         tables: Vec::new(),
@@ -155,7 +170,7 @@ fn a_snapshot_does_not_change_while_the_node_writes_and_compacts() {
                         break made;
                     }
                 };
-                snapshots.create(manifest(&format!("t{time}")), &made.1, &made.0).unwrap();
+                snapshots.create(manifest(&format!("t{time}")), &[store(&made)]).unwrap();
             }
         }
         stopping.store(true, Ordering::Relaxed);
@@ -247,11 +262,11 @@ fn a_crash_while_creating_or_deleting_leaves_a_whole_snapshot_or_none() {
     let root = directory.path().join("snapshots");
     let mut node = open(directory.path());
     fill(&mut node, 1);
-    let (flushed, held) = freeze(&mut node);
+    let frozen = freeze(&mut node);
     let folder = root.join("a");
     for steps in 0.. {
         let stopped = Snapshots { root: root.clone(), operations: StopsAfter::new(steps) };
-        let made = stopped.create(manifest("a"), &held, &flushed);
+        let made = stopped.create(manifest("a"), &[store(&frozen)]);
         let again = Snapshots::new(&root);
         again.clean().unwrap();
         let there = again.list().unwrap();
@@ -271,7 +286,7 @@ fn a_crash_while_creating_or_deleting_leaves_a_whole_snapshot_or_none() {
     for steps in 0.. {
         let whole = Snapshots::new(&root);
         if whole.list().unwrap().is_empty() {
-            whole.create(manifest("a"), &held, &flushed).unwrap();
+            whole.create(manifest("a"), &[store(&frozen)]).unwrap();
         }
         let stopped = Snapshots { root: root.clone(), operations: StopsAfter::new(steps) };
         let deleted = stopped.delete(&name("a"));
@@ -294,9 +309,9 @@ fn every_changed_cut_or_missing_file_is_reported_by_its_name() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = open(directory.path());
     fill(&mut node, 1);
-    let (flushed, held) = freeze(&mut node);
+    let frozen = freeze(&mut node);
     let snapshots = Snapshots::new(&directory.path().join("snapshots"));
-    snapshots.create(manifest("a"), &held, &flushed).unwrap();
+    snapshots.create(manifest("a"), &[store(&frozen)]).unwrap();
     // Damage a copy of the folder: its links are the node's own files.
     let folder = directory.path().join("carried");
     let snapshot = Snapshot::open(&snapshots.folder(&name("a"))).unwrap();

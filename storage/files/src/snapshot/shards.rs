@@ -1,0 +1,117 @@
+//! The shards of a snapshot: where their files lie, and how their stores are read as one.
+//!
+//! After a split, a shard's store still has a stale copy of the other shards' keys, and of the writes that these hold as
+//! fallbacks. Such a copy would bring deleted values back. So every question about a key goes only to the shard of its token.
+
+use bytes::Bytes;
+use quoit_ring::{Placement, ShardCount, ShardId, TableId, Token, VnodeCount, VnodeIndex};
+use quoit_storage::engine::EngineError;
+use quoit_storage::layout::StoredKey;
+use quoit_storage::store::{Frozen, FrozenRow, Known, Stream};
+use quoit_storage::version::Version;
+
+/// The name of a shard's folder, before its index.
+const FOLDER_PREFIX: &str = "shard-";
+
+/// The frozen stores of all shards of a node. The methods are those of [`Frozen`].
+#[derive(Clone)]
+pub struct FrozenShards {
+    stores: Vec<Frozen>,
+    shards: ShardCount,
+    vnodes: VnodeCount,
+}
+
+impl FrozenShards {
+    /// Joins the stores of all shards, which are given by shard index.
+    pub fn new(stores: Vec<Frozen>, vnodes: VnodeCount) -> Self {
+        Self { shards: count_of(&stores), stores, vnodes }
+    }
+
+    /// Whether the shard of a virtual node trusted its data there, in tables with this placement.
+    pub fn is_trusted(&self, vnode: VnodeIndex, placement: Placement) -> bool {
+        let shard = self.shards.shard_of_vnode(vnode, self.vnodes);
+        shard.is_some_and(|shard| self.stores[shard.index()].is_trusted(vnode, placement))
+    }
+
+    /// See [`Frozen::absent`].
+    pub fn absent(&self, token: Token, placement: Placement) -> Known {
+        self.store_of(token).absent(token, placement)
+    }
+
+    /// See [`Frozen::rows`]. A stream passes through the shards in the order of their tokens.
+    ///
+    /// # Errors
+    /// The tables cannot be read.
+    pub fn rows(
+        &self,
+        stream: Stream,
+        after: Option<&StoredKey>,
+        rows_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<FrozenRow>, EngineError> {
+        let first = after.map_or(0, |key| self.shards.shard_of(key.token()).index());
+        for (shard, store) in self.shards.all().zip(&self.stores).skip(first) {
+            let mut after = after.cloned().max(key_before(shard));
+            loop {
+                let mut rows = store.rows(stream, after.as_ref(), rows_max, bytes_max)?;
+                after = rows.last().map(|row| row.key.clone());
+                rows.retain(|row| shard.has_token(row.key.token()));
+                if !rows.is_empty() {
+                    return Ok(rows);
+                }
+                if after.as_ref().is_none_or(|last| last.token() >= shard.first_token()) {
+                    break;
+                }
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// See [`Frozen::row`].
+    ///
+    /// # Errors
+    /// The tables cannot be read.
+    pub fn row(&self, stream: Stream, key: &StoredKey) -> Result<Option<FrozenRow>, EngineError> {
+        self.store_of(key.token()).row(stream, key)
+    }
+
+    /// See [`Frozen::value`].
+    ///
+    /// # Errors
+    /// The tables cannot be read.
+    pub fn value(&self, key: &StoredKey, version: &Version) -> Result<Option<Bytes>, EngineError> {
+        self.store_of(key.token()).value(key, version)
+    }
+
+    fn store_of(&self, token: Token) -> &Frozen {
+        &self.stores[self.shards.shard_of(token).index()]
+    }
+}
+
+/// A key with the last token before a shard; `None` for the first shard.
+fn key_before(shard: ShardId) -> Option<StoredKey> {
+    let token = Token(shard.first_token().0.checked_sub(1)?);
+    Some(StoredKey::new(token, TableId(0), b"", b"").expect("an empty key is short enough"))
+}
+
+/// The number of shards of a node with these stores.
+pub(super) fn count_of<T>(stores: &[T]) -> ShardCount {
+    let shards = ShardCount::at_most(stores.len());
+    assert_eq!(shards.get(), stores.len(), "each shard has one store");
+    shards
+}
+
+/// What the names of a shard's files begin with, such as `shard-3/`. Empty for the only shard of a node.
+pub(super) fn folder_of(shard: ShardId) -> String {
+    if shard.is_whole() { String::new() } else { format!("{FOLDER_PREFIX}{shard}/") }
+}
+
+/// Splits the name of a snapshot's file into the folder of its shard, such as `shard-3/`, and the rest. The folder is empty if the
+/// file is in none.
+pub fn split_file_name(name: &str) -> (&str, &str) {
+    let in_shard = name.strip_prefix(FOLDER_PREFIX).and_then(|rest| rest.split_once('/'));
+    match in_shard.filter(|(index, _)| index.parse::<u8>().is_ok()) {
+        Some((_, rest)) => name.split_at(name.len() - rest.len()),
+        None => ("", name),
+    }
+}
