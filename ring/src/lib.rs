@@ -1,7 +1,8 @@
 //! Placement, and the types that all packages of Quoit share. This package does no I/O, reads no clock and draws no
 //! random numbers.
 //!
-//! - [`Token`], [`VnodeIndex`]: the position of a partition key on the ring.
+//! - [`Token`], [`VnodeIndex`]: the position of a partition key on the ring. [`ShardId`]: the part of the ring that one
+//!   core of a node works on.
 //! - [`NodeId`], [`Member`], [`Zone`]: the nodes of a cluster, and their datacenters and racks. [`Address`] and
 //!   [`Names`]: their host names and names.
 //! - [`ClusterRecord`]: one version of members, owners and tables. [`assignment`] computes owners, and [`layout`]
@@ -31,6 +32,7 @@ mod quorum;
 mod record;
 mod registers;
 mod replicas;
+mod shards;
 mod size_text;
 mod spelling;
 mod table;
@@ -60,6 +62,7 @@ pub use record::{
     voter_count,
 };
 pub use replicas::Replicas;
+pub use shards::{SEATS_WANTED, ShardCount, ShardCountError, ShardId, Shards};
 pub use size_text::bytes_text;
 pub use spelling::{Misspelling, check_spelling};
 pub use table::{

@@ -13,7 +13,7 @@ mod encoding;
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::access::Access;
 use crate::backup::Schedule;
@@ -78,7 +78,7 @@ pub struct ClusterRecord {
 }
 
 /// The parts of the cluster record that version 7 of the protocols has added.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 pub struct Extension {
     /// Roles, access tokens and revocations.
     pub access: Access,
@@ -89,8 +89,11 @@ pub struct Extension {
     #[serde(default)]
     pub names: crate::Names,
     /// What stops the decisions of transactions.
-    #[serde(default, skip_serializing_if = "Holds::is_empty")]
+    #[serde(default)]
     pub holds: Holds,
+    /// The number of shards, and the incarnations of single ones.
+    #[serde(default)]
+    pub shards: crate::Shards,
 }
 
 /// One entry of a preference list.
@@ -177,6 +180,7 @@ impl ClusterRecord {
         }
         self.check_tracking()?;
         self.check_holds()?;
+        self.check_shards()?;
         if self.voters.is_empty()
             || self.voters.len() > VOTERS_MAX
             || !self.voters.is_sorted_by(|a, b| a < b)
@@ -278,7 +282,8 @@ impl ClusterRecord {
         }
     }
 
-    /// The incarnation that a member has taken since it lost its data; 0 if it never lost any.
+    /// The incarnation that a member has taken since it lost its data; 0 if it never lost any. In a member with several shards,
+    /// this holds for the first one: see [`Self::incarnation_of`].
     pub fn incarnation(&self, node: NodeId) -> u64 {
         let at = self.incarnations.binary_search_by_key(&node, |(other, _)| *other);
         at.map_or(0, |at| self.incarnations[at].1)

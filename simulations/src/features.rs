@@ -135,6 +135,10 @@ features! {
     Indexes = 4,
 /// Clients make transactions over the keys of all `register` tables.
 Transactions = 20,
+    /// The nodes have two or four shards from the beginning.
+    Shards = 15,
+    /// The shards are split during the load.
+    Splits = 12,
 }
 
 impl Feature {
@@ -194,6 +198,8 @@ impl Feature {
             Self::LargeValues => action(
                 |it| matches!(it, Action::PutLarge(bytes) | Action::ReplaceLarge(bytes) if bytes >= OUT_OF_LINE_BYTES),
             ),
+            Self::Shards => schedule.extras.shards.is_some_and(|it| it.first.get() > 1),
+            Self::Splits => schedule.extras.shards.is_some_and(|it| it.split.is_some()),
             Self::Revocations => !schedule.extras.revocations_ms.is_empty(),
             Self::Items => schedule.extras.items.is_some(),
             Self::Transactions => schedule.extras.transactions.is_some(),

@@ -8,6 +8,7 @@
 pub(crate) mod acknowledged;
 pub(crate) mod actors;
 pub(crate) mod bounds;
+pub(crate) mod by_shard;
 pub(crate) mod conditions;
 pub(crate) mod contexts;
 pub(crate) mod convergence;
@@ -145,6 +146,7 @@ pub(crate) struct Checks {
     pub(crate) calls: Verdict,
     pub(crate) endings: Verdict,
     pub(crate) snapshots: Verdict,
+    pub(crate) shards: Verdict,
 }
 
 impl Checks {
@@ -193,11 +195,12 @@ impl Checks {
             calls: Verdict::default(),
             endings: Verdict::default(),
             snapshots: Verdict::default(),
+            shards: Verdict::default(),
         }
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 44] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 45] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -247,6 +250,7 @@ impl Checks {
             (43, "a decision stays until its intents are released", &self.tries.decisions),
             (44, "after the faults, no intent and no unfinished decision is left", &self.endings),
             (45, "a restored snapshot has each transaction wholly or not at all", &self.snapshots),
+            (46, "each shard works on its own keys, and keeps no others", &self.shards),
         ]
     }
 

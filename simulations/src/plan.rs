@@ -24,7 +24,7 @@ mod tracking;
 mod transactions;
 mod wide;
 
-use quoit_ring::{ConflictPolicy, TableAlteration};
+use quoit_ring::{ConflictPolicy, ShardCount, TableAlteration};
 use serde::{Deserialize, Serialize};
 
 pub use faults::{Fault, PlannedFault};
@@ -120,6 +120,18 @@ pub struct Extras {
     /// Transactions, and single operations on their keys.
     #[serde(default)]
     pub transactions: Option<Transactions>,
+    /// Several shards in each node.
+    #[serde(default)]
+    pub shards: Option<Shards>,
+}
+
+/// The numbers of shards in a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shards {
+    /// The number before the load.
+    pub first: ShardCount,
+    /// When the operator asks for a greater number, in milliseconds after the start of the load.
+    pub split: Option<(u64, ShardCount)>,
 }
 
 /// Default of [`Schedule::bucket_ends_ms`]: early enough for floors to rise during a run of half a

@@ -18,6 +18,7 @@
 //! - `tracking`: feeds and indexes, their watchers and queries;
 //! - `transactions`: calls, their steps, and the states of intents and decisions;
 //! - `access`, `bursts`: changes of the access rules, and requests that only keep nodes busy;
+//! - `shards`: splits, and whether each shard keeps only its own keys;
 //! - `faults`, `removal`: planned faults, and the removal of the damage that they leave;
 //! - `members`, `operator`, `moments`, `moves`: machines that join and leave, the commands for that,
 //!   faults at certain moments of it, and the checks at the end;
@@ -60,6 +61,7 @@ mod replacements;
 mod requests;
 mod rescaling;
 mod responses;
+mod shards;
 mod storage;
 mod tables;
 mod tracking;

@@ -64,8 +64,11 @@ pub fn lane_partition(table: TableId, lane: Lane) -> Bytes {
 /// Name of the entry in [`NodeStatus::counters`](crate::status::NodeStatus::counters) with a tracked table's **lag** at this
 /// node: the age of the oldest event on its due list, in milliseconds.
 pub fn lag_entry(table: TableId) -> String {
-    format!("table_{}_lag_ms", table.0)
+    format!("table_{}{LAG_ENTRY_END}", table.0)
 }
+
+/// How each [`lag_entry`] ends.
+pub const LAG_ENTRY_END: &str = "_lag_ms";
 
 /// The words in each of [`NodeStatus::problems`](crate::status::NodeStatus::problems) that says why a sweep of this table
 /// cannot go on.
@@ -75,5 +78,8 @@ pub fn sweep_waits(table: &str) -> String {
 
 /// Name of the entry with the progress of a table's sweep, in thousandths. Only the node that runs the sweep has it.
 pub fn sweep_entry(table: TableId) -> String {
-    format!("table_{}_sweep_permille", table.0)
+    format!("table_{}{SWEEP_ENTRY_END}", table.0)
 }
+
+/// How each [`sweep_entry`] ends.
+pub const SWEEP_ENTRY_END: &str = "_sweep_permille";

@@ -2,7 +2,7 @@
 //! sends it to a node.
 
 use quoit_ring::layout::{Plan, Staged, planned_owners};
-use quoit_ring::{Applicant, ClusterRecord, NodeId, Replicas, TableId};
+use quoit_ring::{Applicant, ClusterRecord, NodeId, Replicas, ShardCount, TableId};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
@@ -14,6 +14,8 @@ pub const MEMBERS_SINCE: u16 = 6;
 pub const NAMES_SINCE: u16 = 7;
 /// The oldest client protocol with changes of a table's N, in requests and in the layout of a record.
 pub const RESCALINGS_SINCE: u16 = 7;
+/// The oldest client protocol with shards.
+pub const SHARDS_SINCE: u16 = 7;
 /// The request number of a [`RecordAnswer`](crate::RecordAnswer) that a node sends without a request. When members have
 /// joined or left, each node sends the record to all its clients in this way. Otherwise, after enough changes, an idle
 /// client might know no member any more. Older clients ignore such an answer.
@@ -56,6 +58,7 @@ impl Describe for ChangeMembers {
             version_min: match self.change {
                 MembersChange::StageReplicas(..) | MembersChange::Rescale(_) => RESCALINGS_SINCE,
                 MembersChange::Claim(_) | MembersChange::ApplyInstead(_) => NAMES_SINCE,
+                MembersChange::Shards(_) => SHARDS_SINCE,
                 _ => MEMBERS_SINCE,
             },
             target: Target::Node,
@@ -72,6 +75,7 @@ impl Describe for ChangeMembers {
                 MembersChange::Recover(_) => "recover_cluster",
                 MembersChange::StageReplicas(..) => "stage_replicas",
                 MembersChange::Rescale(_) => "apply_replicas",
+                MembersChange::Shards(_) => "split_shards",
             }),
         }
     }
@@ -90,6 +94,7 @@ impl Describe for ChangeMembers {
                 Some(staged.iter().map(|it| it.node().to_string()).collect::<Vec<_>>().join(" "))
             }
             MembersChange::Cancel => None,
+            MembersChange::Shards(count) => Some(format!("{count} shards")),
             MembersChange::Apply(plan) | MembersChange::ApplyInstead(plan) => {
                 Some(format!("{} moves", plan.moves.len()))
             }
@@ -129,6 +134,8 @@ pub enum MembersChange {
     StageReplicas(TableId, Replicas),
     /// Start these staged changes of N.
     Rescale(Vec<(TableId, Replicas)>),
+    /// Have each member split its data into this number of shards.
+    Shards(ShardCount),
 }
 
 impl MembersChange {

@@ -23,6 +23,14 @@ pub const ROLES_FINGERPRINT: &str = "roles_fingerprint";
 /// Name of the entry with a fingerprint of the certificates that the node's files revoke.
 pub const REVOKED_FINGERPRINT: &str = "revoked_fingerprint";
 
+/// Name of the entry with the number of shards that the node runs. Absent if it has one.
+pub const SHARDS: &str = "shards";
+
+/// Name of the entry with the number of requests that one of several shards has answered.
+pub fn shard_counter(index: usize) -> String {
+    format!("shard_{index}_requests")
+}
+
 /// Name of the counter of a table's reads or writes. A node that knows these counters includes them in an answer
 /// with [`Activity`].
 pub fn table_counter(table: TableId, is_write: bool) -> String {
@@ -64,7 +72,7 @@ pub struct NodeStatus {
     pub state: String,
     /// Problems, as text for people; empty if there are none.
     pub problems: Vec<String>,
-    /// Epoch of the cluster record that the node uses.
+    /// Epoch of the cluster record that the node uses. If its shards differ, this is the earliest one.
     pub epoch: Epoch,
     /// Number of times that the node was started.
     pub boot_count: u64,
@@ -215,6 +223,11 @@ impl NodeStatus {
     /// The free space of the node's disk, in bytes; `None` if the node does not report it.
     pub fn disk_free_bytes(&self) -> Option<u64> {
         self.counter(DISK_FREE_BYTES)
+    }
+
+    /// The number of shards that the node runs.
+    pub fn shards(&self) -> u64 {
+        self.counter(SHARDS).unwrap_or(1)
     }
 
     /// An entry of [`Self::counters`]; `None` if the node does not report it.

@@ -78,7 +78,7 @@ fn admit(head: &Head, turn: &mut Turn<'_>) -> Result<Admitted, Failure> {
     let deadline_ms = head.deadline_ms.clamp(DEADLINE_MS_MIN, config.deadline_ms_max);
     let deadline = turn.instant().plus_ms(u64::from(deadline_ms));
     let record = turn.cluster.record()?;
-    if head.vnode.0 >= record.vnodes.get() || !serves_configuration(record, head, turn.cluster) {
+    if !turn.cluster.has(head.vnode) || !serves_configuration(record, head, turn.cluster) {
         return Err(not_done(
             FailureCode::WrongConfiguration,
             "the owners of the key have changed: ask for the cluster record",
@@ -400,6 +400,8 @@ pub(crate) fn admit_span(
             "the run of virtual nodes is empty or too long",
         ));
     }
+    // The client asks again for the rest.
+    let end = end.min(turn.cluster.shard().range(turn.cluster.vnode_count()).end);
     let first = Export { limit: rows(export.limit), ..export };
     Ok(SpanParts { id, origin, deadline, first, index, end })
 }
@@ -445,6 +447,7 @@ pub(crate) fn welcome(hello: &Hello, turn: &Turn<'_>) -> ClientResponse {
         record: turn.cluster.consensus.current_shared().cloned(),
         time: turn.time(),
         limits: turn.cluster.limits(),
+        shard_ports: Vec::new(),
     })
     .into()
 }

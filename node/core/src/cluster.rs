@@ -12,7 +12,7 @@ pub(crate) mod wall_clocks;
 
 use bytes::Bytes;
 use quoit_protocol::{Failure, FailureCode, Limits};
-use quoit_ring::{ClusterRecord, HybridTime, NodeId, VnodeIndex, WallTime};
+use quoit_ring::{ClusterRecord, HybridTime, NodeId, ShardId, VnodeCount, VnodeIndex, WallTime};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::VersionVector;
 
@@ -91,6 +91,30 @@ impl Cluster {
     /// The id of this node.
     pub(crate) fn own(&self) -> NodeId {
         self.config.node
+    }
+
+    pub(crate) fn shard(&self) -> ShardId {
+        self.config.shard
+    }
+
+    /// This node and this shard, which together are one replica.
+    pub(crate) fn replica(&self) -> (NodeId, ShardId) {
+        (self.own(), self.shard())
+    }
+
+    /// The number of virtual nodes in the whole ring.
+    pub(crate) fn vnode_count(&self) -> VnodeCount {
+        self.consensus.current().map_or(self.config.genesis.vnodes, |record| record.vnodes)
+    }
+
+    /// The virtual nodes of this shard, ascending. The node need not have a seat in them.
+    pub(crate) fn vnodes(&self) -> impl Iterator<Item = VnodeIndex> + use<> {
+        self.shard().vnodes(self.vnode_count())
+    }
+
+    /// Whether a virtual node belongs to this shard.
+    pub(crate) fn has(&self, vnode: VnodeIndex) -> bool {
+        self.shard().has(vnode, self.vnode_count())
     }
 
     pub(crate) fn limits(&self) -> Limits {

@@ -2,7 +2,7 @@
 
 use quoit_protocol::Limits;
 use quoit_protocol::condition::{TRACE_MS_BITS, TRACE_MS_MIN};
-use quoit_ring::{Names, NodeId};
+use quoit_ring::{Names, NodeId, ShardCount, ShardId};
 use quoit_storage::version::BUCKET_MS_BITS;
 
 use crate::messages::handshake::Genesis;
@@ -12,12 +12,19 @@ use crate::messages::parts::SET_BYTES_MAX;
 /// needs them for [`TRACE_MS_MIN`], so this must be the greater of the two.
 const SETTLE_BEHIND_MS: u64 = 70_000;
 const _: () = assert!(TRACE_MS_BITS == BUCKET_MS_BITS && TRACE_MS_MIN < SETTLE_BEHIND_MS);
+/// Tells the seeds of a node's shards apart. It is unrelated to the step of [`crate::random::Random`], so their sequences do not
+/// follow each other.
+const SHARD_SEED_STEP: u64 = 0xd1b5_4a32_d192_ed03;
 
 /// Settings of a core. They are fixed at the start, except the limits ([`crate::NodeCore::set_limits`]).
 #[derive(Debug, Clone)]
 pub struct CoreConfig {
     /// Id of this node.
     pub node: NodeId,
+    /// The shard that this core works for. Set it with [`CoreConfig::for_shard`].
+    pub shard: ShardId,
+    /// The number of shards that a new cluster gets if this node proposes its first record.
+    pub first_shards: ShardCount,
     /// The settings from which the first cluster record is made.
     pub genesis: Genesis,
     /// The names and host names that the configuration has for the members of `genesis`.
@@ -102,6 +109,8 @@ impl CoreConfig {
     pub fn new(node: NodeId, genesis: Genesis, seed: u64) -> Self {
         Self {
             node,
+            shard: ShardId::WHOLE,
+            first_shards: ShardCount::ONE,
             genesis,
             names: Names::default(),
             boot_count: 1,
@@ -135,5 +144,34 @@ impl CoreConfig {
             datacenter_interval_ms: 600_000,
             datacenter_bytes_per_second: 8 << 20,
         }
+    }
+
+    /// Turns the settings of a whole node into those of one of its shards. The shards divide its limits and rates.
+    #[must_use]
+    pub fn for_shard(mut self, shard: ShardId) -> Self {
+        let count = shard.count().get();
+        self.shard = shard;
+        // No actor may be used by two shards: a transaction draws its dot in any of them.
+        self.seed ^= (shard.index() as u64).wrapping_mul(SHARD_SEED_STEP);
+        for limit in [
+            &mut self.operations_max,
+            &mut self.unacknowledged_writes_max,
+            &mut self.storage_requests_max,
+            &mut self.write_ids_max,
+        ] {
+            *limit = limit.div_ceil(count);
+        }
+        for limit in [
+            &mut self.repair_bytes_per_second,
+            &mut self.repair_busy_bytes_per_second,
+            &mut self.copy_bytes_per_second,
+            &mut self.copy_busy_bytes_per_second,
+            &mut self.datacenter_bytes_per_second,
+            &mut self.hint_bytes_max,
+        ] {
+            // The greatest number stands for no limit.
+            *limit = if *limit == u64::MAX { u64::MAX } else { limit.div_ceil(count as u64) };
+        }
+        self
     }
 }

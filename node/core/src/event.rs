@@ -6,11 +6,12 @@ use quoit_protocol::access::FileQuestion;
 use quoit_protocol::backup::{BackupAnswer, BackupQuestion};
 use quoit_protocol::snapshot::SnapshotAction;
 use quoit_protocol::{ClientRequest, ClientResponse, SharedRecord};
-use quoit_ring::{Epoch, NodeId};
+use quoit_ring::{Epoch, NodeId, ShardCount, ShardId};
 
+use crate::member::letters::Letter;
 use crate::messages::peer::PeerMessage;
 use crate::observer::trace::FinishedTrace;
-pub use crate::storage::tag::{ConnectionId, CoreTask, Fence, StatusDetail, Tag};
+pub use crate::storage::tag::{Asker, ConnectionId, CoreTask, Fence, StatusDetail, Tag};
 pub use crate::storage::{HintChanges, ReadClass, StorageAnswer, StorageRequest, TreeLevel};
 use crate::time::Instant;
 use quoit_protocol::rights::Rights;
@@ -66,6 +67,8 @@ pub enum Event {
         /// The member.
         node: NodeId,
     },
+    /// Another shard of this member has sent a letter.
+    Letter(Box<Letter>),
     /// The storage worker has answered.
     Storage {
         /// The tag of the request.
@@ -96,7 +99,7 @@ pub enum Effect {
         /// The message.
         message: PeerMessage,
     },
-    /// Send an answer to a client. Drop it if the connection is closed.
+    /// Send an answer to a client. Drop it if the connection is closed. It may be a connection to another shard.
     ToClient {
         /// The client's connection.
         connection: ConnectionId,
@@ -105,6 +108,16 @@ pub enum Effect {
         /// The answer.
         message: ClientResponse,
     },
+    /// Give a letter to another shard of this member. Letters from one shard to another stay in order, and none is lost.
+    ToShard {
+        /// The receiver.
+        to: ShardId,
+        /// The letter.
+        letter: Box<Letter>,
+    },
+    /// Stop all shards, and start this greater number of them, each with a copy of the store and the documents that had its keys.
+    /// It counts as a start of the node. The effect is repeated until then.
+    Split(ShardCount),
     /// Pass a request to the storage worker.
     ToStorage {
         /// Must be returned with the answer.

@@ -89,6 +89,7 @@
 //! - `turn` has what every step gets: the time, the cluster (read-only), the observer, and an outbox.
 //! - `repair` makes replicas equal again: hinted handoff, anti-entropy, settled time, refilling, scrub.
 //! - `membership` moves virtual nodes from one member to another.
+//! - `member` has what the shards of one member send each other, and what they decide together.
 //! - `messages` has the formats: [`peer`] messages, the [`handshake`], and the [`context`] that clients carry.
 //!
 //! **Absent by design:** clocks, threads, files, sockets, `async`, random numbers except those drawn from
@@ -102,6 +103,7 @@ pub mod coordinator;
 pub mod event;
 pub mod feed;
 mod index;
+mod member;
 mod membership;
 mod messages;
 mod node;
@@ -121,6 +123,7 @@ pub use coordinator::{operation, quorum};
 pub use event::{
     ConnectionId, Effect, Effects, Event, HintChanges, StorageAnswer, StorageRequest, Tag,
 };
+pub use member::letters::Letter;
 pub use messages::{context, decoding, flags, handshake, peer, tasks, transactions};
 pub use node::{NodeCore, Recovered};
 pub use observer::counters::{Counters, HintCounters};

@@ -156,11 +156,11 @@ impl Membership {
     pub(crate) fn follow_labels(
         &mut self,
         record: &ClusterRecord,
-        own: NodeId,
+        cluster: &Cluster,
         recovery: &Recovery,
         now: Instant,
     ) -> bool {
-        let has_changed = self.relabelling.follow(record, own, recovery, now);
+        let has_changed = self.relabelling.follow(record, cluster, recovery, now);
         if has_changed {
             // Leftovers are known by their placements, so they are searched again.
             self.leftovers.on_loss();

@@ -3,7 +3,7 @@
 //! This file has the constructor and [`NodeCore::handle`]. The handlers are in files of their own, by the source of the
 //! event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data, `membership` those
 //! of changes of members, `configurations` what these mean for operations, `registers` the requests for `register`
-//! tables, `transactions` those for several keys, `holds` what stops these for a snapshot, `indexes` queries, `jobs` and `sweeps` the background work of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
+//! tables, `siblings` what passes between shards, `transactions` those for several keys, `holds` what stops these for a snapshot, `indexes` queries, `jobs` and `sweeps` the background work of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
 //! and `status` what the core tells about itself.
 
 mod access;
@@ -21,6 +21,7 @@ mod names;
 mod peers;
 mod queries;
 mod registers;
+mod siblings;
 mod spans;
 mod status;
 mod storage;
@@ -33,7 +34,7 @@ mod watches;
 use std::collections::BTreeMap;
 
 use quoit_protocol::status::ExchangeStatus;
-use quoit_protocol::{AskRepair, FailureCode, Limits};
+use quoit_protocol::{AskRepair, Limits};
 use quoit_ring::{HybridTime, NodeId, Placement, Table, VnodeIndex};
 use quoit_storage::store::{CountedHints, Distrust};
 
@@ -42,8 +43,10 @@ use crate::cluster::continuity::{Continuity, ContinuityState};
 use crate::cluster::record::{RecordConsensus, RecordState};
 use crate::cluster::wall_clocks::WallClocks;
 use crate::config::CoreConfig;
-use crate::coordinator::operation::{OperationId, Origin, Progress, not_done};
+use crate::coordinator::operation::{OperationId, Progress};
 use crate::event::{Effects, Event, Tag};
+use crate::member::Siblings;
+use crate::member::letters::Content;
 use crate::observer::Observer;
 use crate::observer::trace::Spent;
 use crate::random::Random;
@@ -80,7 +83,8 @@ pub struct Recovered {
     pub hints: CountedHints,
 }
 
-/// The core of a node: a state machine that does no I/O.
+/// The core of a node: a state machine that does no I/O. A node with several shards has one core for each
+/// ([`CoreConfig::for_shard`]), with a store and connections of its own.
 ///
 /// The caller (the *driver*) owns the clocks, the network, the storage worker and the gossip. The front page of this
 /// crate has a complete driver loop.
@@ -118,6 +122,7 @@ pub struct Recovered {
 ///   [`StorageRequest::too_late`]. The core counts open requests, and panics if there are more answers than requests.
 /// - **Messages may get lost.** The driver drops a message if there is no connection. The core has a deadline for
 ///   every answer that it waits for.
+/// - **Shards.** Only the first shard gets the events of gossip and of snapshots. All shards have the same monotonic clock.
 /// - **Connections.** Both nodes have accepted the handshake ([`crate::messages::handshake::judge`]) before the first message
 ///   from a peer is passed on. The handshake sends [`NodeCore::hello`], which changes with each
 ///   [`Effect::FollowRecord`].
@@ -132,6 +137,7 @@ pub struct NodeCore {
     cluster: Cluster,
     observer: Observer,
     shard: Shard,
+    siblings: Siblings,
 }
 
 /// The [`Turn`] of a core. A method would borrow the whole core. This macro borrows single fields, so
@@ -163,7 +169,8 @@ impl NodeCore {
             Random::new(random.draw()),
             now.instant,
         )
-        .with_names(config.names.clone());
+        .with_names(config.names.clone())
+        .with_shard(config.shard);
         let mut continuity = Continuity::new(
             config.node,
             config.incarnation,
@@ -172,14 +179,15 @@ impl NodeCore {
             recovered.sequence,
             now.instant,
         );
-        let named = consensus.current().map_or(0, |record| record.incarnation(config.node));
-        continuity.on_named(named);
+        continuity.on_named(consensus.named_incarnation());
         let has_started_late = recovered.lease > HybridTime::ZERO
             && HybridTime::at(now.wall) > recovered.lease.plus_ms(config.clock_offset_ms_max);
         let clocks = WallClocks::new(now.wall_ahead_ms(), has_started_late);
+        let vnodes = consensus.current().map_or(config.genesis.vnodes, |record| record.vnodes);
         let mut core = Self {
             observer: Observer::new(config.node),
-            shard: Shard::new(&config, recovered, random, now.instant),
+            siblings: Siblings::new(config.shard),
+            shard: Shard::new(&config, (recovered, vnodes), random, now.instant),
             cluster: Cluster::new(config, consensus, continuity, clocks, now.instant),
         };
         // The process may have ended between the decision to drop a table and the deletion of the table's data.
@@ -201,23 +209,11 @@ impl NodeCore {
         }
         match event {
             Event::Client { connection, request, message, rights } => {
-                let origin = Origin::Client { connection, request };
-                match rights.forbid(&message, self.record()) {
-                    None => self.on_client(
-                        (connection, request),
-                        rights.idempotency_scope(),
-                        message,
-                        now,
-                        effects,
-                    ),
-                    Some(reason) => {
-                        let failure = not_done(FailureCode::Forbidden, reason);
-                        turn!(self, now, effects).refuse(origin, failure);
-                    }
-                }
+                self.on_request((connection, request), message, rights, now, effects);
             }
             Event::ClientClosed { connection } => {
                 self.shard.watches.on_client_closed(connection, &mut turn!(self, now, effects));
+                self.tell_siblings(&Content::ClientClosed(connection), now, effects);
             }
             Event::Peer { from, request, message } => {
                 self.on_peer(from, request, message, now, effects);
@@ -229,11 +225,9 @@ impl NodeCore {
                 self.send_ping(node, now, effects);
             }
             Event::PeerDisconnected { node } => self.on_peer_lost(node, now, effects),
-            Event::SeemsAlive { node } => {
-                self.cluster.liveness.on_belief(node, true);
-                self.shard.handoff.on_alive(node, now.instant);
-            }
-            Event::SeemsDead { node } => self.cluster.liveness.on_belief(node, false),
+            Event::SeemsAlive { node } => self.on_gossip(node, true, now, effects),
+            Event::SeemsDead { node } => self.on_gossip(node, false, now, effects),
+            Event::Letter(letter) => self.on_letter(*letter, now, effects),
             Event::Storage { tag, answer } => self.on_storage(tag, answer, now, effects),
             Event::Part { snapshot, event } => self.on_part(snapshot, event, now, effects),
             Event::Tick => {
@@ -310,7 +304,7 @@ impl NodeCore {
         wakes.chain(repair).flatten().min()
     }
 
-    /// Replaces the limits for requests of clients, from the next request on. Connected clients still know the former
+    /// Replaces the whole node's limits for requests of clients, from the next request on. Connected clients still know the former
     /// limits, but are held to the new ones.
     pub fn set_limits(
         &mut self,
@@ -319,7 +313,7 @@ impl NodeCore {
         operations_per_client_max: usize,
     ) {
         self.cluster.config.limits = limits;
-        self.cluster.config.operations_max = operations_max;
+        self.cluster.config.operations_max = operations_max.div_ceil(self.shard().count().get());
         self.cluster.config.operations_per_client_max = operations_per_client_max;
     }
 

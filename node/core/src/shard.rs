@@ -33,7 +33,7 @@ pub(crate) mod two_step_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{HybridClock, HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_ring::{HybridClock, HybridTime, NodeId, Placement, VnodeCount, VnodeIndex};
 
 use self::dots::Dots;
 use self::hedge_delay::HedgeDelays;
@@ -133,13 +133,16 @@ impl Shard {
     /// A shard that continues from what the disk holds. `random` is the random sequence of requests.
     pub(crate) fn new(
         config: &CoreConfig,
-        recovered: Recovered,
+        (recovered, vnodes): (Recovered, VnodeCount),
         mut random: Random,
         now: Instant,
     ) -> Self {
         let mut repair = Random::new(config.seed ^ REPAIR_SEED);
         let mut recovery = Recovery::default();
-        recovery.begin(recovered.distrusted.into_iter());
+        let shard = config.shard;
+        recovery.begin(recovered.distrusted.into_iter().filter(|it| shard.has(it.0, vnodes)));
+        // After a split, the store has a copy of the data of other shards.
+        let to_delete: BTreeSet<VnodeIndex> = shard.foreign_vnodes(vnodes).collect();
         if recovered.lost_power {
             recovery.on_power_failure(now);
         }
@@ -162,7 +165,8 @@ impl Shard {
             hedge_delays: HedgeDelays::new(config),
             floors: RaisedFloors::default(),
             pacing: Pacing::new(config),
-            leftover_vnodes: LeftoverVnodes::default(),
+            cleanup: Cleanup::of(to_delete.clone(), now),
+            leftover_vnodes: LeftoverVnodes { to_delete, ..LeftoverVnodes::default() },
             known_writes: KnownWrites::new(config.write_ids_max),
             key_queues: KeyQueues::default(),
             transactions: Transactions::default(),
@@ -173,7 +177,6 @@ impl Shard {
             storage_problem: None,
             recovery,
             scrub: Scrub::new(recovered.scrub, now),
-            cleanup: Cleanup::default(),
             membership: Membership::default(),
             sweeps: Sweeps::default(),
             sweep_questions: SweepQuestions::default(),

@@ -19,7 +19,7 @@ pub(crate) mod silences;
 pub(crate) mod storage_queue;
 
 use quoit_protocol::{ClientResponse, Failure, FailureCode, Got, StageKind, Traced};
-use quoit_ring::{HybridTime, NodeId};
+use quoit_ring::{HybridTime, NodeId, ShardId};
 use quoit_storage::version::SiblingSet;
 
 use self::disk_watch::DISK_HANGS;
@@ -27,9 +27,10 @@ use self::outbox::Outbox;
 use self::own_requests::{OwnAnswer, OwnMessage};
 use crate::cluster::Cluster;
 use crate::coordinator::expiry;
-use crate::coordinator::operation::{Origin, not_done};
+use crate::coordinator::operation::{Job, Origin, not_done};
 use crate::event::{Effect, StorageRequest, Tag};
 use crate::feed::states::event::KeyState;
+use crate::member::letters::{Content, Letter};
 use crate::messages::peer::{ChangeForwarded, EditForwarded, Forwarded, Refusal, TaskDone};
 use crate::observer::Observer;
 use crate::repair::hints::Hints;
@@ -211,22 +212,31 @@ impl Turn<'_> {
             Origin::Scan { request } => {
                 self.outbox.pending.scan_answers.push_back((request, response))
             }
-            Origin::Own { job, request } => {
-                self.outbox.tell_own(OwnMessage::Answer(
-                    job,
-                    request,
-                    OwnAnswer::Response(response),
-                ));
+            Origin::Own { shard, job, request } => {
+                self.answer_job((shard, job, request), OwnAnswer::Response(response));
             }
             Origin::Nobody => {}
         }
     }
 
+    fn answer_job(&mut self, (shard, job, request): (ShardId, Job, u64), answer: OwnAnswer) {
+        match shard == self.cluster.shard() {
+            true => self.outbox.tell_own(OwnMessage::Answer(job, request, answer)),
+            false => self.write_to(shard, Content::Answer(job, request, answer)),
+        }
+    }
+
+    /// Sends a letter to another shard of this member.
+    pub(crate) fn write_to(&mut self, to: ShardId, content: Content) {
+        let letter = Box::new(Letter { from: self.cluster.shard(), time: self.time(), content });
+        self.outbox.push(Effect::ToShard { to, letter });
+    }
+
     /// Answers the task of a background job, of this node or of a peer.
     pub(crate) fn report(&mut self, origin: Origin, done: Box<TaskDone>) {
         match origin {
-            Origin::Own { job, request } => {
-                self.outbox.tell_own(OwnMessage::Answer(job, request, OwnAnswer::Task(done)));
+            Origin::Own { shard, job, request } => {
+                self.answer_job((shard, job, request), OwnAnswer::Task(done));
             }
             Origin::Peer { node, request } => {
                 self.outbox.push(Effect::ToPeer { to: node, request, message: done.into() });
@@ -253,9 +263,9 @@ impl Turn<'_> {
         let may_expire = set.versions().iter().any(|version| version.expires.is_some());
         match (origin, self.cluster.clocks.problem.clone().filter(|_| may_expire)) {
             (_, Some(problem)) => self.refuse(origin, not_done(FailureCode::NotServing, problem)),
-            (Origin::Own { job, request }, None) => {
+            (Origin::Own { shard, job, request }, None) => {
                 let state = Box::new(KeyState { set, siblings: got.siblings, at });
-                self.outbox.tell_own(OwnMessage::Answer(job, request, OwnAnswer::State(state)));
+                self.answer_job((shard, job, request), OwnAnswer::State(state));
             }
             (_, None) => self.reply(origin, got.into()),
         }

@@ -102,6 +102,7 @@ fn node(node: NodeId, tls: TlsMaterial) -> (Transport, InboundQueue) {
         epoch: Epoch(0),
         record_hash: 0,
         lineage: None,
+        shard: quoit_ring::ShardId::WHOLE,
     });
     (transport, queue)
 }

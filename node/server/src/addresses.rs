@@ -33,7 +33,7 @@ pub(crate) fn directory(
         directory.hosts.extend(names.host_of(node).map(|host| (node, host.clone())));
         directory
             .named
-            .extend(record.and_then(|it| NamedMember::of(it, node)).map(|it| (node, it)));
+            .extend(record.and_then(|it| NamedMember::of(it, node, quoit_ring::ShardId::WHOLE)).map(|it| (node, it)));
     }
     directory
 }

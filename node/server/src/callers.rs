@@ -375,7 +375,8 @@ mod tests {
 
     fn welcome(version: u16) -> ClientResponse {
         let (node, time, limits) = (NodeId(1), HybridTime::ZERO, Limits::default());
-        Box::new(Welcome { version, node, record: None, time, limits }).into()
+        let shard_ports = Vec::new();
+        Box::new(Welcome { version, node, record: None, time, limits, shard_ports }).into()
     }
 
     #[test]

@@ -154,8 +154,9 @@ pub(super) fn open_data(
     let vnodes = record.record.as_ref().map_or(config.cluster.vnodes, |record| record.vnodes);
     let options = store_options(config, vnodes);
     let mut opened = store::open(disk, tables.clone(), options, lost.clone(), random())?;
-    let lost_power =
-        record.begin_run(config.node.id, &mut opened.writer, boot_id()).map_err(OpenError::from)?;
+    let lost_power = record
+        .begin_run((config.node.id, quoit_ring::ShardId::WHOLE), &mut opened.writer, boot_id())
+        .map_err(OpenError::from)?;
     if lost_power {
         tracing::warn!(
             "the power failed while writes were not synced (storage.durability = \"periodic\"): this \

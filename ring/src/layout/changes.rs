@@ -447,6 +447,7 @@ impl Draft {
         self.record.incarnations.retain(|(other, _)| *other != node);
         if let Some(extension) = &mut self.record.extension {
             extension.names.on_departure(node, self.layout.is_dead(node));
+            extension.shards.on_departure(node);
         }
         self.layout.staged.retain(|change| change.node() != node);
         for nodes in [&mut self.layout.joining, &mut self.layout.leaving, &mut self.layout.dead] {

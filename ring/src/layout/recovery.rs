@@ -48,7 +48,7 @@ pub fn recover(
     draft.lose(lost);
     for &(node, incarnation) in incarnations {
         if record.member(node).is_some() && incarnation > record.incarnation(node) {
-            draft.record.set_incarnation(node, incarnation);
+            draft.record.set_voting_incarnation(node, incarnation);
         }
     }
     let mut next = draft.into_record()?;

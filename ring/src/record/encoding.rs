@@ -2,11 +2,11 @@
 //!
 //! MessagePack has no names of fields, and programs refuse a record with more fields than they know. So the last two
 //! fields are left out until they are used. `layout` must stay while `extension` follows it, which a derived encoding
-//! cannot express.
+//! cannot express. The last fields of the extension are left out in the same way.
 
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
-use super::ClusterRecord;
+use super::{ClusterRecord, Extension};
 
 /// Number of fields that all releases know.
 const FIELDS_MIN: usize = 11;
@@ -47,6 +47,26 @@ impl Serialize for ClusterRecord {
         }
         if extension.is_some() {
             fields.serialize_field("extension", extension)?;
+        }
+        fields.end()
+    }
+}
+
+impl Serialize for Extension {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { access, backups, names, holds, shards } = self;
+        let has_shards = !shards.is_empty();
+        let has_holds = !holds.is_empty() || has_shards;
+        let count = 3 + usize::from(has_holds) + usize::from(has_shards);
+        let mut fields = serializer.serialize_struct("Extension", count)?;
+        fields.serialize_field("access", access)?;
+        fields.serialize_field("backups", backups)?;
+        fields.serialize_field("names", names)?;
+        if has_holds {
+            fields.serialize_field("holds", holds)?;
+        }
+        if has_shards {
+            fields.serialize_field("shards", shards)?;
         }
         fields.end()
     }

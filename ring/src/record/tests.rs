@@ -173,7 +173,7 @@ fn a_number_of_virtual_nodes_that_is_no_power_of_two_is_refused() {
 }
 
 /// A record as older programs decode it, which do not know changes of members.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, serde::Serialize, Deserialize)]
 struct OlderRecord {
     cluster: ClusterId,
     epoch: Epoch,

@@ -16,7 +16,7 @@ use quoit_session::{
 
 use crate::events::{Event, Task};
 use crate::layout::machine_at;
-use crate::{ClientLayout, SimulatedCluster, Watcher, address_of, stream};
+use crate::{At, ClientLayout, SimulatedCluster, Watcher, address_of, stream};
 
 /// Maximum number of operations that a client has in progress.
 const IN_FLIGHT_MAX: usize = 256;
@@ -115,7 +115,7 @@ impl SimulatedCluster {
         let frame = self.receive(&[node as u64], frame);
         let message = ClientRequest::read(&frame).expect("what is sent can be read");
         let event = self.request_event((connection, request), message);
-        self.schedule_task(delay_us, node, Task::Event(Box::new(event)));
+        self.schedule_task(delay_us, self.first_of(node), Task::Event(Box::new(event)));
     }
 
     /// The event by which a core gets a request of a client with all rights.
@@ -241,7 +241,11 @@ impl SimulatedCluster {
         self.log(|| format!("client {client} -> n{} #{} {message:?}", node + 1, frame.request));
         let request = (connection, frame.request);
         watcher.on_request(self, node, request, &message);
-        self.handle(node, self.request_event(request, message), watcher);
+        // Every other client knows the ports of the shards. The others are like those of earlier releases.
+        let process = self.machines[node].running();
+        let vnode = message.head().map(|head| head.vnode).filter(|_| client.is_multiple_of(2));
+        let shard = vnode.map_or(process.first(), |it| process.of_vnode(it)).core.shard();
+        self.handle(At { node, shard }, self.request_event(request, message), watcher);
     }
 
     pub(crate) fn send_response(

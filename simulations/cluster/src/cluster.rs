@@ -15,7 +15,7 @@ use crate::clients::Client;
 use crate::events::Event;
 use crate::network::Network;
 use crate::queue::Queue;
-use crate::{Layout, Machine, MachineLayout, NetworkLayout, Trace};
+use crate::{At, Layout, Machine, MachineLayout, NetworkLayout, Trace};
 
 /// Nodes and clients in virtual time. See the [front page](crate).
 pub struct SimulatedCluster {
@@ -38,12 +38,12 @@ pub struct SimulatedCluster {
     /// The rights of all clients: everything.
     pub(crate) rights: Arc<Rights>,
     last_id: u64,
-    /// Number of processes that were ever started.
+    /// Number of shards that were ever started.
     pub(crate) lives: u64,
     /// Number of faults that hold up reads.
     pub(crate) slow_reads: u32,
     /// Events that must be handled before the next one of the queue: answers of reads that take no time.
-    pub(crate) immediate: VecDeque<(usize, CoreEvent)>,
+    pub(crate) immediate: VecDeque<(At, CoreEvent)>,
     /// Empty buffers, which save an allocation for each event.
     pub(crate) effects: Vec<Effect>,
     pub(crate) session_effects: Vec<quoit_session::Effect>,

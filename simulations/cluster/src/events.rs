@@ -5,7 +5,8 @@ use quoit_core::event::{StorageRequest, Tag};
 use quoit_core::{ConnectionId, Event as CoreEvent};
 use quoit_session::LinkId;
 
-use crate::{SimulatedCluster, Watcher};
+use crate::network::Way;
+use crate::{At, SimulatedCluster, Watcher};
 
 /// Names a moment that the watcher has asked to be told of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,34 +16,29 @@ pub struct Alarm(u64);
 pub(crate) enum Event {
     /// A frame arrives at a node.
     ///
-    /// `pair` is the connection (dialler, acceptor) and `number` tells which of their successive
-    /// connections it is. Direction 0 goes from the dialler to the acceptor, 1 back.
+    /// `number` tells which of the successive connections on the way it is. Direction 0 goes from the dialler to the acceptor,
+    /// 1 back.
     Deliver {
-        pair: (u16, u16),
+        way: Way,
         number: u64,
         direction: u8,
         frame: BytesMut,
     },
-    /// A node tries to connect to another.
-    Dial {
-        from: u16,
-        to: u16,
-    },
+    /// A shard tries to connect to another node.
+    Dial(Way),
     /// The dialler notices that its connection is broken.
     Noticed {
-        from: u16,
-        to: u16,
+        way: Way,
         number: u64,
     },
     /// The idle timeout of a blocked connection has passed.
     Idle {
-        from: u16,
-        to: u16,
+        way: Way,
         number: u64,
     },
-    /// A task for one process of a node.
+    /// A task for one shard of one process.
     InProcess {
-        node: u16,
+        at: At,
         life: u64,
         task: Task,
     },
@@ -98,6 +94,8 @@ pub(crate) enum Task {
     Tear,
     /// The node has left the cluster.
     Leave,
+    /// The node stops, and splits its shards.
+    Split,
 }
 
 impl SimulatedCluster {
@@ -131,17 +129,17 @@ impl SimulatedCluster {
         self.time_us = at_us;
         self.events += 1;
         let node = match &event {
-            Event::Deliver { pair, direction: 0, .. } => Some(pair.1),
-            Event::Deliver { pair, .. } => Some(pair.0),
-            Event::InProcess { node, .. } => Some(*node),
+            Event::Deliver { way, direction: 0, .. } => Some(way.to),
+            Event::Deliver { way, .. } => Some(way.from),
+            Event::InProcess { at, .. } => Some(at.node),
             Event::ToNode { connection, .. } => {
                 let at = self.connections.get(connection);
-                at.map(|(client, link)| self.clients[*client].node_of(*link) as u16)
+                at.map(|(client, link)| self.clients[*client].node_of(*link))
             }
             _ => None,
         };
         if let Some(node) = node {
-            let machine = &mut self.machines[usize::from(node)];
+            let machine = &mut self.machines[node];
             // A paused process handles nothing. Its events wait in order, also behind events that
             // are still waiting when the pause has ended.
             if machine.paused_until_us > at_us || !machine.held.is_empty() {
@@ -153,16 +151,15 @@ impl SimulatedCluster {
 
     fn dispatch(&mut self, event: Event, watcher: &mut dyn Watcher) {
         match event {
-            Event::Deliver { pair, number, direction, frame } => {
-                self.deliver((pair.0.into(), pair.1.into()), number, direction, frame, watcher);
+            Event::Deliver { way, number, direction, frame } => {
+                self.deliver(way, number, direction, frame, watcher);
             }
-            Event::Dial { from, to } => self.on_dial(from.into(), to.into()),
-            Event::Noticed { from, to, number } => self.on_noticed(from.into(), to.into(), number),
-            Event::Idle { from, to, number } => self.on_idle(from.into(), to.into(), number),
-            Event::InProcess { node, life, task } => {
-                let node = usize::from(node);
-                if self.machines[node].process.as_ref().is_some_and(|it| it.life == life) {
-                    self.run_task(node, task, watcher);
+            Event::Dial(way) => self.on_dial(way),
+            Event::Noticed { way, number } => self.on_noticed(way, number),
+            Event::Idle { way, number } => self.on_idle(way, number),
+            Event::InProcess { at, life, task } => {
+                if self.life_of(at) == Some(life) {
+                    self.run_task(at, task, watcher);
                 }
             }
             Event::Wake { node } => self.wake(node.into(), watcher),
@@ -177,33 +174,36 @@ impl SimulatedCluster {
         }
     }
 
-    /// Schedules a task for the process that a node runs, if there is one. The task is dropped if this process ends
-    /// before.
-    pub(crate) fn schedule_task(&mut self, delay_us: u64, node: usize, task: Task) {
-        if let Some(process) = &self.machines[node].process {
-            let event = Event::InProcess { node: node as u16, life: process.life, task };
-            self.queue.push(self.time_us + delay_us, event);
+    /// Schedules a task for a shard, if it runs. The task is dropped if its process ends before.
+    pub(crate) fn schedule_task(&mut self, delay_us: u64, at: At, task: Task) {
+        if let Some(life) = self.life_of(at) {
+            self.queue.push(self.time_us + delay_us, Event::InProcess { at, life, task });
         }
     }
 
-    fn run_task(&mut self, node: usize, task: Task, watcher: &mut dyn Watcher) {
+    fn life_of(&self, at: At) -> Option<u64> {
+        Some(self.machines[at.node].process.as_ref()?.shards.get(at.shard.index())?.life)
+    }
+
+    fn run_task(&mut self, at: At, task: Task, watcher: &mut dyn Watcher) {
         match task {
-            Task::Event(event) => self.handle(node, *event, watcher),
+            Task::Event(event) => self.handle(at, *event, watcher),
             Task::Tick => {
                 // An earlier tick may have handled this deadline already.
-                let process = self.machines[node].running_mut();
-                if process.tick_at.take_if(|at_us| *at_us <= self.time_us).is_some() {
-                    self.handle(node, CoreEvent::Tick, watcher);
+                let now_us = self.time_us;
+                if self.shard_mut(at).tick_at.take_if(|at_us| *at_us <= now_us).is_some() {
+                    self.handle(at, CoreEvent::Tick, watcher);
                 }
             }
-            Task::Read(asked) => self.on_read(node, *asked, watcher),
-            Task::EndSlowReads => self.end_slow_reads(node, self.time_us, watcher),
-            Task::Work => self.work(node, watcher),
-            Task::Commit => self.commit(node, watcher),
-            Task::Maintain => self.maintain(node, watcher),
-            Task::Sync => self.sync(node),
-            Task::Tear => self.tear(node, watcher),
-            Task::Leave => watcher.on_left(self, node),
+            Task::Read(asked) => self.on_read(at, *asked, watcher),
+            Task::EndSlowReads => self.end_slow_reads(at, self.time_us, watcher),
+            Task::Work => self.work(at, watcher),
+            Task::Commit => self.commit(at, watcher),
+            Task::Maintain => self.maintain(at, watcher),
+            Task::Sync => self.sync(at),
+            Task::Tear => self.tear(at.node, watcher),
+            Task::Leave => watcher.on_left(self, at.node),
+            Task::Split => self.split(at.node, watcher),
         }
     }
 

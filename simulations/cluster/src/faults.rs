@@ -1,7 +1,7 @@
 //! Faults of processes, connections, clocks and disks.
 //!
 //! Failing operations of a disk and damaged data need no help from the cluster: see the methods of
-//! [`Machine::disk`](crate::Machine::disk) and [`Machine::tables`](crate::Machine::tables).
+//! the parts of a [`Store`](crate::Store).
 
 use crate::events::{Event, Task};
 use crate::{SimulatedCluster, Watcher};
@@ -60,19 +60,24 @@ impl SimulatedCluster {
                 let machine = &mut self.machines[node];
                 if machine.process.is_some() {
                     machine.tears = true;
-                    machine.disk.crash_after_operations(operations);
-                    self.schedule_task(TEAR_US_MAX, node, Task::Tear);
+                    let struck = operations as usize % machine.stores.len();
+                    machine.stores[struck].disk.crash_after_operations(operations);
+                    self.schedule_task(TEAR_US_MAX, self.first_of(node), Task::Tear);
                 }
             }
             Fault::Pause { node, for_us } => self.pause(node, for_us),
             Fault::Block { from, to } => self.block(from, to),
             Fault::Break { one, two } => {
-                self.cut(one, two, BREAK_NOTICED_US);
-                self.cut(two, one, BREAK_NOTICED_US);
+                let ways = self.network.ways(one, two).chain(self.network.ways(two, one));
+                // Of several shards, some keep their connections.
+                let spared = (self.machines[one].stores.len() > 1).then_some(self.time_us % 3);
+                for way in ways.filter(|way| Some(way.shard as u64 % 3) != spared) {
+                    self.cut(way, BREAK_NOTICED_US);
+                }
             }
             Fault::Disconnect { one, two } => {
-                self.disconnect(one, two);
-                self.disconnect(two, one);
+                let ways = self.network.ways(one, two).chain(self.network.ways(two, one));
+                ways.for_each(|way| self.disconnect(way));
             }
             Fault::Slow { one, two, more_us } => self.network.slow(one, two, more_us),
             Fault::Echo { from, to } => self.echo(from, to),

@@ -13,6 +13,7 @@
 //! new effect of the core is simulated once, in `processes.rs`.
 //!
 //! Machines and clients are named by their indexes. The machine with index 0 runs the node with id 1 ([`node_id`]).
+//! A shard of a node is named by an [`At`].
 //! Times are in microseconds since the creation of the cluster.
 
 mod clients;
@@ -23,8 +24,10 @@ mod faults;
 mod layout;
 mod machine;
 mod network;
+mod process;
 mod processes;
 mod queue;
+mod shards;
 mod slow_reads;
 mod storage;
 mod trace;
@@ -37,7 +40,8 @@ pub use faults::Fault;
 pub use layout::{
     ClientLayout, Layout, MachineLayout, NetworkLayout, address_of, index_of, node_id,
 };
-pub use machine::{DiskCopy, Machine, Process};
+pub use machine::{DiskCopy, Machine, Store};
+pub use process::{At, Process, Shard};
 pub use processes::ids_of;
 pub use trace::Trace;
 pub use watcher::{Ending, SlowAnswer, Watcher};

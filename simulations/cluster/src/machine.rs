@@ -1,16 +1,16 @@
-//! A machine: its clocks, its disk, its sorted tables, and the process that runs on it.
+//! A machine: its clocks, the stores of its shards, and the process that runs on it.
 
 use std::collections::VecDeque;
 
 use quoit_core::random::Random;
-use quoit_core::{Instant, NodeCore, Now};
-use quoit_ring::{NodeId, WallTime};
+use quoit_core::{Instant, Now};
+use quoit_ring::{ShardCount, ShardId, Token, WallTime};
 use quoit_storage::store::BootId;
 use quoit_storage::twin::disk::TwinDisk;
 use quoit_storage::twin::engine::TwinTables;
 
 use crate::events::Event;
-use crate::{MachineLayout, Worker, stream};
+use crate::{MachineLayout, Process, stream};
 
 const MILLION: i128 = 1_000_000;
 
@@ -18,10 +18,8 @@ const MILLION: i128 = 1_000_000;
 pub struct Machine {
     /// Place, clocks and speed. Changes of `store` hold from the next start on, and all others at once.
     pub layout: MachineLayout,
-    /// The disk with the log and the documents.
-    pub disk: TwinDisk,
-    /// The sorted tables.
-    pub tables: TwinTables,
+    /// The data of each shard, by its index.
+    pub stores: Vec<Store>,
     /// `None` while the node does not run.
     pub process: Option<Process>,
     /// The correct wall clock time at which virtual time began.
@@ -48,44 +46,58 @@ pub struct Machine {
     pub(crate) boot: BootId,
 }
 
-/// A running process of a node.
-pub struct Process {
-    /// The node's core.
-    pub core: NodeCore,
-    /// The node's store and storage thread.
-    pub worker: Worker,
-    /// Number of this process among all processes of the cluster. It tells events for an earlier process of the same
-    /// node apart.
-    pub life: u64,
-    /// When the process started.
-    pub started_us: u64,
-    /// Number of hints that the store held at the start.
-    pub hints_recovered: u64,
-    /// Time of the next scheduled tick.
-    pub(crate) tick_at: Option<u64>,
-    /// The members that the node's clients know from it.
-    pub(crate) announced: Vec<NodeId>,
+/// The data of one shard. Its clones share their contents.
+#[derive(Clone)]
+pub struct Store {
+    /// The disk with the log and the documents.
+    pub disk: TwinDisk,
+    /// The sorted tables.
+    pub tables: TwinTables,
 }
 
-/// A copy of a disk and its sorted tables.
+/// A copy of all data of a machine.
 pub struct DiskCopy {
-    pub(crate) disk: TwinDisk,
-    pub(crate) tables: TwinTables,
+    pub(crate) stores: Vec<Store>,
 }
 
 impl Clone for DiskCopy {
     fn clone(&self) -> Self {
-        // Clones of the disk and of the tables would share their contents.
+        Self { stores: self.stores.iter().map(Store::copy).collect() }
+    }
+}
+
+impl DiskCopy {
+    /// The number of shards in the copy.
+    pub fn count(&self) -> ShardCount {
+        ShardCount::at_most(self.stores.len())
+    }
+}
+
+impl Store {
+    fn copy(&self) -> Self {
         Self { disk: self.disk.copy(), tables: self.tables.copy() }
+    }
+
+    fn restore(&mut self, copy: Self) {
+        self.disk.restore(&copy.disk);
+        self.disk.crash();
+        self.tables = copy.tables;
+    }
+
+    fn wipe(&mut self) {
+        for path in self.disk.paths() {
+            self.disk.lose(&path);
+        }
+        self.tables = TwinTables::new();
     }
 }
 
 impl Machine {
     pub(crate) fn new(layout: MachineLayout, born: WallTime, seed: u64, at: usize) -> Self {
+        let disk = TwinDisk::new(stream(seed, "disk", at as u64).draw());
         Self {
             layout,
-            disk: TwinDisk::new(stream(seed, "disk", at as u64).draw()),
-            tables: TwinTables::new(),
+            stores: vec![Store { disk, tables: TwinTables::new() }],
             process: None,
             born,
             latency: stream(seed, "latency", at as u64),
@@ -107,9 +119,29 @@ impl Machine {
         self.starts
     }
 
-    /// Whether requests wait for the storage thread.
+    /// The number of shards that the machine has data for.
+    pub fn count(&self) -> ShardCount {
+        ShardCount::at_most(self.stores.len())
+    }
+
+    /// The data of the shard that has the keys with a token.
+    pub fn store_of(&self, token: Token) -> &Store {
+        &self.stores[self.count().shard_of(token).index()]
+    }
+
+    /// Whether requests wait for a storage thread.
     pub fn is_behind(&self) -> bool {
-        self.process.as_ref().is_some_and(|process| process.worker.is_behind())
+        self.process.iter().flat_map(|it| &it.shards).any(|shard| shard.worker.is_behind())
+    }
+
+    /// Whether a store accepts no more writes, so that the node needs a restart.
+    pub fn has_failed(&self) -> bool {
+        self.process.iter().flat_map(|it| &it.shards).any(|shard| shard.worker.has_failed())
+    }
+
+    pub(crate) fn split(&mut self, count: ShardCount) {
+        let copy = |shard: ShardId| self.store_of(shard.first_token()).copy();
+        self.stores = count.all().map(copy).collect();
     }
 
     /// The clocks of the machine at a time of the cluster. The monotonic clock drifts but never runs backwards. The wall
@@ -133,7 +165,7 @@ impl Machine {
 
     /// Copies all data of the machine. The node may run.
     pub fn copy(&self) -> DiskCopy {
-        DiskCopy { disk: self.disk.copy(), tables: self.tables.copy() }
+        DiskCopy { stores: self.stores.iter().map(Store::copy).collect() }
     }
 
     /// Replaces all data by a copy. What was not synced when the copy was made may be missing.
@@ -142,9 +174,22 @@ impl Machine {
     /// The node runs.
     pub fn restore(&mut self, copy: DiskCopy) {
         assert!(self.process.is_none(), "the disk of a running node is replaced");
-        self.disk.restore(&copy.disk);
-        self.disk.crash();
-        self.tables = copy.tables;
+        if copy.count() != self.count() {
+            self.split(copy.count());
+        }
+        self.stores.iter_mut().zip(copy.stores).for_each(|(store, copy)| store.restore(copy));
+    }
+
+    /// Replaces the data of one shard by that in a copy with as many shards, or else deletes it. The others keep their data.
+    ///
+    /// # Panics
+    /// The node runs.
+    pub fn lose_shard(&mut self, index: usize, copy: Option<DiskCopy>) {
+        assert!(self.process.is_none(), "the disk of a running node is replaced");
+        match copy.filter(|copy| copy.count() == self.count()) {
+            Some(mut copy) => self.stores[index].restore(copy.stores.swap_remove(index)),
+            None => self.stores[index].wipe(),
+        }
     }
 
     /// Deletes all data.
@@ -153,10 +198,8 @@ impl Machine {
     /// The node runs.
     pub fn wipe(&mut self) {
         assert!(self.process.is_none(), "the disk of a running node is wiped");
-        for path in self.disk.paths() {
-            self.disk.lose(&path);
-        }
-        self.tables = TwinTables::new();
+        self.stores.truncate(1);
+        self.stores[0].wipe();
     }
 
     /// The process of a node that is known to run.

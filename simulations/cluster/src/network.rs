@@ -1,7 +1,7 @@
 //! The network between nodes: ordered streams with delays, blocks, and connections that break and
 //! are opened again.
 //!
-//! It follows the real transport. Each node dials every other node. Requests use the connection
+//! It follows the real transport. Each shard dials the same shard of every other node. Requests use the connection
 //! that the sender has dialled, and answers return on the same connection. A connection has two
 //! streams in each direction, one for each traffic class; messages keep their order only within a
 //! stream. Messages in flight are lost when the connection breaks. A lost packet is sent again by
@@ -9,7 +9,7 @@
 
 use bytes::BytesMut;
 use quoit_core::Event as CoreEvent;
-use quoit_core::handshake;
+use quoit_core::handshake::{self, NamedMember};
 use quoit_core::peer::{Class, PeerMessage};
 use quoit_core::random::Random;
 use quoit_protocol::frame::SHARED_STREAM_BODY_BYTES_MAX;
@@ -17,7 +17,7 @@ use quoit_ring::ClusterRecord;
 
 use crate::echoes::Echoes;
 use crate::events::Event;
-use crate::{NetworkLayout, SimulatedCluster, Watcher, address_of, node_id, stream};
+use crate::{At, NetworkLayout, SimulatedCluster, Watcher, address_of, node_id, stream};
 
 /// Idle timeout of a connection on which nothing arrives: minimum, and maximum random addition.
 const IDLE_US: (u64, u64) = (1_500_000, 5_000_000);
@@ -32,7 +32,27 @@ struct Stalled {
     frame: BytesMut,
 }
 
-/// The connection that one node dialled to another.
+/// Names the connections that one shard dials to another node.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Way {
+    pub(crate) from: usize,
+    pub(crate) to: usize,
+    /// The index of the shard, at both nodes.
+    pub(crate) shard: usize,
+}
+
+impl Way {
+    fn of(from: At, to: usize) -> Self {
+        Self { from: from.node, to, shard: from.shard.index() }
+    }
+
+    /// The sender and the receiver of the messages in a direction.
+    fn ends(self, direction: usize) -> (usize, usize) {
+        if direction == 0 { (self.from, self.to) } else { (self.to, self.from) }
+    }
+}
+
+/// The connection that one shard dialled to another node.
 #[derive(Default)]
 struct Dial {
     /// Number of the current connection. Messages of earlier connections never arrive.
@@ -69,7 +89,8 @@ pub(crate) struct Network {
     /// Number of messages that were sent.
     pub(crate) sent: u64,
     count: usize,
-    dials: Vec<Dial>,
+    /// For each pair, by the index of the shard.
+    dials: Vec<Vec<Dial>>,
     routes: Vec<Route>,
     buffer: BytesMut,
     echoes: Echoes,
@@ -81,7 +102,7 @@ impl Network {
             layout,
             sent: 0,
             count,
-            dials: (0..count * count).map(|_| Dial::default()).collect(),
+            dials: (0..count * count).map(|_| vec![Dial::default()]).collect(),
             routes: (0..count * count).map(|at| Route::new(seed, at)).collect(),
             buffer: BytesMut::new(),
             echoes: Echoes::default(),
@@ -97,7 +118,8 @@ impl Network {
             for to in 0..=count {
                 let way = if from < count && to < count { ways.next() } else { None };
                 let number = count * count + grown.len();
-                grown.push(way.unwrap_or_else(|| (Dial::default(), Route::new(seed, number))));
+                grown
+                    .push(way.unwrap_or_else(|| (vec![Dial::default()], Route::new(seed, number))));
             }
         }
         drop(ways);
@@ -109,8 +131,15 @@ impl Network {
         &mut self.routes[from * self.count + to]
     }
 
-    fn dial(&mut self, from: usize, to: usize) -> &mut Dial {
-        &mut self.dials[from * self.count + to]
+    fn dial(&mut self, way: Way) -> &mut Dial {
+        let dials = &mut self.dials[way.from * self.count + way.to];
+        dials.resize_with(dials.len().max(way.shard + 1), Dial::default);
+        &mut dials[way.shard]
+    }
+
+    /// The ways from one node to another that any shard has used.
+    pub(crate) fn ways(&self, from: usize, to: usize) -> impl Iterator<Item = Way> + use<> {
+        (0..self.dials[from * self.count + to].len()).map(move |shard| Way { from, to, shard })
     }
 
     fn is_open(&self, one: usize, two: usize) -> bool {
@@ -148,17 +177,19 @@ impl SimulatedCluster {
     /// transport.
     pub(crate) fn send_peer(
         &mut self,
-        from: usize,
+        At { node: from, shard }: At,
         to: usize,
         request: u64,
         message: &PeerMessage,
         watcher: &mut dyn Watcher,
     ) {
         assert_ne!(from, to, "a node sends a message to itself: {message:?}");
-        let (dialler, acceptor, direction) =
-            if message.is_answer() { (to, from, 1) } else { (from, to, 0) };
+        let (way, direction) = match (Way { from, to, shard: shard.index() }, message.is_answer()) {
+            (way, true) => (Way { from: to, to: from, ..way }, 1),
+            (way, false) => (way, 0),
+        };
         // A record may name a member that has no machine yet.
-        if to >= self.machines.len() || !self.network.dial(dialler, acceptor).alive {
+        if to >= self.machines.len() || !self.network.dial(way).alive {
             return;
         }
         watcher.on_sent(self, (from, to), request, message);
@@ -176,18 +207,18 @@ impl SimulatedCluster {
         };
         self.network.sent += 1;
         if self.network.route(from, to).blocked > 0 {
-            let stalled = &mut self.network.dial(dialler, acceptor).stalled[direction];
+            let stalled = &mut self.network.dial(way).stalled[direction];
             stalled.push(Stalled { class, frame });
         } else {
-            self.transmit((dialler, acceptor), direction, class, frame);
+            self.transmit(way, direction, class, frame);
         }
     }
 
-    fn transmit(&mut self, pair: (usize, usize), direction: usize, class: usize, frame: BytesMut) {
-        let (from, to) = if direction == 0 { pair } else { (pair.1, pair.0) };
+    fn transmit(&mut self, way: Way, direction: usize, class: usize, frame: BytesMut) {
+        let (from, to) = way.ends(direction);
         let mut at_us = self.time_us + self.delay_us(from, to);
         let large_bytes_per_second = self.network.layout.large_bytes_per_second;
-        let dial = self.network.dial(pair.0, pair.1);
+        let dial = self.network.dial(way);
         // A large frame has a stream of its own and may be overtaken.
         if frame.len() <= SHARED_STREAM_BODY_BYTES_MAX {
             let arrived_us = &mut dial.arrived_us[direction][class];
@@ -197,159 +228,177 @@ impl SimulatedCluster {
             at_us += frame.len() as u64 * 1_000_000 / rate;
         }
         let number = dial.number;
-        let pair = (pair.0 as u16, pair.1 as u16);
-        self.queue.push(at_us, Event::Deliver { pair, number, direction: direction as u8, frame });
+        self.queue.push(at_us, Event::Deliver { way, number, direction: direction as u8, frame });
     }
 
     /// Gives an arriving message to the core of its receiver.
     pub(crate) fn deliver(
         &mut self,
-        pair: (usize, usize),
+        way: Way,
         number: u64,
         direction: u8,
         frame: BytesMut,
         watcher: &mut dyn Watcher,
     ) {
-        let (from, to) = if direction == 0 { pair } else { (pair.1, pair.0) };
-        let dial = self.network.dial(pair.0, pair.1);
+        let (from, to) = way.ends(direction.into());
+        let dial = self.network.dial(way);
         if dial.number != number || !dial.alive || self.machines[to].process.is_none() {
             return;
         }
         let frame = self.receive(&[from as u64, to as u64], frame);
         let message = PeerMessage::read(&frame).expect("what a node sends can be read");
-        self.log(|| format!("n{} -> n{} #{:x} {message:?}", from + 1, to + 1, frame.request));
+        let at = self.end_of(way, to).expect("a connection ends with its process");
+        self.log(|| format!("n{} -> {at} #{:x} {message:?}", from + 1, frame.request));
         if self.network.layout.keeps_merges {
             self.network.echoes.on_delivered((from, to), frame.request, &message);
         }
-        watcher.on_delivered((from, to), frame.request, &message);
+        watcher.on_delivered((from, at), frame.request, &message);
         let event = CoreEvent::Peer { from: node_id(from), request: frame.request, message };
-        self.handle(to, event, watcher);
+        self.handle(at, event, watcher);
+    }
+
+    /// The shard at one end of a way; `None` unless the node runs, and has this shard.
+    fn end_of(&self, way: Way, node: usize) -> Option<At> {
+        let shard = self.machines[node].process.as_ref()?.shards.get(way.shard)?;
+        Some(At { node, shard: shard.core.shard() })
     }
 
     /// Delivers merges and accepted states again that `to` has already applied.
     pub(crate) fn echo(&mut self, from: usize, to: usize) {
         for message in self.network.echoes.of((from, to)) {
-            let event = CoreEvent::Peer { from: node_id(from), request: 0, message };
-            self.notify(to, event);
+            let Some(process) = &self.machines[to].process else { return };
+            let shard = match &message {
+                PeerMessage::Merge(merge) => process.of_vnode(merge.head.vnode),
+                PeerMessage::AcceptKey(accept) => process.of_vnode(accept.head.vnode),
+                _ => process.first(),
+            };
+            let at = At { node: to, shard: shard.core.shard() };
+            self.notify_shard(at, CoreEvent::Peer { from: node_id(from), request: 0, message });
         }
     }
 
-    /// Connects a node that has just started to all others.
-    pub(crate) fn dial_all(&mut self, from: usize) {
-        for to in (0..self.machines.len()).filter(|to| *to != from) {
-            self.redial(from, to, 0);
+    /// Connects a shard that has just started to all other nodes.
+    pub(crate) fn dial_all(&mut self, from: At) {
+        for to in (0..self.machines.len()).filter(|to| *to != from.node) {
+            self.redial(Way::of(from, to), 0);
         }
     }
 
-    /// Connects a node to the new members of its record, and closes its connections to former ones.
-    pub(crate) fn dial_members(&mut self, from: usize, record: &ClusterRecord) {
-        for to in (0..self.machines.len()).filter(|to| *to != from) {
-            let is_member = record.member(node_id(to)).is_some();
-            let seems_open = self.network.dial(from, to).seems_open;
+    /// Connects a shard to the new members of its record, and closes its connections to former ones.
+    pub(crate) fn dial_members(&mut self, from: At, record: &ClusterRecord) {
+        for to in (0..self.machines.len()).filter(|to| *to != from.node) {
+            let (way, is_member) = (Way::of(from, to), record.member(node_id(to)).is_some());
+            let seems_open = self.network.dial(way).seems_open;
             if is_member && !seems_open {
-                self.redial(from, to, 0);
+                self.redial(way, 0);
             } else if !is_member && seems_open {
-                self.cut(from, to, 0);
+                self.cut(way, 0);
             }
         }
     }
 
-    fn redial(&mut self, from: usize, to: usize, least_us: u64) {
-        let dial = self.network.dial(from, to);
-        if !std::mem::replace(&mut dial.dialling, true) {
-            let delay_us = least_us + self.network.route(from, to).random.below(REDIAL_US.1);
-            self.queue
-                .push(self.time_us + delay_us, Event::Dial { from: from as u16, to: to as u16 });
+    fn redial(&mut self, way: Way, least_us: u64) {
+        if !std::mem::replace(&mut self.network.dial(way).dialling, true) {
+            let random = &mut self.network.route(way.from, way.to).random;
+            let delay_us = least_us + random.below(REDIAL_US.1);
+            self.queue.push(self.time_us + delay_us, Event::Dial(way));
         }
     }
 
-    pub(crate) fn on_dial(&mut self, from: usize, to: usize) {
-        if self.is_paused(from) {
+    pub(crate) fn on_dial(&mut self, way: Way) {
+        if self.is_paused(way.from) {
             // Keep the event instead of scheduling it again: the pause may end early.
-            let event = Event::Dial { from: from as u16, to: to as u16 };
-            return self.machines[from].held.push_back(event);
+            return self.machines[way.from].held.push_back(Event::Dial(way));
         }
-        self.network.dial(from, to).dialling = false;
-        self.connect(from, to);
+        self.network.dial(way).dialling = false;
+        self.connect_shard(way);
     }
 
     /// Lets a node try to connect to another one now, and not only at its next attempt. Does nothing if the node does
     /// not run, considers the connection open, or knows that the other one is no member.
     pub fn connect(&mut self, from: usize, to: usize) {
-        let Some(own) = self.machines[from].process.as_ref() else { return };
-        let is_wanted = own.core.record().is_none_or(|record| record.member(node_id(to)).is_some());
-        if !is_wanted || self.network.dial(from, to).seems_open {
+        self.shards_of(from).for_each(|at| self.connect_shard(Way::of(at, to)));
+    }
+
+    fn connect_shard(&mut self, way: Way) {
+        let Some(from) = self.end_of(way, way.from) else { return };
+        let record = self.shard(from).core.record();
+        let is_wanted = record.is_none_or(|record| record.member(node_id(way.to)).is_some());
+        if !is_wanted || self.network.dial(way).seems_open {
             return;
         }
-        let Some(version) = self.shake_hands(from, to) else {
-            return self.redial(from, to, REDIAL_US.0);
+        let Some(version) = self.shake_hands(from, way) else {
+            return self.redial(way, REDIAL_US.0);
         };
-        let dial = self.network.dial(from, to);
+        let dial = self.network.dial(way);
         dial.number += 1;
         dial.alive = true;
         dial.seems_open = true;
         dial.arrived_us = Default::default();
-        self.notify(from, CoreEvent::PeerConnected { node: node_id(to), version });
+        self.notify_shard(from, CoreEvent::PeerConnected { node: node_id(way.to), version });
     }
 
-    /// The version of the protocol on which two nodes agree; `None` if they cannot reach or do not accept each other.
-    fn shake_hands(&self, from: usize, to: usize) -> Option<u16> {
-        if !self.network.is_open(from, to) || self.is_paused(to) {
+    /// The version of the protocol on which two shards agree; `None` if they cannot reach or do not accept each other.
+    fn shake_hands(&mut self, from: At, way: Way) -> Option<u16> {
+        if !self.network.is_open(way.from, way.to) || self.is_paused(way.to) {
             return None;
         }
-        let hello =
-            |at: usize| Some(self.machines[at].process.as_ref()?.core.hello(address_of(at)));
-        let (theirs, own) = (hello(to)?, hello(from)?);
-        handshake::judge(&theirs, &own, node_id(from)).ok()?;
-        handshake::judge(&own, &theirs, node_id(to)).ok()?;
+        let to = self.end_of(way, way.to)?;
+        let hello = |at: At| self.shard(at).core.hello(address_of(at.node));
+        let (theirs, own) = (hello(to), hello(from));
+        for (at, ours, other) in [(from, &own, &theirs), (to, &theirs, &own)] {
+            if let Some(count) = handshake::split_needed(ours, other, other.node) {
+                self.split_soon(at.node, count);
+            }
+        }
+        handshake::judge(&theirs, &own, node_id(from.node)).ok()?;
+        handshake::judge(&own, &theirs, node_id(to.node)).ok()?;
         for (judge, judged) in [(from, &theirs), (to, &own)] {
-            let record = self.machines[judge].running().core.record();
-            let named = record.and_then(|record| handshake::NamedMember::of(record, judged.node));
+            let record = self.shard(judge).core.record();
+            let named = record.and_then(|it| NamedMember::of(it, judged.node, judged.shard));
             named.map_or(Ok(()), |named| named.judge(judged)).ok()?;
         }
-        let limit = |at: usize| self.machines[at].layout.peer_version;
+        let limit = |at: At| self.machines[at.node].layout.peer_version;
         Some(own.common_version(&theirs).min(limit(from)).min(limit(to)))
     }
 
-    /// Breaks the connection that `from` has dialled. The dialler notices at once.
-    pub(crate) fn disconnect(&mut self, from: usize, to: usize) {
-        self.cut(from, to, 0);
-        let number = self.network.dial(from, to).number;
-        self.on_noticed(from, to, number);
+    /// Breaks a connection. The dialler notices at once.
+    pub(crate) fn disconnect(&mut self, way: Way) {
+        self.cut(way, 0);
+        let number = self.network.dial(way).number;
+        self.on_noticed(way, number);
     }
 
-    /// Breaks the connection that `from` has dialled. The dialler notices within `noticed_us`.
-    pub(crate) fn cut(&mut self, from: usize, to: usize, noticed_us: u64) {
-        let dial = self.network.dial(from, to);
+    /// Breaks a connection. The dialler notices within `noticed_us`.
+    pub(crate) fn cut(&mut self, way: Way, noticed_us: u64) {
+        let dial = self.network.dial(way);
         if !std::mem::take(&mut dial.alive) {
             return;
         }
         dial.number += 1;
         dial.stalled = Default::default();
         let number = dial.number;
-        let delay_us = self.network.route(from, to).random.below(noticed_us + 1);
-        let event = Event::Noticed { from: from as u16, to: to as u16, number };
-        self.queue.push(self.time_us + delay_us, event);
+        let delay_us = self.network.route(way.from, way.to).random.below(noticed_us + 1);
+        self.queue.push(self.time_us + delay_us, Event::Noticed { way, number });
     }
 
-    pub(crate) fn on_noticed(&mut self, from: usize, to: usize, number: u64) {
-        let dial = self.network.dial(from, to);
+    pub(crate) fn on_noticed(&mut self, way: Way, number: u64) {
+        let dial = self.network.dial(way);
         if dial.number == number && std::mem::take(&mut dial.seems_open) {
-            self.notify(from, CoreEvent::PeerDisconnected { node: node_id(to) });
-            self.redial(from, to, 0);
+            let from = self.end_of(way, way.from).expect("its end has closed its connections");
+            self.notify_shard(from, CoreEvent::PeerDisconnected { node: node_id(way.to) });
+            self.redial(way, 0);
         }
     }
 
     /// Closes all connections of a process that has ended.
     pub(crate) fn hang_up(&mut self, node: usize, noticed_us: u64) {
         for other in (0..self.machines.len()).filter(|other| *other != node) {
-            self.cut(other, node, noticed_us);
-            let dial = self.network.dial(node, other);
-            dial.number += 1;
-            dial.alive = false;
-            dial.seems_open = false;
-            dial.dialling = false;
-            dial.stalled = Default::default();
+            self.network.ways(other, node).for_each(|way| self.cut(way, noticed_us));
+            for way in self.network.ways(node, other) {
+                let dial = self.network.dial(way);
+                *dial = Dial { number: dial.number + 1, ..Dial::default() };
+            }
         }
     }
 
@@ -359,16 +408,15 @@ impl SimulatedCluster {
         let route = self.network.route(from, to);
         route.blocked += 1;
         let idle_us = IDLE_US.0 + route.random.below(IDLE_US.1);
-        for (from, to) in [(from, to), (to, from)] {
-            let number = self.network.dial(from, to).number;
-            let event = Event::Idle { from: from as u16, to: to as u16, number };
-            self.queue.push(self.time_us + idle_us, event);
+        for way in self.network.ways(from, to).chain(self.network.ways(to, from)) {
+            let number = self.network.dial(way).number;
+            self.queue.push(self.time_us + idle_us, Event::Idle { way, number });
         }
     }
 
-    pub(crate) fn on_idle(&mut self, from: usize, to: usize, number: u64) {
-        if self.network.dial(from, to).number == number && !self.network.is_open(from, to) {
-            self.cut(from, to, 500_000);
+    pub(crate) fn on_idle(&mut self, way: Way, number: u64) {
+        if self.network.dial(way).number == number && !self.network.is_open(way.from, way.to) {
+            self.cut(way, 500_000);
         }
     }
 
@@ -378,10 +426,11 @@ impl SimulatedCluster {
         if route.blocked > 0 {
             return;
         }
-        for (pair, direction) in [((from, to), 0), ((to, from), 1)] {
-            let dial = self.network.dial(pair.0, pair.1);
-            for Stalled { class, frame } in std::mem::take(&mut dial.stalled[direction]) {
-                self.transmit(pair, direction, class, frame);
+        let (out, back) = (self.network.ways(from, to), self.network.ways(to, from));
+        for (way, direction) in out.map(|way| (way, 0)).chain(back.map(|way| (way, 1))) {
+            let stalled = std::mem::take(&mut self.network.dial(way).stalled[direction]);
+            for Stalled { class, frame } in stalled {
+                self.transmit(way, direction, class, frame);
             }
         }
     }

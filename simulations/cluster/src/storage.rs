@@ -7,7 +7,7 @@ use quoit_core::{Event as CoreEvent, Instant};
 
 use crate::events::Task;
 use crate::slow_reads::may_be_slow;
-use crate::{SimulatedCluster, Stored, Watcher};
+use crate::{At, SimulatedCluster, Stored, Watcher};
 
 /// Time until an idle storage thread takes a request.
 const WAKE_US: u64 = 5;
@@ -22,135 +22,141 @@ impl SimulatedCluster {
     /// Gives a request of the core to its storage thread.
     pub(crate) fn ask_storage(
         &mut self,
-        node: usize,
+        at: At,
         tag: Tag,
         request: StorageRequest,
         until: Option<Instant>,
     ) {
-        if may_be_slow(&request) && self.holds_read(node) {
-            return self.begin_slow_read(node, tag, request);
+        if may_be_slow(&request) && self.holds_read(at) {
+            return self.begin_slow_read(at, tag, request);
         }
-        let machine = &mut self.machines[node];
+        let machine = &mut self.machines[at.node];
         let read_us = machine.layout.read_us;
-        let worker = &mut machine.running_mut().worker;
+        let worker = &mut machine.running_mut().shards[at.shard.index()].worker;
         if !request.is_read() {
             worker.waiting.push((tag, request, until));
             if !std::mem::replace(&mut worker.busy, true) {
-                self.schedule_task(WAKE_US, node, Task::Work);
+                self.schedule_task(WAKE_US, at, Task::Work);
             }
         } else if read_us == 0 {
             // The core is still being served, so it gets the answer after the remaining effects.
             let answer = request.read(&worker.reader);
-            self.immediate.push_back((node, CoreEvent::Storage { tag, answer }));
+            self.immediate.push_back((at, CoreEvent::Storage { tag, answer }));
         } else {
             let delay_us = read_us / 2 + machine.latency.below(read_us);
-            self.schedule_task(delay_us, node, Task::Read(Box::new((tag, request, until))));
+            self.schedule_task(delay_us, at, Task::Read(Box::new((tag, request, until))));
         }
     }
 
     /// Answers a read after the disk's latency.
     pub(crate) fn on_read(
         &mut self,
-        node: usize,
+        at: At,
         (tag, request, until): (Tag, StorageRequest, Option<Instant>),
         watcher: &mut dyn Watcher,
     ) {
-        let machine = &mut self.machines[node];
+        let machine = &mut self.machines[at.node];
         let now = machine.now(self.time_us).instant;
         let answer = match until {
             Some(until) if now > until => request.too_late(),
-            Some(_) | None => request.read(&machine.running_mut().worker.reader),
+            Some(_) | None => {
+                request.read(&machine.running_mut().shards[at.shard.index()].worker.reader)
+            }
         };
-        self.handle(node, CoreEvent::Storage { tag, answer }, watcher);
+        self.handle(at, CoreEvent::Storage { tag, answer }, watcher);
     }
 
     /// Begins the next batch.
-    pub(crate) fn work(&mut self, node: usize, watcher: &mut dyn Watcher) {
-        let machine = &mut self.machines[node];
+    pub(crate) fn work(&mut self, at: At, watcher: &mut dyn Watcher) {
+        let machine = &mut self.machines[at.node];
         let (sync_us, requests_max) = (machine.layout.sync_us, machine.layout.batch_requests_max);
         let sync_us = sync_us / 2 + machine.latency.below(sync_us) + machine.more_sync_us;
         let now = machine.now(self.time_us).instant;
-        let prepared = machine.running_mut().worker.prepare(requests_max, now);
-        self.schedule_task(sync_us, node, Task::Commit);
+        let prepared =
+            machine.running_mut().shards[at.shard.index()].worker.prepare(requests_max, now);
+        self.schedule_task(sync_us, at, Task::Commit);
         for (tag, answer) in prepared {
-            self.handle(node, CoreEvent::Storage { tag, answer }, watcher);
+            self.handle(at, CoreEvent::Storage { tag, answer }, watcher);
         }
     }
 
     /// Finishes the sync of a batch. The next batch begins before the core learns of this one, as in the real thread.
-    pub(crate) fn commit(&mut self, node: usize, watcher: &mut dyn Watcher) {
-        let machine = &mut self.machines[node];
+    pub(crate) fn commit(&mut self, at: At, watcher: &mut dyn Watcher) {
+        let machine = &mut self.machines[at.node];
         if machine.hangs > 0 {
-            return self.schedule_task(HANG_US, node, Task::Commit);
+            return self.schedule_task(HANG_US, at, Task::Commit);
         }
-        let batch = machine.running_mut().worker.commit();
-        if machine.tears && machine.disk.has_crashed() {
-            return self.tear(node, watcher);
+        let batch = machine.running_mut().shards[at.shard.index()].worker.commit();
+        if machine.tears && machine.stores[at.shard.index()].disk.has_crashed() {
+            return self.tear(at.node, watcher);
         }
-        self.schedule_after_commit(node);
-        watcher.on_committed(self, node, &batch);
+        self.schedule_after_commit(at);
+        watcher.on_committed(self, at, &batch);
         let changes_claims =
             |it: &Stored| matches!(it.tag, Tag::Settling(_) | Tag::Core(CoreTask::Trust { .. }));
         if batch.iter().any(changes_claims) {
-            self.end_slow_reads(node, u64::MAX, watcher);
+            self.end_slow_reads(at, u64::MAX, watcher);
         }
         for stored in batch {
-            watcher.on_stored(self, node, &stored);
+            watcher.on_stored(self, at, &stored);
             let Stored { tag, answer, .. } = stored;
-            self.handle(node, CoreEvent::Storage { tag, answer }, watcher);
+            self.handle(at, CoreEvent::Storage { tag, answer }, watcher);
         }
-        watcher.on_batch_answered(self, node);
+        watcher.on_batch_answered(self, at);
     }
 
     /// Schedules the next batch, the periodic sync and maintenance, as far as they are needed.
-    fn schedule_after_commit(&mut self, node: usize) {
-        let machine = &mut self.machines[node];
+    fn schedule_after_commit(&mut self, at: At) {
+        let machine = &mut self.machines[at.node];
         let interval_us = machine.layout.sync_interval_us;
         // Drawn from a copy of the stream: the later latencies do not depend on the number of commits.
         let maintenance_us = 1_000 + machine.latency.clone().below(MAINTENANCE_US);
-        let worker = &mut machine.running_mut().worker;
+        let worker = &mut machine.running_mut().shards[at.shard.index()].worker;
         worker.busy = !worker.waiting.is_empty();
         let sync_us = interval_us.filter(|_| !std::mem::replace(&mut worker.syncs_soon, true));
         if worker.busy {
-            self.schedule_task(0, node, Task::Work);
+            self.schedule_task(0, at, Task::Work);
         }
         if let Some(sync_us) = sync_us {
-            self.schedule_task(sync_us, node, Task::Sync);
+            self.schedule_task(sync_us, at, Task::Sync);
         }
-        self.maintain_later(node, maintenance_us);
+        self.maintain_later(at, maintenance_us);
     }
 
     /// Syncs the log, if commits do not.
-    pub(crate) fn sync(&mut self, node: usize) {
-        let worker = &mut self.machines[node].running_mut().worker;
+    pub(crate) fn sync(&mut self, at: At) {
+        let worker = &mut self.shard_mut(at).worker;
         worker.syncs_soon = false;
         worker.poisoned |= worker.writer.sync().is_err();
     }
 
-    fn maintain_later(&mut self, node: usize, delay_us: u64) {
-        let worker = &mut self.machines[node].running_mut().worker;
+    fn maintain_later(&mut self, at: At, delay_us: u64) {
+        let worker = &mut self.shard_mut(at).worker;
         if worker.maintainer.has_work() && !std::mem::replace(&mut worker.maintained, true) {
-            self.schedule_task(delay_us, node, Task::Maintain);
+            self.schedule_task(delay_us, at, Task::Maintain);
         }
     }
 
-    pub(crate) fn maintain(&mut self, node: usize, watcher: &mut dyn Watcher) {
-        let machine = &mut self.machines[node];
-        let worker = &mut machine.running_mut().worker;
+    pub(crate) fn maintain(&mut self, at: At, watcher: &mut dyn Watcher) {
+        let machine = &mut self.machines[at.node];
+        let worker = &mut machine.running_mut().shards[at.shard.index()].worker;
         worker.maintained = false;
         // A flush fails on a full disk, and is tried again later.
         let failed = worker.maintainer.flush().is_err();
-        if machine.tears && machine.disk.has_crashed() {
-            return self.tear(node, watcher);
+        if machine.tears && machine.stores[at.shard.index()].disk.has_crashed() {
+            return self.tear(at.node, watcher);
         }
-        self.maintain_later(node, if failed { FAILURE_PAUSE_US } else { MAINTENANCE_US });
+        self.maintain_later(at, if failed { FAILURE_PAUSE_US } else { MAINTENANCE_US });
     }
 
-    /// Closes the memtable of a running node, so that it is flushed soon.
+    /// Closes the memtables of a running node, so that they are flushed soon.
     pub fn rotate(&mut self, node: usize) {
-        if let Some(process) = &mut self.machines[node].process {
-            process.worker.writer.rotate();
-            self.maintain_later(node, 100);
+        if self.machines[node].process.is_none() {
+            return;
+        }
+        for at in self.shards_of(node) {
+            self.shard_mut(at).worker.writer.rotate();
+            self.maintain_later(at, 100);
         }
     }
 }

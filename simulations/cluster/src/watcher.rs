@@ -7,14 +7,14 @@ use quoit_protocol::ClientRequest;
 use quoit_ring::ClusterRecord;
 use quoit_session::{Answer, OperationError, OperationId, Service};
 
-use crate::{Alarm, SimulatedCluster, Stored};
+use crate::{Alarm, At, SimulatedCluster, Stored};
 
 /// Learns of everything that happens in a cluster, at the moment when it happens. Checkers are watchers, and so is code
 /// that reacts to results, such as a client that writes after its read.
 ///
 /// A method that gets the cluster as mutable may act on it, with one exception: it must not end a process, because the
 /// cluster may be in the middle of that process's work. It can set an alarm for the present time instead. Only
-/// [`on_alarm`](Self::on_alarm) and [`on_left`](Self::on_left) may do anything.
+/// [`on_alarm`](Self::on_alarm), [`on_left`](Self::on_left) and [`on_split`](Self::on_split) may do anything.
 #[expect(unused_variables, reason = "the names document the parameters")]
 pub trait Watcher {
     /// A node is about to start with this configuration, which has the defaults.
@@ -32,23 +32,20 @@ pub trait Watcher {
     /// A node has left the cluster. Its process goes on unless the watcher ends it.
     fn on_left(&mut self, cluster: &mut SimulatedCluster, node: usize) {}
 
+    /// A node has stopped, and has split its data. The watcher must start it again.
+    fn on_split(&mut self, cluster: &mut SimulatedCluster, node: usize) {}
+
     /// A core is about to handle an event.
-    fn on_event(&mut self, cluster: &SimulatedCluster, node: usize, event: &Event) {}
+    fn on_event(&mut self, cluster: &SimulatedCluster, at: At, event: &Event) {}
 
     /// A core has handled the last event. None of its effects is carried out yet.
-    fn on_handled(&mut self, cluster: &SimulatedCluster, node: usize, effects: &[Effect]) {}
+    fn on_handled(&mut self, cluster: &SimulatedCluster, at: At, effects: &[Effect]) {}
 
     /// An effect is about to be carried out.
-    fn on_effect(&mut self, cluster: &mut SimulatedCluster, node: usize, effect: &Effect) {}
+    fn on_effect(&mut self, cluster: &mut SimulatedCluster, at: At, effect: &Effect) {}
 
     /// A node follows a new cluster record, and has begun to connect to its members.
-    fn on_followed(
-        &mut self,
-        cluster: &mut SimulatedCluster,
-        node: usize,
-        record: Box<ClusterRecord>,
-    ) {
-    }
+    fn on_followed(&mut self, cluster: &mut SimulatedCluster, at: At, record: Box<ClusterRecord>) {}
 
     /// A node sends a message on a connection that works. Other messages are lost at once.
     fn on_sent(
@@ -61,7 +58,7 @@ pub trait Watcher {
     }
 
     /// A message arrives at a node that runs.
-    fn on_delivered(&mut self, (from, to): (usize, usize), request: u64, message: &PeerMessage) {}
+    fn on_delivered(&mut self, (from, to): (usize, At), request: u64, message: &PeerMessage) {}
 
     /// A request of a client's session arrives at a node.
     fn on_request(
@@ -84,13 +81,13 @@ pub trait Watcher {
     }
 
     /// The storage thread has committed a batch, or has failed to. The core has none of the answers yet.
-    fn on_committed(&mut self, cluster: &SimulatedCluster, node: usize, batch: &[Stored]) {}
+    fn on_committed(&mut self, cluster: &SimulatedCluster, at: At, batch: &[Stored]) {}
 
     /// The core is about to get one answer of a batch.
-    fn on_stored(&mut self, cluster: &mut SimulatedCluster, node: usize, stored: &Stored) {}
+    fn on_stored(&mut self, cluster: &mut SimulatedCluster, at: At, stored: &Stored) {}
 
     /// The core has got all answers of a batch.
-    fn on_batch_answered(&mut self, cluster: &SimulatedCluster, node: usize) {}
+    fn on_batch_answered(&mut self, cluster: &SimulatedCluster, at: At) {}
 
     /// The core is about to get the answer of a read that was held up.
     fn on_slow_read(&mut self, node: usize, answers: SlowAnswer<'_>) {}

@@ -7,17 +7,15 @@ use quoit_core::continuity::{CONTINUITY_FILE, ContinuityState};
 use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
 use quoit_core::record::{RECORD_FILE, RecordState, VOTE_FILE};
 use quoit_core::{Instant, Recovered, SCRUB_FILE, ScrubState};
-use quoit_ring::NodeId;
+use quoit_ring::{NodeId, ShardId};
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
 use quoit_storage::store::{self, CommitError, Maintainer, Reader, Writer};
-use quoit_storage::twin::disk::TwinDisk;
-use quoit_storage::twin::engine::TwinTables;
 use quoit_storage::version::Dot;
 
 use crate::slow_reads::SlowRead;
-use crate::{DiskCopy, Machine};
+use crate::{DiskCopy, Machine, Store};
 
 /// The store of a process and the queue of its storage thread.
 pub struct Worker {
@@ -75,8 +73,8 @@ impl Worker {
     /// descriptions of the damage that was found.
     pub(crate) fn open(
         machine: &Machine,
-        (disk, tables): (&TwinDisk, &TwinTables),
-        node: NodeId,
+        Store { disk, tables }: &Store,
+        (node, shard): (NodeId, ShardId),
         identity: u64,
     ) -> Result<(Self, Recovered, Vec<String>), String> {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
@@ -95,10 +93,11 @@ impl Worker {
                 store::OpenError::Log(source) => format!("the log: {source}"),
                 other => other.to_string(),
             })?;
-        let lost_power = machine.layout.notes_runs
-            && record
-                .begin_run(node, &mut opened.writer, machine.boot)
-                .map_err(|error| error.to_string())?;
+        let lost_power = match machine.layout.notes_runs {
+            true => record.begin_run((node, shard), &mut opened.writer, machine.boot),
+            false => opened.writer.keep_only(shard).map(|()| false),
+        };
+        let lost_power = lost_power.map_err(|error| error.to_string())?;
         let recovered = Recovered {
             record,
             lease: opened.writer.lease(),
@@ -175,13 +174,13 @@ impl Worker {
 }
 
 impl DiskCopy {
-    /// Opens the store in this copy, as the node on this machine would.
+    /// Opens the stores in this copy, as the node on this machine would.
     ///
     /// # Errors
-    /// The reason why the store cannot be opened.
-    pub fn open(&self, machine: &Machine, node: NodeId) -> Result<Reader, String> {
-        let (worker, ..) = Worker::open(machine, (&self.disk, &self.tables), node, 0)?;
-        Ok(worker.reader)
+    /// The reason why a store cannot be opened.
+    pub fn open(&self, machine: &Machine, node: NodeId) -> Result<Vec<Reader>, String> {
+        let open = |(shard, store)| Ok(Worker::open(machine, store, (node, shard), 0)?.0.reader);
+        self.count().all().zip(&self.stores).map(open).collect()
     }
 }
 

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, HybridTime, TableId};
+use quoit_simulated_cluster::Process;
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{Found, Reader};
+use quoit_storage::store::Found;
 
 use super::Verdict;
 
@@ -23,17 +24,17 @@ impl Crashes {
     pub(crate) fn on_start(
         &mut self,
         node: usize,
-        reader: &Reader,
+        process: &Process,
         durable: &BTreeMap<Bytes, Bytes>,
         is_damaged: bool,
         policy_of: impl Fn(TableId) -> Option<ConflictPolicy>,
-        floor_of: impl Fn(&StoredKey) -> HybridTime,
     ) {
         for (key, before) in durable {
             let key = StoredKey::from_bytes(key.clone()).expect("the store returned this key");
             let Some(policy) = policy_of(key.table()) else { continue };
             // Pairs below the floor may have been garbage-collected since.
-            let floor = floor_of(&key);
+            let reader = process.reader(key.token());
+            let floor = reader.floor_at(key.bytes());
             let before =
                 codec::decode(before).expect("the store encoded it").without_collectible(floor);
             let holds = match reader.read(&key) {

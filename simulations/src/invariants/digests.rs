@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::{HybridTime, Placement, TableId, VnodeCount};
+use quoit_simulated_cluster::At;
 use quoit_storage::codec;
 use quoit_storage::digest::{Digests, LEAVES, first_token, item_digest, leaf_of};
 use quoit_storage::layout::vnode_range;
@@ -22,7 +23,7 @@ impl DigestCheck {
     /// does not know one, only the combination of all placements is compared.
     pub(crate) fn on_end(
         &mut self,
-        node: usize,
+        at: At,
         (reader, vnodes): (&Reader, VnodeCount),
         digests: &Digests,
         label_of: impl Fn(TableId) -> Option<Placement>,
@@ -32,7 +33,7 @@ impl DigestCheck {
         let mut unread = BTreeSet::new();
         for (table, figures) in digests.tables() {
             let mut rows = Vec::new();
-            for vnode in vnodes.all() {
+            for vnode in at.shard.vnodes(vnodes) {
                 let (from, to) = vnode_range(vnodes, vnode);
                 let range = PageRange::ascending(&from, to.as_deref());
                 match reader.page(*table, range, usize::MAX, usize::MAX, false) {
@@ -50,7 +51,7 @@ impl DigestCheck {
                     .or_default() ^= item_digest(&row.key, &set, HybridTime::ZERO);
             }
             self.verdict.expect(live == figures.live || !unread.is_empty(), || {
-                format!("n{} counts {} live keys, and holds {live}", node + 1, figures.live)
+                format!("{at} counts {} live keys, and holds {live}", figures.live)
             });
         }
         let mut held: BTreeMap<(Option<Placement>, usize), u64> = BTreeMap::new();
@@ -66,7 +67,7 @@ impl DigestCheck {
             });
         }
         self.verdict.expect(folded == held, || {
-            format!("n{}: the leaves are {held:x?}, the fold is {folded:x?}", node + 1)
+            format!("{at}: the leaves are {held:x?}, the fold is {folded:x?}")
         });
     }
 }

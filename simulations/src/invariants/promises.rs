@@ -14,15 +14,17 @@ use std::collections::BTreeMap;
 
 use quoit_core::peer::PeerMessage;
 use quoit_ring::{Epoch, HybridTime};
+use quoit_simulated_cluster::At;
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::Dot;
 
 use super::Verdict;
+use super::by_shard::ByShard;
 use crate::plan::Schedule;
 
 /// The receiver of a request, its sender, and its number.
-type Request = (usize, usize, u64);
+type Request = (At, usize, u64);
 
 /// What a request asks of its receiver.
 #[derive(Clone, Copy)]
@@ -45,10 +47,10 @@ struct Open {
 struct Node {
     open: BTreeMap<StoredKey, Open>,
     /// The latest version of the record under which the node has served a step of another node.
-    served: Epoch,
+    served: ByShard<Epoch>,
     /// The same for the disk that the node has lost last.
-    served_by_lost_disk: Epoch,
-    settled: HybridTime,
+    served_by_lost_disk: ByShard<Epoch>,
+    settled: ByShard<HybridTime>,
 }
 
 #[derive(Default)]
@@ -78,37 +80,37 @@ impl Promises {
     /// Checks a message that a node sends while it follows the version `epoch` of the record. For an answer,
     /// `request` is that of [`Promises::on_delivered`].
     pub(crate) fn on_sent(&mut self, request: Request, epoch: Epoch, message: &PeerMessage) {
-        let (sender, number) = (self.nodes.entry(request.0).or_default(), request.0 + 1);
+        let (sender, at) = (self.nodes.entry(request.0.node).or_default(), request.0);
         let is_granted = match message {
             PeerMessage::ReadAnswer(answer) => answer.found.is_ok(),
             PeerMessage::MergeAnswer(answer) => answer.merged.is_ok(),
             PeerMessage::Promised(answer) => answer.result.is_ok(),
             PeerMessage::AcceptKey(accept) if !self.has_relays => {
                 let ballot = codec::decode(&accept.set).ok().and_then(|state| state.ballot());
-                let settled = sender.settled;
+                let settled = sender.settled.get(at.shard);
                 return self.verdict.expect(ballot.is_some_and(|it| it.time > settled), || {
-                    format!("n{number} sends {ballot:?} after its promise to settle {settled}")
+                    format!("{at} sends {ballot:?} after its promise to settle {settled}")
                 });
             }
             _ => return,
         };
         match self.unanswered.remove(&request).filter(|_| is_granted) {
             Some(Asked::Step(asked)) => {
-                sender.served = epoch;
+                sender.served.set(at.shard, epoch);
                 self.verdict.expect(asked == epoch, || {
-                    format!(
-                        "n{number} follows version {epoch}, and serves a round of version {asked}"
-                    )
+                    format!("{at} follows version {epoch}, and serves a round of version {asked}")
                 });
             }
-            Some(Asked::Settle(until)) => sender.settled = sender.settled.max(until),
+            Some(Asked::Settle(until)) => {
+                sender.settled.set(at.shard, sender.settled.get(at.shard).max(until));
+            }
             None => {}
         }
     }
 
     /// Forgets the requests from and to a process that has ended. The next process uses their numbers again.
     pub(crate) fn on_ended(&mut self, node: usize) {
-        self.unanswered.retain(|(to, from, _), _| node != *to && node != *from);
+        self.unanswered.retain(|(to, from, _), _| node != to.node && node != *from);
     }
 
     /// Checks a promise whose batch is committed. `held` is the ballot of the state that the replica has returned.
@@ -126,34 +128,39 @@ impl Promises {
     }
 
     /// Checks the keys with open promises after a commit. `held` is the ballot of a key's present state.
-    pub(crate) fn on_committed(&mut self, node: usize, held: impl Fn(&StoredKey) -> Option<Dot>) {
-        self.nodes.entry(node).or_default().open.retain(|key, open| {
+    pub(crate) fn on_committed(&mut self, at: At, held: impl Fn(&StoredKey) -> Option<Dot>) {
+        self.nodes.entry(at.node).or_default().open.retain(|key, open| {
+            if !at.shard.has_token(key.token()) {
+                return true;
+            }
             let (now, promised) = (held(key), open.ballot);
             self.verdict.expect(now <= open.held || now >= Some(promised), || {
-                format!("n{} has promised {promised:?} for {key:?}, and stores {now:?}", node + 1)
+                format!("{at} has promised {promised:?} for {key:?}, and stores {now:?}")
             });
             now < Some(promised)
         });
     }
 
     /// Releases a replica from its promises for keys, because it has to copy their states from the others.
-    pub(crate) fn on_distrusted(&mut self, node: usize) {
-        self.nodes.entry(node).or_default().open.clear();
+    pub(crate) fn on_distrusted(&mut self, at: At) {
+        let open = &mut self.nodes.entry(at.node).or_default().open;
+        open.retain(|key, _| !at.shard.has_token(key.token()));
     }
 
-    /// Notes that a node has lost its disk, and with it all promises.
-    pub(crate) fn on_disk_lost(&mut self, node: usize) {
-        let node = self.nodes.entry(node).or_default();
-        *node = Node { served_by_lost_disk: node.served, served: node.served, ..Node::default() };
+    /// Notes that a shard has lost its disk, and with it all promises.
+    pub(crate) fn on_disk_lost(&mut self, at: At) {
+        self.on_distrusted(at);
+        let node = self.nodes.entry(at.node).or_default();
+        node.served_by_lost_disk.copy(at.shard, &node.served);
+        node.settled.set(at.shard, HybridTime::ZERO);
     }
 
-    /// Checks another replica of a key, which follows the version `epoch`, when `node` counts for the key again.
-    pub(crate) fn on_trusted(&mut self, node: usize, other: usize, epoch: Epoch) {
-        let lost = self.nodes.entry(node).or_default().served_by_lost_disk;
+    /// Checks another replica of a key, which follows the version `epoch`, when `at` counts for the key again.
+    pub(crate) fn on_trusted(&mut self, at: At, other: usize, epoch: Epoch) {
+        let lost = self.nodes.entry(at.node).or_default().served_by_lost_disk.get(at.shard);
         self.verdict.expect(epoch > lost, || {
             format!(
-                "n{} counts again, but n{} still follows version {epoch}, under which the lost disk made promises",
-                node + 1,
+                "{at} counts again, but n{} still follows version {epoch}, under which the lost disk made promises",
                 other + 1
             )
         });

@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 
 use quoit_core::handshake::record_hash;
 use quoit_ring::{ClusterRecord, ConfigurationNumber, Epoch, NodeId, TableId, VnodeIndex};
+use quoit_simulated_cluster::At;
 
 use super::Verdict;
+use super::by_shard::ByShard;
 
 #[derive(Default)]
 pub(crate) struct Records {
@@ -17,7 +19,7 @@ pub(crate) struct Records {
     /// The hash of the first record that was seen of each epoch.
     contents: BTreeMap<Epoch, u64>,
     /// The epoch that each node follows.
-    followed: BTreeMap<usize, Epoch>,
+    followed: BTreeMap<usize, ByShard<Epoch>>,
     /// The replicas for each configuration number of a virtual node and each table.
     replicas: BTreeMap<(VnodeIndex, ConfigurationNumber, TableId), Replicas>,
 }
@@ -27,25 +29,25 @@ type Replicas = (Vec<NodeId>, Option<Vec<NodeId>>);
 
 impl Records {
     /// Checks a record that a node adopts.
-    pub(crate) fn on_followed(&mut self, node: usize, record: &ClusterRecord) {
+    pub(crate) fn on_followed(&mut self, at: At, record: &ClusterRecord) {
         let hash = record_hash(record);
         let is_new = !self.contents.contains_key(&record.epoch);
         let first = *self.contents.entry(record.epoch).or_insert(hash);
         self.verdict.expect(first == hash, || {
-            format!("n{} follows another version {:?} than others", node + 1, record.epoch)
+            format!("{at} follows another version {:?} than others", record.epoch)
         });
         if is_new {
             self.check_replicas(record);
         }
-        let last = self.followed.insert(node, record.epoch).unwrap_or_default();
+        let last = self.followed.entry(at.node).or_default().set(at.shard, record.epoch);
         self.verdict.expect(last <= record.epoch, || {
-            format!("n{} goes from version {last:?} back to {:?}", node + 1, record.epoch)
+            format!("{at} goes from version {last:?} back to {:?}", record.epoch)
         });
     }
 
     /// The epoch that a node follows.
-    pub(crate) fn followed_by(&self, node: usize) -> Epoch {
-        self.followed.get(&node).copied().unwrap_or_default()
+    pub(crate) fn followed_by(&self, at: At) -> Epoch {
+        self.followed.get(&at.node).map(|it| it.get(at.shard)).unwrap_or_default()
     }
 
     fn check_replicas(&mut self, record: &ClusterRecord) {
@@ -68,10 +70,10 @@ impl Records {
 
     /// Checks the epoch with which a node starts. It may be lower than before only if the disk was
     /// lost or replaced.
-    pub(crate) fn on_start(&mut self, node: usize, epoch: Epoch, expects_loss: bool) {
-        let last = self.followed.insert(node, epoch).unwrap_or_default();
+    pub(crate) fn on_start(&mut self, at: At, epoch: Epoch, expects_loss: bool) {
+        let last = self.followed.entry(at.node).or_default().set(at.shard, epoch);
         self.verdict.expect(last <= epoch || expects_loss, || {
-            format!("n{} followed version {last:?} and starts with {epoch:?}", node + 1)
+            format!("{at} followed version {last:?} and starts with {epoch:?}")
         });
     }
 }

@@ -13,7 +13,7 @@ mod rescaling;
 mod tables;
 
 use quoit_core::random::Random;
-use quoit_ring::ConflictPolicy;
+use quoit_ring::{ConflictPolicy, ShardCount};
 
 use super::cluster::{draw_hints, draw_machine, draw_network, draw_rarities};
 use super::items::{Items, Load};
@@ -21,7 +21,8 @@ use super::kinds::synchronise_clocks;
 use super::tracking::Wanted;
 use super::transactions::{self, Transactions};
 use super::{
-    Bounds, Datacenters, Extras, Membership, Rarities, Schedule, Tracked, Tracking, narrow, stream,
+    Bounds, Datacenters, Extras, Membership, Rarities, Schedule, Shards, Tracked, Tracking, narrow,
+    stream,
 };
 use crate::features::Feature;
 
@@ -109,6 +110,7 @@ pub(super) fn draw(seed: u64) -> Schedule {
     faults::plan(&mut run);
     set_clocks(&mut run);
     draw_extras(&mut run);
+    draw_shards(&mut run);
     run.schedule.put_in_order();
     run.schedule
 }
@@ -133,6 +135,17 @@ fn draw_settings(run: &mut Run) {
         rarities.scrub_period_ms = 2_000 + random.below(10_000);
     }
     draw_hints(rarities, schedule.seed);
+}
+
+/// Draws the number of shards, and its rise during the load.
+fn draw_shards(run: &mut Run) {
+    let mut random = run.random("shards");
+    let (has_several, splits) = (run.has(Feature::Shards), run.has(Feature::Splits));
+    let first = if has_several { 2 << random.below(if splits { 1 } else { 2 }) } else { 1 };
+    let later = ShardCount::at_most(((2 * first) << random.below(2)).min(4));
+    let split = splits.then(|| (random.below(run.length_ms), later));
+    let shards = Shards { first: ShardCount::at_most(first), split };
+    run.schedule.extras.shards = (has_several || splits).then_some(shards);
 }
 
 /// Draws the initial members, their racks and their datacenters.
@@ -205,6 +218,7 @@ fn draw_extras(run: &mut Run) {
         items: (run.has(Feature::Items) || needs_items).then(|| draw_items(run)),
         tracking: None,
         transactions: None,
+        shards: None,
     };
     if run.has(Feature::Feeds) || run.has(Feature::Indexes) {
         run.schedule.extras.tracking = Some(draw_tracking(run));

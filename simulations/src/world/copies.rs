@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quoit_ring::NodeId;
+use quoit_ring::{NodeId, ShardCount};
 use quoit_simulated_cluster::{SimulatedCluster, ids_of, index_of};
 use quoit_storage::store::Reader;
 use quoit_storage::version::SiblingSet;
@@ -19,7 +19,10 @@ impl World {
         for &(table, key) in keys {
             let stored = self.stored_key(table, key).expect("the cluster has a record");
             let placement = self.tables.placement(table);
-            let copied = readers.iter().map(|reader| reader.for_placement(placement));
+            let copied = readers.iter().map(|shards| {
+                let shard = ShardCount::at_most(shards.len()).shard_of(stored.token());
+                shards[shard.index()].for_placement(placement)
+            });
             let copied: Vec<SiblingSet> =
                 copied.filter_map(|reader| set_of(&reader.read(&stored))).collect();
             let present = self.found(cluster, table, key).into_iter();
@@ -34,7 +37,7 @@ impl World {
 
     /// The stores in the copies of all members; `None` if a member has no copy that was made after
     /// the load.
-    fn copies_after_load(&self, cluster: &SimulatedCluster) -> Option<Vec<Reader>> {
+    fn copies_after_load(&self, cluster: &SimulatedCluster) -> Option<Vec<Vec<Reader>>> {
         let last_ms = self.schedule.operations.last().map_or(0, |operation| operation.at_ms);
         let load_ended_us = self.begun_us + last_ms * 1_000;
         let reader = |node: NodeId| {

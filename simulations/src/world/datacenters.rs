@@ -68,8 +68,10 @@ impl World {
 
     /// Whether a node runs, and has a seat in the record that it follows.
     fn knows_own_seat(&self, cluster: &SimulatedCluster, node: NodeId) -> bool {
-        let followed =
-            cluster.machines[index_of(node)].process.as_ref().and_then(|it| it.core.record());
+        let followed = cluster.machines[index_of(node)]
+            .process
+            .as_ref()
+            .and_then(|it| it.first().core.record());
         followed.is_some_and(|record| record.owned_vnodes(node) > 0)
     }
 

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use quoit_core::NodeCore;
 use quoit_protocol::{Get, Got, Head, Seen};
 use quoit_ring::{ConflictPolicy, Level, NodeId, VnodeIndex};
 use quoit_session::{Answer, OperationError, Request};
@@ -122,6 +123,7 @@ impl World {
         if self.checks.is_violated() {
             return;
         }
+        self.check_shards(cluster);
         self.check_stores(cluster, &keys);
         self.check_copies(cluster, &keys);
         self.check_labels(cluster);
@@ -129,10 +131,10 @@ impl World {
             (0..self.histories.len()).filter(|node| self.is_member(*node)).collect();
         for node in members {
             let process = cluster.machines[node].process.as_ref();
-            if let Some(record) = process.and_then(|process| process.core.record()) {
+            for record in process.iter().flat_map(|it| it.cores()).filter_map(NodeCore::record) {
                 self.checks.revocations.check_member(node, record);
             }
-            let count = process.map(|process| process.core.operation_count());
+            let count = process.map(|it| it.cores().map(NodeCore::operation_count).sum::<usize>());
             let is_idle = count.is_some_and(|count| count == 0 || !self.stuck_tables().is_empty());
             self.checks.convergence.expect(is_idle, || {
                 format!("n{} is down or still coordinates: {count:?}", node + 1)
@@ -156,8 +158,8 @@ impl World {
     /// Whether a replica waits for an operator to accept a loss, because no other replica has the
     /// data. This happens only in runs that expect loss.
     pub(super) fn is_lost_for_good(&self, cluster: &SimulatedCluster) -> bool {
-        let cores = cluster.machines.iter().filter_map(|machine| machine.process.as_ref());
-        self.schedule.expects_loss && cores.map(|it| it.core.recovering().1).any(|left| left > 0)
+        let mut processes = cluster.machines.iter().filter_map(|machine| machine.process.as_ref());
+        self.schedule.expects_loss && processes.any(Process::is_recovering)
     }
 
     /// Waits until nodes that were away have caught up. Needed only with real intervals between
@@ -180,11 +182,12 @@ impl World {
         let record = self.record.as_ref().expect("the cluster has a record");
         let processes: Vec<_> = cluster.machines.iter().map(|it| it.process.as_ref()).collect();
         let counts = |(at, process): (usize, &Option<&Process>)| {
-            !self.is_member(at) || process.is_some_and(|process| process.core.recovering().1 == 0)
+            !self.is_member(at) || process.is_some_and(|process| !process.is_recovering())
         };
         let has_one_floor = |vnode: VnodeIndex| {
             let nodes = record.primaries(vnode, 3).map(index_of);
-            let mut floors = nodes.filter_map(|at| Some(processes[at]?.worker.reader.floor(vnode)));
+            let mut floors = nodes
+                .filter_map(|at| Some(processes[at]?.of_vnode(vnode).worker.reader.floor(vnode)));
             let first = floors.next();
             floors.all(|floor| Some(floor) == first)
         };
@@ -264,7 +267,7 @@ impl World {
         }
         let vnode = self.vnode_of(table, key);
         let floors = cluster.machines.iter().filter_map(|machine| machine.process.as_ref());
-        let floor = floors.map(|process| process.worker.reader.floor(vnode)).max();
+        let floor = floors.map(|process| process.of_vnode(vnode).worker.reader.floor(vnode)).max();
         let pairs = |found: &Found| {
             let set = set_of(found)?.without_collectible(floor.unwrap_or_default());
             Some(set.versions().to_vec())
@@ -283,7 +286,7 @@ impl World {
         let vnode = self.vnode_of(table, key);
         let described = self.found(cluster, table, key).into_iter().map(|(node, found)| {
             let process = cluster.machines[index_of(node)].process.as_ref();
-            let floor = process.map(|process| process.worker.reader.floor(vnode));
+            let floor = process.map(|process| process.of_vnode(vnode).worker.reader.floor(vnode));
             let set = match found {
                 Found::Set(bytes) => format!("{:?}", codec::decode(&bytes)),
                 Found::Unreadable => "unreadable".to_owned(),
@@ -307,7 +310,7 @@ impl World {
         let primaries = record.primaries(vnode, placement);
         let found = primaries.filter_map(|node| {
             let process = cluster.machines[index_of(node)].process.as_ref()?;
-            Some((node, process.worker.reader.for_placement(placement).read(&stored)))
+            Some((node, process.reader(stored.token()).for_placement(placement).read(&stored)))
         });
         found.collect()
     }
@@ -420,18 +423,15 @@ impl World {
             });
             self.checks.merges.on_sets(found.iter().map(|(_, found)| found), policy);
         }
-        for (node, machine) in cluster.machines.iter().enumerate() {
-            if let Some(process) = &machine.process
-                && !self.histories[node].is_damaged
-            {
-                let worker = &process.worker;
-                self.checks.digests.on_end(
-                    node,
-                    (&worker.reader, self.genesis.vnodes),
-                    worker.writer.digests(),
-                    |table| self.tables.label_of(table),
-                );
-            }
+        let shards = cluster.running_shards().into_iter();
+        for at in shards.filter(|at| !self.histories[at.node].is_damaged) {
+            let worker = &cluster.shard(at).worker;
+            self.checks.digests.on_end(
+                at,
+                (&worker.reader, self.genesis.vnodes),
+                worker.writer.digests(),
+                |table| self.tables.label_of(table),
+            );
         }
     }
 }

@@ -1,5 +1,6 @@
 //! What the world has planned for later, and the main loop.
 
+use quoit_ring::ShardCount;
 use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
@@ -26,6 +27,8 @@ pub(super) enum Event {
     Burst,
     /// A planned revocation begins.
     Revoke(usize),
+    /// The operator asks for this number of shards, and may repeat that as often as given.
+    Split(ShardCount, u32),
     /// The operator begins the next command that waits.
     NextCommand,
     /// The operator has waited long enough for the answer to a request.
@@ -103,6 +106,7 @@ impl World {
                 self.order(cluster, self.schedule.membership.commands[at].command)
             }
             Event::Revoke(at) => self.revoke(cluster, at as u64),
+            Event::Split(count, repeats) => self.ask_for_split(cluster, count, repeats),
             Event::Burst => self.burst(cluster),
             Event::NextCommand => self.begin_command(cluster),
             Event::Operate { request } => self.on_operator_waited(cluster, request),

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use quoit_core::NodeCore;
 use quoit_ring::layout::choose_voters;
 use quoit_ring::{ConflictPolicy, Level, NodeId};
-use quoit_simulated_cluster::{SimulatedCluster, node_id};
+use quoit_simulated_cluster::{At, SimulatedCluster, node_id};
 
 use super::World;
 use super::operator::has_moves;
@@ -69,7 +69,7 @@ impl World {
             // Cores that have not yet found out whether they have lost data report a problem.
             // A core may also have missed its loss so far, if only members that never knew its disk have answered it.
             let has_missed_loss = |core: &NodeCore| {
-                self.histories[at].lost_synced_us.is_some() && core.votes_as() == Some(0)
+                self.histories[at].was_replaced.get(core.shard()) && core.votes_as() == Some(0)
             };
             let counts = |core: &NodeCore| {
                 core.problems().is_empty() && core.recovering().1 == 0 && !has_missed_loss(core)
@@ -78,7 +78,7 @@ impl World {
                 && cluster.machines[at]
                     .process
                     .as_ref()
-                    .is_some_and(|process| counts(&process.core))
+                    .is_some_and(|process| process.cores().all(counts))
         })
     }
 
@@ -100,10 +100,11 @@ impl World {
         self.on_loss(cluster, Loss::Machine);
     }
 
-    /// Records that a disk was wiped or replaced.
-    pub(super) fn on_disk_lost(&mut self, cluster: &mut SimulatedCluster, node: usize) {
-        let history = &mut self.histories[node];
-        history.is_disk_replaced = true;
+    /// Records that the data of a shard was wiped or replaced.
+    pub(super) fn on_disk_lost(&mut self, cluster: &mut SimulatedCluster, at: At) {
+        let history = &mut self.histories[at.node];
+        history.replaced.push(at.shard);
+        history.was_replaced.set(at.shard, true);
         history.lost_data_us = Some(cluster.time_us());
         history.lost_synced_us = Some(cluster.time_us());
         self.tally.features.insert(Feature::LostDisks);

@@ -1,8 +1,8 @@
 //! Faults: how each one begins and ends.
 
 use quoit_core::Event as CoreEvent;
-use quoit_ring::ConflictPolicy;
-use quoit_simulated_cluster::{self as simulated, SimulatedCluster, node_id};
+use quoit_ring::{ConflictPolicy, ShardId};
+use quoit_simulated_cluster::{self as simulated, At, DiskCopy, SimulatedCluster, Store, node_id};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::Found;
@@ -90,23 +90,24 @@ impl World {
             | Fault::RotLog { node, .. }
                 if !self.may_damage_disk(cluster, node as usize) => {}
             Fault::FillDisk { node, .. } => {
-                let disk = &cluster.machines[node as usize].disk;
-                disk.limit(Some(disk.used_bytes()));
+                for Store { disk, .. } in &cluster.machines[node as usize].stores {
+                    disk.limit(Some(disk.used_bytes()));
+                }
                 self.tell_free_disk(cluster, node as usize, 0);
             }
             Fault::FailWrites { node, count, .. } => {
                 // Recovery may take the rest of a partly written batch for damage.
                 self.on_damaged(cluster, node as usize);
-                cluster.machines[node as usize].disk.fail_writes(count);
+                struck(cluster, node as usize).disk.fail_writes(count);
             }
             Fault::FailSyncs { node, count, .. } => {
-                cluster.machines[node as usize].disk.fail_syncs(count);
+                struck(cluster, node as usize).disk.fail_syncs(count);
             }
             Fault::FailReads { node, count } => {
-                cluster.machines[node as usize].disk.fail_reads(count);
+                struck(cluster, node as usize).disk.fail_reads(count);
             }
             Fault::FailFlushes { node, count } => {
-                cluster.machines[node as usize].tables.fail_flushes(count);
+                struck(cluster, node as usize).tables.fail_flushes(count);
             }
             Fault::Flush { node } => cluster.rotate(node as usize),
             Fault::RotTable { node, table, key } => {
@@ -137,20 +138,32 @@ impl World {
                 if self.may_lose_disk(cluster, node)
                     && let Some(copy) = self.histories[node].copy.take()
                 {
-                    cluster.machines[node].restore(copy.data);
-                    self.on_disk_lost(cluster, node);
+                    self.lose_data(cluster, node, Some(copy.data));
                 }
             }
             Fault::Wipe { node, .. } => {
                 let node = node as usize;
                 self.take_down(cluster, node, true);
                 if self.may_lose_disk(cluster, node) {
-                    cluster.machines[node].wipe();
-                    self.on_disk_lost(cluster, node);
+                    self.lose_data(cluster, node, None);
                 }
             }
             _ => unreachable!("not a fault of a disk: {fault:?}"),
         }
+    }
+
+    /// Replaces the data of a machine by a copy, or wipes it. If it has several shards, half of the losses strike only one.
+    fn lose_data(&mut self, cluster: &mut SimulatedCluster, node: usize, copy: Option<DiskCopy>) {
+        let (index, is_partial) =
+            (struck_index(cluster, node), (cluster.time_us() / 7_000) % 2 == 1);
+        let machine = &mut cluster.machines[node];
+        let shard = machine.count().all().nth(index).filter(|it| is_partial && !it.is_whole());
+        match (shard, copy) {
+            (Some(_), copy) => machine.lose_shard(index, copy),
+            (None, Some(copy)) => machine.restore(copy),
+            (None, None) => machine.wipe(),
+        }
+        self.on_disk_lost(cluster, At { node, shard: shard.unwrap_or(ShardId::WHOLE) });
     }
 
     /// Ends a planned fault, unless it has ended already.
@@ -185,15 +198,16 @@ impl World {
             }
             Fault::SplitDatacenters { .. } => self.end_cut(),
             Fault::FillDisk { node, .. } => {
-                cluster.machines[node as usize].disk.limit(None);
+                cluster.machines[node as usize].stores.iter().for_each(|it| it.disk.limit(None));
                 self.tell_free_disk(cluster, node as usize, 900);
             }
             // Like a service manager, the simulator restarts a node whose disk has failed. The disk
             // works again.
             Fault::FailWrites { node, .. } | Fault::FailSyncs { node, .. } => {
-                let machine = &mut cluster.machines[node as usize];
-                machine.disk.fail_writes(0);
-                machine.disk.fail_syncs(0);
+                for Store { disk, .. } in &cluster.machines[node as usize].stores {
+                    disk.fail_writes(0);
+                    disk.fail_syncs(0);
+                }
                 self.restart_poisoned(cluster, node as usize);
             }
             _ => {}
@@ -202,7 +216,7 @@ impl World {
 
     /// Restarts a node whose disk has failed. Data that was not synced may be lost.
     pub(super) fn restart_poisoned(&mut self, cluster: &mut SimulatedCluster, node: usize) {
-        if cluster.machines[node].process.as_ref().is_some_and(|it| it.worker.has_failed()) {
+        if cluster.machines[node].has_failed() {
             self.crash(cluster, node, true);
             self.start(cluster, node);
         }
@@ -242,39 +256,41 @@ impl World {
         harm: impl FnOnce(&TwinTables, &[u8]),
     ) {
         let Some(key) = self.planned_key(table, key) else { return };
-        harm(&cluster.machines[node].tables, key.bytes());
+        harm(&cluster.machines[node].store_of(key.token()).tables, key.bytes());
         self.on_damaged(cluster, node);
     }
 
     /// Damages the newest out-of-line value that a replica holds for a key.
     fn rot_value(&mut self, cluster: &mut SimulatedCluster, node: usize, table: u32, key: u32) {
         let Some(key) = self.planned_key(table, key) else { return };
+        let index = cluster.machines[node].count().shard_of(key.token()).index();
         let Some(process) = &mut cluster.machines[node].process else { return };
-        let Found::Set(set) = process.worker.reader.read(&key) else { return };
+        let worker = &mut process.shards[index].worker;
+        let Found::Set(set) = worker.reader.read(&key) else { return };
         let set = codec::decode(&set).expect("the store has verified it");
         let Some(dot) = set.out_of_line().last().map(|version| version.dot) else { return };
         // Flush first: only values on disk can be damaged.
-        process.worker.writer.rotate();
-        if process.worker.maintainer.flush().is_ok() {
-            cluster.machines[node].tables.damage(key.value_key(dot).bytes());
+        worker.writer.rotate();
+        if worker.maintainer.flush().is_ok() {
+            cluster.machines[node].stores[index].tables.damage(key.value_key(dot).bytes());
             self.on_damaged(cluster, node);
         }
     }
 
     /// Flips a bit in a used part of the commit log.
     fn rot_log(&mut self, cluster: &mut SimulatedCluster, node: usize, permille: u64, bit: u8) {
-        let machine = &mut cluster.machines[node];
+        let disk = struck(cluster, node).disk.clone();
         // Nothing reads the files of released segments.
         let is_read = |path: &String| {
             path.starts_with("log/") && path != "log/dropped" && path != "log/retired"
         };
-        let paths: Vec<String> = machine.disk.paths().into_iter().filter(is_read).collect();
+        let paths: Vec<String> = disk.paths().into_iter().filter(is_read).collect();
         let Some(path) = paths.get(permille as usize % paths.len().max(1)) else { return };
         // Segments are preallocated, so a file may end with zeros that nothing reads.
-        let content = machine.disk.content(path).unwrap_or_default();
+        let content = disk.content(path).unwrap_or_default();
         let used = content.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1) as u64;
         if used > 0 {
-            machine.disk.flip_bit(path, used * permille / 1_000, bit);
+            disk.flip_bit(path, used * permille / 1_000, bit);
             self.on_damaged(cluster, node);
         }
     }
@@ -333,16 +349,18 @@ impl World {
     /// every node as alive.
     pub(super) fn end_all_faults(&mut self, cluster: &mut SimulatedCluster) {
         self.moments.end();
+        self.end_splits();
         for at in std::mem::take(&mut self.lasting) {
             self.lasting.insert(at);
             self.end_fault(cluster, at);
         }
         for node in 0..self.histories.len() {
             cluster.heal(simulated::Fault::JumpClock { node, by_ms: 0 }, self);
-            let machine = &mut cluster.machines[node];
-            machine.disk.limit(None);
-            machine.disk.fail_reads(0);
-            machine.tables.fail_flushes(0);
+            for Store { disk, tables } in &cluster.machines[node].stores {
+                disk.limit(None);
+                disk.fail_reads(0);
+                tables.fail_flushes(0);
+            }
             self.restart_poisoned(cluster, node);
             self.start(cluster, node);
         }
@@ -354,6 +372,15 @@ impl World {
             }
         }
     }
+}
+
+/// The store of a machine that a fault of a disk strikes now.
+fn struck(cluster: &SimulatedCluster, node: usize) -> &Store {
+    &cluster.machines[node].stores[struck_index(cluster, node)]
+}
+
+fn struck_index(cluster: &SimulatedCluster, node: usize) -> usize {
+    (cluster.time_us() / 1_000) as usize % cluster.machines[node].stores.len()
 }
 
 /// The fault of the simulated cluster that a planned fault consists of, if there is exactly one.

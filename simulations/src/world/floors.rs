@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use quoit_ring::{ClusterRecord, ConflictPolicy, Table, VnodeIndex};
-use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
+use quoit_simulated_cluster::{At, Process, SimulatedCluster, index_of, node_id};
 use quoit_storage::codec;
 use quoit_storage::layout::vnode_range;
-use quoit_storage::store::{Found, PageRange, PageRow, Reader};
+use quoit_storage::store::{Found, PageRange, PageRow};
 use quoit_storage::version::{Content, SiblingSet, Version};
 
 use super::World;
@@ -15,12 +15,11 @@ use crate::ledger::Ledger;
 
 impl World {
     /// Checks the floors that a node has just raised.
-    pub(super) fn check_floors(&mut self, cluster: &SimulatedCluster, node: usize) {
-        let Some(process) = &cluster.machines[node].process else { return };
-        let reader = process.worker.reader.clone();
+    pub(super) fn check_floors(&mut self, cluster: &SimulatedCluster, at: At) {
+        let (node, reader) = (at.node, &cluster.shard(at).worker.reader);
         let before = &mut self.histories[node].floors;
         let mut raised = BTreeSet::new();
-        for vnode in self.genesis.vnodes.all() {
+        for vnode in at.shard.vnodes(self.genesis.vnodes) {
             let floor = reader.floor(vnode);
             if floor > before.get(&vnode).copied().unwrap_or_default() {
                 before.insert(vnode, floor);
@@ -45,18 +44,14 @@ impl World {
 
     /// Checks a virtual node that counts again after a loss: the node must know everything that was
     /// acknowledged before the loss and that other replicas hold.
-    pub(super) fn check_trusted(
-        &mut self,
-        cluster: &SimulatedCluster,
-        node: usize,
-        vnode: VnodeIndex,
-    ) {
+    pub(super) fn check_trusted(&mut self, cluster: &SimulatedCluster, at: At, vnode: VnodeIndex) {
+        let node = at.node;
         let (history, machine) = (&self.histories[node], &cluster.machines[node]);
         let (Some(lost_data_us), Some(process)) = (history.lost_data_us, &machine.process) else {
             return;
         };
         let lost_synced_us = history.lost_synced_us;
-        let floor = process.worker.reader.floor(vnode);
+        let floor = process.of_vnode(vnode).worker.reader.floor(vnode);
         let datacenter = self.schedule.datacenters.as_ref().map(|it| it.of(node));
         for held in self.replica_sets_of(cluster, node, |it| it == vnode) {
             // The refill is separate for each N, so tables with another N may not count yet.
@@ -65,7 +60,7 @@ impl World {
                 // After a power failure, such a replica only lags, as after any restart.
                 (ConflictPolicy::Register, None) => continue,
                 (ConflictPolicy::Register, Some(lost_synced_us)) => {
-                    self.check_followers(cluster, node, held.table_key);
+                    self.check_followers(cluster, at, held.table_key);
                     lost_synced_us
                 }
                 (ConflictPolicy::Latest | ConflictPolicy::Siblings, _) => lost_data_us,
@@ -80,19 +75,16 @@ impl World {
         }
     }
 
-    /// Checks the versions of the record that the other replicas of a key follow, when `node` counts for it again.
-    fn check_followers(
-        &mut self,
-        cluster: &SimulatedCluster,
-        node: usize,
-        (table, key): (u32, u32),
-    ) {
+    /// Checks the versions of the record that the other replicas of a key follow, when `at` counts for it again.
+    fn check_followers(&mut self, cluster: &SimulatedCluster, at: At, (table, key): (u32, u32)) {
+        let token = self.stored_key(table, key).expect("the cluster has a record").token();
         for (other, found) in self.found(cluster, table, key) {
             let other = index_of(other);
             let process =
                 cluster.machines[other].process.as_ref().expect("it has returned its set");
-            if other != node && found != Found::Unreadable && process.core.record().is_some() {
-                self.checks.promises.on_trusted(node, other, process.core.epoch());
+            let core = &process.of(token).core;
+            if other != at.node && found != Found::Unreadable && core.record().is_some() {
+                self.checks.promises.on_trusted(at, other, core.epoch());
             }
         }
     }
@@ -168,13 +160,14 @@ pub(super) fn set_of(found: &Found) -> Option<SiblingSet> {
 /// The rows of a table in the virtual nodes of which a machine is a primary, as far as its store can read them. One page of all keys
 /// would be refused by every former owner, because its store distrusts what it has handed over.
 pub(super) fn rows_of_primary(
-    (node, reader): (usize, &Reader),
+    (node, process): (usize, &Process),
     record: &ClusterRecord,
     table: &Table,
 ) -> Vec<PageRow> {
     let rows_of = |vnode: VnodeIndex| {
         let (from, to) = vnode_range(record.vnodes, vnode);
         let range = PageRange::ascending(&from, to.as_deref());
+        let reader = process.of_vnode(vnode).worker.reader.for_placement(table.placement());
         Some(reader.page(table.id, range, usize::MAX, usize::MAX, false)?.0)
     };
     let is_own = |vnode: &VnodeIndex| record.is_primary(node_id(node), *vnode, table.placement());

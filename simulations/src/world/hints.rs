@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quoit_core::HintChanges;
 use quoit_core::peer::{HandOver, Pushed};
 use quoit_ring::{ClusterRecord, NodeId};
-use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
+use quoit_simulated_cluster::{At, SimulatedCluster, index_of, node_id};
 use quoit_storage::codec;
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::Found;
@@ -51,9 +51,10 @@ impl World {
     pub(super) fn check_hints(
         &mut self,
         cluster: &SimulatedCluster,
-        node: usize,
+        at: At,
         changes: &HintChanges,
     ) {
+        let node = at.node;
         for hint in &changes.delivered {
             let sent = self.accepted_hand_overs.get(&(node, hint.target, hint.key.clone()));
             let target = &self.histories[index_of(hint.target)];
@@ -69,8 +70,7 @@ impl World {
                         || !record.is_replica(hint.target, vnode, placement)
                 })
             };
-            let process = cluster.machines[node].process.as_ref();
-            let followed = process.and_then(|process| process.core.record());
+            let followed = cluster.shard(at).core.record();
             // The owners may have got a stand-in before the target had its seat again.
             let was_for_others = self.histories[node].was_leaving
                 || self.moments.former_replicas.contains(&(hint.target, vnode));
@@ -84,7 +84,7 @@ impl World {
             let has_lost_data = target.lost_data_us > sent.map(|(_, at)| *at);
             let is_sound = !target.is_damaged && !has_lost_data && !self.expects_loss();
             let process = cluster.machines[index_of(hint.target)].process.as_ref();
-            let reader = process.filter(|_| is_sound).map(|it| &it.worker.reader);
+            let reader = process.filter(|_| is_sound).map(|it| it.reader(hint.key.token()));
             let held = reader.and_then(|reader| match reader.read(&hint.key) {
                 Found::Set(bytes) => {
                     let floor = reader.floor(vnode);
@@ -103,36 +103,29 @@ impl World {
     /// counters must account for each.
     pub(super) fn wait_for_hints(&mut self, cluster: &mut SimulatedCluster) {
         let waits = |cluster: &SimulatedCluster| {
-            let cores = cluster.machines.iter().filter_map(|machine| machine.process.as_ref());
-            cores.map(|process| process.core.hints_waiting()).sum::<u64>()
+            let shards = cluster.running_shards().into_iter();
+            let waits = shards.map(|at| (at.to_string(), cluster.shard(at).core.hints_waiting()));
+            waits.filter(|(_, waiting)| *waiting > 0).collect::<Vec<_>>()
         };
         for _ in 0..DELIVERED_S {
-            if waits(cluster) == 0 {
+            if waits(cluster).is_empty() {
                 break;
             }
             self.run_for(cluster, 1_000_000);
         }
         let left = waits(cluster);
-        self.checks.hints.expect(left == 0 || self.is_lost_for_good(cluster), || {
-            let nodes = cluster.machines.iter().enumerate();
-            let waits = nodes.filter_map(|(node, machine)| {
-                let core = &machine.process.as_ref()?.core;
-                Some((node + 1, core.hints_waiting())).filter(|(_, waiting)| *waiting > 0)
-            });
-            let waits: Vec<_> = waits.collect();
-            format!("{left} hints wait though all nodes are up; at which and how many: {waits:?}")
+        self.checks.hints.expect(left.is_empty() || self.is_lost_for_good(cluster), || {
+            format!("hints wait though all nodes are up; at which and how many: {left:?}")
         });
-        for (node, machine) in cluster.machines.iter().enumerate() {
-            if let Some(process) = &machine.process {
-                let counters = process.core.counters().hints;
-                hints::check_balance(
-                    &mut self.checks.hints,
-                    node,
-                    process.hints_recovered,
-                    counters,
-                    process.core.hints_waiting(),
-                );
-            }
+        for at in cluster.running_shards() {
+            let shard = cluster.shard(at);
+            hints::check_balance(
+                &mut self.checks.hints,
+                at.node,
+                shard.hints_recovered,
+                shard.core.counters().hints,
+                shard.core.hints_waiting(),
+            );
         }
     }
 }

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quoit_ring::{ClusterRecord, HybridTime, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridTime, ShardId, VnodeIndex};
 use quoit_simulated_cluster::DiskCopy;
+
+use crate::invariants::by_shard::ByShard;
 
 /// A copy of a disk, for [`crate::plan::Fault::Restore`].
 pub(super) struct Copy {
@@ -37,8 +39,10 @@ pub(super) struct History {
     /// Whether the node was to leave at any time. If that was cancelled, it may go on to give away what it held for
     /// members that were down.
     pub(super) was_leaving: bool,
-    /// Whether the disk was wiped or replaced since the last start.
-    pub(super) is_disk_replaced: bool,
+    /// The shards whose data was wiped or replaced since the last start.
+    pub(super) replaced: Vec<ShardId>,
+    /// Whether that has ever happened to a shard.
+    pub(super) was_replaced: ByShard<bool>,
     /// When the machine last lost data that it had acknowledged: by a wiped or replaced disk, or by
     /// a power failure before a sync.
     pub(super) lost_data_us: Option<u64>,
@@ -56,7 +60,7 @@ pub(super) struct History {
     /// The last cluster record that the latest process has begun to save.
     pub(super) adopting: Option<ClusterRecord>,
     /// Number of recoveries of the cluster in the record that the latest process follows.
-    pub(super) recoveries: usize,
+    pub(super) recoveries: ByShard<usize>,
 }
 
 impl History {

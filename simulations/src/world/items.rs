@@ -289,7 +289,7 @@ impl World {
         {
             let is_it = |key: &u32| self.stored_key(table, *key).as_ref() == Some(&mutation.key);
             let key = (0..KEYS).find(is_it).expect("only these keys are used");
-            let record = cluster.machines[node].running().core.record();
+            let record = cluster.machines[node].running().of(mutation.key.token()).core.record();
             let schema = record.and_then(|it| it.table(items::TABLE)?.schema.as_ref());
             let schema = schema.map_or(0, |schema| schema.version);
             self.items.retries.on_state(key, set, Arrival { at_us: cluster.time_us(), schema });

@@ -52,7 +52,8 @@ impl World {
         let source = self.living_source(it);
         let had_source = source.is_some();
         let source = source.and_then(|node| cluster.machines[index_of(node)].process.as_ref());
-        let source_floor = source.map(|process| process.worker.reader.floor(it.vnode));
+        let source_floor =
+            source.map(|process| process.of_vnode(it.vnode).worker.reader.floor(it.vnode));
         let joint = Joint {
             since_us: cluster.time_us(),
             followed_us: None,
@@ -106,7 +107,8 @@ impl World {
         let Some(process) = cluster.machines[learner].process.as_ref().filter(|_| is_judged) else {
             return;
         };
-        let (floor, source_floor) = (process.worker.reader.floor(it.vnode), joint.source_floor);
+        let (floor, source_floor) =
+            (process.of_vnode(it.vnode).worker.reader.floor(it.vnode), joint.source_floor);
         // Without a living source, other owners have completed the copy. Without a table, there is nothing to copy.
         let has_data = self.tables_at_seat(it).any(|table| joint.tables.contains(&table));
         self.checks.floors.verdict.expect(
@@ -157,9 +159,10 @@ impl World {
         node: usize,
         (table, key): (u32, u32),
     ) -> Option<SiblingSet> {
-        let reader = &cluster.machines[node].process.as_ref()?.worker.reader;
+        let key = self.stored_key(table, key)?;
+        let reader = cluster.machines[node].process.as_ref()?.reader(key.token());
         let reader = reader.for_placement(self.tables.placement(table));
-        set_of(&reader.read(&self.stored_key(table, key)?))
+        set_of(&reader.read(&key))
     }
 
     /// Checks a move whose learner has got the seat.
@@ -211,9 +214,8 @@ impl World {
         if self.histories[index_of(node)].has_lost_data() || self.expects_loss() {
             return None;
         }
-        let distrusted =
-            cluster.machines[index_of(node)].process.as_ref()?.worker.reader.distrusted();
-        Some(distrusted.iter().all(|(it, _)| *it != vnode))
+        let mut distrusted = cluster.machines[index_of(node)].process.as_ref()?.distrusted();
+        Some(distrusted.all(|(it, _)| it != vnode))
     }
 
     fn is_all_data_intact(&self) -> bool {

@@ -21,7 +21,7 @@ impl World {
         for it in record.running_moves().filter(|it| it.is_joint) {
             let follows = |node: NodeId| {
                 let process = cluster.machines[index_of(node)].process.as_ref();
-                let followed = process.and_then(|process| process.core.record());
+                let followed = process.and_then(|process| process.of_vnode(it.vnode).core.record());
                 followed.is_some_and(|own| own.configuration(it.vnode) == it.configuration)
             };
             if record.primaries(it.vnode, u8::MAX).all(follows)
@@ -109,7 +109,7 @@ impl World {
         if history.has_lost_data() || process.started_us >= since_us {
             return true;
         }
-        let reader = &process.worker.reader;
+        let reader = process.reader(key.token());
         let floor = reader.floor_at(key.bytes());
         let stored = match reader.for_placement(placement).read(key) {
             Found::Set(bytes) => Some(bytes),

@@ -55,12 +55,15 @@ impl World {
             let machines = cluster.machines.iter().zip(&world.histories);
             let inside = machines.filter(|(_, history)| history.standing == Standing::Inside);
             let mut processes = inside.map(|(machine, _)| machine.process.as_ref());
-            processes.any(|process| process.is_none_or(|it| it.core.record().is_none()))
+            processes.any(|process| process.is_none_or(|it| it.first().core.record().is_none()))
         };
         if !self.run_while(cluster, FORMING_US, recordless) {
             return false;
         }
         self.end_forming(cluster);
+        if !self.begin_shards(cluster) {
+            return false;
+        }
         for at in 0..self.schedule.tables.len() {
             if !self.schedule.is_late(at) && !self.create_table(cluster, at) {
                 return false;
@@ -74,6 +77,7 @@ impl World {
         self.plan_items(cluster);
         self.plan_tracking(cluster);
         self.plan_transactions(cluster);
+        self.plan_split(cluster);
         for at in 0..self.schedule.operations.len() {
             let at_us = self.begun_us + self.schedule.operations[at].at_ms * 1_000;
             self.plan(cluster, at_us, Event::Submit(at));

@@ -11,7 +11,7 @@ use quoit_core::handshake::Genesis;
 use quoit_core::record::{RECORD_FILE, RecordState};
 use quoit_ring::layout::{Layout, Staged};
 use quoit_ring::{ClusterRecord, VnodeIndex};
-use quoit_simulated_cluster::{SimulatedCluster, ids_of, node_id};
+use quoit_simulated_cluster::{At, SimulatedCluster, Store, ids_of, node_id};
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
@@ -58,10 +58,14 @@ impl World {
         if !self.has_contacts(node) {
             return true;
         }
-        let disk: Arc<dyn Disk> = Arc::new(cluster.machines[node].disk.clone());
-        let file = SmallFile::new(disk, RECORD_FILE);
+        let file = |store: &Store| {
+            let disk: Arc<dyn Disk> = Arc::new(store.disk.clone());
+            SmallFile::new(disk, RECORD_FILE)
+        };
         // The start itself reports a damaged document.
-        if !matches!(file.load(), Ok(None)) {
+        let files = cluster.machines[node].stores.iter().map(file);
+        let lacking: Vec<SmallFile> = files.filter(|it| matches!(it.load(), Ok(None))).collect();
+        if lacking.is_empty() {
             return true;
         }
         let (_, document) = &self.saved_record;
@@ -72,7 +76,7 @@ impl World {
             self.histories[node].standing = Standing::Gone;
             return false;
         }
-        let is_saved = file.save(document).is_ok();
+        let is_saved = lacking.iter().all(|file| file.save(document).is_ok());
         if !is_saved {
             self.plan_in(cluster, RETRY_US, Event::Start { node });
         }
@@ -108,7 +112,7 @@ impl World {
         if let Some(process) = &mut cluster.machines[node].process
             && self.schedule.membership.is_planned()
         {
-            process.core.set_free_disk(Some(permille));
+            process.shards.iter_mut().for_each(|it| it.core.set_free_disk(Some(permille)));
         }
     }
 
@@ -163,13 +167,13 @@ impl World {
     pub(super) fn check_forgotten(
         &mut self,
         cluster: &SimulatedCluster,
-        node: usize,
+        at: At,
         vnodes: &BTreeSet<VnodeIndex>,
     ) {
-        let distrusted = self.distrusted_by(cluster, node);
-        let trusted = vnodes.iter().find(|vnode| !distrusted.contains(vnode));
+        let distrusted = cluster.shard(at).worker.reader.distrusted();
+        let trusted = vnodes.iter().find(|vnode| distrusted.iter().all(|(it, _)| it != *vnode));
         self.checks.losses.verdict.expect(trusted.is_none(), || {
-            format!("n{} deletes keys of {trusted:?}, which its store trusts", node + 1)
+            format!("{at} deletes keys of {trusted:?}, which its store trusts")
         });
     }
 
@@ -196,7 +200,7 @@ impl World {
     /// The virtual nodes that the store of a running node distrusts, for some or all tables.
     fn distrusted_by(&self, cluster: &SimulatedCluster, node: usize) -> BTreeSet<VnodeIndex> {
         let process = cluster.machines[node].process.as_ref().expect("the process runs");
-        process.worker.reader.distrusted().into_iter().map(|(vnode, _)| vnode).collect()
+        process.distrusted().map(|(vnode, _)| vnode).collect()
     }
 
     fn forget_durable(&mut self, node: usize, vnodes: &BTreeSet<VnodeIndex>) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::RunningMove;
 use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
-use quoit_simulated_cluster::{SimulatedCluster, ids_of, index_of, node_id};
+use quoit_simulated_cluster::{At, SimulatedCluster, ids_of, index_of, node_id};
 
 use super::history::Standing;
 use super::learners::Joint;
@@ -64,17 +64,17 @@ impl World {
     pub(super) fn observe_record(
         &mut self,
         cluster: &mut SimulatedCluster,
-        node: usize,
+        at: At,
         record: Box<ClusterRecord>,
     ) {
-        self.check_followed_recovery(cluster, node, &record);
-        self.checks.records.on_followed(node, &record);
+        self.check_followed_recovery(cluster, at, &record);
+        self.checks.records.on_followed(at, &record);
         self.checks.owners.on_record(&record);
         self.checks.tables.on_record(&record);
         self.checks.revocations.on_record(&record);
         let has_layout = record.layout.is_some();
         if has_layout {
-            self.follow_members(cluster, node, &record);
+            self.follow_members(cluster, at.node, &record);
         }
         if self.record.as_ref().is_none_or(|known| known.epoch < record.epoch) {
             let before = self.record.replace(record);

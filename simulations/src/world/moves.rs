@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::choose_voters;
-use quoit_ring::{ConfigurationNumber, HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{ConfigurationNumber, NodeId, VnodeIndex};
 use quoit_simulated_cluster::{SimulatedCluster, node_id};
-use quoit_storage::digest::leaves_of;
 
 use super::World;
 use super::history::Standing;
 use super::recovery::accept_losses;
+use super::shards::holds_keys;
 use crate::invariants::moves::JOINT_MS_MAX;
 use crate::plan::Command;
 
@@ -91,8 +91,8 @@ impl World {
         }
         let layout = self.record.as_ref().and_then(|record| record.layout.as_ref());
         let nodes = cluster.machines.iter().zip(&self.histories).map(|(machine, history)| {
-            let core = machine.process.as_ref().map(|process| &process.core);
-            (history.standing, core.map(|core| (core.epoch(), core.plan_waits())))
+            let cores = machine.process.iter().flat_map(|process| process.cores());
+            (history.standing, Vec::from_iter(cores.map(|core| (core.epoch(), core.plan_waits()))))
         });
         let nodes: Vec<_> = nodes.collect();
         self.checks.moves.expect(false, || {
@@ -114,7 +114,7 @@ impl World {
                 && layout.rescalings.is_empty()
         });
         let is_settled = |at: usize| match &cluster.machines[at].process {
-            Some(process) => self.is_member(at) && process.core.epoch() == record.epoch,
+            Some(process) => self.is_member(at) && process.epoch() == record.epoch,
             None => !self.is_member(at),
         };
         let has_all_voters = record.voters.len() == choose_voters(record, |_| true).len();
@@ -160,14 +160,9 @@ impl World {
             let (Some(process), false) = (&machine.process, self.histories[at].is_damaged) else {
                 continue;
             };
-            let (own, digests) = (node_id(at), process.worker.writer.digests());
+            let own = node_id(at);
             for vnode in record.vnodes.all().filter(|vnode| !record.has_seat(own, *vnode)) {
-                let leaves = leaves_of(record.vnodes, vnode);
-                let holds_keys = digests.placements().any(|placement| {
-                    let held = digests.leaves(placement, leaves.clone(), HybridTime::ZERO);
-                    held.iter().any(|leaf| *leaf != 0)
-                });
-                if holds_keys {
+                if holds_keys(process.of_vnode(vnode), vnode) {
                     return Some((own, vnode));
                 }
             }

@@ -1,7 +1,8 @@
 //! When nodes start and end, and what the checkers see then.
 
 use quoit_ring::TableId;
-use quoit_simulated_cluster::{self as simulated, Ending, SimulatedCluster};
+use quoit_simulated_cluster::{self as simulated, At, Ending, SimulatedCluster};
+use quoit_storage::layout::token_of;
 
 use super::events::Event;
 use super::exposure::Loss;
@@ -31,38 +32,35 @@ impl World {
 
     /// Forgets what the world knew of a node's earlier process.
     pub(super) fn begin_history(&mut self, cluster: &SimulatedCluster, node: usize) {
-        let record = cluster.machines[node].running().core.record();
-        self.histories[node].adopting = None;
-        self.histories[node].recoveries = record.map_or(0, recovery::count);
+        let history = &mut self.histories[node];
+        history.adopting = None;
+        for core in cluster.machines[node].running().cores() {
+            history.recoveries.set(core.shard(), core.record().map_or(0, recovery::count));
+        }
     }
 
-    /// Compares a store that was just opened with what it had reported as durable. After a disk was
+    /// Compares the stores that were just opened with what they had reported as durable. After a disk was
     /// wiped or replaced there is nothing to compare with.
     pub(super) fn check_recovered(&mut self, cluster: &SimulatedCluster, node: usize) {
         self.forget_untrusted(cluster, node);
         let (history, process) = (&mut self.histories[node], cluster.machines[node].running());
-        let is_disk_replaced = std::mem::take(&mut history.is_disk_replaced);
-        if !is_disk_replaced {
-            let policies = |table: TableId| self.tables.policy_of(table);
-            self.checks.crashes.on_start(
-                node,
-                &process.worker.reader,
-                &history.durable,
-                history.is_damaged,
-                policies,
-                |key| process.worker.reader.floor_at(key.bytes()),
-            );
-            if !history.is_damaged {
-                let now = |vnode| process.worker.reader.floor(vnode);
-                self.checks.floors.on_start(node, &history.floors, now);
-            }
-        } else {
-            history.durable.clear();
-            history.floors.clear();
-            self.checks.promises.on_disk_lost(node);
+        let replaced = std::mem::take(&mut history.replaced);
+        for &shard in &replaced {
+            history.durable.retain(|key, _| !shard.has_token(token_of(key)));
+            history.floors.retain(|vnode, _| !shard.has(*vnode, self.genesis.vnodes));
+            self.checks.promises.on_disk_lost(At { node, shard });
         }
-        let may_go_back = self.schedule.expects_loss || is_disk_replaced;
-        self.checks.records.on_start(node, process.core.epoch(), may_go_back);
+        let policies = |table: TableId| self.tables.policy_of(table);
+        self.checks.crashes.on_start(node, process, &history.durable, history.is_damaged, policies);
+        if !history.is_damaged {
+            let now = |vnode| process.of_vnode(vnode).worker.reader.floor(vnode);
+            self.checks.floors.on_start(node, &history.floors, now);
+        }
+        for at in cluster.shards_of(node) {
+            let is_replaced = replaced.iter().any(|it| it.has_token(at.shard.first_token()));
+            let may_go_back = self.schedule.expects_loss || is_replaced;
+            self.checks.records.on_start(at, cluster.shard(at).core.epoch(), may_go_back);
+        }
     }
 
     /// Ends a process, if it runs. With `power` the machine also loses data that was not synced.

@@ -10,7 +10,7 @@ use quoit_protocol::AcceptLoss;
 use quoit_protocol::members::{AskMembers, Members, MembersChange};
 use quoit_ring::layout::{recover, recover_accepted};
 use quoit_ring::{ClusterRecord, NodeId};
-use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
+use quoit_simulated_cluster::{At, SimulatedCluster, index_of, node_id};
 
 use super::history::Standing;
 use super::operator::ask_all_nodes;
@@ -69,7 +69,10 @@ impl World {
     fn record_of_survivors<'a>(&self, cluster: &'a SimulatedCluster) -> Option<&'a ClusterRecord> {
         let inside =
             (0..self.histories.len()).filter(|at| self.histories[*at].standing == Standing::Inside);
-        let records = inside.map(|at| cluster.machines[at].process.as_ref()?.core.record());
+        let records = inside.map(|at| {
+            let cores = cluster.machines[at].process.as_ref()?.cores();
+            cores.max_by_key(|core| core.epoch())?.record()
+        });
         records.collect::<Option<Vec<_>>>()?.into_iter().max_by_key(|record| record.epoch)
     }
 
@@ -86,7 +89,7 @@ impl World {
         let waits_in_vain = |node: NodeId| {
             let process = cluster.machines[index_of(node)].process.as_ref();
             let has_waited = process.filter(|it| cluster.time_us() - it.started_us > CONFIRMED_US);
-            has_waited.is_some_and(|it| match it.core.votes_as() {
+            has_waited.is_some_and(|it| match it.first().core.votes_as() {
                 Some(incarnation) => incarnation != record.incarnation(node),
                 None => !can_be_answered(node),
             })
@@ -160,17 +163,17 @@ impl World {
     pub(super) fn check_followed_recovery(
         &mut self,
         cluster: &SimulatedCluster,
-        node: usize,
+        at: At,
         record: &ClusterRecord,
     ) {
+        let node = at.node;
         // A former member only leaves.
         let is_member = record.member(node_id(node)).is_some();
         let Some(layout) = record.layout.as_ref().filter(|_| is_member) else { return };
-        let Some(process) = &cluster.machines[node].process else { return };
-        let known = std::mem::replace(&mut self.histories[node].recoveries, count(record));
-        let last = self.checks.records.followed_by(node);
+        let known = self.histories[node].recoveries.set(at.shard, count(record));
+        let last = self.checks.records.followed_by(at);
         if layout.recovered.iter().skip(known).any(|continued| last > *continued) {
-            let distrusted = process.worker.reader.distrusted().len();
+            let distrusted = cluster.shard(at).worker.reader.distrusted().len();
             self.checks.losses.verdict.expect(distrusted == record.owners.len(), || {
                 format!("n{} trusts data from versions of the record that are lost", node + 1)
             });

@@ -72,7 +72,8 @@ impl World {
     /// Stops the removed nodes that cannot hear of their removal, because all members that they know are gone.
     pub(super) fn stop_stranded_nodes(&mut self, cluster: &mut SimulatedCluster) {
         for at in 0..self.histories.len() {
-            let record = cluster.machines[at].process.as_ref().and_then(|it| it.core.record());
+            let record =
+                cluster.machines[at].process.as_ref().and_then(|it| it.first().core.record());
             let is_gone = |node| self.histories[index_of(node)].standing == Standing::Gone;
             let is_stranded = record.is_some_and(|record| {
                 record.members.iter().all(|it| it.id == node_id(at) || is_gone(it.id))

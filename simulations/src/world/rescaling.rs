@@ -69,7 +69,8 @@ impl World {
             // An older copy of a disk, or a seat that a former owner gets again, brings keys that no step deletes.
             let may_have_others =
                 self.histories[at].has_lost_data() || self.schedule.membership.changes_members();
-            let wrong = wrong_key(&process.worker.reader, record, node_id(at), !may_have_others);
+            let mut readers = process.shards.iter().map(|shard| &shard.worker.reader);
+            let wrong = readers.find_map(|it| wrong_key(it, record, node_id(at), !may_have_others));
             self.checks.moves.expect(wrong.is_none(), || {
                 format!("n{} keeps {wrong:?} with a former label, or as no replica", at + 1)
             });

@@ -3,7 +3,7 @@
 use quoit_core::ConnectionId;
 use quoit_protocol::{ClientRequest, ClientResponse};
 use quoit_ring::{ConflictPolicy, HybridTime, TableId, WallTime};
-use quoit_simulated_cluster::SimulatedCluster;
+use quoit_simulated_cluster::{At, SimulatedCluster};
 
 use super::World;
 use crate::invariants::{Checks, reads};
@@ -42,7 +42,7 @@ impl World {
     pub(super) fn observe_response(
         &mut self,
         cluster: &SimulatedCluster,
-        node: usize,
+        at: At,
         request: (ConnectionId, u64),
         message: &ClientResponse,
     ) {
@@ -54,7 +54,7 @@ impl World {
         let is_register_read =
             !matches!(message, ClientResponse::Traced(_)) && self.register_reads.remove(&request);
         if cluster.is_open(request.0) {
-            self.judge_expiry(cluster, node, message, is_register_read);
+            self.judge_expiry(cluster, at, message, is_register_read);
         }
     }
 
@@ -62,7 +62,7 @@ impl World {
     fn judge_expiry(
         &mut self,
         cluster: &SimulatedCluster,
-        node: usize,
+        at: At,
         message: &ClientResponse,
         is_register_read: bool,
     ) {
@@ -71,9 +71,8 @@ impl World {
         if got.repaired && is_register_read {
             return;
         }
-        let machine = &cluster.machines[node];
-        let Some(process) = &machine.process else { return };
-        let corrected = process.core.corrected_wall(machine.now(cluster.time_us()));
+        let (node, machine) = (at.node, &cluster.machines[at.node]);
+        let corrected = cluster.shard(at).core.corrected_wall(machine.now(cluster.time_us()));
         // The clock may have been corrected since the node made the answer.
         let at = HybridTime::at(WallTime(corrected.0 - CORRECTION_MS_MAX));
         let live = got.siblings.iter().all(|it| it.expires.is_none_or(|end| end > at));
@@ -84,7 +83,7 @@ impl World {
 
 /// Whether a table has the policy `register`, according to the record of a node.
 fn is_register(cluster: &SimulatedCluster, node: usize, table: TableId) -> bool {
-    let record = cluster.machines[node].process.as_ref().and_then(|it| it.core.record());
+    let record = cluster.machines[node].process.as_ref().and_then(|it| it.first().core.record());
     let table = record.and_then(|record| record.table_by_id(table));
     table.is_some_and(|table| table.options.policy == ConflictPolicy::Register)
 }

@@ -3,7 +3,7 @@
 use quoit_core::event::{CoreTask, StorageAnswer, StorageRequest, Tag};
 use quoit_core::record::RECORD_FILE;
 use quoit_ring::VnodeIndex;
-use quoit_simulated_cluster::{SimulatedCluster, SlowAnswer, Stored, Subject};
+use quoit_simulated_cluster::{At, SimulatedCluster, SlowAnswer, Stored, Subject};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{Change, Found, MutationOutcome};
@@ -16,15 +16,18 @@ impl World {
     pub(super) fn observe_storage_request(
         &mut self,
         cluster: &mut SimulatedCluster,
-        node: usize,
+        at: At,
         request: &StorageRequest,
     ) {
-        let life = cluster.machines[node].running().life;
+        let (node, life) = (at.node, cluster.shard(at).life);
         match request {
             StorageRequest::Apply { mutation, .. }
             | StorageRequest::Learn { mutation }
             | StorageRequest::Accept { mutation, .. } => {
                 let vnode = self.genesis.vnodes.vnode_of(mutation.key.token());
+                self.checks.shards.expect(at.shard.has_token(mutation.key.token()), || {
+                    format!("{at} stores a key of another shard: {mutation:?}")
+                });
                 self.checks.dots.on_apply(node, life, Some(vnode), mutation);
                 self.observe_item_state(cluster, node, mutation);
                 if matches!(request, StorageRequest::Accept { .. }) {
@@ -32,7 +35,7 @@ impl World {
                 }
             }
             StorageRequest::BeginEra if self.schedule.membership.is_planned() => {
-                let vnodes: Vec<VnodeIndex> = self.genesis.vnodes.all().collect();
+                let vnodes: Vec<VnodeIndex> = at.shard.vnodes(self.genesis.vnodes).collect();
                 self.on_distrusted(node, &vnodes);
             }
             StorageRequest::ApplyMany { mutations, .. }
@@ -51,13 +54,14 @@ impl World {
                 self.on_vnodes_distrusted(cluster, node, vnodes);
             }
             StorageRequest::Clean { unwanted, .. } => {
-                self.check_forgotten(cluster, node, &unwanted.vnodes);
+                self.check_forgotten(cluster, at, &unwanted.vnodes);
                 // The learner of a cancelled move deletes keys that it had reported while it distrusted them.
                 let count = self.genesis.vnodes;
                 self.histories[node].durable.retain(|key, _| {
                     let key = StoredKey::from_bytes(key.clone()).expect("it was stored");
-                    unwanted.dropped_table_of(&key).is_none()
-                        && unwanted.vnode_of(&key, count).is_none()
+                    !at.shard.has_token(key.token())
+                        || (unwanted.dropped_table_of(&key).is_none()
+                            && unwanted.vnode_of(&key, count).is_none())
                 });
             }
             StorageRequest::FallbackWrite { write, .. } => {
@@ -67,9 +71,9 @@ impl World {
             }
             StorageRequest::ChangeHints(changes) => {
                 self.checks.actors.on_hints_changed(life, changes);
-                self.check_hints(cluster, node, changes);
+                self.check_hints(cluster, at, changes);
             }
-            StorageRequest::Save { name: RECORD_FILE, bytes } => self.note_adopting(node, bytes),
+            StorageRequest::Save { name: RECORD_FILE, bytes } => self.note_adopting(at, bytes),
             _ => {}
         }
     }
@@ -78,11 +82,11 @@ impl World {
     pub(super) fn observe_stored(
         &mut self,
         cluster: &mut SimulatedCluster,
-        node: usize,
+        at: At,
         stored: &Stored,
     ) {
         let Stored { tag, subject, answer, follows_failed_sync } = stored;
-        let life = cluster.machines[node].running().life;
+        let (node, life) = (at.node, cluster.shard(at).life);
         self.checks.actors.on_answer(life, answer);
         match answer {
             StorageAnswer::Applied(MutationOutcome::Merged(set)) => {
@@ -97,11 +101,11 @@ impl World {
             | StorageAnswer::Cleaned(_) => {
                 self.checks.fsyncs.on_acknowledged(node, *follows_failed_sync);
                 match *tag {
-                    Tag::Settling(_) => self.check_floors(cluster, node),
+                    Tag::Settling(_) => self.check_floors(cluster, at),
                     Tag::Core(CoreTask::Trust { vnode }) => {
                         self.on_trusted(cluster, node, vnode);
                         self.note_trust_after_power_failure(cluster, node);
-                        self.check_trusted(cluster, node, vnode);
+                        self.check_trusted(cluster, at, vnode);
                         self.on_vnode_trusted(cluster, node, vnode);
                     }
                     _ => {}
@@ -112,21 +116,16 @@ impl World {
     }
 
     /// Shows the checker of promises a batch that has just been committed.
-    pub(super) fn check_promises(
-        &mut self,
-        cluster: &SimulatedCluster,
-        node: usize,
-        batch: &[Stored],
-    ) {
-        let (worker, promises) =
-            (&cluster.machines[node].running().worker, &mut self.checks.promises);
+    pub(super) fn check_promises(&mut self, cluster: &SimulatedCluster, at: At, batch: &[Stored]) {
+        let node = at.node;
+        let (worker, promises) = (&cluster.shard(at).worker, &mut self.checks.promises);
         let held = |key: &StoredKey| set_of(&worker.reader.read(key))?.ballot();
         let is_distrusted = batch.iter().any(|it| matches!(it.subject, Subject::Distrust));
         if is_distrusted || self.histories[node].is_damaged {
-            return promises.on_distrusted(node);
+            return promises.on_distrusted(at);
         }
         // A promise of this batch may follow a state of this batch, so only earlier promises count here.
-        promises.on_committed(node, held);
+        promises.on_committed(at, held);
         for Stored { answer, subject, .. } in batch {
             if let (StorageAnswer::Promised(Ok(promised)), Subject::Promise(key, ballot)) =
                 (answer, subject)

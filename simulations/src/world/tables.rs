@@ -11,7 +11,7 @@ use quoit_ring::{
     ClusterRecord, ConflictPolicy, Epoch, Level, Placement, TableAlteration, TableId, TableOptions,
 };
 use quoit_session::{Answer, OperationError, Request};
-use quoit_simulated_cluster::{SimulatedCluster, node_id};
+use quoit_simulated_cluster::{At, SimulatedCluster, node_id};
 
 use super::World;
 use super::recovery;
@@ -307,14 +307,15 @@ impl World {
     ) {
         let TableChange::Drop { name } = change else { return };
         let Some(process) = &cluster.machines[node].process else { return };
-        let record = self.histories[node].adopting.as_ref().or_else(|| process.core.record());
+        let record =
+            self.histories[node].adopting.as_ref().or_else(|| process.first().core.record());
         if let Some(id) = self.checks.tables.on_drop(record, name) {
             self.tables.dropped.insert(id);
         }
     }
 
     /// Records that a node begins to save a decided cluster record.
-    pub(super) fn note_adopting(&mut self, node: usize, bytes: &Bytes) {
+    pub(super) fn note_adopting(&mut self, at: At, bytes: &Bytes) {
         let state = RecordState::read(Some(&bytes[..]), None).expect("nodes save valid records");
         let epoch = state.record.as_ref().map_or(Epoch(0), |record| record.epoch);
         // The record of a recovery is not decided: it counts only once a node follows it.
@@ -323,7 +324,9 @@ impl World {
         if is_decided && epoch > self.saved_record.0 {
             self.saved_record = (epoch, bytes.clone());
         }
-        self.histories[node].adopting = state.record;
+        if at.shard.is_first() {
+            self.histories[at.node].adopting = state.record;
+        }
     }
 
     /// Checks that all floors have reached the end of the last bucket, in runs with a limit for
@@ -341,7 +344,7 @@ impl World {
             let Some(process) = &machine.process else { continue };
             let own = node_id(node);
             for vnode in record.vnodes.all().filter(|vnode| record.is_primary(own, *vnode, 3)) {
-                let floor = process.worker.reader.floor(vnode);
+                let floor = process.of_vnode(vnode).worker.reader.floor(vnode);
                 settling::check(&mut self.checks.settling, (node, vnode), floor, least);
             }
         }

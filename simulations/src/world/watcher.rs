@@ -6,12 +6,13 @@ use quoit_protocol::ClientRequest;
 use quoit_ring::ClusterRecord;
 use quoit_session::{Answer, OperationError, OperationId, Service};
 use quoit_simulated_cluster::{
-    Alarm, Ending, SimulatedCluster, SlowAnswer, Stored, Watcher, index_of, node_id,
+    Alarm, At, Ending, SimulatedCluster, SlowAnswer, Stored, Watcher, index_of, node_id,
 };
 
 use super::access::ADMINISTRATOR;
 use super::operator::OPERATOR;
 use super::requests::{CALLS_FROM, ITEMS_FROM, TRACKING_FROM};
+use super::shards::SPLITTER;
 use super::{World, layout};
 use crate::invariants::moves;
 
@@ -39,28 +40,35 @@ impl Watcher for World {
         self.leave(cluster, node);
     }
 
-    fn on_event(&mut self, cluster: &SimulatedCluster, node: usize, event: &CoreEvent) {
+    fn on_split(&mut self, cluster: &mut SimulatedCluster, node: usize) {
+        self.start(cluster, node);
+    }
+
+    fn on_event(&mut self, cluster: &SimulatedCluster, at: At, event: &CoreEvent) {
         // Judged before the event, which may itself bring the record that declares the node dead.
-        let core = &cluster.machines[node].running().core;
+        let core = &cluster.shard(at).core;
         self.is_write_at_dead_member = moves::is_write(event)
-            && core.record().is_some_and(|record| record.is_dead(node_id(node)));
+            && core.record().is_some_and(|record| record.is_dead(node_id(at.node)));
         self.checks.bounds.on_event(event, core.operation_count() - core.rebuild_count());
     }
 
-    fn on_handled(&mut self, cluster: &SimulatedCluster, node: usize, effects: &[Effect]) {
+    fn on_handled(&mut self, cluster: &SimulatedCluster, at: At, effects: &[Effect]) {
         if self.is_write_at_dead_member {
-            moves::check_dead_member(&mut self.checks.moves, node, effects);
+            moves::check_dead_member(&mut self.checks.moves, at.node, effects);
         }
-        let core = &cluster.machines[node].running().core;
+        let core = &cluster.shard(at).core;
         let asked_for = core.operation_count() - core.rebuild_count();
         self.checks.bounds.on_turn(asked_for, &self.schedule);
     }
 
-    fn on_effect(&mut self, cluster: &mut SimulatedCluster, node: usize, effect: &Effect) {
+    fn on_effect(&mut self, cluster: &mut SimulatedCluster, at: At, effect: &Effect) {
         match effect {
             Effect::ToPeer { to, request, message } => {
-                let epoch = cluster.machines[node].running().core.epoch();
-                self.checks.promises.on_sent((node, index_of(*to), *request), epoch, message);
+                let epoch = cluster.shard(at).core.epoch();
+                self.checks.promises.on_sent((at, index_of(*to), *request), epoch, message);
+            }
+            Effect::ToClient { connection: SPLITTER, message, .. } => {
+                cluster.log(|| format!("SPLITTER gets {message:?}"));
             }
             Effect::ToClient { connection: ADMINISTRATOR, request, message } => {
                 self.on_revocation_answered(cluster, *request, message);
@@ -69,28 +77,21 @@ impl Watcher for World {
                 self.on_operator_answered(cluster, *request, message);
             }
             Effect::ToClient { connection, request, message } => {
-                self.observe_response(cluster, node, (*connection, *request), message);
+                self.observe_response(cluster, at, (*connection, *request), message);
             }
-            Effect::ToStorage { request, .. } => {
-                self.observe_storage_request(cluster, node, request)
-            }
+            Effect::ToStorage { request, .. } => self.observe_storage_request(cluster, at, request),
             Effect::Part { snapshot, step } => {
-                self.on_part_step(cluster, (snapshot.clone(), node), step)
+                self.on_part_step(cluster, (snapshot.clone(), at.node), step)
             }
             Effect::Disconnect { node: peer, reason } => {
-                panic!("n{} rejects a message of {peer}: {reason}", node + 1);
+                panic!("{at} rejects a message of {peer}: {reason}");
             }
             _ => {}
         }
     }
 
-    fn on_followed(
-        &mut self,
-        cluster: &mut SimulatedCluster,
-        node: usize,
-        record: Box<ClusterRecord>,
-    ) {
-        self.observe_record(cluster, node, record);
+    fn on_followed(&mut self, cluster: &mut SimulatedCluster, at: At, record: Box<ClusterRecord>) {
+        self.observe_record(cluster, at, record);
         self.plan_pass(cluster);
     }
 
@@ -110,7 +111,7 @@ impl Watcher for World {
         }
     }
 
-    fn on_delivered(&mut self, (from, to): (usize, usize), request: u64, message: &PeerMessage) {
+    fn on_delivered(&mut self, (from, to): (usize, At), request: u64, message: &PeerMessage) {
         self.checks.promises.on_delivered((to, from, request), message);
     }
 
@@ -144,19 +145,19 @@ impl Watcher for World {
         self.on_result(cluster, operation, outcome, service.change);
     }
 
-    fn on_committed(&mut self, cluster: &SimulatedCluster, node: usize, batch: &[Stored]) {
-        self.check_promises(cluster, node, batch);
-        self.observe_held(cluster, node, batch);
+    fn on_committed(&mut self, cluster: &SimulatedCluster, at: At, batch: &[Stored]) {
+        self.check_promises(cluster, at, batch);
+        self.observe_held(cluster, at.node, batch);
     }
 
-    fn on_stored(&mut self, cluster: &mut SimulatedCluster, node: usize, stored: &Stored) {
-        self.observe_stored(cluster, node, stored);
+    fn on_stored(&mut self, cluster: &mut SimulatedCluster, at: At, stored: &Stored) {
+        self.observe_stored(cluster, at, stored);
     }
 
-    fn on_batch_answered(&mut self, cluster: &SimulatedCluster, node: usize) {
-        let history = &mut self.histories[node];
+    fn on_batch_answered(&mut self, cluster: &SimulatedCluster, at: At) {
+        let history = &mut self.histories[at.node];
         if history.has_lost_unsynced {
-            history.has_lost_unsynced = cluster.machines[node].running().core.recovering().1 > 0;
+            history.has_lost_unsynced = cluster.machines[at.node].running().is_recovering();
         }
     }
 

@@ -17,7 +17,7 @@
 //! nothing would end these promises after all replicas have lost their power.
 
 use bytes::{Buf, BufMut, BytesMut};
-use quoit_ring::{Placement, VnodeIndex};
+use quoit_ring::{Placement, ShardId, VnodeCount, VnodeIndex};
 
 use super::vnodes::Vnodes;
 use super::{CommitError, Distrust, Durability, Writer};
@@ -120,6 +120,31 @@ impl Writer {
             self.vnodes.on_power_failure(&owns);
         }
         Ok(has_only_lost_power)
+    }
+
+    /// The number of virtual nodes in the ring.
+    pub fn vnode_count(&self) -> VnodeCount {
+        self.options.vnodes
+    }
+
+    /// Distrusts the virtual nodes of all other shards, durably. After a split, the store has a copy of their data, which the
+    /// cleanup then removes. Call this before the beginning of the run.
+    ///
+    /// # Errors
+    /// The disk has failed or is full.
+    pub fn keep_only(&mut self, shard: ShardId) -> Result<(), CommitError> {
+        let foreign = shard.foreign_vnodes(self.options.vnodes);
+        let trusted: Vec<VnodeIndex> = foreign.filter(|it| !self.may_forget(*it)).collect();
+        if trusted.is_empty() {
+            return Ok(());
+        }
+        // This begins an era, which the next run must not take for a loss of another kind than the last one.
+        if let Some(last) = self.last_run().filter(|_| self.has_lost_power_last()) {
+            self.note_run(Note { era: Era(last.era.0 + 1), ..last })?;
+        }
+        self.distrust(&trusted);
+        self.commit()?;
+        self.sync()
     }
 
     /// Whether the last loss of this store was a power failure, however long ago. Call this after the beginning of the run.

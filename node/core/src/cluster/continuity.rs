@@ -26,6 +26,9 @@
 //!   from it, so it must acknowledge nothing. It does not serve as long as the record calls it dead. A starting node first
 //!   fetches the record of the members that have answered, because its own may be from before the removal.
 //!
+//! Each shard makes this check for itself, with the same shard of its peers. Both parts of a split inherit the document and the
+//! sequence of the log, so a disk from before a split is recognised too.
+//!
 //! **Limits.** A loss goes undetected if only members that do not answer remember the lost part. The same holds for a
 //! copy that lacks no more than the last [`SAVE_EVERY_MS`] of the node's life, because the peers may not have stored
 //! that part.
@@ -36,7 +39,7 @@ mod document;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quoit_ring::{ClusterRecord, NodeId, VnodeIndex, WallTime};
+use quoit_ring::{ClusterRecord, NodeId, ShardId, VnodeIndex, WallTime};
 
 pub use accepted_losses::AcceptedLosses;
 pub use document::{CONTINUITY_FILE, ContinuityState, Life};
@@ -209,8 +212,8 @@ impl Continuity {
     }
 
     /// Whether a record names the last loss that this node knows of.
-    pub(crate) fn is_named_by(&self, record: &ClusterRecord) -> bool {
-        record.incarnation(self.own) == self.renewed_incarnation()
+    pub(crate) fn is_named_by(&self, record: &ClusterRecord, shard: ShardId) -> bool {
+        record.incarnation_of(self.own, shard) == self.renewed_incarnation()
     }
 
     /// The incarnation that this node has taken after its last loss; 0 if it has never lost data.

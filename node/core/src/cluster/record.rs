@@ -14,6 +14,8 @@
 //! **A member that has a new address.** If a node's configuration and the record have different addresses for it, the
 //! node proposes a record with the address of the configuration. The same holds for its name and its host name.
 //!
+//! **Shards.** Each shard follows the record by itself. Only the first one votes and proposes, also for the others.
+//!
 //! **A proposer that is gone.** Its record may be decided without any other node knowing: a member that leaves the
 //! cluster, for example, stops as soon as it follows the record without it. So from the first change of members on, a voter that
 //! has accepted a record and hears of no decision proposes this record again.
@@ -35,12 +37,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quoit_protocol::SharedRecord;
 use quoit_ring::layout::Change;
-use quoit_ring::{ClusterRecord, Epoch, Names, NodeId, voter_count};
+use quoit_ring::{ClusterRecord, Epoch, Names, NodeId, ShardCount, ShardId, voter_count};
 
 pub use acceptor::Vote;
 pub use change_result::ChangeResult;
 pub(crate) use members::OperatorChange;
-pub(crate) use own_steps::OwnSteps;
+pub(crate) use own_steps::{OwnSteps, WantedSteps};
 pub use state::{RECORD_FILE, RecordState, VOTE_FILE};
 
 use crate::event::{CoreTask, Effect, Effects, StorageRequest, Tag};
@@ -51,7 +53,6 @@ use crate::messages::peer::{AskRecord, Decided, NotMember, PeerMessage};
 use crate::random::Random;
 use crate::time::Instant;
 use changes::PendingChange;
-use own_steps::WantedSteps;
 use proposer::Proposal;
 use recovered::AfterEra;
 
@@ -66,7 +67,12 @@ const ASK_AGAIN_MS: u64 = 20;
 #[derive(Debug)]
 pub struct RecordConsensus<O> {
     node: NodeId,
+    shard: ShardId,
+    /// The incarnations that the record must name for the other shards of this member.
+    incarnations: BTreeMap<ShardId, u64>,
     genesis: Genesis,
+    /// The number of shards in the first record that this node proposes.
+    pub(crate) first_shards: ShardCount,
     /// The names and host names in the configuration.
     names: Names,
     /// Whether all members can read a record with an extension.
@@ -149,6 +155,9 @@ impl<O: Clone> RecordConsensus<O> {
         let has_registers = state.record.as_ref().is_some_and(ClusterRecord::has_registers);
         Self {
             node,
+            shard: ShardId::WHOLE,
+            incarnations: BTreeMap::new(),
+            first_shards: ShardCount::ONE,
             propose_at: state.record.is_none().then_some(first_try),
             finish_at: None,
             failed_tries: 0,
@@ -182,6 +191,20 @@ impl<O: Clone> RecordConsensus<O> {
     /// Sets the names and host names that the configuration has for the initial members, or for this node.
     pub fn with_names(self, names: Names) -> Self {
         Self { genesis_hash: self.genesis.hash(&names), names, ..self }
+    }
+
+    /// Sets the shard for which this follows the record.
+    pub fn with_shard(self, shard: ShardId) -> Self {
+        Self { shard, propose_at: self.propose_at.filter(|_| shard.is_first()), ..self }
+    }
+
+    /// Sets the incarnation that the record must name for another shard of this member; `None` while that shard does not know
+    /// whether it has lost data.
+    pub(crate) fn set_incarnation_of(&mut self, shard: ShardId, incarnation: Option<u64>) {
+        match incarnation {
+            Some(incarnation) => _ = self.incarnations.insert(shard, incarnation),
+            None => self.withdraw_own_changes(),
+        }
     }
 
     /// Sets whether all members can read a record with an extension. If so, this node may propose one with its names.
@@ -256,8 +279,12 @@ impl<O: Clone> RecordConsensus<O> {
     /// Whether the record in force names the incarnation under which this node votes. If so, the node cannot have voted
     /// on any later version before its last loss.
     pub fn is_named(&self) -> bool {
-        let named = self.current.as_ref().map_or(0, |record| record.incarnation(self.node));
-        self.votes_as == Some(named)
+        self.votes_as == Some(self.named_incarnation())
+    }
+
+    /// The incarnation that the record in force names for this shard; 0 if it names none.
+    pub(crate) fn named_incarnation(&self) -> u64 {
+        self.current().map_or(0, |record| record.incarnation_of(self.node, self.shard))
     }
 
     /// What the cluster was made from.
@@ -351,6 +378,18 @@ impl<O: Clone> RecordConsensus<O> {
     ) {
         self.dispatch(from, request, message, now, effects);
         self.drain_loopback(now, effects);
+        self.work_on_changes(now, effects, events);
+    }
+
+    /// Handles a decided record that another shard of this member follows.
+    pub(crate) fn on_decided(
+        &mut self,
+        record: ClusterRecord,
+        now: Instant,
+        effects: &mut Effects,
+        events: &mut Vec<RecordEvent<O>>,
+    ) {
+        self.adopt(record, effects);
         self.work_on_changes(now, effects, events);
     }
 

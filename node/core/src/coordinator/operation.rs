@@ -3,7 +3,8 @@
 
 use quoit_protocol::{Failure, FailureCode, TraceId};
 use quoit_ring::{
-    ClusterRecord, ConfigurationNumber, HybridTime, NodeId, Placement, Table, TableId, VnodeIndex,
+    ClusterRecord, ConfigurationNumber, HybridTime, NodeId, Placement, ShardId, Table, TableId,
+    VnodeIndex,
 };
 
 use crate::messages::peer::PeerHead;
@@ -34,6 +35,8 @@ pub enum Origin {
     },
     /// A background job of this node.
     Own {
+        /// The shard in which the job runs.
+        shard: ShardId,
         /// The job.
         job: Job,
         /// The job's id for the request.

@@ -100,7 +100,7 @@ impl DueJob {
         for table in record.tables.iter().filter(|table| has_due_keys(table, record)) {
             let placement = table.placement();
             let is_held = |vnode: &_| record.is_primary(turn.own(), *vnode, placement);
-            let find = || Arc::new(BTreeSet::from_iter(record.vnodes.all().filter(is_held)));
+            let find = || Arc::new(BTreeSet::from_iter(turn.cluster.vnodes().filter(is_held)));
             let vnodes = held.entry(placement).or_insert_with(find).clone();
             self.lists.insert(table.id, List::new(placement, vnodes, former.remove(&table.id)));
         }

@@ -3,6 +3,7 @@
 //!
 //! The **sweeper** of a table is the first coordinator of the key with the sweeps' progress that is up. If a table has two sweepers,
 //! or if one stops at any point, no result is wrong: rounds may be repeated, and an outdated step has no effect on the record.
+//! Each shard of the sweeper goes through its own keys.
 //!
 //! | file | job |
 //! |---|---|
@@ -103,7 +104,7 @@ impl Sweeps {
             }
         }
         for id in waiting.into_iter().take(WALKS_MAX.saturating_sub(self.walks.len())) {
-            self.walks.insert(id, Walk::new(id.1, record.epoch, now));
+            self.walks.insert(id, Walk::new(id.1, turn.cluster.shard(), record.epoch, now));
         }
         steps
     }

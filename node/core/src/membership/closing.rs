@@ -101,7 +101,8 @@ impl Closings {
     fn follow(&mut self, record: &ClusterRecord, turn: &mut Turn<'_>) {
         let (own, now) = (turn.own(), turn.instant());
         let mut before = std::mem::take(&mut self.running);
-        for it in record.closings().filter(|it| it.driver == own) {
+        let cluster = turn.cluster;
+        for it in record.closings().filter(|it| it.driver == own && cluster.has(it.vnode)) {
             let key = (it.vnode, it.seat);
             let earlier = before.remove(&key).filter(|earlier| earlier.closing.only == it.only);
             let mut progress = earlier.unwrap_or_else(|| Progress::new(it, now));

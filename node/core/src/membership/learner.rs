@@ -105,7 +105,8 @@ impl Learner {
         let (own, now) = (turn.own(), turn.instant());
         let mut before = std::mem::take(&mut self.moves);
         let mut begun: BTreeMap<Option<TableId>, BTreeSet<VnodeIndex>> = BTreeMap::new();
-        for it in record.moves_to(own) {
+        let cluster = turn.cluster;
+        for it in record.moves_to(own).filter(|it| cluster.has(it.vnode)) {
             // A step may follow the move that has given this node the seat. It has nothing of that move's progress.
             if before.get(&it.vnode).is_some_and(|progress| progress.running.only != it.only) {
                 before.remove(&it.vnode);

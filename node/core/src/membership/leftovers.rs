@@ -28,6 +28,7 @@ use quoit_storage::layout::vnode_range;
 use quoit_storage::store::{Distrust, Range};
 
 use super::waits::Wait;
+use crate::cluster::Cluster;
 use crate::cluster::liveness::Liveness;
 use crate::event::{StorageAnswer, StorageRequest, Tag};
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId, Transfers};
@@ -102,7 +103,7 @@ impl Leftovers {
         let Some(record) = turn.cluster.consensus.current_shared().cloned() else {
             return Vec::new();
         };
-        let has_more_to_look = self.follow(&record, turn.own());
+        let has_more_to_look = self.follow(&record, turn.cluster);
         let is_distrusted = |vnode: &VnodeIndex| recovery.distrust(*vnode) == Some(Distrust::All);
         // Distrusted data of a virtual node that is moving here is the learner's copy, which must not be given up.
         let is_copy = |vnode: &VnodeIndex| is_distrusted(vnode) && self.moving.contains(vnode);
@@ -137,13 +138,14 @@ impl Leftovers {
         let over = self.held.iter().filter(|(vnode, leftover)| is_over(**vnode, leftover));
         let over = over.map(|(vnode, _)| *vnode).filter(|vnode| !is_distrusted(vnode)).collect();
         leftover_vnodes.to_delete = self.to_delete(recovery);
+        leftover_vnodes.to_delete.extend(turn.cluster.shard().foreign_vnodes(record.vnodes));
         over
     }
 
     /// Follows the record in force. A virtual node in which this node has lost its seat or its move is searched for
     /// keys. Returns whether there are more virtual nodes to search.
-    fn follow(&mut self, record: &ClusterRecord, own: NodeId) -> bool {
-        let is_first = self.epoch.is_none();
+    fn follow(&mut self, record: &ClusterRecord, cluster: &Cluster) -> bool {
+        let (is_first, own) = (self.epoch.is_none(), cluster.own());
         if self.epoch.replace(record.epoch) == Some(record.epoch) {
             return false;
         }
@@ -152,7 +154,7 @@ impl Leftovers {
             learns || record.has_seat(own, *vnode)
         };
         let (occupied, others): (BTreeSet<VnodeIndex>, BTreeSet<VnodeIndex>) =
-            record.vnodes.all().partition(is_occupied);
+            cluster.vnodes().partition(is_occupied);
         let before = std::mem::replace(&mut self.occupied, occupied);
         let moving = record.moves_to(own).map(|it| it.vnode).collect();
         let was_moving = std::mem::replace(&mut self.moving, moving);

@@ -26,8 +26,8 @@ impl Pings {
         self.0.insert(from, now);
     }
 
-    /// The same change, but it abandons no joint configuration whose learner or driver is connected and still pings.
-    /// `None` if nothing is left of the change.
+    /// The same change, but it abandons no joint configuration whose learner or driver is connected and still pings, and
+    /// none of another shard. `None` if nothing is left of the change.
     pub(super) fn spare_heard(&self, change: Change, turn: &Turn<'_>) -> Option<Change> {
         let Change::Abandon(mut lost) = change else { return Some(change) };
         let record = turn.cluster.consensus.current()?;
@@ -35,7 +35,9 @@ impl Pings {
             turn.cluster.liveness.is_connected(node)
                 && self.0.get(&node).is_some_and(|at| turn.instant().ms_since(*at) < HEARD_MS)
         };
-        lost.retain(|(vnode, _)| !carried_out_by(record, *vnode).is_some_and(is_heard));
+        lost.retain(|(vnode, _)| {
+            turn.cluster.has(*vnode) && !carried_out_by(record, *vnode).is_some_and(is_heard)
+        });
         (!lost.is_empty()).then_some(Change::Abandon(lost))
     }
 }

@@ -74,7 +74,7 @@ impl Relabelling {
     pub(super) fn follow(
         &mut self,
         record: &ClusterRecord,
-        own: NodeId,
+        cluster: &Cluster,
         recovery: &Recovery,
         now: Instant,
     ) -> bool {
@@ -88,11 +88,11 @@ impl Relabelling {
         if has_changed {
             self.on_loss(recovery);
         }
-        let pending = record.rescaling().filter(|it| it.pending.contains(&own));
+        let pending = record.rescaling().filter(|it| it.pending.contains(&cluster.own()));
         if pending.map(|it| it.since) != self.stage.map(|(since, _)| since) {
             self.stage = pending.map(|it| (it.since, now));
             if pending.is_some_and(Rescaling::is_relabelling) {
-                self.search(record.vnodes.all());
+                self.search(cluster.vnodes());
             }
         }
         has_changed

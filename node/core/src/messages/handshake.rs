@@ -6,14 +6,17 @@
 //! - the list of initial members, because nodes with different lists would propose different first records (not needed
 //!   once members have changed);
 //! - the hash of the cluster record, because one version must have one content on all nodes;
-//! - the ring key, because clusters that were created with one secret have the same id.
+//! - the ring key, because clusters that were created with one secret have the same id;
+//! - the shard, because each talks only to the same shard of its peers.
 
 use std::net::SocketAddr;
 
 use quoit_ring::{
-    ClusterId, ClusterRecord, Epoch, Member, Names, NodeId, NodeName, RingKey, VnodeCount,
+    ClusterId, ClusterRecord, Epoch, Member, Names, NodeId, NodeName, RingKey, ShardCount, ShardId,
+    VnodeCount,
 };
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 
@@ -82,7 +85,7 @@ fn hash_of(value: &impl Serialize) -> u64 {
 }
 
 /// The first message on a connection between nodes: who the sender is, and which cluster record it follows.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct PeerHello {
     /// The oldest peer protocol that the sender speaks.
     pub version_min: u16,
@@ -103,8 +106,37 @@ pub struct PeerHello {
     /// [`record_hash`] of this record; 0 without a record.
     pub record_hash: u64,
     /// `None` without a record. Since peer protocol 7: see [`PeerHello::for_version`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub lineage: Option<Lineage>,
+    /// The sender's shard. Since peer protocol 7.
+    #[serde(default)]
+    pub shard: ShardId,
+}
+
+/// Leaves out the last two fields unless they are needed: older nodes refuse them.
+impl Serialize for PeerHello {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let has_shard = !self.shard.is_whole();
+        let has_lineage = self.lineage.is_some() || has_shard;
+        let count = 9 + usize::from(has_lineage) + usize::from(has_shard);
+        let mut fields = serializer.serialize_struct("PeerHello", count)?;
+        fields.serialize_field("version_min", &self.version_min)?;
+        fields.serialize_field("version_max", &self.version_max)?;
+        fields.serialize_field("cluster", &self.cluster)?;
+        fields.serialize_field("node", &self.node)?;
+        fields.serialize_field("address", &self.address)?;
+        fields.serialize_field("boot_count", &self.boot_count)?;
+        fields.serialize_field("genesis_hash", &self.genesis_hash)?;
+        fields.serialize_field("epoch", &self.epoch)?;
+        fields.serialize_field("record_hash", &self.record_hash)?;
+        if has_lineage {
+            fields.serialize_field("lineage", &self.lineage)?;
+        }
+        if has_shard {
+            fields.serialize_field("shard", &self.shard)?;
+        }
+        fields.end()
+    }
 }
 
 /// Tells apart clusters that have the same id, and processes that have the same node id.
@@ -121,15 +153,15 @@ pub struct Lineage {
 pub struct NamedMember {
     /// The member's name.
     pub name: NodeName,
-    /// [`ClusterRecord::incarnation`] of the member.
+    /// [`ClusterRecord::incarnation_of`] the member's shard.
     pub incarnation: u64,
 }
 
 impl NamedMember {
     /// `None` if the node has no name.
-    pub fn of(record: &ClusterRecord, node: NodeId) -> Option<Self> {
+    pub fn of(record: &ClusterRecord, node: NodeId, shard: ShardId) -> Option<Self> {
         let name = record.names().name_of(node)?.clone();
-        Some(Self { name, incarnation: record.incarnation(node) })
+        Some(Self { name, incarnation: record.incarnation_of(node, shard) })
     }
 
     /// Decides whether a process may act as this member. An empty node may have taken the member's id while the earlier
@@ -152,7 +184,10 @@ impl PeerHello {
     /// This hello as a peer can read it that speaks `version` at least. A node that dials knows only that the peer must
     /// speak its own oldest version. The answer is complete if both speak version 7, so the dialling node can always judge.
     pub fn for_version(self, version: u16) -> Self {
-        Self { lineage: self.lineage.filter(|_| version >= EXTENSION_SINCE), ..self }
+        match version >= EXTENSION_SINCE {
+            true => self,
+            false => Self { lineage: None, shard: ShardId::WHOLE, ..self },
+        }
     }
 
     /// The peer protocol that the two nodes use: the newest one that both speak.
@@ -198,6 +233,35 @@ impl std::fmt::Display for Twin {
 /// # Errors
 /// The reason for a refusal, as text for the operators of both nodes.
 pub fn judge(own: &PeerHello, theirs: &PeerHello, certified: NodeId) -> Result<(), String> {
+    judge_member(own, theirs, certified)?;
+    let (ours, other) = (own.shard, theirs.shard);
+    if ours.count() != other.count() {
+        return Err(format!(
+            "{} has {} shards and {} has {}: they connect once the one with fewer has split its data",
+            theirs.node,
+            other.count(),
+            own.node,
+            ours.count()
+        ));
+    }
+    if ours != other {
+        return Err(format!(
+            "shard {other} of {} has reached shard {ours} of {}: the ports of a node's shards must follow each other, also \
+             behind a translation of addresses",
+            theirs.node, own.node
+        ));
+    }
+    Ok(())
+}
+
+/// The number of shards into which this node must split its data to talk to a peer; `None` unless that is all that keeps them
+/// apart. The number only grows, so a peer's hello is as good as the record, which this node cannot get before.
+pub fn split_needed(own: &PeerHello, theirs: &PeerHello, certified: NodeId) -> Option<ShardCount> {
+    let count = Some(theirs.shard.count()).filter(|count| *count > own.shard.count())?;
+    judge_member(own, theirs, certified).ok().map(|()| count)
+}
+
+fn judge_member(own: &PeerHello, theirs: &PeerHello, certified: NodeId) -> Result<(), String> {
     if theirs.cluster != own.cluster {
         return Err(format!(
             "{} belongs to cluster {}, {} to cluster {}",
@@ -276,7 +340,23 @@ mod tests {
             epoch: Epoch(0),
             record_hash: 0,
             lineage: None,
+            shard: ShardId::WHOLE,
         }
+    }
+
+    #[test]
+    fn a_node_talks_to_the_same_shard_and_splits_to_reach_a_peer_with_more() {
+        let four = ShardCount::new(4).expect("a power of two");
+        let of = |node, index| PeerHello { shard: four.all().nth(index).unwrap(), ..hello(node) };
+        assert_eq!(judge(&of(1, 3), &of(2, 3), NodeId(2)), Ok(()));
+        assert!(judge(&of(1, 2), &of(2, 3), NodeId(2)).is_err());
+        refused(|theirs| theirs.shard = four.first(), "n2 has 4 shards and n1 has 1");
+        assert_eq!(split_needed(&hello(1), &of(2, 0), NodeId(2)), Some(four));
+        assert_eq!(split_needed(&of(2, 0), &hello(1), NodeId(1)), None);
+        let foreign = PeerHello { cluster: ClusterId(8), ..of(2, 0) };
+        assert_eq!(split_needed(&hello(1), &foreign, NodeId(2)), None);
+        let bytes = rmp_serde::to_vec(&of(1, 3)).expect("plain data");
+        assert_eq!(rmp_serde::from_slice(&bytes).ok(), Some(of(1, 3)));
     }
 
     #[track_caller]

@@ -1,8 +1,6 @@
 //! Handlers for the requests of clients. Also starts writes that a peer has forwarded.
 
-use quoit_protocol::{
-    ClientRequest, Export, Failure, FailureCode, Get, RecordAnswer, Scan, StageKind, Write,
-};
+use quoit_protocol::{ClientRequest, Export, Failure, FailureCode, Get, Scan, StageKind, Write};
 use quoit_ring::{NodeId, TableId};
 use quoit_storage::engine::Direction;
 
@@ -16,7 +14,8 @@ use crate::coordinator::quorum::Tally;
 use crate::coordinator::read::{ReadOperation, ReadParts};
 use crate::coordinator::scan::{ScanOperation, ScanParts};
 use crate::coordinator::write::WriteOperation;
-use crate::event::{ConnectionId, CoreTask, Effect, Effects, StatusDetail, StorageRequest};
+use crate::event::{Asker, ConnectionId, CoreTask, Effect, Effects, StatusDetail, StorageRequest};
+use crate::member::gathering::Question;
 use crate::messages::peer::{Forward, PeerMessage};
 use crate::observer::trace::TracedRequest;
 use crate::shard::known_writes::{self, KnownWrite};
@@ -24,6 +23,18 @@ use crate::shard::operations::Operation;
 use crate::time::Now;
 
 impl NodeCore {
+    /// Refuses a request for which the client lacks the right.
+    pub(super) fn forbid(
+        &mut self,
+        (connection, request): ClientRequestId,
+        reason: String,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let failure = not_done(FailureCode::Forbidden, reason);
+        turn!(self, now, effects).refuse(Origin::Client { connection, request }, failure);
+    }
+
     /// Begins a client's request. The client's rights were checked before.
     pub(super) fn on_client(
         &mut self,
@@ -63,18 +74,19 @@ impl NodeCore {
                 effects.push(Effect::ToClient { connection, request, message });
             }
             ClientRequest::AskTime(_) => {
-                let time = self.shard.clock.read(now.wall);
-                let message = Box::new(RecordAnswer { record: None, time }).into();
-                effects.push(Effect::ToClient { connection, request, message });
+                self.ask_all_shards((connection, request), Question::Time, now, effects);
             }
             ClientRequest::AskStatus(_) => {
-                self.on_ask_status((connection, request), StatusDetail::Nothing, now, effects);
+                let question = Question::Status(StatusDetail::Nothing);
+                self.ask_all_shards((connection, request), question, now, effects);
             }
             ClientRequest::AskRepair(what) => {
-                self.on_ask_status((connection, request), StatusDetail::Repair(what), now, effects);
+                let question = Question::Status(StatusDetail::Repair(what));
+                self.ask_all_shards((connection, request), question, now, effects);
             }
             ClientRequest::AskActivity(_) => {
-                self.on_ask_status((connection, request), StatusDetail::Activity, now, effects);
+                let question = Question::Status(StatusDetail::Activity);
+                self.ask_all_shards((connection, request), question, now, effects);
             }
             ClientRequest::AcceptLoss(_) if self.cluster.continuity.is_declared_dead() => {
                 // If its removal is cancelled, the other replicas may still refill it.
@@ -84,8 +96,12 @@ impl NodeCore {
                 turn!(self, now, effects).refuse(origin, failure);
             }
             ClientRequest::AcceptLoss(accept) => {
-                self.accept_loss(accept.vnode, now, effects);
-                self.on_ask_status((connection, request), StatusDetail::Nothing, now, effects);
+                self.ask_all_shards(
+                    (connection, request),
+                    Question::AcceptLoss(accept),
+                    now,
+                    effects,
+                );
             }
             ClientRequest::AskSnapshots(asked) => {
                 let action = Some(asked.action);
@@ -97,7 +113,9 @@ impl NodeCore {
             ClientRequest::ChangeTables(change) => {
                 self.on_change_tables((connection, request), change, now, effects);
             }
-            ClientRequest::AskMembers(_) => self.on_ask_members((connection, request), effects),
+            ClientRequest::AskMembers(_) => {
+                self.ask_all_shards((connection, request), Question::Members, now, effects);
+            }
             ClientRequest::ChangeMembers(change) => {
                 self.on_change_members((connection, request), change, now, effects);
             }
@@ -166,20 +184,19 @@ impl NodeCore {
         self.begin_scan(origin, parts, now, effects);
     }
 
-    fn on_ask_status(
+    pub(super) fn on_ask_status(
         &mut self,
-        from: ClientRequestId,
+        asker: Asker,
         more: StatusDetail,
         now: Now,
         effects: &mut Effects,
     ) {
-        let (connection, request) = from;
         let mut turn = turn!(self, now, effects);
         if turn.is_storage_full() {
-            return turn.refuse(Origin::Client { connection, request }, overloaded());
+            return self.tell(asker, overloaded().into(), now, effects);
         }
-        let task = CoreTask::Figures { connection, request, more };
-        turn.outbox.ask_storage_for_core(task, StorageRequest::Figures);
+        turn.outbox
+            .ask_storage_for_core(CoreTask::Figures { asker, more }, StorageRequest::Figures);
     }
 
     /// Draws the id of a new operation, and connects the trace of `origin` with it.

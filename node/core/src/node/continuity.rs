@@ -7,6 +7,7 @@ use quoit_storage::store::Distrust;
 use super::{NodeCore, turn};
 use crate::cluster::continuity::{CONTINUITY_FILE, Continuity, Life, Step};
 use crate::event::{CoreTask, Effect, Effects, StorageRequest};
+use crate::member::wishes::Wishes;
 use crate::repair::anti_entropy::Wanted;
 use crate::time::Now;
 
@@ -58,10 +59,11 @@ impl NodeCore {
     /// incarnation and its vote. Only the virtual nodes concerned are refilled.
     pub(super) fn on_part_lost(
         &mut self,
-        distrusted: Vec<(VnodeIndex, Distrust)>,
+        mut distrusted: Vec<(VnodeIndex, Distrust)>,
         now: Now,
         effects: &mut Effects,
     ) {
+        distrusted.retain(|(vnode, _)| self.cluster.has(*vnode));
         effects.push(Effect::Note(format!(
             "a part of the tables was damaged, and was removed: this replica does not count in {} virtual \
              nodes until they are refilled from the others; tables with N = 1 refuse only the keys that may \
@@ -97,6 +99,13 @@ impl NodeCore {
         let mut events = Vec::new();
         self.cluster.consensus.set_votes_as(votes_as, now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);
+        if !self.shard().is_whole() {
+            // A shard that has lost data must not end its moves any more.
+            let (epoch, changes) = (self.epoch(), Default::default());
+            let incarnation = self.cluster.continuity.votes_as();
+            let steps = self.siblings.wishes[self.shard().index()].steps.clone();
+            self.wish(|it| *it = Wishes { epoch, incarnation, changes, steps }, now, effects);
+        }
     }
 
     pub(super) fn on_era_begun(
@@ -108,11 +117,7 @@ impl NodeCore {
         if let Err(reason) = result {
             self.shard.storage_problem = Some(reason.clone());
         } else {
-            let vnodes = match self.cluster.consensus.current() {
-                Some(record) => record.vnodes,
-                None => self.cluster.config.genesis.vnodes,
-            };
-            let all = vnodes.all().map(|vnode| (vnode, Distrust::All));
+            let all = self.cluster.vnodes().map(|vnode| (vnode, Distrust::All));
             self.shard.recovery.begin(all);
             self.check_labels_of_lost();
         }
@@ -164,9 +169,7 @@ impl NodeCore {
     }
 
     pub(super) fn on_new_record(&mut self, now: Now, effects: &mut Effects) {
-        let own = self.cluster.config.node;
-        let named = self.cluster.consensus.current().map_or(0, |record| record.incarnation(own));
-        self.cluster.continuity.on_named(named);
+        self.cluster.continuity.on_named(self.cluster.consensus.named_incarnation());
         self.follow_owners();
         self.follow_labels(now);
         if self.record().is_some_and(|record| record.layout.is_some()) {
@@ -185,7 +188,7 @@ impl NodeCore {
         let record = self.cluster.consensus.current().filter(|record| record.layout.is_some());
         if let Some(record) = record {
             self.shard.recovery.on_owners(record, self.cluster.config.node);
-            if self.cluster.continuity.is_named_by(record) {
+            if self.cluster.continuity.is_named_by(record, self.shard()) {
                 self.shard.recovery.on_tables_known(record);
             }
             // Any time in the past will do: what has changed is saved at once.
@@ -346,7 +349,7 @@ impl NodeCore {
     pub fn recovering(&self) -> (u32, u32) {
         let count = |vnodes: usize| u32::try_from(vnodes).unwrap_or(u32::MAX);
         let Some(record) = self.cluster.consensus.current() else {
-            let vnodes = self.cluster.config.genesis.vnodes.get();
+            let vnodes = count(self.cluster.vnodes().count());
             return (vnodes, count(self.shard.recovery.distrusted().count()));
         };
         let own = self.cluster.config.node;
@@ -356,7 +359,7 @@ impl NodeCore {
         }
         let is_held =
             |vnode: &VnodeIndex| kinds.iter().any(|it| record.is_primary(own, *vnode, *it));
-        let held = record.vnodes.all().filter(is_held).count();
+        let held = self.cluster.vnodes().filter(is_held).count();
         (count(held), count(self.shard.recovery.lost().filter(is_held).count()))
     }
 }

@@ -54,6 +54,9 @@ impl NodeCore {
     /// comparisons with replicas that have lost nothing themselves are remembered.
     fn is_replaceable(&self, vnode: VnodeIndex, since: HybridTime) -> bool {
         let Some(record) = self.cluster.consensus.current() else { return false };
+        if !self.cluster.has(vnode) {
+            return true;
+        }
         // While owners change, this node may have data that its future owner lacks.
         if record.is_joint(vnode) || self.shard.leftover_vnodes.unsent.contains(&vnode) {
             return false;

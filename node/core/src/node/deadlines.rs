@@ -37,6 +37,7 @@ impl NodeCore {
         self.shard.state_tasks.on_deadline(&mut turn);
         self.shard.register_keys.intents.on_deadline(&mut turn);
         self.shard.transactions.on_deadline(&mut self.shard.dots, &mut turn);
+        self.choose_first_shards();
         let mut events = Vec::new();
         self.cluster.consensus.on_deadline(now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);
@@ -54,6 +55,7 @@ impl NodeCore {
             self.shard.note_hanging_disk();
             self.ask_durable_sequence(now, effects);
             self.send_pings(now, effects);
+            self.ask_for_split(effects);
         }
     }
 

@@ -68,8 +68,10 @@ impl NodeCore {
 
     /// Lets both jobs go on, and proposes their steps.
     pub(super) fn advance_holds(&mut self, now: Now, effects: &mut Effects) {
+        let followed = self.shard().is_first().then(|| self.epoch_of_all());
         let (jobs, mut turn) = (&mut self.shard.holds, turn!(self, now, effects));
-        let mut steps = jobs.parts.advance(&mut turn);
+        // The first shard takes the steps of parts for all.
+        let mut steps = followed.map_or_else(Vec::new, |it| jobs.parts.advance(it, &mut turn));
         steps.extend(jobs.retirement.advance(&turn));
         let is_busy = jobs.parts.is_busy() || jobs.retirement.is_busy();
         jobs.look_at = is_busy.then(|| now.instant.plus_ms(LOOK_MS));

@@ -1,7 +1,7 @@
 //! Handlers for what the background jobs of feeds, indexes and transactions ask of this node and of its peers.
 
 use quoit_protocol::{Failure, FailureCode, Get, Head, Key, Scan, Seen};
-use quoit_ring::{ConflictPolicy, NodeId, TableId};
+use quoit_ring::{ConflictPolicy, NodeId, ShardId, TableId};
 use quoit_storage::layout::StoredKey;
 
 use super::clients::overloaded;
@@ -11,6 +11,7 @@ use crate::coordinator::operation::{Job, OperationId, Origin, Progress, Routing,
 use crate::event::{Effect, Effects};
 use crate::feed::lane::LaneId;
 use crate::feed::states;
+use crate::member::letters::Content;
 use crate::messages::handshake::EXTENSION_SINCE;
 use crate::messages::peer::PeerMessage;
 use crate::messages::tasks::{KeyTask, Offer, PeerTask, TaskDone};
@@ -22,9 +23,15 @@ impl NodeCore {
     /// Delivers a message of this node to itself.
     pub(super) fn on_own_message(&mut self, message: OwnMessage, now: Now, effects: &mut Effects) {
         match message {
-            OwnMessage::Request(job, request, asked) => {
-                self.begin_own_request(Origin::Own { job, request }, asked, now, effects);
-            }
+            OwnMessage::Request(job, request, asked) => match self.other_shard_of(&asked.key) {
+                Some(to) => {
+                    turn!(self, now, effects).write_to(to, Content::Request(job, request, asked))
+                }
+                None => {
+                    let origin = Origin::Own { shard: self.shard(), job, request };
+                    self.begin_own_request(origin, asked, now, effects);
+                }
+            },
             OwnMessage::Answer(job, request, answer) => {
                 let mut turn = turn!(self, now, effects);
                 match job {
@@ -73,7 +80,13 @@ impl NodeCore {
         }
     }
 
-    fn begin_own_request(
+    /// The shard that has a key, if that is not this one.
+    fn other_shard_of(&self, key: &Key) -> Option<ShardId> {
+        let own = Some(self.shard()).filter(|own| !own.is_whole())?;
+        Some(own.count().shard_of(self.record()?.token(&key.partition))).filter(|it| *it != own)
+    }
+
+    pub(super) fn begin_own_request(
         &mut self,
         origin: Origin,
         asked: OwnRequest,
@@ -178,6 +191,9 @@ impl NodeCore {
     /// Gives work to the publisher of a lane: the coordinator of the lane's state.
     fn pass_offer(&mut self, offer: Offer, now: Now, effects: &mut Effects) {
         let lane = LaneId { table: offer.table, lane: offer.lane };
+        if let Some(to) = self.other_shard_of(&lane.state_key()) {
+            return turn!(self, now, effects).write_to(to, Content::Offer(offer));
+        }
         match self.publisher_of(lane, now) {
             Some(node) if node == self.cluster.config.node => {
                 self.shard.publishers.on_offer(offer, &mut turn!(self, now, effects));
@@ -190,17 +206,22 @@ impl NodeCore {
         }
     }
 
-    /// The node that publishes a lane, as this node sees the cluster.
+    /// The node that publishes a lane, as this node sees the cluster. Only the shard with the lane's state knows it.
     pub(super) fn publisher_of(&self, lane: LaneId, now: Now) -> Option<NodeId> {
         let log = self.record()?.table_by_id(lane.table)?.tracking.as_ref()?.log;
         let (routing, key) = self.routing_of(log, &lane.state_key()).ok()?;
-        let origin = Origin::Own { job: Job::Publisher, request: 0 };
+        self.cluster.has(routing.vnode).then_some(())?;
+        let origin = Origin::Own { shard: self.shard(), job: Job::Publisher, request: 0 };
         self.coordinator_of(routing, &key, origin, EXTENSION_SINCE, now).ok()
     }
 
     fn routing_of(&self, table: TableId, key: &Key) -> Result<(Routing, StoredKey), Failure> {
         let record = self.cluster.record()?;
-        let dropped = || not_done(FailureCode::UnknownTable, "the table was dropped meanwhile");
+        // The shard that asks may follow a later record.
+        let dropped = || match table < record.table_id_next {
+            true => not_done(FailureCode::UnknownTable, "the table was dropped meanwhile"),
+            false => not_done(FailureCode::NotServing, "this node has not heard of the table yet"),
+        };
         let (table, token) =
             (record.table_by_id(table).ok_or_else(dropped)?, record.token(&key.partition));
         let stored_key = StoredKey::new(token, table.id, &key.partition, &key.sort)

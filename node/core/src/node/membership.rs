@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use quoit_protocol::FailureCode;
 use quoit_protocol::members::{
     AcceptedRecord, ChangeMembers, CopyingStatus, Members, MembersChange,
 };
+use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::layout::{Change, Staged};
 use quoit_ring::{ConfigurationNumber, NodeId, VnodeIndex};
 
@@ -14,6 +14,7 @@ use crate::cluster::ClientRequestId;
 use crate::cluster::record::{ChangeResult, OperatorChange, RecordEvent};
 use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Effect, Effects};
+use crate::member::gathering::Question;
 use crate::membership::Membership;
 use crate::messages::handshake::LAYOUT_SINCE;
 use crate::messages::peer::{NotMember, PeerMessage, Refusal, TakeOver, TookOver};
@@ -48,6 +49,10 @@ impl NodeCore {
             &mut self.shard.leftover_vnodes,
         );
         self.shard.cleanup.on_moves(&turn, &self.shard.leftover_vnodes);
+        if !self.shard().is_whole() {
+            let epoch = self.epoch();
+            return self.wish(|wishes| wishes.changes = (epoch, changes), now, effects);
+        }
         let mut events = Vec::new();
         let consensus = &mut self.cluster.consensus;
         consensus.set_own_changes(changes, now.instant, effects, &mut events);
@@ -57,8 +62,8 @@ impl NodeCore {
     /// Begins to relabel keys if the record in force asks for that. Call this whenever another record is in force.
     pub(super) fn follow_labels(&mut self, now: Now) {
         let Some(record) = self.cluster.consensus.current() else { return };
-        let (own, shard) = (self.cluster.config.node, &mut self.shard);
-        if shard.membership.follow_labels(record, own, &shard.recovery, now.instant) {
+        let shard = &mut self.shard;
+        if shard.membership.follow_labels(record, &self.cluster, &shard.recovery, now.instant) {
             shard.settling.on_placements_changed();
         }
         self.cluster.is_relabelling = shard.membership.is_relabelling();
@@ -102,24 +107,21 @@ impl NodeCore {
         self.cluster.continuity.on_owners(living, near);
     }
 
-    /// An operator asks for the members and their changes.
-    pub(super) fn on_ask_members(&mut self, from: ClientRequestId, effects: &mut Effects) {
-        let (connection, request) = from;
+    /// The members and their changes, for an operator.
+    pub(super) fn members(&self) -> Members {
         let consensus = &self.cluster.consensus;
         let accepted = consensus.accepted().map(|(ballot, record)| AcceptedRecord {
             ballot: (ballot.round, ballot.node, ballot.nonce),
             record: record.clone(),
         });
         let copying: CopyingStatus = self.shard.membership.copying(&self.cluster.config);
-        let members = Members {
+        Members {
             node: self.cluster.config.node,
             votes_as: self.cluster.continuity.votes_as(),
             record: consensus.current().cloned(),
             accepted,
             copying,
-        };
-        let message = Box::new(members).into();
-        effects.push(Effect::ToClient { connection, request, message });
+        }
     }
 
     /// An operator changes the members.
@@ -134,6 +136,7 @@ impl NodeCore {
             MembersChange::StageReplicas(..) => {
                 self.extension_refusal("changes of N", "change of N")
             }
+            MembersChange::Shards(_) => self.split_refusal(),
             change => self.members_refusal(change).map(|it| not_done(FailureCode::Invalid, it)),
         };
         if let Some(failure) = refusal.or_else(|| self.claim_refusal(&message.change)) {
@@ -157,6 +160,7 @@ impl NodeCore {
             MembersChange::Rescale(staged) => {
                 Some(OperatorChange::of_members(Change::Rescale(staged)))
             }
+            MembersChange::Shards(count) => Some(OperatorChange::of_shards(count)),
             MembersChange::Recover(record) => {
                 consensus.on_recover(from, *record, deadline, now.instant, effects, &mut events);
                 None
@@ -166,6 +170,21 @@ impl NodeCore {
             consensus.on_operator_change(from, change, deadline, now.instant, effects, &mut events);
         }
         self.on_record_events(events, now, effects);
+    }
+
+    /// Why the shards must not be split now. All members stop for a moment, so a member that is away would be missed.
+    fn split_refusal(&self) -> Option<Failure> {
+        let (record, own) = (self.record()?, self.cluster.own());
+        let is_away = |node: &NodeId| {
+            *node != own && !record.is_dead(*node) && !self.cluster.liveness.is_connected(*node)
+        };
+        let Some(node) = self.cluster.consensus.members().find(is_away) else {
+            return self.extension_refusal("shards", "split");
+        };
+        let reason = format!(
+            "{node} cannot be reached, and a split needs all members: start {node}, or remove it"
+        );
+        Some(not_done(FailureCode::Unavailable, reason))
     }
 
     /// A connected member that knows neither changes of members nor `register` tables.
@@ -191,7 +210,8 @@ impl NodeCore {
             | MembersChange::Recover(_)
             | MembersChange::Claim(_)
             | MembersChange::StageReplicas(..)
-            | MembersChange::Rescale(_) => {
+            | MembersChange::Rescale(_)
+            | MembersChange::Shards(_) => {
                 return None;
             }
         };
@@ -241,7 +261,7 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let Some(failure) = result.operator_failure("quoit plan") else {
-            return self.on_ask_members(from, effects);
+            return self.ask_all_shards(from, Question::Members, now, effects);
         };
         let (connection, request) = from;
         let origin = Origin::Client { connection, request };

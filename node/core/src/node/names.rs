@@ -12,7 +12,8 @@ impl NodeCore {
     /// Lets this node write its name or host name into a record without an extension, once all members can read one.
     /// Until then, they find this node by its IP address and by their contacts.
     pub(super) fn offer_names(&mut self, now: Now, effects: &mut Effects) {
-        if self.cluster.config.names.is_empty() || self.has_extension() {
+        if self.cluster.config.names.is_empty() || !self.shard().is_first() || self.has_extension()
+        {
             return;
         }
         let may_extend = self.extension_refusal("names", "name").is_none();

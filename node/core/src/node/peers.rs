@@ -256,6 +256,7 @@ impl NodeCore {
             _ if turn.is_storage_full() => Err(Refusal::Overloaded),
             _ if !turn.cluster.continuity.is_confirmed() => Err(Refusal::Recovering),
             Err(_) => Err(Refusal::WrongConfiguration),
+            Ok(_) if !turn.cluster.has(message.head().vnode) => Err(Refusal::WrongConfiguration),
             Ok(record) => {
                 replica::admit(record, turn.own(), message, turn.cluster.config.message_bytes_max)
                     .and_then(|storage| replica::verify_ballot(storage, &turn))
@@ -343,7 +344,7 @@ impl NodeCore {
             _ if !turn.cluster.continuity.is_confirmed() => Refusal::Recovering,
             _ if turn.cluster.is_relabelling && !is_hint => Refusal::WrongConfiguration,
             Err(_) => Refusal::WrongConfiguration,
-            Ok(record) => match message.admit(record, turn.own(), from, distrust) {
+            Ok(record) => match message.admit(record, turn.cluster.replica(), from, distrust) {
                 Ok(storage) => {
                     let until = now.instant.plus_ms(u64::from(head.deadline_ms));
                     return turn.outbox.ask_storage(

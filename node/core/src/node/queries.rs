@@ -51,7 +51,7 @@ impl NodeCore {
         let has_layout = consensus.current().is_some_and(|record| record.layout.is_some());
         PeerHello {
             version_min: match has_layout || consensus.has_registers() {
-                _ if self.has_extension() => EXTENSION_SINCE,
+                _ if self.has_extension() || !self.shard().is_whole() => EXTENSION_SINCE,
                 true => LAYOUT_SINCE,
                 false => PEER_VERSION_MIN,
             },
@@ -67,6 +67,7 @@ impl NodeCore {
                 ring_key: record.ring_key,
                 incarnation: self.incarnation(),
             }),
+            shard: self.shard(),
         }
     }
 

@@ -78,7 +78,7 @@ impl NodeCore {
                  the node tries again, but it refuses writes once memory or the log is full"
             ));
         }
-        let scrub = self.shard.scrub.status(self.shard.cleanup.dropped_keys);
+        let scrub = self.shard.scrub.status(self.shard(), self.shard.cleanup.dropped_keys);
         if scrub.waiting > 0 || scrub.hidden > 0 {
             problems.push(format!(
                 "the scrub has found damage: {} keys are being rebuilt from the other replicas, and \
@@ -219,7 +219,7 @@ impl NodeCore {
                 what.vnode.is_none_or(|wanted| wanted == *vnode)
                     && record.is_primary(own, *vnode, placement)
             };
-            vnodes.extend(record.vnodes.all().filter(wanted).map(|vnode| {
+            vnodes.extend(self.cluster.vnodes().filter(wanted).map(|vnode| {
                 let others = record.primaries(vnode, placement).filter(|node| *node != own);
                 let known: BTreeMap<_, _> = self.compared(vnode, placement).into_iter().collect();
                 let since = |node| (node, known.get(&node).copied().unwrap_or_default());

@@ -309,7 +309,7 @@ impl NodeCore {
                     self.on_part_lost(distrusted, now, effects);
                 }
             }
-            (CoreTask::Figures { connection, request, more }, StorageAnswer::Figures(figures)) => {
+            (CoreTask::Figures { asker, more }, StorageAnswer::Figures(figures)) => {
                 let mut status = self.status(figures, now);
                 match more {
                     StatusDetail::Nothing => {}
@@ -324,8 +324,7 @@ impl NodeCore {
                         status.counters.extend(self.observer.load.named());
                     }
                 }
-                let message = Box::new(status).into();
-                effects.push(Effect::ToClient { connection, request, message });
+                self.tell(asker, Box::new(status).into(), now, effects);
             }
             (task, answer) => unreachable!("storage answered {task:?} with {answer:?}"),
         }

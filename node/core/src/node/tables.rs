@@ -60,6 +60,9 @@ impl NodeCore {
 
     /// Proposes the steps that one of this node's jobs wants, in place of the job's earlier steps.
     pub(super) fn propose_own_steps(&mut self, steps: OwnSteps, now: Now, effects: &mut Effects) {
+        if !self.shard().is_whole() {
+            return self.wish(|wishes| _ = wishes.steps.set(steps), now, effects);
+        }
         let mut events = Vec::new();
         self.cluster.consensus.set_own_steps(steps, now.instant, effects, &mut events);
         self.on_record_events(events, now, effects);
@@ -82,6 +85,7 @@ impl NodeCore {
             self.shard
                 .transactions
                 .on_new_record(&mut self.shard.dots, &mut turn!(self, now, effects));
+            self.share_record(now, effects);
         }
         self.on_member_events(&events, now, effects);
         let mut turn = turn!(self, now, effects);

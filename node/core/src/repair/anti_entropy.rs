@@ -44,7 +44,7 @@ use std::collections::BTreeMap;
 
 use quoit_protocol::Key;
 use quoit_protocol::status::ExchangeStatus;
-use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, ShardId, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 
 use self::exchange::{Exchange, Requester};
@@ -157,12 +157,12 @@ struct LastExchange {
     failure: Option<String>,
 }
 
-/// The virtual nodes of which both nodes are replicas, ascending. Those in a joint configuration are left out: during
+/// The virtual nodes of a shard of which both nodes are replicas, ascending. Those in a joint configuration are left out: during
 /// this time, which is short, only the learner copies data.
 pub(crate) fn shared_vnodes(
     record: &ClusterRecord,
     placement: Placement,
-    one: NodeId,
+    (one, shard): (NodeId, ShardId),
     two: NodeId,
 ) -> Vec<VnodeIndex> {
     let is_shared = |vnode: &VnodeIndex| {
@@ -170,7 +170,7 @@ pub(crate) fn shared_vnodes(
             && record.is_primary(two, *vnode, placement)
             && !record.is_joint(*vnode)
     };
-    record.vnodes.all().filter(is_shared).collect()
+    shard.vnodes(record.vnodes).filter(is_shared).collect()
 }
 
 impl AntiEntropy {

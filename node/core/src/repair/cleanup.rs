@@ -1,4 +1,5 @@
-//! The cleanup: has the store remove the data of dropped tables, and of virtual nodes that this node has handed over.
+//! The cleanup: has the store remove the data of dropped tables, and of virtual nodes that this node has handed over or that
+//! belong to another shard.
 //!
 //! The store masks large tables at once, and deletes the rest key by key. This module decides when a pass begins, and how
 //! fast it goes. Nothing is saved: after a start, a pass finds what is left.
@@ -8,9 +9,10 @@
 
 use std::collections::BTreeSet;
 
-use quoit_ring::{ClusterRecord, NodeId, TableId, VnodeIndex};
+use quoit_ring::{ClusterRecord, TableId, VnodeIndex};
 use quoit_storage::store::{Cleaned, CleanupPosition, Scrubbed, Unwanted};
 
+use crate::cluster::Cluster;
 use crate::config::CoreConfig;
 use crate::event::{CoreTask, StorageRequest};
 use crate::shard::leftover_vnodes::LeftoverVnodes;
@@ -54,6 +56,11 @@ struct Pass {
 }
 
 impl Cleanup {
+    /// The cleanup of a node that has just started, and knows that it does not need these virtual nodes.
+    pub(crate) fn of(vnodes: BTreeSet<VnodeIndex>, now: Instant) -> Self {
+        Self { due_at: (!vnodes.is_empty()).then_some(now), vnodes, ..Self::default() }
+    }
+
     /// When [`Cleanup::on_deadline`] is to be called.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.pass.as_ref().map_or(self.due_at, |pass| pass.next_at)
@@ -114,7 +121,7 @@ impl Cleanup {
         };
         pass.next_at = None;
         pass.vnodes.retain(|vnode| self.vnodes.contains(vnode));
-        let unwanted = Box::new(unwanted(record, turn.own(), &pass.vnodes));
+        let unwanted = Box::new(unwanted(record, turn.cluster, &pass.vnodes));
         let request = StorageRequest::Clean { unwanted, position: pass.position.clone() };
         turn.outbox.ask_storage_for_core(CoreTask::Cleanup, request);
     }
@@ -142,12 +149,13 @@ impl Cleanup {
 /// which the node has a seat again, or is to get one.
 pub(super) fn unwanted(
     record: &ClusterRecord,
-    own: NodeId,
+    cluster: &Cluster,
     to_delete: &BTreeSet<VnodeIndex>,
 ) -> Unwanted {
-    let mut vnodes = to_delete.clone();
+    let (mut vnodes, own) = (to_delete.clone(), cluster.own());
     vnodes.retain(|vnode| !record.has_seat(own, *vnode));
     record.moves_to(own).for_each(|it| _ = vnodes.remove(&it.vnode));
+    vnodes.extend(cluster.shard().foreign_vnodes(record.vnodes));
     let tables = record.tables.iter().map(|table| table.id).collect();
     Unwanted { tables, table_id_next: record.table_id_next, vnodes }
 }
@@ -156,7 +164,7 @@ pub(super) fn unwanted(
 mod tests {
     use bytes::Bytes;
     use quoit_ring::layout::{Layout, Move};
-    use quoit_ring::{ClusterId, RingKey, Table, TableOptions, VnodeCount, assignment};
+    use quoit_ring::{ClusterId, NodeId, RingKey, Table, TableOptions, VnodeCount, assignment};
 
     use super::*;
     use crate::turn::bench::{Bench, OWN, member};
@@ -202,7 +210,11 @@ mod tests {
         let [back, gone] = without_seat(&record, own)[..] else { panic!("it has six of eight") };
         let learned = Move { vnode: back, seat: 0, to: 3, is_joint: false };
         record.layout = Some(Layout { moves: vec![learned], ..Layout::default() });
-        assert_eq!(unwanted(&record, own, &record.vnodes.all().collect()).vnodes, [gone].into());
+        let cluster = Bench::new(record.clone()).cluster;
+        assert_eq!(
+            unwanted(&record, &cluster, &record.vnodes.all().collect()).vnodes,
+            [gone].into()
+        );
     }
 
     #[test]

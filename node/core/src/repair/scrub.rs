@@ -17,9 +17,9 @@ use std::ops::Range as Span;
 
 use bytes::Bytes;
 use quoit_protocol::status::ScrubStatus;
-use quoit_ring::{ClusterRecord, Placement, Table, VnodeIndex};
+use quoit_ring::{ClusterRecord, Placement, ShardId, Table, VnodeIndex};
 use quoit_storage::digest::first_token;
-use quoit_storage::layout::StoredKey;
+use quoit_storage::layout::{StoredKey, token_of};
 use quoit_storage::store::{Change, Found, Mutation, Portion, ScrubStep, Scrubbed};
 use quoit_storage::version::Dot;
 use serde::de::IgnoredAny;
@@ -141,11 +141,11 @@ impl Scrub {
     }
 
     /// Progress and results, for `quoit scrub status`, which also shows the number of keys of `dropped` tables that were removed.
-    pub(crate) fn status(&self, dropped: u64) -> ScrubStatus {
+    pub(crate) fn status(&self, shard: ShardId, dropped: u64) -> ScrubStatus {
         ScrubStatus {
             began_ms: self.state.began_ms,
             ended_ms: self.state.ended_ms,
-            permille: permille(&self.state.from),
+            permille: shard.permille_at(token_of(&self.state.from)),
             bytes: self.bytes,
             total_bytes: self.total_bytes,
             damaged: self.damaged_found,
@@ -191,7 +191,7 @@ impl Scrub {
             from: Bytes::copy_from_slice(&self.state.from),
             entries_max: STEP_ENTRIES,
             bytes_max: if is_busy { BUSY_STEP_BYTES } else { STEP_BYTES },
-            unwanted: unwanted(record, turn.own(), &leftover_vnodes.to_delete),
+            unwanted: unwanted(record, turn.cluster, &leftover_vnodes.to_delete),
         };
         self.is_reading = true;
         turn.outbox.ask_storage_for_core(CoreTask::Scrub, StorageRequest::Scrub(Box::new(step)));
@@ -346,7 +346,8 @@ impl Scrub {
         let Some(record) = turn.cluster.consensus.current() else { return };
         let vnode = record.vnodes.vnode_of(key.token());
         let table = record.table_by_id(key.table());
-        if table.is_some_and(|table| record.is_primary(own, vnode, table.placement())) {
+        let is_primary = |table: &Table| record.is_primary(own, vnode, table.placement());
+        if turn.cluster.has(vnode) && table.is_some_and(is_primary) {
             request_rebuild(key, own, turn);
         } else {
             // This node is no replica of the key, so nobody asks it for the key.
@@ -390,15 +391,6 @@ fn delete_strays(strays: Vec<(StoredKey, Dot)>, turn: &mut Turn<'_>) {
     let mutations = strays.into_iter().map(mutation).collect();
     let request = StorageRequest::ApplyMany { mutations, is_synced: false };
     turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
-}
-
-/// How far through the store a key is, in thousandths. Keys begin with their token, and tokens are evenly
-/// distributed.
-fn permille(from: &[u8]) -> u32 {
-    let mut first = [0; 4];
-    let known = from.len().min(4);
-    first[..known].copy_from_slice(&from[..known]);
-    u32::try_from((u64::from(u32::from_be_bytes(first)) * 1_000) >> 32).expect("at most 1000")
 }
 
 #[cfg(test)]

@@ -226,7 +226,7 @@ impl Settling {
         // No answer to an earlier round counts for the next one: the node may have lost its data since.
         self.forget_requests(|_, _| true);
         if until > self.settled && wall_ms > 0 {
-            self.round = Round::begin(record, turn.own(), until, now);
+            self.round = Round::begin(record, turn.cluster.replica(), until, now);
             if self.round.is_none() {
                 // This node leads no virtual node, or there are no tables.
                 self.settled = until;

@@ -15,6 +15,7 @@ pub(crate) struct LeftoverVnodes {
     pub(crate) is_searching: bool,
     /// Virtual nodes without a seat in which this node has found keys that the present owners may lack.
     pub(crate) unsent: BTreeSet<VnodeIndex>,
-    /// Virtual nodes whose keys the cleanup removes: this node has handed them over, and its store distrusts them.
+    /// Virtual nodes whose keys the cleanup removes: this node has handed them over, or they belong to another shard. Its
+    /// store distrusts them.
     pub(crate) to_delete: BTreeSet<VnodeIndex>,
 }

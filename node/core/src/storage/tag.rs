@@ -1,10 +1,10 @@
 //! What a storage request is for. The driver returns this tag with the answer.
 
 use quoit_protocol::AskRepair;
-use quoit_ring::{ConfigurationNumber, Epoch, NodeId, TableId, VnodeIndex};
+use quoit_ring::{ConfigurationNumber, Epoch, NodeId, ShardId, TableId, VnodeIndex};
 use quoit_storage::layout::HintKind;
 
-/// Id of a client's connection, chosen by the driver. The driver never reuses an id while the process runs.
+/// Id of a client's connection, chosen by the driver. The driver never reuses an id while the process runs, in any shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
@@ -156,10 +156,8 @@ pub enum CoreTask {
     ScrubProgress,
     /// Reads the figures for a client's status request.
     Figures {
-        /// The client's connection.
-        connection: ConnectionId,
-        /// The client's request id.
-        request: u64,
+        /// Who gets the status.
+        asker: Asker,
         /// What the client wants to know in addition to the figures.
         more: StatusDetail,
     },
@@ -174,4 +172,13 @@ pub enum StatusDetail {
     Repair(AskRepair),
     /// The present activity of the node: hot keys, large sets, slow keys, exchanges.
     Activity,
+}
+
+/// Who waits for a shard's answer to a question about the whole member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Asker {
+    /// A client, with its connection and its request id.
+    Client(ConnectionId, u64),
+    /// The shard that gathers the answers of all, with its number for the question.
+    Shard(ShardId, u64),
 }

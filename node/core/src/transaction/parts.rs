@@ -110,15 +110,16 @@ impl Parts {
         self.reports.0.remove(&node);
     }
 
-    /// Takes the steps that are possible. Returns the changes of the record that this node is to propose.
-    pub(crate) fn advance(&mut self, turn: &mut Turn<'_>) -> Vec<HoldStep> {
+    /// Takes the steps that are possible. Returns the changes of the record that this node is to propose. All its shards
+    /// follow the version `followed` at least.
+    pub(crate) fn advance(&mut self, followed: Epoch, turn: &mut Turn<'_>) -> Vec<HoldStep> {
         let Some(record) = turn.cluster.consensus.current_shared() else { return Vec::new() };
         let mut steps = Vec::new();
         for (snapshot, part) in &mut self.own {
             // A step may make the next one possible at once, also by this node's own report.
             loop {
                 part.report(snapshot, &mut self.reports, record, turn);
-                let next = part.next_step(snapshot, &self.reports, record, turn);
+                let next = part.next_step(snapshot, &self.reports, (record, followed), turn);
                 if std::mem::replace(&mut part.step, next) == next {
                     break;
                 }
@@ -159,7 +160,7 @@ impl Part {
         &self,
         snapshot: &str,
         reports: &Reports,
-        record: &SharedRecord,
+        (record, followed): (&SharedRecord, Epoch),
         turn: &mut Turn<'_>,
     ) -> Step {
         let hold = record.holds().of_snapshot(snapshot, self.after);
@@ -168,7 +169,11 @@ impl Part {
         let is_possible = || record.meets_all_decisions(&self.fellows(snapshot, reports, turn));
         let alone = Step::FreezingAlone { needs_hold: record.has_decisions() };
         let next = match (self.step, hold) {
-            (Step::Waiting, Some(hold)) => return Step::Following(hold.since),
+            // A shard that is behind would still give promises for its decisions.
+            (Step::Waiting, Some(hold)) if followed >= hold.since => {
+                return Step::Following(hold.since);
+            }
+            (Step::Waiting, Some(_)) if !lasts || waited_ms >= PART_MS_MAX => alone,
             (Step::Waiting, None) if !record.has_decisions() || waited_ms >= WAIT_MS_MAX => alone,
             (Step::Waiting, None) if waited_ms >= GATHER_MS && !is_possible() => alone,
             (Step::Following(_), _) if !lasts || !is_possible() || waited_ms >= PART_MS_MAX => {

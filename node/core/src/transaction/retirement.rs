@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::holds::HoldStep;
-use quoit_ring::{ClusterRecord, NodeId, Table, TableId};
+use quoit_ring::{ClusterRecord, NodeId, ShardId, Table, TableId};
 
 use crate::event::Effect;
 use crate::feed::due::DueJob;
@@ -86,7 +86,9 @@ impl Retirement {
         self.retired = record.retired_tables().map(|it| since(&self.retired, it.id)).collect();
         self.sealed = record.holds().sealed().iter().map(|id| since(&self.sealed, *id)).collect();
         self.reports.retain(|_, report| report.epoch >= record.epoch);
-        let finished = record.retired_tables().filter(|table| self.is_finished(table, record));
+        let finished = record
+            .retired_tables()
+            .filter(|table| self.is_finished(table, record, turn.cluster.shard()));
         let tables: BTreeSet<TableId> = finished.map(|table| table.id).collect();
         let is_stuck = |(id, at): (&TableId, &Instant)| {
             !tables.contains(id) && now.ms_since(*at) >= SEAL_MS_MAX
@@ -97,14 +99,14 @@ impl Retirement {
         (!tables.is_empty()).then_some(HoldStep::Retire { checked: record.epoch, tables })
     }
 
-    /// Whether enough replicas of each key have reported a table under this record. If most are dead, all others are enough: the
+    /// Whether enough replicas of each key of this shard have reported a table under this record. If most are dead, all others are enough: the
     /// table must not keep the operator from removing the dead ones.
-    fn is_finished(&self, table: &Table, record: &ClusterRecord) -> bool {
+    fn is_finished(&self, table: &Table, record: &ClusterRecord, shard: ShardId) -> bool {
         let has_reported = |node: &NodeId| {
             let report = self.reports.get(node).filter(|it| it.epoch == record.epoch);
             report.is_some_and(|it| it.finished.contains(&table.id))
         };
-        record.vnodes.all().all(|vnode| {
+        shard.vnodes(record.vnodes).all(|vnode| {
             let replicas = || record.primaries(vnode, table.placement());
             2 * replicas().filter(has_reported).count() >= replicas().count()
                 || replicas().all(|node| has_reported(&node) || record.is_dead(node))

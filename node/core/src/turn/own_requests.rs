@@ -1,5 +1,5 @@
 //! Requests that the background jobs of a node make to the node itself. It coordinates or forwards them like those of a client,
-//! at the end of the event. Each gets exactly one answer, at its deadline at the latest.
+//! at the end of the event, in the shard that has the key. Each gets exactly one answer, at its deadline at the latest.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::messages::tasks::{KeyTask, Offer, TaskDone};
 use crate::time::Instant;
 
 /// A request of a job. It may name a hidden table.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct OwnRequest {
     pub(crate) table: TableId,
     /// For a scan, the sort key is the first one of the range.
@@ -27,7 +27,7 @@ pub(crate) struct OwnRequest {
 }
 
 /// What a job wants done with a key.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) enum OwnAction {
     /// Answered by [`OwnAnswer::Task`].
     Task(KeyTask),
@@ -38,7 +38,7 @@ pub(crate) enum OwnAction {
 }
 
 /// The answer to an [`OwnRequest`].
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) enum OwnAnswer {
     Task(Box<TaskDone>),
     /// The answer to a read of [`Job::States`].

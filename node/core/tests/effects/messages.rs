@@ -57,6 +57,7 @@ fn samples() -> Vec<PeerMessage> {
     let time = HybridTime(5);
     let ballot = Ballot { round: 3, node: 1, nonce: u64::MAX };
     let hello = PeerHello {
+        shard: quoit_ring::ShardId::WHOLE,
         version_min: 1,
         version_max: 1,
         cluster: ClusterId(7),

@@ -117,6 +117,7 @@ impl EventLoop {
             Effect::ToStorage { tag, request, until } => {
                 batch.writes.push(Request { tag, request, until, sent_at: now.instant });
             }
+            Effect::ToShard { .. } | Effect::Split(_) => unreachable!("splits are refused"),
             Effect::Disconnect { node, reason } => {
                 tracing::warn!(
                     target: log_target::EVENT_LOOP_EFFECTS,

@@ -28,7 +28,7 @@ fn without_a_durable_lease_no_write_is_coordinated() {
 #[test]
 fn a_lease_that_cannot_be_saved_is_tried_again_after_a_pause() {
     let (mut world, table) = World::with_table(2, 3, options(ConflictPolicy::Latest));
-    let disk = world.machine(node(1)).disk.clone();
+    let disk = world.machine(node(1)).stores[0].disk.clone();
     let big = "x".repeat(300_000);
     disk.limit(Some(disk.used_bytes()));
     let _ = world.put(node(1), table, put("k", &big));

@@ -197,7 +197,7 @@ impl Run {
             2 | 3 => {
                 if let Some(down) = self.down.pop_first() {
                     // A node can start only if its disk has space.
-                    self.world.machine(down).disk.limit(None);
+                    self.world.machine(down).stores[0].disk.limit(None);
                     self.world.start(down);
                 }
             }
@@ -227,7 +227,7 @@ impl Run {
         if !self.world.is_running(one) {
             return;
         }
-        let disk = self.world.machine(one).disk.clone();
+        let disk = self.world.machine(one).stores[0].disk.clone();
         match self.below(3) {
             0 => disk.limit(Some(disk.used_bytes())),
             1 if may_crash => {
@@ -238,7 +238,7 @@ impl Run {
             }
             // Damage only node 1: a write may have only two copies, and both could be lost.
             _ if self.world.is_running(node(1)) => {
-                self.world.machine(node(1)).disk.limit(None);
+                self.world.machine(node(1)).stores[0].disk.limit(None);
                 let key = KEYS[usize::try_from(self.below(3)).expect("small")];
                 self.world.damage(node(1), self.table, key);
             }
@@ -247,7 +247,10 @@ impl Run {
     }
 
     fn end_faults(&mut self) {
-        self.world.ids().into_iter().for_each(|id| self.world.machine(id).disk.limit(None));
+        self.world
+            .ids()
+            .into_iter()
+            .for_each(|id| self.world.machine(id).stores[0].disk.limit(None));
         self.down.clear();
         self.world.recover_all();
     }

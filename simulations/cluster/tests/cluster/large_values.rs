@@ -104,7 +104,7 @@ fn no_replica_acknowledges_a_write_that_its_coordinator_could_not_store() {
     world.put(node(1), table, one(&long('a'))).expect("one is enough");
     world.recover_all();
     world.run_ms(1_000);
-    let disk = world.machine(node(1)).disk.clone();
+    let disk = world.machine(node(1)).stores[0].disk.clone();
     disk.limit(Some(disk.used_bytes()));
     // Both requests are in one batch, for which the disk has no space.
     let filler = world.send_put(node(1), table, put("j", &long('x').repeat(3)));
@@ -174,7 +174,7 @@ fn a_damaged_out_of_line_value_is_read_from_another_replica_and_rebuilt() {
         let dot = world.stored(node(1), table, "k").expect("readable").versions()[0].dot;
         world.flush(node(1));
         let at = world.stored_key(node(1), table, "k").value_key(dot);
-        world.machine(node(1)).tables.damage(at.bytes());
+        world.machine(node(1)).stores[0].tables.damage(at.bytes());
         let got = world.get(node(1), table, "k").expect("the others answer");
         assert_eq!(letters(&got), "a");
         world.run_ms(6_000);

@@ -154,7 +154,7 @@ fn scans_succeed_although_one_replica_is_full_or_lost() {
         world.run_ms(10);
         let big = "x".repeat(300_000);
         world.put(node(1), table, put("p", &big)).expect("a quorum is up");
-        let disk = world.machine(node(3)).disk.clone();
+        let disk = world.machine(node(3)).stores[0].disk.clone();
         disk.limit(Some(disk.used_bytes()));
         world.recover_all();
         world.run_ms(1_000);

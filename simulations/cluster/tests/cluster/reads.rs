@@ -158,7 +158,7 @@ fn reads_succeed_although_one_replica_is_full() {
             world.run_ms(10);
             let big = "x".repeat(300_000);
             world.put(node(1), table, put("k", &big)).expect("a quorum is up");
-            let disk = world.machine(node(3)).disk.clone();
+            let disk = world.machine(node(3)).stores[0].disk.clone();
             disk.limit(Some(disk.used_bytes()));
             world.recover_all();
             world.run_ms(2_000);

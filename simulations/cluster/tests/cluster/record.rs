@@ -218,7 +218,7 @@ fn a_voter_with_a_full_disk_votes_again_once_there_is_space() {
     let mut world = World::new(3, 3);
     world.form();
     world.crash(node(3), false);
-    let disk = world.machine(node(2)).disk.clone();
+    let disk = world.machine(node(2)).stores[0].disk.clone();
     disk.limit(Some(disk.used_bytes()));
     let request = world.send(node(1), create("a"));
     world.run_ms(3_000);

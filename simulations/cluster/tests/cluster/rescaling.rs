@@ -68,7 +68,7 @@ fn check_stores(world: &mut World, table: TableId, keys: &[&str]) {
     for (vnode, id) in
         record.vnodes.all().flat_map(|it| record.members.iter().map(move |member| (it, member.id)))
     {
-        let digests = |id: NodeId| world.machine(id).running().worker.writer.digests();
+        let digests = |id: NodeId| world.machine(id).running().first().worker.writer.digests();
         let leaves =
             |id, it| digests(id).leaves(it, leaves_of(record.vnodes, vnode), HybridTime::ZERO);
         for placement in digests(id).placements() {
@@ -191,7 +191,7 @@ fn a_replica_that_has_lost_the_table_does_not_trust_its_next_placement() {
         world.record(row[0]).temporary_placement().is_some()
     });
     let temporary = world.record(row[0]).temporary_placement().expect("just seen");
-    let distrusted = world.machine(row[0]).running().worker.reader.distrusted();
+    let distrusted = world.machine(row[0]).running().first().worker.reader.distrusted();
     assert!(
         distrusted.iter().any(|(_, it)| it.concerns(temporary) && !it.concerns(2.into())),
         "{distrusted:?}"

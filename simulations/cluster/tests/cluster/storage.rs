@@ -14,7 +14,7 @@ use crate::world::{World, named, node, options, put};
 fn a_full_disk_stops_a_coordinator_until_there_is_space() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         let (mut world, table) = World::with_table(1, 3, options(policy));
-        let disk = world.machine(node(1)).disk.clone();
+        let disk = world.machine(node(1)).stores[0].disk.clone();
         disk.limit(Some(disk.used_bytes()));
         let big = "x".repeat(300_000);
         let written = world.put(node(1), table, put("k", &big)).expect("the two others are enough");
@@ -38,7 +38,7 @@ fn status_reports_that_tables_cannot_be_flushed_until_they_can() {
         (status.state, status.problems.join("; "))
     };
     assert_eq!(problems(&mut world), ("serving".to_owned(), String::new()));
-    world.machine(node(1)).tables.fail_flushes(1);
+    world.machine(node(1)).stores[0].tables.fail_flushes(1);
     world.put(node(1), table, put("k", "v")).expect("all are up");
     world.flush(node(1));
     let (state, text) = problems(&mut world);
@@ -56,7 +56,7 @@ fn writes_after_a_lost_batch_do_not_erase_it_on_other_replicas() {
     for seed in 0..60 {
         let (mut world, table) = World::with_table(seed, 3, options(ConflictPolicy::Siblings));
         world.run_ms(6_000);
-        let disk = world.machine(node(1)).disk.clone();
+        let disk = world.machine(node(1)).stores[0].disk.clone();
         disk.limit(Some(disk.used_bytes()));
         let lost = world.send_put(node(1), table, put("k", &"x".repeat(300_000)));
         world.run_us(100);
@@ -81,7 +81,7 @@ fn a_core_uses_new_actors_after_a_lost_batch() {
     let (mut world, table) = World::with_table(2, 3, options(ConflictPolicy::Siblings));
     world.seen = Some(Vec::new());
     world.put(node(1), table, put("k", "a")).expect("a quorum is up");
-    let disk = world.machine(node(1)).disk.clone();
+    let disk = world.machine(node(1)).stores[0].disk.clone();
     disk.limit(Some(disk.used_bytes()));
     world.put(node(1), table, put("k", &"x".repeat(300_000))).expect("the others are enough");
     disk.limit(None);
@@ -104,7 +104,7 @@ fn a_core_uses_new_actors_after_a_lost_batch() {
 fn after_a_failed_sync_nothing_is_acknowledged_until_the_restart() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         let (mut world, table) = World::with_table(3, 3, options(policy));
-        world.machine(node(1)).disk.fail_syncs(1);
+        world.machine(node(1)).stores[0].disk.fail_syncs(1);
         let written = world.put(node(1), table, put("k", "a")).expect("the two others are enough");
         assert_eq!(written.acknowledged, 2);
         for _ in 0..3 {

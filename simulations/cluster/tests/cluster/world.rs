@@ -20,7 +20,7 @@ use quoit_core::{CoreConfig, Effect, Event, NodeCore};
 use quoit_protocol::ClientResponse;
 use quoit_ring::{ClusterId, Member, NodeId, VnodeCount, WallTime, Zone};
 use quoit_simulated_cluster::{
-    Layout, Machine, MachineLayout, NetworkLayout, SimulatedCluster, Watcher, index_of, node_id,
+    At, Layout, Machine, MachineLayout, NetworkLayout, SimulatedCluster, Watcher, index_of, node_id,
 };
 use quoit_storage::store::StoreOptions;
 
@@ -146,11 +146,11 @@ impl World {
     }
 
     pub fn core(&self, id: NodeId) -> &NodeCore {
-        &self.machine(id).running().core
+        &self.machine(id).running().first().core
     }
 
     pub fn core_mut(&mut self, id: NodeId) -> &mut NodeCore {
-        &mut self.machine_mut(id).running_mut().core
+        &mut self.machine_mut(id).running_mut().first_mut().core
     }
 
     pub fn is_running(&self, id: NodeId) -> bool {
@@ -263,8 +263,8 @@ impl Watcher for Collector<'_> {
         (self.configure)(config);
     }
 
-    fn on_effect(&mut self, _: &mut SimulatedCluster, node: usize, effect: &Effect) {
-        let id = node_id(node);
+    fn on_effect(&mut self, _: &mut SimulatedCluster, at: At, effect: &Effect) {
+        let id = node_id(at.node);
         if let Some(seen) = self.seen {
             seen.push((id, effect.clone()));
         }

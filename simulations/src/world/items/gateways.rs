@@ -71,7 +71,7 @@ impl World {
         let Some(process) = &cluster.machines[attempt.gateway].process else {
             return self.reply(cluster, attempt, Reply::Unknown);
         };
-        let life = process.life;
+        let life = process.first().life;
         if self.gateway(cluster, attempt.gateway).is_none() {
             let (memory, calls, served) = (cluster.new_id(), CallTable::default(), BTreeMap::new());
             self.items.gateways.insert(attempt.gateway, Gateway { life, memory, calls, served });
@@ -109,7 +109,7 @@ impl World {
 
     /// The gateway of a machine, if its present process has served an attempt.
     fn gateway(&mut self, cluster: &SimulatedCluster, machine: usize) -> Option<&mut Gateway> {
-        let life = cluster.machines[machine].process.as_ref()?.life;
+        let life = cluster.machines[machine].process.as_ref()?.first().life;
         self.items.gateways.get_mut(&machine).filter(|gateway| gateway.life == life)
     }
 
@@ -218,5 +218,5 @@ impl Reply {
 
 fn corrected_clock(cluster: &SimulatedCluster, machine: usize) -> WallTime {
     let machine = &cluster.machines[machine];
-    machine.running().core.corrected_wall(machine.now(cluster.time_us()))
+    machine.running().first().core.corrected_wall(machine.now(cluster.time_us()))
 }

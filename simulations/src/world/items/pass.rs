@@ -217,7 +217,7 @@ impl Progress {
         let schema = table.schema.as_deref().filter(|schema| schema.is_expiry_pending)?.clone();
         let is_behind = |node: &NodeId| {
             let process = cluster.machines[index_of(*node)].process.as_ref();
-            process.is_none_or(|process| process.core.epoch() < record.epoch)
+            process.is_none_or(|process| process.epoch() < record.epoch)
         };
         let is_followed = record.vnodes.all().all(|vnode| {
             let behind = record.primaries(vnode, table.placement()).filter(is_behind).count();

@@ -8,8 +8,7 @@ use quoit_protocol::feed::FeedEvent;
 use quoit_protocol::index::EntryContent;
 use quoit_ring::tracking::{Feed, FeedId};
 use quoit_ring::{ConflictPolicy, HybridTime, Table, TableId, WallTime};
-use quoit_simulated_cluster::{Machine, SimulatedCluster};
-use quoit_storage::store::Reader;
+use quoit_simulated_cluster::{Machine, Process, SimulatedCluster};
 use quoit_storage::version::{Actor, Dot};
 
 use super::ObservedFeed;
@@ -44,8 +43,9 @@ impl World {
             return;
         }
         let is_busy = |_: &Self, cluster: &SimulatedCluster| {
-            let mut processes = cluster.machines.iter().filter_map(|it| it.process.as_ref());
-            processes.any(|process| process.core.operation_count() > 0 || !process.worker.is_idle())
+            let processes = cluster.machines.iter().filter_map(|it| it.process.as_ref());
+            let mut shards = processes.flat_map(|process| &process.shards);
+            shards.any(|shard| shard.core.operation_count() > 0 || !shard.worker.is_idle())
         };
         let mut left = None;
         for _ in 0..outboxes::DONE_WITHIN_S {
@@ -86,7 +86,7 @@ impl World {
         cluster: &SimulatedCluster,
     ) -> (HybridTime, HybridTime) {
         let read = |it: &Machine| {
-            Some(it.process.as_ref()?.core.corrected_wall(it.now(cluster.time_us())).0)
+            Some(it.process.as_ref()?.first().core.corrected_wall(it.now(cluster.time_us())).0)
         };
         let readings = cluster.machines.iter().filter_map(read);
         let (slowest, fastest) = (readings.clone().min().unwrap_or(0), readings.max().unwrap_or(0));
@@ -112,12 +112,11 @@ impl World {
             }
             let log = record.table_by_id(tracking.log)?;
             cluster.running_nodes().into_iter().find_map(|node| {
-                let reader =
-                    cluster.machines[node].running().worker.reader.for_placement(table.placement());
+                let process = cluster.machines[node].running();
                 let now = self.expiry_clocks(cluster).0;
                 [table, log]
                     .into_iter()
-                    .find_map(|table| self.work_in_store((node, &reader), table, now))
+                    .find_map(|table| self.work_in_store((node, process), table, now))
             })
         })
     }
@@ -125,14 +124,15 @@ impl World {
     /// Describes a key of a table for which a replica has work that was due by `now`.
     fn work_in_store(
         &self,
-        (node, reader): (usize, &Reader),
+        (node, process): (usize, &Process),
         table: &Table,
         now: HybridTime,
     ) -> Option<String> {
         let record = self.newest_record();
-        rows_of_primary((node, reader), record, table).iter().find_map(|row| {
+        rows_of_primary((node, process), record, table).iter().find_map(|row| {
             let name = format!("{:?}/{:?} of {} at n{}", row.key.partition(), row.key.sort(), table.name, node + 1);
             if table.options.policy != ConflictPolicy::Register {
+                let reader = process.reader(row.key.token()).for_placement(table.placement());
                 let flag = reader.flag_state(&row.key)?.flag.filter(|flag| outboxes::is_work(*flag, now))?;
                 return Some(format!("{name} still has {flag:?}"));
             }

@@ -165,7 +165,7 @@ impl World {
         let may_hold_later = |node: NodeId| {
             let process = cluster.machines[index_of(node)].process.as_ref();
             let set = process.and_then(|it| {
-                set_of(&it.worker.reader.for_placement(table.placement()).read(&stored))
+                set_of(&it.reader(stored.token()).for_placement(table.placement()).read(&stored))
             });
             set.is_none_or(|set| set.ballot() > line.ballot())
         };

@@ -43,7 +43,9 @@ impl World {
         mutation: &Mutation,
     ) {
         let (key, Change::Merge { set, .. }) = (&mutation.key, &mutation.change) else { return };
-        let Some(record) = cluster.machines[node].running().core.record() else { return };
+        let Some(record) = cluster.machines[node].running().of(key.token()).core.record() else {
+            return;
+        };
         let (Some(table), Some(version)) = (record.table_by_id(key.table()), set.versions().last())
         else {
             return;
@@ -118,7 +120,9 @@ impl World {
     }
 
     fn on_held(&mut self, cluster: &SimulatedCluster, node: usize, key: &StoredKey, ballot: Dot) {
-        let Some(record) = cluster.machines[node].running().core.record() else { return };
+        let Some(record) = cluster.machines[node].running().of(key.token()).core.record() else {
+            return;
+        };
         let Some(table) = record.table_by_id(key.table()) else { return };
         let (holder, is_judged) =
             ((node_id(node), cluster.time_us()), self.is_judged_table(table.id));

@@ -79,13 +79,14 @@ impl World {
             record.tables.iter().filter(|it| it.has_transactions() || record.is_of_decisions(it));
         tables.filter(can_end).find_map(|table| {
             cluster.running_nodes().into_iter().find_map(|node| {
-                let reader =
-                    cluster.machines[node].running().worker.reader.for_placement(table.placement());
-                rows_of_primary((node, &reader), record, table).iter().find_map(|row| {
-                    let set = set_of(&row.read.found)?;
-                    let work = endings::work_of(set.versions().last()?, table.is_hidden(), until)?;
-                    Some(format!("n{} still has for {}: {work}", node + 1, shown_key(&row.key)))
-                })
+                rows_of_primary((node, cluster.machines[node].running()), record, table)
+                    .iter()
+                    .find_map(|row| {
+                        let set = set_of(&row.read.found)?;
+                        let work =
+                            endings::work_of(set.versions().last()?, table.is_hidden(), until)?;
+                        Some(format!("n{} still has for {}: {work}", node + 1, shown_key(&row.key)))
+                    })
             })
         })
     }

@@ -76,12 +76,15 @@ impl World {
         };
         let (event, part) = match task {
             PartTask::Ask => (PartEvent::Wanted, None),
-            PartTask::Freeze { life, .. } if life != process.life => return,
+            PartTask::Freeze { life, .. } if life != process.first().life => return,
             PartTask::Freeze { record, .. } => {
                 (PartEvent::Frozen, Some(self.freeze(cluster, node, record)))
             }
         };
-        self.transactions.snapshots.open.insert((snapshot.clone(), node), (process.life, part));
+        self.transactions
+            .snapshots
+            .open
+            .insert((snapshot.clone(), node), (process.first().life, part));
         cluster.notify(node, CoreEvent::Part { snapshot, event });
     }
 
@@ -96,7 +99,7 @@ impl World {
         match step {
             PartStep::Freeze(record) => {
                 let task = PartTask::Freeze {
-                    life: cluster.machines[node].running().life,
+                    life: cluster.machines[node].running().first().life,
                     record: record.clone(),
                 };
                 let delay_us =
@@ -122,14 +125,14 @@ impl World {
     /// Whether a process that still runs is making a part.
     pub(super) fn has_open_parts(&self, cluster: &SimulatedCluster) -> bool {
         let runs = |node: usize, life| {
-            cluster.machines[node].process.as_ref().is_some_and(|it| it.life == life)
+            cluster.machines[node].process.as_ref().is_some_and(|it| it.first().life == life)
         };
         self.transactions.snapshots.open.iter().any(|((_, node), (life, _))| runs(*node, *life))
     }
 
     fn freeze(&self, cluster: &SimulatedCluster, node: usize, record: SharedRecord) -> Part {
-        let reader = &cluster.machines[node].running().worker.reader;
         let read = |key: &StoredKey| {
+            let reader = cluster.machines[node].running().reader(key.token());
             let table = record.table_by_id(key.table());
             let state =
                 table.and_then(|table| set_of(&reader.for_placement(table.placement()).read(key)));

@@ -148,7 +148,9 @@ fn is_stored(cluster: &SimulatedCluster, record: &ClusterRecord, listed: &Listed
     is_majority(record, table, &listed.key, |node: NodeId| {
         let process = cluster.machines[index_of(node)].process.as_ref();
         let set = process.and_then(|it| {
-            set_of(&it.worker.reader.for_placement(table.placement()).read(&listed.key))
+            set_of(
+                &it.reader(listed.key.token()).for_placement(table.placement()).read(&listed.key),
+            )
         });
         set.is_some_and(|set| set.intent().is_some_and(|intent| intent.dot == listed.dot))
     })

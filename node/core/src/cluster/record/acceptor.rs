@@ -38,7 +38,7 @@ impl<O: Clone> RecordConsensus<O> {
         // A node that lacks an earlier record does not know the voters of this version. And a node that has lost its
         // votes must not vote before a record names its new incarnation.
         let next = epoch.0 == self.epoch().0 + 1;
-        if next && self.is_named() && self.voters().contains(&self.node) {
+        if next && self.shard.is_first() && self.is_named() && self.voters().contains(&self.node) {
             if self.vote.epoch < epoch {
                 self.vote = Vote { epoch, ..Vote::default() };
             }

@@ -10,7 +10,7 @@ use std::cmp::Ordering;
 use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::backup::BackupChange;
 use quoit_ring::layout::{Change, Plan, Rejected, Staged, apply};
-use quoit_ring::{Applicant, ClusterRecord, Epoch, WallTime};
+use quoit_ring::{Applicant, ClusterRecord, Epoch, ShardCount, WallTime};
 
 use super::RecordEvent;
 use super::change_result::ChangeResult;
@@ -43,6 +43,7 @@ enum Subject {
     /// A plan whose changes take the place of the staged ones.
     OtherPlan(Plan),
     Claim(Box<Applicant>),
+    Shards(ShardCount),
     Access {
         change: Box<AccessChange>,
         /// The time of the request, so that all proposals for one version have the same content.
@@ -66,6 +67,10 @@ impl OperatorChange {
         Self { subject: Subject::Claim(applicant), proposed: None }
     }
 
+    pub(crate) fn of_shards(count: ShardCount) -> Self {
+        Self { subject: Subject::Shards(count), proposed: None }
+    }
+
     pub(crate) fn of_members(change: Change) -> Self {
         Self { subject: Subject::Members(change), proposed: None }
     }
@@ -82,9 +87,10 @@ impl OperatorChange {
     /// The report for the operator who waits.
     pub(super) fn end<O>(&self, origin: O, result: ChangeResult) -> RecordEvent<O> {
         match self.subject {
-            Subject::Members(_) | Subject::OtherPlan(_) | Subject::Claim(_) => {
-                RecordEvent::MembersChange(origin, result)
-            }
+            Subject::Members(_)
+            | Subject::OtherPlan(_)
+            | Subject::Claim(_)
+            | Subject::Shards(_) => RecordEvent::MembersChange(origin, result),
             Subject::Access { .. } => RecordEvent::AccessChange(origin, result),
             Subject::Backups { .. } => RecordEvent::BackupsChange(origin, result),
         }
@@ -114,6 +120,7 @@ impl OperatorChange {
             Subject::Members(change) => {
                 matches!(apply(record, change), Err(Rejected::NothingToDo))
             }
+            Subject::Shards(count) => record.shard_count() >= *count,
             // The record may have been outdated before the request came: then equal contents prove nothing.
             Subject::Access { .. }
             | Subject::Backups { .. }
@@ -142,6 +149,10 @@ impl OperatorChange {
             Subject::Claim(applicant) => record
                 .with_claim(applicant)
                 .map_err(|rejected| ChangeResult::Invalid(rejected.to_string())),
+            Subject::Shards(count) if record.shard_count() == *count => Err(ChangeResult::Done),
+            Subject::Shards(count) => {
+                record.with_shards(*count).map_err(|error| ChangeResult::Invalid(error.to_string()))
+            }
             // A node that was behind may have accepted the request of an operator who was locked out meanwhile. The
             // operator must ask again: otherwise the change could undo that for good.
             Subject::Access { judged_by, .. } if **judged_by != *record.access() => {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::mem::replace;
 
 use quoit_ring::holds::HoldStep;
+use quoit_ring::layout::Change;
 use quoit_ring::tracking::TrackingStep;
 use quoit_ring::{ClusterRecord, Epoch, TableId};
 
@@ -25,11 +26,27 @@ pub(crate) enum OwnSteps {
 }
 
 /// The latest [`OwnSteps`] of each job.
-#[derive(Debug, Default)]
-pub(super) struct WantedSteps {
-    tracking: Vec<(TableId, TrackingStep)>,
-    transactions: BTreeSet<TableId>,
-    holds: Vec<HoldStep>,
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(crate) struct WantedSteps {
+    pub(crate) tracking: Vec<(TableId, TrackingStep)>,
+    pub(crate) transactions: BTreeSet<TableId>,
+    pub(crate) holds: Vec<HoldStep>,
+}
+
+impl WantedSteps {
+    /// Replaces the steps of one job. Returns whether there may be something new to propose.
+    pub(crate) fn set(&mut self, steps: OwnSteps) -> bool {
+        match steps {
+            OwnSteps::Tracking(steps) => {
+                self.tracking = steps;
+                !self.tracking.is_empty()
+            }
+            OwnSteps::Transactions(tables) => {
+                replace(&mut self.transactions, tables) != self.transactions
+            }
+            OwnSteps::Holds(steps) => replace(&mut self.holds, steps) != self.holds,
+        }
+    }
 }
 
 impl<O: Clone> RecordConsensus<O> {
@@ -40,20 +57,22 @@ impl<O: Clone> RecordConsensus<O> {
         effects: &mut Effects,
         events: &mut Vec<RecordEvent<O>>,
     ) {
-        let wanted = &mut self.own_steps;
-        let has_work = match steps {
-            OwnSteps::Tracking(steps) => {
-                wanted.tracking = steps;
-                !wanted.tracking.is_empty()
-            }
-            OwnSteps::Transactions(tables) => {
-                replace(&mut wanted.transactions, tables) != wanted.transactions
-            }
-            OwnSteps::Holds(steps) => replace(&mut wanted.holds, steps) != wanted.holds,
-        };
-        if has_work {
+        if self.own_steps.set(steps) {
             self.work_on_changes(now, effects, events);
         }
+    }
+
+    /// Sets all steps and all [changes](Self::set_own_changes) that the shards of this member want.
+    pub(crate) fn set_wanted(
+        &mut self,
+        steps: WantedSteps,
+        changes: Vec<Change>,
+        now: Instant,
+        effects: &mut Effects,
+        events: &mut Vec<RecordEvent<O>>,
+    ) {
+        self.own_steps = steps;
+        self.set_own_changes(changes, now, effects, events);
     }
 
     /// The next record with the wanted steps; `None` if no step has an effect, or if this node may have lost data.

@@ -66,6 +66,7 @@ impl<O: Clone> RecordConsensus<O> {
                 if !self.names.is_empty() {
                     record.names_mut().clone_from(&self.names);
                 }
+                record.begin_with_shards(self.first_shards);
                 self.propose(record, None, now, effects);
             }
             Err(error) => effects.push(Effect::Note(format!(
@@ -228,7 +229,7 @@ impl<O: Clone> RecordConsensus<O> {
         let (_, accepted) = self.accepted().filter(|(_, record)| is_urgent(record))?;
         let is_next = accepted.epoch.0 == current.epoch.0 + 1;
         let rank = current.voters.iter().take_while(|voter| **voter != self.node).count();
-        (is_next && self.is_named()).then_some(rank as u64)
+        (is_next && self.shard.is_first() && self.is_named()).then_some(rank as u64)
     }
 
     /// Gives up this attempt. Another one may begin after a random pause.
@@ -242,7 +243,8 @@ impl<O: Clone> RecordConsensus<O> {
 
 impl<O> RecordConsensus<O> {
     pub(super) fn may_propose(&self, now: Instant) -> bool {
-        self.proposal.is_none()
+        self.shard.is_first()
+            && self.proposal.is_none()
             && self.adopting.is_empty()
             && self.propose_at.is_none_or(|at| at <= now)
     }
@@ -256,9 +258,11 @@ impl<O> RecordConsensus<O> {
         let at = record.members.iter().position(|member| member.id == self.node)?;
         let configured = self.genesis.members.iter().find(|member| member.id == self.node);
         let address = configured.map_or(record.members[at].address, |member| member.address);
-        let is_renewed = incarnation > record.incarnation(self.node);
+        let others = self.incarnations.iter().map(|(shard, it)| (*shard, *it));
+        let mut renewed: Vec<_> = others.chain([(self.shard, incarnation)]).collect();
+        renewed.retain(|(shard, it)| *it > record.incarnation_of(self.node, *shard));
         let naming = self.own_naming(record);
-        if !is_renewed && address == record.members[at].address && naming.is_none() {
+        if renewed.is_empty() && address == record.members[at].address && naming.is_none() {
             return apply_valid(record, &self.own_changes);
         }
         let mut next = record.clone();
@@ -266,8 +270,8 @@ impl<O> RecordConsensus<O> {
         if let Some(naming) = naming {
             next.names_mut().set(self.node, naming);
         }
-        if is_renewed {
-            next.set_incarnation(self.node, incarnation);
+        for (shard, incarnation) in renewed {
+            next.set_incarnation_of(self.node, shard, incarnation);
         }
         apply_valid(&next, &self.own_changes).or_else(|| {
             next.epoch = Epoch(record.epoch.0 + 1);

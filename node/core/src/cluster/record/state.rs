@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quoit_ring::{ClusterRecord, NodeId};
+use quoit_ring::{ClusterRecord, NodeId, ShardId};
 use quoit_storage::store::{BootId, CommitError, Writer};
 
 use super::Vote;
@@ -23,25 +23,30 @@ pub struct RecordState {
 }
 
 impl RecordState {
-    /// Begins the run of a node's store. Returns whether a power failure is the only reason why the store distrusts
+    /// Begins the run of the store of a node's shard. Returns whether a power failure is the only reason why the store distrusts
     /// virtual nodes that the node owns, or may own already.
     ///
     /// # Errors
     /// The disk has failed or is full.
     pub fn begin_run(
         &self,
-        node: NodeId,
+        (node, shard): (NodeId, ShardId),
         writer: &mut Writer,
         boot: BootId,
     ) -> Result<bool, CommitError> {
+        writer.keep_only(shard)?;
+        let count = writer.vnode_count();
         // Before the first change of members, a node counts as an owner of all.
         let record = self.record.as_ref().filter(|record| record.layout.is_some());
-        let is_owner = |vnode| record.is_none_or(|record| record.has_seat(node, vnode));
+        let is_owner =
+            |vnode| shard.has(vnode, count) && record.is_none_or(|it| it.has_seat(node, vnode));
         let learned: BTreeMap<_, _> =
             record.iter().flat_map(|it| it.learned_placements(node)).collect();
         let lost_power = writer.begin_run_owning(boot, is_owner, |it| learned.get(&it).copied())?;
         // The end of a joint configuration may have been decided, although this node has not stored it.
-        let may_own = record.is_some_and(|record| record.moves_to(node).any(|it| it.is_joint));
+        let may_own = record.is_some_and(|record| {
+            record.moves_to(node).any(|it| it.is_joint && shard.has(it.vnode, count))
+        });
         Ok(lost_power || (may_own && writer.has_lost_power_last()))
     }
 

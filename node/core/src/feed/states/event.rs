@@ -11,7 +11,7 @@ use crate::messages::flags::{Published, ReplicaFlag};
 use crate::messages::tasks::{LaneEvent, WireDot, WireEventId};
 
 /// The result of a read of a key. A majority of the primaries holds the set.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct KeyState {
     /// The set; its values are not needed.
     pub(crate) set: SiblingSet,

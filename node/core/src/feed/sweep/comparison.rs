@@ -16,7 +16,7 @@ use crate::messages::tasks::{KeyTask, WireDot};
 
 /// The lists that have arrived.
 pub(super) struct Comparison {
-    /// Stored bytes up to which all lists are complete (excluded); `None` for the end of the ring.
+    /// Stored bytes up to which all lists are complete (excluded); `None` for the end of the shard.
     until: Option<Bytes>,
     keys: BTreeMap<Bytes, Held>,
 }
@@ -31,7 +31,7 @@ struct Held {
 
 /// What follows from the lists.
 pub(super) struct Compared {
-    /// Where the next lists begin; `None` at the end of the ring.
+    /// Where the next lists begin; `None` at the end of the shard.
     pub(super) until: Option<Bytes>,
     /// An index for each value that is too long for it.
     pub(super) omitted: Vec<TableId>,

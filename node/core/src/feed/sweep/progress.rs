@@ -1,7 +1,8 @@
 //! The progress of a sweep, which its sweeper stores in the table's log, so that another node can continue.
 //!
 //! ```text
-//! partition key u32 table; sort key u8 kind of the sweep; value: `Progress` in MessagePack
+//! partition key u32 table; sort key u8 kind of the sweep, for one of several shards also u8 count and u8 index;
+//! value: `Progress` in MessagePack
 //! ```
 //! Each stored progress is true by itself. So sweepers write it without a condition: if a late write wins, work is only repeated.
 
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quoit_protocol::{Key, decode};
 use quoit_ring::tracking::{Sweep, SweepKind};
-use quoit_ring::{Epoch, TableId, Token};
+use quoit_ring::{Epoch, ShardId, TableId, Token};
 use serde::{Deserialize, Serialize};
 
 /// How far a sweep has come.
@@ -26,8 +27,9 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn new(sweep: Sweep, began: Epoch) -> Self {
-        Self { sweep, began, from: Bytes::from_static(&[0; 8]), omitted: BTreeMap::new() }
+    pub(super) fn new(sweep: Sweep, shard: ShardId, began: Epoch) -> Self {
+        let from = Bytes::copy_from_slice(&shard.first_token().0.to_be_bytes());
+        Self { sweep, began, from, omitted: BTreeMap::new() }
     }
 
     /// The token at which the sweep goes on.
@@ -35,15 +37,18 @@ impl Progress {
         Token(self.from.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)))
     }
 
-    pub(super) fn key(&self, table: TableId) -> Key {
-        let kind: &'static [u8] = match self.sweep.kind {
-            SweepKind::Prepare => &[0],
-            SweepKind::Feed => &[1],
-            SweepKind::Indexes => &[2],
-            SweepKind::Drain => &[3],
-            SweepKind::Rows => &[4],
-        };
-        Key { partition: partition(table), sort: Bytes::from_static(kind) }
+    pub(super) fn key(&self, table: TableId, shard: ShardId) -> Key {
+        let mut sort = vec![match self.sweep.kind {
+            SweepKind::Prepare => 0,
+            SweepKind::Feed => 1,
+            SweepKind::Indexes => 2,
+            SweepKind::Drain => 3,
+            SweepKind::Rows => 4,
+        }];
+        if !shard.is_whole() {
+            sort.extend([shard.count().get(), shard.index()].map(|it| it.to_le_bytes()[0]));
+        }
+        Key { partition: partition(table), sort: sort.into() }
     }
 
     pub(super) fn encode(&self) -> Bytes {
@@ -82,7 +87,7 @@ mod tests {
         #[test]
         fn only_the_same_sweep_continues_from_a_stored_progress(from: Vec<u8>, count: u64) {
             let omitted = BTreeMap::from([(TableId(3), count)]);
-            let progress = Progress { from: from.into(), omitted, ..Progress::new(SWEEP, Epoch(9)) };
+            let progress = Progress { from: from.into(), omitted, ..Progress::new(SWEEP, ShardId::WHOLE, Epoch(9)) };
             let value = progress.encode();
             prop_assert_eq!(Progress::decode(&value, Sweep { since: Epoch(8), ..SWEEP }), None);
             prop_assert!((0..value.len()).all(|end| Progress::decode(&value[..end], SWEEP).is_none()));

@@ -9,10 +9,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use quoit_protocol::Key;
 use quoit_ring::tracking::{Sweep, SweepKind, Tracking, TrackingStep};
-use quoit_ring::{ClusterRecord, Epoch, NodeId, Table, TableId, VnodeIndex, WallTime};
-use quoit_storage::layout::vnode_range;
+use quoit_ring::{ClusterRecord, Epoch, NodeId, ShardId, Table, TableId, VnodeIndex, WallTime};
+use quoit_storage::layout::{token_of, vnode_range};
 
 use super::clearance::Clearance;
 use super::comparison::{Compared, Comparison};
@@ -51,8 +52,9 @@ const LOADS_MAX: u32 = 12;
 /// The node's status names the reason if a sweep has not advanced for this time, in milliseconds.
 const LONG_WAIT_MS: u64 = 3_000;
 
-/// One sweep of one table.
+/// One sweep of one table, through the keys of one shard.
 pub(super) struct Walk {
+    shard: ShardId,
     progress: Progress,
     /// Whether `progress` is that of the earlier sweepers, if there were any.
     is_loaded: bool,
@@ -101,9 +103,10 @@ pub(super) struct Surroundings<'a, 'turn> {
 }
 
 impl Walk {
-    pub(super) fn new(sweep: Sweep, epoch: Epoch, now: Instant) -> Self {
+    pub(super) fn new(sweep: Sweep, shard: ShardId, epoch: Epoch, now: Instant) -> Self {
         Self {
-            progress: Progress::new(sweep, epoch),
+            shard,
+            progress: Progress::new(sweep, shard, epoch),
             is_loaded: false,
             step: Step::Paused,
             clearance: None,
@@ -132,9 +135,9 @@ impl Walk {
         self.is_done().then_some(TrackingStep::Swept { sweep, began, omitted, now })
     }
 
-    /// The swept part of the ring, in thousandths.
+    /// The swept part of the shard, in thousandths.
     pub(super) fn permille(&self) -> u64 {
-        if self.is_done() { 1_000 } else { ((self.progress.token().0 >> 32) * 1_000) >> 32 }
+        if self.is_done() { 1_000 } else { self.shard.permille_at(self.progress.token()).into() }
     }
 
     /// What the sweep waits for, if it has waited for long.
@@ -156,7 +159,7 @@ impl Walk {
         self.wake_at = None;
         match &self.step {
             Step::Paused if !self.is_loaded => {
-                let key = self.progress.key(around.table.id);
+                let key = self.progress.key(around.table.id, self.shard);
                 self.step = Step::Loading(around.ask_task(around.tracking.log, key, KeyTask::Read));
             }
             Step::Paused => self.list(around),
@@ -211,7 +214,8 @@ impl Walk {
             // The key with the progress may be lost, and must not stop the sweep.
             (Err(_), None) => None,
         };
-        if let Some(stored) = value.and_then(|value| Progress::decode(value, self.progress.sweep)) {
+        let stored = value.and_then(|value| Progress::decode(value, self.progress.sweep));
+        if let Some(stored) = stored.filter(|it| self.shard.has_token(it.token())) {
             self.progress = stored;
         }
         self.is_loaded = true;
@@ -242,7 +246,8 @@ impl Walk {
         if let Some(wait) = hindrance(&first) {
             return self.fail(wait, around);
         }
-        let wanted = (first.0..record.vnodes.get().min(first.0 + self.span)).map(VnodeIndex);
+        let end = self.shard.range(record.vnodes).end;
+        let wanted = (first.0..end.min(first.0 + self.span)).map(VnodeIndex);
         let (mut shares, mut last) = (BTreeMap::<NodeId, Vec<_>>::new(), first);
         for vnode in wanted.take_while(|vnode| hindrance(vnode).is_none()) {
             for replica in record.primaries(vnode, table.placement()) {
@@ -267,7 +272,9 @@ impl Walk {
                 self.wake_at = Some(asked.at.plus_ms(self.list_ms));
                 self.step = Step::Listing(
                     asked,
-                    Comparison::new(vnode_range(record.vnodes, last).1),
+                    Comparison::new(
+                        vnode_range(record.vnodes, last).1.filter(|_| last.0 + 1 < end),
+                    ),
                     u8::MAX,
                 );
             }
@@ -353,7 +360,8 @@ impl Walk {
             let count = self.progress.omitted.entry(*index).or_default();
             *count = count.saturating_add(1);
         }
-        let Some(until) = compared.until.take() else {
+        let is_inside = |until: &Bytes| self.shard.has_token(token_of(until));
+        let Some(until) = compared.until.take().filter(is_inside) else {
             self.step = Step::Done;
             return;
         };
@@ -374,7 +382,7 @@ impl Walk {
             expires: None,
             condition: PutCondition::Any,
         };
-        around.ask_task(around.tracking.log, self.progress.key(around.table.id), task);
+        around.ask_task(around.tracking.log, self.progress.key(around.table.id, self.shard), task);
     }
 
     fn note_advance(&mut self, around: &Surroundings<'_, '_>) {

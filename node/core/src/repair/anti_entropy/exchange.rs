@@ -94,7 +94,9 @@ impl Exchange {
         let since = turn.time();
         let own = turn.own();
         let record = turn.cluster.consensus.current()?;
-        let count = |n: Placement| (n, wanted_vnodes(record, n, own, peer, wanted).len());
+        let count = |n: Placement| {
+            (n, wanted_vnodes(record, n, (own, turn.cluster.shard()), peer, wanted).len())
+        };
         let shared: Vec<(Placement, usize)> =
             record.placements().into_iter().map(count).filter(|(_, count)| *count > 0).collect();
         let vnodes = shared.iter().map(|(_, count)| count).sum();

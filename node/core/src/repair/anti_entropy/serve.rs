@@ -9,7 +9,8 @@ use std::ops::Range as Span;
 
 use bytes::Bytes;
 use quoit_ring::{
-    ClusterRecord, ConfigurationNumber, ConflictPolicy, HybridTime, NodeId, Placement, VnodeIndex,
+    ClusterRecord, ConfigurationNumber, ConflictPolicy, HybridTime, NodeId, Placement, ShardId,
+    VnodeIndex,
 };
 use quoit_storage::codec;
 use quoit_storage::layout::{StoredKey, vnode_range};
@@ -139,7 +140,7 @@ impl ExchangeRequest {
     pub(crate) fn admit(
         self,
         record: &ClusterRecord,
-        own: NodeId,
+        (own, shard): (NodeId, ShardId),
         from: NodeId,
         distrust: impl Fn(VnodeIndex) -> Option<Distrust>,
     ) -> Result<StorageRequest, NotServed> {
@@ -149,7 +150,7 @@ impl ExchangeRequest {
             return Err(NotServed::OtherRecord);
         }
         let is_shared = |vnode: VnodeIndex| {
-            vnode.0 < record.vnodes.get()
+            shard.has(vnode, record.vnodes)
                 && record.is_primary(own, vnode, head.placement)
                 && record.is_primary(from, vnode, head.placement)
         };
@@ -161,7 +162,7 @@ impl ExchangeRequest {
         match self {
             Self::Roots(message) if has_layout => fence::admit_roots(record, own, message),
             Self::Roots(message) => {
-                let shared = shared_vnodes(record, head.placement, own, from);
+                let shared = shared_vnodes(record, head.placement, (own, shard), from);
                 let span = span_of(message.first, message.roots.len(), ROOTS_MAX);
                 let vnodes = span.and_then(|span| shared.get(span));
                 let vnodes = vnodes.ok_or(NotServed::Malformed("more roots than are shared"))?;
@@ -446,7 +447,7 @@ pub(super) mod tests {
         let rows = vec![row(1, b"no set"), row(2, b""), row(1, b"")];
         let request = ExchangeRequest::HandOver(HandOver { head, rows: rows.clone() });
         let Ok(StorageRequest::ApplyMany { mutations, .. }) =
-            request.admit(&record, NodeId(1), NodeId(2), |_| None)
+            request.admit(&record, (NodeId(1), quoit_ring::ShardId::WHOLE), NodeId(2), |_| None)
         else {
             panic!("the peer has done nothing wrong");
         };
@@ -456,7 +457,8 @@ pub(super) mod tests {
         assert_eq!((of_table(1), of_table(2)), (2, 1));
         // The peer follows the same version of the record, so it cannot know a table that the record does not have.
         let request = ExchangeRequest::HandOver(HandOver { head, rows: vec![row(3, b"")] });
-        let admitted = request.admit(&record, NodeId(1), NodeId(2), |_| None);
+        let admitted =
+            request.admit(&record, (NodeId(1), quoit_ring::ShardId::WHOLE), NodeId(2), |_| None);
         assert!(matches!(admitted, Err(NotServed::Malformed(_))));
     }
 }

@@ -93,6 +93,10 @@ pub(super) fn judge(hint: &Hint, turn: &Turn<'_>) -> Judgement {
     if hint_age_left_ms(hint.kind, hint.time, turn) == 0 {
         return Judgement::Drop(DropReason::Expired);
     }
+    // After a split, each shard has a copy of all hints and stand-ins.
+    if !turn.cluster.shard().has_token(hint.key.token()) {
+        return Judgement::Drop(DropReason::NotAReplica);
+    }
     let Some(record) = turn.cluster.consensus.current() else { return Judgement::Keep };
     let Some(table) = record.table_by_id(hint.key.table()) else {
         return match record.is_dropped(hint.key.table()) {

@@ -91,7 +91,7 @@ impl Settling {
         {
             self.collection.has_begun = true;
             let (own, most) = (turn.own(), record.replication_max().unwrap_or(1));
-            let held = record.vnodes.all().filter(|vnode| record.is_primary(own, *vnode, most));
+            let held = turn.cluster.vnodes().filter(|vnode| record.is_primary(own, *vnode, most));
             self.collection.queue.extend(held);
         }
         self.collection.requeue(now);

@@ -14,7 +14,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::{
-    ClusterRecord, ConfigurationNumber, Epoch, HybridTime, NodeId, Placement, TableId, VnodeIndex,
+    ClusterRecord, ConfigurationNumber, Epoch, HybridTime, NodeId, Placement, ShardId, TableId,
+    VnodeIndex,
 };
 
 use crate::repair::anti_entropy::Merged;
@@ -42,6 +43,7 @@ pub(super) struct Round {
     pub(super) began: Instant,
     pub(super) ask_at: Instant,
     /// The kinds of tables in the record.
+    shard: ShardId,
     kinds: BTreeSet<TableKind>,
     pub(super) promises: Promises,
     /// The virtual nodes that are not settled yet, with the progress of each kind of table.
@@ -77,17 +79,18 @@ impl Round {
     /// Begins a round; `None` if this node leads no virtual node, or if there are no tables.
     pub(super) fn begin(
         record: &ClusterRecord,
-        own: NodeId,
+        (own, shard): (NodeId, ShardId),
         until: HybridTime,
         now: Instant,
     ) -> Option<Self> {
         let is_led =
             |vnode: &VnodeIndex| leader(record, *vnode) == Some(own) && !record.is_joint(*vnode);
-        let led = record.vnodes.all().filter(is_led);
+        let led = shard.vnodes(record.vnodes).filter(is_led);
         let mut round = Self {
             epoch: record.epoch,
             configurations: record.configurations.clone(),
-            incarnations: record.incarnations.clone(),
+            shard,
+            incarnations: record.incarnations_of(shard),
             until,
             began: now,
             ask_at: now,
@@ -118,7 +121,7 @@ impl Round {
         }
         let members = &self.promises.members;
         let has_same_replicas = record.configurations == self.configurations
-            && record.incarnations == self.incarnations
+            && record.incarnations_of(self.shard) == self.incarnations
             && record.members.len() == members.len()
             && record.members.iter().all(|member| members.contains(&member.id));
         if !has_same_replicas {
@@ -133,7 +136,7 @@ impl Round {
 
     /// Follows a record with a layout: continues without the virtual nodes whose owners have changed.
     fn follow_layout(&mut self, record: &ClusterRecord, now: Instant) -> bool {
-        if record.incarnations != self.incarnations {
+        if record.incarnations_of(self.shard) != self.incarnations {
             return false;
         }
         self.epoch = record.epoch;

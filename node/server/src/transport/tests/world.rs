@@ -148,6 +148,7 @@ impl Node {
             epoch: Epoch(0),
             record_hash: 0,
             lineage: None,
+            shard: quoit_ring::ShardId::WHOLE,
         }
     }
 

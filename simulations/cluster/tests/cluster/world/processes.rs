@@ -100,6 +100,6 @@ impl World {
 }
 
 fn record_file(machine: &Machine) -> SmallFile {
-    let disk: Arc<dyn Disk> = Arc::new(machine.disk.clone());
+    let disk: Arc<dyn Disk> = Arc::new(machine.stores[0].disk.clone());
     SmallFile::new(disk, RECORD_FILE)
 }

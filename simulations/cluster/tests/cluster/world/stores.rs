@@ -15,7 +15,7 @@ use super::World;
 
 impl World {
     fn worker(&mut self, id: NodeId) -> &mut Worker {
-        &mut self.machine_mut(id).running_mut().worker
+        &mut self.machine_mut(id).running_mut().first_mut().worker
     }
 
     /// The durable set of a key on a replica; `None` if the key is incomplete there.
@@ -48,7 +48,7 @@ impl World {
         let set_of = |key: Key| {
             let token = self.record(id).token(&key.partition);
             let at = StoredKey::new(token, table, &key.partition, &key.sort).expect("a short key");
-            let Found::Set(set) = self.machine(id).running().worker.reader.read(&at) else {
+            let Found::Set(set) = self.machine(id).running().first().worker.reader.read(&at) else {
                 return None;
             };
             Some((key, codec::decode(&set).expect("it was checked")))
@@ -89,7 +89,7 @@ impl World {
     pub fn misplace(&mut self, id: NodeId, table: TableId, name: &str, other: &str) {
         self.flush(id);
         let [key, other] = [name, other].map(|name| self.stored_key(self.running(), table, name));
-        self.machine(id).tables.misplace(key.bytes(), other.bytes());
+        self.machine(id).stores[0].tables.misplace(key.bytes(), other.bytes());
     }
 
     /// Damages an out-of-line value of a key on a replica.
@@ -98,14 +98,14 @@ impl World {
         let key = self.stored_key(self.running(), table, name);
         let set = self.stored(id, table, name).expect("it is readable");
         let dot = set.out_of_line().next().expect("an out-of-line value").dot;
-        self.machine(id).tables.damage(key.value_key(dot).bytes());
+        self.machine(id).stores[0].tables.damage(key.value_key(dot).bytes());
     }
 
     /// Damages the stored record of a key on a replica.
     pub fn damage(&mut self, id: NodeId, table: TableId, name: &str) {
         self.flush(id);
         let key = self.stored_key(self.running(), table, name);
-        self.machine(id).tables.damage(key.bytes());
+        self.machine(id).stores[0].tables.damage(key.bytes());
     }
 
     /// Whether a replica may give up a block of its tables that contains this key.

@@ -38,7 +38,7 @@ impl Exchange {
             outdated.into_iter().for_each(|vnode| self.end_job(vnode, context));
         } else {
             let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
-            let shared = shared_vnodes(record, placement, turn.own(), self.peer);
+            let shared = shared_vnodes(record, placement, turn.cluster.replica(), self.peer);
             if record.layout.is_some() || shared != self.shared {
                 return Err(Failure::OtherRecord);
             }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, ShardId, VnodeIndex};
 use quoit_storage::store::Root;
 
 use super::{Exchange, Requester};
@@ -16,7 +16,7 @@ use crate::turn::Turn;
 pub(super) fn wanted_vnodes(
     record: &ClusterRecord,
     placement: Placement,
-    own: NodeId,
+    own: (NodeId, ShardId),
     peer: NodeId,
     wanted: Option<Wanted>,
 ) -> Vec<VnodeIndex> {
@@ -38,7 +38,7 @@ impl Exchange {
         else {
             return;
         };
-        self.shared = shared_vnodes(record, *placement, turn.own(), self.peer);
+        self.shared = shared_vnodes(record, *placement, turn.cluster.replica(), self.peer);
         if self.has_layout {
             let number = |vnode: &VnodeIndex| record.configuration(*vnode);
             self.configurations = self.shared.iter().map(number).collect();

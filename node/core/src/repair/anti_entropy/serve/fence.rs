@@ -182,8 +182,9 @@ mod tests {
     #[test]
     fn a_step_is_served_under_the_same_configuration_number_whatever_the_epochs_are() {
         for record in [record(false), record(true)] {
-            let admit =
-                |own, request: ExchangeRequest| request.admit(&record, own, LEARNER, |_| None);
+            let admit = |own, request: ExchangeRequest| {
+                request.admit(&record, (own, quoit_ring::ShardId::WHOLE), LEARNER, |_| None)
+            };
             assert!(matches!(admit(OWN, nodes(5, VNODE)), Ok(StorageRequest::CompareNodes { .. })));
             assert!(matches!(admit(OWN, nodes(4, VNODE)), Err(NotServed::OtherRecord)));
             assert!(matches!(admit(LEARNER, nodes(5, VNODE)), Err(NotServed::OtherRecord)));
@@ -218,8 +219,11 @@ mod tests {
                     roots: vec![(HybridTime::ZERO, 7)],
                     vnodes: vec![(VNODE, ConfigurationNumber(5))],
                 };
-                [ExchangeRequest::Roots(roots), nodes(5, VNODE)]
-                    .map(|request| request.admit(record, OWN, NodeId(2), |_| None).is_ok())
+                [ExchangeRequest::Roots(roots), nodes(5, VNODE)].map(|request| {
+                    request
+                        .admit(record, (OWN, quoit_ring::ShardId::WHOLE), NodeId(2), |_| None)
+                        .is_ok()
+                })
             };
             assert_eq!(admit(&record), [is_served; 2]);
             record.epoch = head(5).epoch;
@@ -233,7 +237,12 @@ mod tests {
         let admit = |vnodes: Vec<(VnodeIndex, ConfigurationNumber)>, roots: Vec<u64>| {
             let roots = roots.into_iter().map(|hash| (HybridTime::ZERO, hash)).collect();
             let message = CompareRoots { head: head(5), first: 0, roots, vnodes };
-            ExchangeRequest::Roots(message).admit(&record, OWN, LEARNER, |_| None)
+            ExchangeRequest::Roots(message).admit(
+                &record,
+                (OWN, quoit_ring::ShardId::WHOLE),
+                LEARNER,
+                |_| None,
+            )
         };
         for (number, expected) in [(5, 7), (4, !7), (6, !7)] {
             let Ok(StorageRequest::CompareRoots { vnodes, theirs, .. }) =
@@ -257,7 +266,12 @@ mod tests {
         let push = |from, authority, distrust: Option<Distrust>| {
             let rows = vec![row(&record, 2)];
             let message = Push { head: head(5), vnode: VNODE, authority, rows };
-            ExchangeRequest::Push(message).admit(&record, OWN, from, |_| distrust)
+            ExchangeRequest::Push(message).admit(
+                &record,
+                (OWN, quoit_ring::ShardId::WHOLE),
+                from,
+                |_| distrust,
+            )
         };
         let of_others = Distrust::Of(PlacementSet::of([1].map(Placement::new)).expect("few"));
         assert!(push(LEARNER, None, None).is_ok());
@@ -277,7 +291,8 @@ mod tests {
         let push = Push { head: head(5), vnode: VNODE, authority: None, rows: rows.clone() };
         let hand_over = HandOver { head: head(5), rows };
         for request in [ExchangeRequest::Push(push), ExchangeRequest::HandOver(hand_over)] {
-            let admitted = request.admit(&record, OWN, NodeId(2), |_| None);
+            let admitted =
+                request.admit(&record, (OWN, quoit_ring::ShardId::WHOLE), NodeId(2), |_| None);
             assert!(matches!(admitted, Err(NotServed::OtherRecord)));
         }
     }
@@ -289,8 +304,12 @@ mod tests {
         {
             let record = record(is_joint);
             let message = HandOver { head: head(4), rows: vec![row(&record, 2)] };
-            let admitted =
-                ExchangeRequest::HandOver(message).admit(&record, own, NodeId(2), |_| None);
+            let admitted = ExchangeRequest::HandOver(message).admit(
+                &record,
+                (own, quoit_ring::ShardId::WHOLE),
+                NodeId(2),
+                |_| None,
+            );
             assert_eq!(admitted.is_ok(), is_taken, "{own}");
         }
     }

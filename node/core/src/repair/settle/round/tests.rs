@@ -33,7 +33,7 @@ fn change(record: &mut ClusterRecord, tables: &[(u8, bool)]) {
 }
 
 fn begin(record: &ClusterRecord) -> Round {
-    Round::begin(record, OWN, UNTIL, Instant(0)).expect("node 1 leads some")
+    Round::begin(record, (OWN, ShardId::WHOLE), UNTIL, Instant(0)).expect("node 1 leads some")
 }
 
 /// All nodes that are asked promise, or hand over their stand-ins. Returns these nodes.
@@ -202,7 +202,7 @@ fn no_round_has_a_virtual_node_in_a_joint_configuration() {
     let mut record = record(&[(3, false)]);
     let moves = vec![Move { vnode: VnodeIndex(0), seat: 2, to: 4, is_joint: true }];
     record.layout = Some(Layout { moves, ..Layout::default() });
-    assert!(Round::begin(&record, OWN, UNTIL, Instant(0)).is_none());
+    assert!(Round::begin(&record, (OWN, ShardId::WHOLE), UNTIL, Instant(0)).is_none());
 }
 
 #[test]

@@ -1,0 +1,114 @@
+//! Answers a client's request about the whole member. The shard at which it has arrived asks all shards, and combines their replies.
+
+use std::collections::BTreeMap;
+
+use quoit_protocol::members::CopyingStatus;
+use quoit_protocol::{AcceptLoss, ClientResponse};
+use quoit_ring::{ShardCount, ShardId};
+
+use super::status;
+use crate::cluster::ClientRequestId;
+use crate::event::StatusDetail;
+
+/// Maximum number of requests that wait for the replies of the shards.
+const GATHERINGS_MAX: usize = 16_384;
+
+/// What all shards are asked.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Question {
+    /// For the latest hybrid time.
+    Time,
+    /// For the members, and the progress of moves.
+    Members,
+    Status(StatusDetail),
+    /// To accept a loss, and for the status afterwards.
+    AcceptLoss(AcceptLoss),
+}
+
+/// The requests that wait for replies.
+#[derive(Default)]
+pub(crate) struct Gatherings {
+    open: BTreeMap<u64, Gathering>,
+    number: u64,
+}
+
+struct Gathering {
+    client: ClientRequestId,
+    /// The question that follows, if the present one only prepares it.
+    next: Option<Question>,
+    /// By the index of the shard.
+    replies: Vec<Option<ClientResponse>>,
+}
+
+/// What follows the last reply.
+pub(crate) enum Gathered {
+    Answer(ClientRequestId, ClientResponse),
+    Ask(ClientRequestId, Question),
+}
+
+impl Gatherings {
+    /// Begins to wait for the replies of `count` shards. Returns the number of their question; `None` if too many are open.
+    pub(crate) fn begin(
+        &mut self,
+        client: ClientRequestId,
+        next: Option<Question>,
+        count: ShardCount,
+    ) -> Option<u64> {
+        if self.open.len() >= GATHERINGS_MAX {
+            return None;
+        }
+        self.number += 1;
+        self.open.insert(self.number, Gathering { client, next, replies: vec![None; count.get()] });
+        Some(self.number)
+    }
+
+    pub(crate) fn on_reply(
+        &mut self,
+        from: ShardId,
+        number: u64,
+        reply: ClientResponse,
+    ) -> Option<Gathered> {
+        let replies = &mut self.open.get_mut(&number)?.replies;
+        replies[from.index()] = Some(reply);
+        if replies.iter().any(Option::is_none) {
+            return None;
+        }
+        let Gathering { client, next, replies } = self.open.remove(&number)?;
+        Some(match next {
+            Some(question) => Gathered::Ask(client, question),
+            None => Gathered::Answer(client, combined(replies.into_iter().flatten().collect())),
+        })
+    }
+}
+
+/// The answer of the member, from the replies of all its shards in their order.
+fn combined(mut replies: Vec<ClientResponse>) -> ClientResponse {
+    if let Some(at) = replies.iter().position(|it| matches!(it, ClientResponse::Failure(_))) {
+        return replies.swap_remove(at);
+    }
+    let (mut first, mut statuses) = (replies.remove(0), Vec::new());
+    for reply in replies {
+        match (&mut first, reply) {
+            (ClientResponse::Record(all), ClientResponse::Record(one)) => {
+                all.time = all.time.max(one.time);
+            }
+            (ClientResponse::Members(all), ClientResponse::Members(one)) => {
+                add_copying(&mut all.copying, &one.copying);
+            }
+            (ClientResponse::Status(_), ClientResponse::Status(one)) => statuses.push(*one),
+            (first, other) => unreachable!("one question was answered by {first:?} and {other:?}"),
+        }
+    }
+    if let ClientResponse::Status(all) = &mut first {
+        status::add(all, statuses);
+    }
+    first
+}
+
+fn add_copying(all: &mut CopyingStatus, one: &CopyingStatus) {
+    all.bytes += one.bytes;
+    all.recent_bytes += one.recent_bytes;
+    all.bytes_per_second_max = all.bytes_per_second_max.saturating_add(one.bytes_per_second_max);
+    all.busy_bytes_per_second_max =
+        all.busy_bytes_per_second_max.saturating_add(one.busy_bytes_per_second_max);
+}

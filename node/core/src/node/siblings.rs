@@ -1,0 +1,287 @@
+//! Handlers for the letters of the member's other shards, and for what this shard passes on to them.
+
+use std::sync::Arc;
+
+use quoit_protocol::rights::Rights;
+use quoit_protocol::{ClientRequest, ClientResponse, RecordAnswer};
+use quoit_ring::{Epoch, NodeId, ShardCount, ShardId};
+
+use super::clients::overloaded;
+use super::{NodeCore, turn};
+use crate::cluster::ClientRequestId;
+use crate::coordinator::operation::Origin;
+use crate::event::{Asker, Effect, Effects, StatusDetail};
+use crate::member::gathering::{Gathered, Question};
+use crate::member::letters::{Content, Letter};
+use crate::member::wishes::{self, Wishes};
+use crate::messages::handshake::EXTENSION_SINCE;
+use crate::time::Now;
+use crate::turn::own_requests::OwnMessage;
+
+impl NodeCore {
+    /// The shard that this core works for.
+    pub fn shard(&self) -> ShardId {
+        self.cluster.config.shard
+    }
+
+    pub(super) fn on_letter(&mut self, letter: Letter, now: Now, effects: &mut Effects) {
+        let Letter { from, time, content } = letter;
+        self.adopt_peer_time(time, now);
+        match content {
+            Content::Client(client, message, rights) => {
+                self.on_request(client, message, rights, now, effects);
+            }
+            Content::ClientClosed(connection) => {
+                self.shard.watches.on_client_closed(connection, &mut turn!(self, now, effects));
+            }
+            Content::Request(job, request, asked) => {
+                let origin = Origin::Own { shard: from, job, request };
+                self.begin_own_request(origin, asked, now, effects);
+            }
+            Content::Answer(job, request, answer) => {
+                self.on_own_message(OwnMessage::Answer(job, request, answer), now, effects);
+            }
+            Content::Offer(offer) => self.on_own_message(OwnMessage::Offer(offer), now, effects),
+            Content::Belief(node, is_alive) => self.on_belief(node, is_alive, now),
+            Content::Record(record) if record.epoch > self.epoch() => {
+                let mut events = Vec::new();
+                let consensus = &mut self.cluster.consensus;
+                consensus.on_decided((*record).clone(), now.instant, effects, &mut events);
+                self.on_record_events(events, now, effects);
+            }
+            Content::Record(_) => {}
+            Content::Wishes(wishes) => self.on_wishes(from, wishes, now, effects),
+            Content::Question(number, question) => {
+                self.answer_question(Asker::Shard(from, number), question, now, effects);
+            }
+            Content::Reply(number, reply) => self.on_reply(from, number, reply, now, effects),
+        }
+    }
+
+    /// Sends the same letter to all other shards.
+    pub(super) fn tell_siblings(&mut self, content: &Content, now: Now, effects: &mut Effects) {
+        for sibling in self.shard().siblings() {
+            turn!(self, now, effects).write_to(sibling, content.clone());
+        }
+    }
+
+    /// Begins a client's request here, or passes it to the shard that has its keys. The first shard answers operators.
+    pub(super) fn on_request(
+        &mut self,
+        client: ClientRequestId,
+        message: ClientRequest,
+        rights: Arc<Rights>,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        if let Some(to) = self.other_shard_for(&message) {
+            let content = Content::Client(client, message, rights);
+            return turn!(self, now, effects).write_to(to, content);
+        }
+        match rights.forbid(&message, self.record()) {
+            None => self.on_client(client, rights.idempotency_scope(), message, now, effects),
+            Some(reason) => self.forbid(client, reason, now, effects),
+        }
+    }
+
+    fn other_shard_for(&self, message: &ClientRequest) -> Option<ShardId> {
+        let own = Some(self.shard()).filter(|own| !own.is_whole())?;
+        let to = match message {
+            ClientRequest::Hello(_) | ClientRequest::AskRecord(_) | ClientRequest::AskTime(_) => {
+                own
+            }
+            message => match message.head() {
+                Some(head) => own.count().shard_of_vnode(head.vnode, self.cluster.vnode_count())?,
+                None => own.count().first(),
+            },
+        };
+        (to != own).then_some(to)
+    }
+
+    /// Gossip runs beside the first shard, and reports to that one.
+    pub(super) fn on_gossip(
+        &mut self,
+        node: NodeId,
+        is_alive: bool,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        self.on_belief(node, is_alive, now);
+        self.tell_siblings(&Content::Belief(node, is_alive), now, effects);
+    }
+
+    fn on_belief(&mut self, node: NodeId, is_alive: bool, now: Now) {
+        self.cluster.liveness.on_belief(node, is_alive);
+        if is_alive {
+            self.shard.handoff.on_alive(node, now.instant);
+        }
+    }
+
+    /// Passes a new record on. Each shard would also get it from its peers, but later.
+    pub(super) fn share_record(&mut self, now: Now, effects: &mut Effects) {
+        self.ask_for_split(effects);
+        let (own, epoch) = (self.shard(), self.epoch());
+        let record = self.cluster.consensus.current_shared().filter(|_| !own.is_whole());
+        let Some(content) = record.cloned().map(Content::Record) else { return };
+        match own.is_first() {
+            true => self.tell_siblings(&content, now, effects),
+            false => turn!(self, now, effects).write_to(own.count().first(), content),
+        }
+        self.wish(|wishes| wishes.epoch = epoch, now, effects);
+    }
+
+    /// Lets a new cluster begin with the configured number of shards, unless a member is known to be too old for them.
+    pub(super) fn choose_first_shards(&mut self) {
+        if self.record().is_some() {
+            return;
+        }
+        let liveness = &self.cluster.liveness;
+        let is_old = |node| liveness.is_connected(node) && !liveness.speaks(node, EXTENSION_SINCE);
+        let has_old = self.cluster.consensus.members().any(is_old);
+        self.cluster.consensus.first_shards =
+            if has_old { ShardCount::ONE } else { self.cluster.config.first_shards };
+    }
+
+    /// Has the member split if the record wants more shards.
+    pub(super) fn ask_for_split(&self, effects: &mut Effects) {
+        let wanted = self.record().map(|record| record.shard_count());
+        effects.extend(wanted.filter(|it| *it > self.shard().count()).map(Effect::Split));
+    }
+
+    /// Changes what this shard, which is one of several, wants of the record.
+    pub(super) fn wish(
+        &mut self,
+        change: impl FnOnce(&mut Wishes),
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let own = self.shard();
+        let mut wishes = self.siblings.wishes[own.index()].clone();
+        change(&mut wishes);
+        if wishes == self.siblings.wishes[own.index()] {
+            return;
+        }
+        if own.is_first() {
+            return self.on_wishes(own, wishes, now, effects);
+        }
+        self.siblings.wishes[own.index()] = wishes.clone();
+        turn!(self, now, effects).write_to(own.count().first(), Content::Wishes(wishes));
+    }
+
+    /// Lets the first shard propose what the shards want together.
+    fn on_wishes(&mut self, from: ShardId, wishes: Wishes, now: Now, effects: &mut Effects) {
+        let (epoch, incarnation) = (wishes.epoch, wishes.incarnation);
+        let before = std::mem::replace(&mut self.siblings.wishes[from.index()], wishes);
+        if before.epoch != epoch && self.shard.holds.parts.is_busy() {
+            self.wake_holds(now);
+        }
+        let (all, consensus) = (&self.siblings.wishes, &mut self.cluster.consensus);
+        if before.incarnation != incarnation && !from.is_first() {
+            consensus.set_incarnation_of(from, incarnation);
+        }
+        let changes = wishes::changes(all, self.cluster.config.node, consensus.epoch());
+        let mut events = Vec::new();
+        consensus.set_wanted(wishes::steps(all), changes, now.instant, effects, &mut events);
+        self.on_record_events(events, now, effects);
+    }
+
+    /// The latest version of the record that all shards follow. Only the first shard knows it.
+    pub(super) fn epoch_of_all(&self) -> Epoch {
+        let others = self.siblings.wishes.iter().skip(1).map(|it| it.epoch);
+        others.fold(self.epoch(), Epoch::min)
+    }
+
+    /// Answers a client's question about the whole member.
+    pub(super) fn ask_all_shards(
+        &mut self,
+        client: ClientRequestId,
+        question: Question,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        if self.shard().is_whole() {
+            return self.answer_question(Asker::Client(client.0, client.1), question, now, effects);
+        }
+        // The answer names a time from which on new exchanges count. It must be later than all earlier exchanges, in any shard.
+        match question {
+            Question::Status(StatusDetail::Repair(what)) if what.run => {
+                self.gather(client, Question::Time, Some(question), now, effects);
+            }
+            question => self.gather(client, question, None, now, effects),
+        }
+    }
+
+    fn gather(
+        &mut self,
+        client: ClientRequestId,
+        question: Question,
+        next: Option<Question>,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let own = self.shard();
+        let Some(number) = self.siblings.gatherings.begin(client, next, own.count()) else {
+            return self.tell(Asker::Client(client.0, client.1), overloaded().into(), now, effects);
+        };
+        self.tell_siblings(&Content::Question(number, question.clone()), now, effects);
+        self.answer_question(Asker::Shard(own, number), question, now, effects);
+    }
+
+    fn answer_question(&mut self, to: Asker, question: Question, now: Now, effects: &mut Effects) {
+        match question {
+            Question::Time => {
+                let time = self.shard.clock.read(now.wall);
+                self.tell(to, Box::new(RecordAnswer { record: None, time }).into(), now, effects);
+            }
+            Question::Members => self.tell(to, Box::new(self.members()).into(), now, effects),
+            Question::Status(more) => self.on_ask_status(to, more, now, effects),
+            Question::AcceptLoss(accept) => {
+                if accept.vnode.is_none_or(|it| self.shard().is_whole() || self.cluster.has(it)) {
+                    self.accept_loss(accept.vnode, now, effects);
+                }
+                self.on_ask_status(to, StatusDetail::Nothing, now, effects);
+            }
+        }
+    }
+
+    /// Sends this shard's reply to a [`Question`].
+    pub(super) fn tell(
+        &mut self,
+        to: Asker,
+        message: ClientResponse,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        match (to, message) {
+            (Asker::Client(connection, request), ClientResponse::Failure(failure)) => {
+                turn!(self, now, effects).refuse(Origin::Client { connection, request }, failure);
+            }
+            (Asker::Client(connection, request), message) => {
+                effects.push(Effect::ToClient { connection, request, message });
+            }
+            (Asker::Shard(shard, number), message) if shard == self.shard() => {
+                self.on_reply(shard, number, message, now, effects);
+            }
+            (Asker::Shard(shard, number), message) => {
+                turn!(self, now, effects).write_to(shard, Content::Reply(number, message));
+            }
+        }
+    }
+
+    fn on_reply(
+        &mut self,
+        from: ShardId,
+        number: u64,
+        reply: ClientResponse,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        match self.siblings.gatherings.on_reply(from, number, reply) {
+            Some(Gathered::Answer((connection, request), answer)) => {
+                self.tell(Asker::Client(connection, request), answer, now, effects);
+            }
+            Some(Gathered::Ask(client, next)) => self.gather(client, next, None, now, effects),
+            None => {}
+        }
+    }
+}
