@@ -11,7 +11,7 @@ use quoit_client::Level;
 use crate::checker::Model;
 use crate::cluster::{NODES_MAX, NetworkKind};
 use crate::datacenters::{DATACENTERS_MAX, DISTANCE_MS_MAX};
-use crate::nemesis::Nemesis;
+use crate::nemesis::{Nemesis, SHARDS_MAX};
 use crate::stories;
 use crate::workload::Workload;
 
@@ -169,6 +169,14 @@ pub(crate) struct CommonArguments {
     /// The planted bug to activate, such as SkipSync. Without --quoit, this builds a faulty copy of the program.
     #[arg(long, value_name = "BUG")]
     pub(crate) plant: Option<String>,
+    /// Number of shards with which the nodes begin: 1, 2, 4 or 8 [default: as the nodes choose].
+    #[arg(long, value_name = "COUNT", value_parser = parse_shards)]
+    pub(crate) shards: Option<u8>,
+}
+
+fn parse_shards(text: &str) -> Result<u8, String> {
+    let count = text.parse().ok().filter(|it: &u8| it.is_power_of_two() && *it <= SHARDS_MAX);
+    count.ok_or(format!("a power of two, up to {SHARDS_MAX}"))
 }
 
 fn parse_rate(text: &str) -> Result<f64, String> {

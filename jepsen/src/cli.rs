@@ -173,6 +173,7 @@ async fn test_inside(
         old_program,
         directory: directory.clone(),
         plant: common.plant,
+        shards: common.shards,
         until_found: arguments.until_found,
         sends_invocation_ids: !arguments.no_invocation_ids,
     };

@@ -65,6 +65,8 @@ pub(crate) struct ClusterOptions {
     pub(crate) disks: DiskKind,
     /// Interval of anti-entropy between the replicas, in seconds; 0 turns it off.
     pub(crate) repair_interval_seconds: u8,
+    /// The number of shards with which the cluster begins; `None` for the default of the nodes.
+    pub(crate) shards: Option<u8>,
     /// The bug to activate in a faulty build of the node.
     pub(crate) plant: Option<String>,
     /// Whether a fault will delay, reorder, duplicate or damage packets, which needs a relay.
@@ -383,6 +385,9 @@ fn configuration(
         settings(network, at, http_lines, options.repair_interval_seconds),
         initial_members.min(3),
     );
+    if let Some(shards) = options.shards {
+        let _ = writeln!(text, "shards = {shards}");
+    }
     for at in 0..initial_members {
         let (number, address) = (at + 1, network.written_address(at));
         let datacenter = datacenters.name(datacenters.of_node(at, *nodes));

@@ -32,6 +32,7 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Register, Nemesis::Members),
     (Workload::Cas, Nemesis::Addresses),
     (Workload::Cas, Nemesis::Replication),
+    (Workload::Set, Nemesis::Split),
     (Workload::Set, Nemesis::Upgrade),
     (Workload::Insert, Nemesis::DatacenterCut),
     (Workload::Cas, Nemesis::DatacenterJoin),
@@ -126,6 +127,8 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::DynamodbAdd, Nemesis::Addresses),
     (Workload::DynamodbAdd, Nemesis::Replication),
     (Workload::Bank, Nemesis::Replication),
+    (Workload::Cas, Nemesis::Split),
+    (Workload::Bank, Nemesis::Split),
     (Workload::Append, Nemesis::None),
 ];
 /// The workloads of `all --tracked`, and those of `all --transactions`.
@@ -169,6 +172,7 @@ pub(crate) fn run(
         .filter(|(_, nemesis)| is_possible(nemesis.disks()))
         .filter(|(_, nemesis)| *nemesis != Nemesis::Addresses || has_root)
         .filter(|(_, nemesis)| *nemesis != Nemesis::Upgrade || old.is_some())
+        .filter(|(_, nemesis)| common.shards.is_none() || nemesis.allows_shards())
         .filter(|(_, nemesis)| !changes || is_about_changes(*nemesis))
         .take(first.unwrap_or(usize::MAX))
         .collect();
@@ -293,6 +297,9 @@ pub(crate) fn run_test(
     }
     if let Some(plant) = &common.plant {
         command.args(["--plant", plant]);
+    }
+    if let Some(shards) = common.shards {
+        command.args(["--shards", &shards.to_string()]);
     }
     Ok(command.status()?.code())
 }

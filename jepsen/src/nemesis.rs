@@ -16,6 +16,7 @@ mod process;
 mod replication;
 mod selection;
 mod sequence;
+mod split;
 mod upgrade;
 
 use std::path::PathBuf;
@@ -34,6 +35,7 @@ pub(crate) use self::catalog::Nemesis;
 pub(crate) use self::replication::HIGH as REPLICATION_HIGH;
 use self::selection::{names, shuffled, some_of};
 use self::sequence::Loss;
+pub(crate) use self::split::SHARDS_MAX;
 
 /// Time without a fault between two faults, in milliseconds.
 const GAP_MS: std::ops::Range<u64> = 2_000..4_000;
@@ -181,6 +183,7 @@ async fn hold(
             | Fault::MoveOne
             | Fault::MoveAll
             | Fault::ChangeReplication
+            | Fault::Split
             | Fault::GrowAndShrink
             | Fault::BurnDatacenter
             | Fault::HangDisk
@@ -271,6 +274,7 @@ async fn begin(
             let is_high = &mut state.is_replication_high;
             replication::change(cluster, client, state.table, is_high, recorder, random).await?
         }
+        Fault::Split => split::double(cluster, client, recorder, random).await?,
         Fault::Clock => clock::set(cluster, random).await?,
         Fault::ClockJump => clock::jump(cluster, random)?,
         Fault::ClockStrobe => {

@@ -59,6 +59,7 @@ pub(crate) struct TestOptions {
     pub(crate) old_program: Option<Program>,
     pub(crate) directory: PathBuf,
     pub(crate) plant: Option<String>,
+    pub(crate) shards: Option<u8>,
     /// End the test at the first anomaly.
     pub(crate) until_found: bool,
     /// Whether calls of the DynamoDB endpoint have invocation ids.
@@ -83,6 +84,8 @@ impl TestOptions {
             directory: self.directory.clone(),
             disks: self.nemesis.disks(),
             repair_interval_seconds: self.nemesis.repair_interval_seconds(),
+            // On a large host, the default is more than the one port that a relay forwards.
+            shards: self.shards.or(self.nemesis.disturbs_packets().then_some(1)),
             seed: self.seed,
             plant: self.plant.clone(),
             is_network_disturbed: self.nemesis.disturbs_packets(),

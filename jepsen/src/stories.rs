@@ -178,6 +178,7 @@ async fn start(
     members: u16,
 ) -> Result<Cluster, ClusterError> {
     let mut cluster = Cluster::prepare(&ClusterOptions {
+        shards: None,
         nodes: NODES_EACH * datacenters.count,
         initial_members: members,
         datacenters,

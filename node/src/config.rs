@@ -36,7 +36,9 @@ use quoit_certificates::credentials::CredentialSource;
 use quoit_certificates::roles::AccessSettings;
 use quoit_cli::command;
 use quoit_core::handshake::Genesis;
-use quoit_ring::{Address, ClusterId, Member, Names, Naming, NodeId, NodeName, VnodeCount};
+use quoit_ring::{
+    Address, ClusterId, Member, Names, Naming, NodeId, NodeName, ShardCount, VnodeCount,
+};
 use quoit_server::audit::AuditSettings;
 use quoit_server::clock::OFFSET_MS_LIMIT;
 use quoit_server::telemetry::TelemetrySettings;
@@ -127,6 +129,8 @@ pub struct NodeSettings {
     pub listen: Address,
     /// `advertise`: the address at which others reach the node. Default: `listen`.
     pub advertise: Address,
+    /// `shard_port`: the UDP port of the second shard. The others follow it. Default: the port after that of `listen`.
+    pub shard_port: Option<u16>,
     /// `distance_ms`: added to the round trip between this node and those in other datacenters, for tests. All nodes
     /// need the same value, because each one delays only the packets that it sends.
     pub distance_ms: u64,
@@ -157,6 +161,8 @@ pub struct ClusterSettings {
     pub id: ClusterId,
     /// `vnodes`: Q, the number of virtual nodes.
     pub vnodes: VnodeCount,
+    /// `shards`: the number of shards with which a new cluster begins. Default: by the cores of the host.
+    pub shards: Option<ShardCount>,
     /// `replication`: number of owners of each virtual node, at most the number of members.
     pub replication: u8,
     /// `[[cluster.members]]`: the initial members, ascending by id. With `contacts`: only this node, with its zone and

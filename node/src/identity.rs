@@ -11,12 +11,15 @@ use quoit_storage::small_file::{SmallFile, SmallFileError};
 use serde::{Deserialize, Serialize};
 
 use crate::config::AUDIT_FILE;
+use crate::shard_folders::possible_folders;
 
 /// Name of the identity's document. Its two copies are `identity.a` and `identity.b`.
 pub const IDENTITY_FILE: &str = "identity";
 
-/// The format that this program writes.
-const FORMAT: u16 = 1;
+/// The latest format, that of a directory with several shards. Earlier programs would take such a directory for an empty one.
+const FORMAT: u16 = 2;
+/// The format of a directory with one shard.
+const FORMAT_OF_ONE_SHARD: u16 = 1;
 /// Number of bits of a start's time in [`Identity::generation`].
 const START_BITS: u32 = 20;
 /// Files that may be in a new directory: the lock, an interrupted save of the identity, and the genesis of
@@ -43,6 +46,8 @@ pub struct Identity {
     pub incarnation: u64,
     /// Time of this start, by this node's clock.
     pub started: WallTime,
+    /// Whether the data is in several shards, or is about to be split.
+    pub has_shards: bool,
     /// A line for the program's log, if one of the two copies was damaged and has been replaced.
     pub repaired: Option<String>,
 }
@@ -178,6 +183,7 @@ impl Identity {
                     boot_count: 0,
                     incarnation,
                     started: now,
+                    has_shards: false,
                     repaired: None,
                 }
             }
@@ -235,8 +241,8 @@ fn check_new(disk: &dyn Disk) -> Result<(), IdentityError> {
     if let Some(example) = own.into_iter().next() {
         return Err(IdentityError::Gone { example });
     }
-    for directory in DATA_DIRECTORIES {
-        let names = disk.list(directory).map_err(IdentityError::Disk)?;
+    for directory in DATA_DIRECTORIES.map(String::from).into_iter().chain(possible_folders()) {
+        let names = disk.list(&directory).map_err(IdentityError::Disk)?;
         if let Some(name) = names.into_iter().find(is_visible) {
             return Err(IdentityError::Gone { example: format!("{directory}/{name}") });
         }
@@ -252,7 +258,7 @@ pub(crate) fn is_own_file(name: &str) -> bool {
 
 fn encode(identity: &Identity) -> Vec<u8> {
     let document = Document {
-        format: FORMAT,
+        format: if identity.has_shards { FORMAT } else { FORMAT_OF_ONE_SHARD },
         cluster: identity.cluster.to_string(),
         node: identity.node.0,
         created_ms: identity.created.0,
@@ -280,6 +286,7 @@ fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
         boot_count: document.boot_count,
         incarnation: document.incarnation,
         started: WallTime(0),
+        has_shards: format == FORMAT,
         repaired: None,
     })
 }

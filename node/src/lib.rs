@@ -20,5 +20,6 @@ pub mod reload;
 mod relocation;
 pub mod restore;
 pub mod serve;
+mod shard_folders;
 pub mod stop;
 pub mod up;

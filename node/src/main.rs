@@ -33,7 +33,7 @@ use quoit_node::manual::Shell;
 use quoit_node::ready::NotReady;
 use quoit_node::reload::request::{self, RequestError};
 use quoit_node::restore::RestoreArguments;
-use quoit_node::serve::{ServeOptions, check_files};
+use quoit_node::serve::{ServeOptions, Served, check_files};
 use rustix::fs::Mode;
 use serde_json::json;
 
@@ -301,7 +301,8 @@ fn serve(options: &ServeArguments) -> Result<(), Failure> {
     let config = load_checked(&source)?;
     let log_level = quoit_node::log::start(&config.log).map_err(bad_input)?;
     // The program may begin anew here, and a pipe cannot be read a second time.
-    if source.file.as_deref().is_none_or(Path::is_file) {
+    let may_begin_anew = source.file.as_deref().is_none_or(Path::is_file);
+    if may_begin_anew {
         quoit_node::memory::fit_allocator_to(config.limits.memory.limit);
     }
     // `quoit up` keeps this configuration in DIR/n1. The node's web page shows commands for DIR.
@@ -318,8 +319,30 @@ fn serve(options: &ServeArguments) -> Result<(), Failure> {
         log_level: Some(log_level),
         stop_on_stdin_close: options.stop_on_stdin_close,
     };
-    quoit_node::serve::run(config, serve_options)
-        .map_err(|error| if error.is_bad_input() { bad_input(error) } else { not_done(error) })
+    match quoit_node::serve::run(config, serve_options) {
+        Ok(Served::Stopped) => Ok(()),
+        Ok(Served::Splits) if may_begin_anew => Err(not_done(start_again())),
+        Ok(Served::Splits) => Err(not_done(std::io::Error::other(
+            "the node has stopped to split its shards, and cannot read its configuration from a pipe again: start it yourself",
+        ))),
+        Err(error) if error.is_bad_input() => Err(bad_input(error)),
+        Err(error) => Err(not_done(error)),
+    }
+}
+
+/// Replaces this process by a new start of the same command. It keeps its id, so a service manager sees no stop. Returns only if
+/// that fails.
+fn start_again() -> std::io::Error {
+    use std::os::unix::process::CommandExt;
+
+    // An upgrade may have replaced the file.
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut command =
+        std::process::Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
+    let mut arguments = std::env::args_os();
+    let error = command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+    let text = format!("cannot start again to split the shards ({error}): start the node yourself");
+    std::io::Error::new(error.kind(), text)
 }
 
 /// `quoit serve --check`. If the instances of `quoit@.service` share the file, it is checked for each node of this

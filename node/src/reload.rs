@@ -129,7 +129,7 @@ pub(crate) struct Reloader {
     pub(crate) watch: CredentialWatch,
     /// Changes the log's level; `None` if the program has no log of its own.
     pub(crate) log_level: Option<LogLevel>,
-    pub(crate) transport: Transport,
+    pub(crate) transports: Vec<Transport>,
     /// The credentials with which the HTTP server reaches the cluster.
     pub(crate) gateway: GatewayIdentity,
     /// Authentication of HTTP requests.
@@ -254,7 +254,7 @@ impl Reloader {
             &material,
             authentication.tokens(),
         );
-        self.transport.set_tls(&material)?;
+        self.transports.iter().try_for_each(|transport| transport.set_tls(&material))?;
         self.gateway.set_certificates(&material);
         self.authentication.send_replace(Arc::new(authentication));
         self.file_rules.send_replace(Arc::new(file_rules));
@@ -266,7 +266,7 @@ impl Reloader {
             tracing::warn!(%error, "cannot change the log level");
         }
         adopt(&mut self.running, new);
-        self.transport.set_accept_limits(self.running.limits.accept);
+        self.transports.iter().for_each(|it| it.set_accept_limits(self.running.limits.accept));
         self.limits.send_replace(self.running.limits.of_requests());
         Ok(())
     }

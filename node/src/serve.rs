@@ -1,6 +1,6 @@
 //! `quoit serve`: waits for the node's addresses and id if it has names (modules `lobby`, `place` and `enrol`), lets a new
 //! node join its cluster (module `join`), opens the data directory (module `data`), starts
-//! all parts of a node (module `parts`), and runs the event loop until the node is told to stop.
+//! all parts of a node (modules `parts` and `shards`), and runs the event loops until the node is told to stop.
 
 mod backups;
 mod data;
@@ -11,29 +11,30 @@ mod join;
 mod lobby;
 mod parts;
 mod place;
+mod shards;
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoit_core::NodeCore;
 use quoit_gateway::{Authentication, HttpError};
-use quoit_ring::{ClusterRecord, Standing};
+use quoit_ring::{ClusterRecord, ShardId, Standing};
 use quoit_server::audit::AuditLog;
 use quoit_server::clock::Clock;
-use quoit_server::event_loop::{self, EventLoop};
+use quoit_server::event_loop::{self, Backups, EventLoop, MemberParts, RecordFollower};
 use quoit_server::file_rules::FileRules;
 use quoit_server::health::NodeHealth;
 use quoit_server::metrics::Metrics;
 use quoit_server::recorded_rules::RecordedRules;
 use quoit_server::service_manager::ServiceManager;
+use quoit_server::shards::{Ending, Shards};
 use quoit_server::snapshots::SnapshotService;
-use quoit_server::storage_worker::{self, StorageWorker};
 use quoit_server::telemetry::Telemetry;
 use quoit_server::transport::{TransportError, check_material};
 use quoit_storage::disk::Disk;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinError;
+use tokio::task::JoinSet;
 
 pub use crate::relocation::RelocationError;
 pub use directory::DirectoryError;
@@ -53,13 +54,25 @@ use data::{Data, has_record, open_data, open_disk, stored_record};
 use directory::{Presence, check_rights};
 use join::Candidate;
 use lobby::{Notices, Prepared};
-use parts::{bind_transport, core_config, distance, start_gossip};
+use parts::start_gossip;
+use shards::{Port, Worker};
 
 /// The status of a node until its data directory is open.
 const RECOVERING: &str = "recovering: opening the tables and replaying the log";
 /// How long a node with a name serves HTTP through the other members after it has left. Nothing has announced that moment to
 /// a load balancer, which needs several failed health checks to notice it.
 const HTTP_LINGER: Duration = Duration::from_secs(15);
+/// How long a node that splits waits for its requests by HTTP. The other members have stopped too, so few can still succeed.
+const SPLIT_HTTP_WAIT: Duration = Duration::from_millis(100);
+
+/// Why [`run`] has returned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Served {
+    /// The node was told to stop, or is no member any more.
+    Stopped,
+    /// The node is to have more shards. The program must start again, and then splits the data.
+    Splits,
+}
 
 /// Options of `quoit serve` that are not in the configuration.
 #[derive(Debug, Clone)]
@@ -76,7 +89,7 @@ pub struct ServeOptions {
 ///
 /// # Errors
 /// See [`ServeError`].
-pub fn run(config: Config, options: ServeOptions) -> Result<(), ServeError> {
+pub fn run(config: Config, options: ServeOptions) -> Result<Served, ServeError> {
     // The event loop and the network share one thread. Each message passes both, and to wake another thread for each
     // message would cost more than the work itself.
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -104,7 +117,7 @@ pub fn check_files(config: &Config) -> Result<(), ServeError> {
     Ok(())
 }
 
-async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> {
+async fn serve(config: Config, options: ServeOptions) -> Result<Served, ServeError> {
     let mut signals =
         StopSignals::listen(options.stop_on_stdin_close).map_err(ServeError::System)?;
     let service = ServiceManager::new();
@@ -120,27 +133,34 @@ async fn serve(config: Config, options: ServeOptions) -> Result<(), ServeError> 
     let Some(prepared) =
         until_stopped(preparing, &service, &mut signals, &AuditLog::default()).await
     else {
-        return Ok(());
+        return Ok(Served::Stopped);
     };
     let prepared = prepared?;
     let config = prepared.config.clone();
     let standing = run_node(prepared, options, clock.clone(), &service, &mut signals).await?;
+    let Some(standing) = standing else {
+        // The new start would not know of a signal that has come meanwhile.
+        let signal = tokio::time::timeout(Duration::from_millis(1), signals.next()).await;
+        let stops = signal.is_ok_and(|reason| reason != StopReason::Hangup);
+        return Ok(if stops { Served::Stopped } else { Served::Splits });
+    };
     if standing != Standing::Member && config.node.name.is_some() {
         let _http = lobby::idle(&config, standing, &clock, &service)?;
         until_stopped(std::future::pending::<()>(), &service, &mut signals, &AuditLog::default())
             .await;
     }
-    Ok(())
+    Ok(Served::Stopped)
 }
 
-/// Runs the node until it is told to stop, or is no member any more. It counts as a member if it was told to stop.
+/// Runs the node until it is told to stop, or is no member any more. It counts as a member if it was told to stop. Returns `None` if
+/// the node has stopped for a split.
 async fn run_node(
     prepared: Prepared,
     options: ServeOptions,
     clock: Clock,
     service: &Arc<ServiceManager>,
     signals: &mut StopSignals,
-) -> Result<Standing, ServeError> {
+) -> Result<Option<Standing>, ServeError> {
     let Prepared { config, place, mut joined } = prepared;
     let health = NodeHealth::new();
     let metrics = Metrics::new();
@@ -184,8 +204,7 @@ async fn run_node(
     let may_join = !config.cluster.contacts.is_empty() && joined.is_none();
     let candidate = may_join.then(|| Candidate::new(&config, &tls, files, &clock, &notices));
     let client = quoit_gateway::client_builder(config.cluster.id, &tls);
-    let distance = distance(&config);
-    let (transport, inbound) = bind_transport(&config, place, tls, distance.clone())?;
+    let first = Port::open(&config, (place.listen, ShardId::WHOLE), &tls, Handle::current())?;
     let disk = open_disk(&config)?;
     // Until this node serves, HTTP reaches the cluster through the other members.
     let follow_rules = |record: &ClusterRecord| {
@@ -197,95 +216,96 @@ async fn run_node(
         && !has_record(&config, &clock, &disk)?
     {
         let joining = until_stopped(candidate.join(follow_rules), service, signals, &audit);
-        let Some(record) = joining.await else { return Ok(Standing::Member) };
+        let Some(record) = joining.await else { return Ok(Some(Standing::Member)) };
         joined = Some(record?);
     }
     service.status(RECOVERING);
     health.set_unready(vec![RECOVERING.to_owned()]);
-    let stored = stored_record(&disk);
+    let stored = stored_record(&config, &disk);
     if let Some(record) = stored.as_ref().or(joined.as_ref()) {
         follow_rules(record);
     }
     let relocation = relocation::check(&config, stored.as_ref(), client, disk.clone()).await?;
     let recorded = stored.map_or_else(Vec::new, |record| record.members);
     gateway.set_members(&relocation.members(&recorded));
-    let opening = recover(&config, clock.clone(), disk, joined);
+    let opening = recover(&config, clock.clone(), disk.clone(), joined);
     let Some(data) = until_stopped(opening, service, signals, &audit).await else {
-        return Ok(Standing::Member);
+        return Ok(Some(Standing::Member));
     };
-    let data = data?;
-    let presence = Presence::of(&config.node.data_directory);
-    let core = NodeCore::new(core_config(&config, &data), data.recovered, clock.now());
+    let Data { identity, folders, shards: stores } = data?;
+    let presence = Presence::of(folders.paths());
     let (gossip, gossip_events, to_gossip) =
-        start_gossip(&config, place, &transport, data.identity.generation()).await?;
+        start_gossip(&config, place, &first.transport, identity.generation()).await?;
     let gossip_end = gossip.stopped();
-    let (storage, answers) = StorageWorker::start(storage_worker::Parts {
-        writer: data.opened.writer,
-        reader: data.opened.reader,
-        maintainer: data.opened.maintainer,
-        tables: data.tables,
-        durability: config.storage.durability,
-        periodic_interval: Duration::from_millis(config.storage.periodic_interval_ms.max(1)),
-        poll_us: config.storage.poll_us,
-        waiting_bytes_max: config.limits.memory.waiting_writes,
-        scan_bytes_max: config.limits.memory.compaction,
-        metrics: metrics.clone(),
-        clock: clock.clone(),
-    })
-    .map_err(ServeError::System)?;
+    let reserved =
+        shards::ports_of_members(&config, stores[0].recovered.record.record.as_ref(), place);
+    let ports = first.open_further(&config, (place.listen, folders.count()), &tls, &reserved)?;
+    let transports: Vec<_> = ports.iter().map(|port| port.transport.clone()).collect();
+    let start = |store| Worker::start(&config, &identity, store, (&clock, &metrics));
+    let workers: io::Result<Vec<Worker>> = stores.into_iter().map(start).collect();
+    let workers = workers.map_err(ServeError::System)?;
     let (answered, snapshot_answers) = mpsc::unbounded_channel();
     let snapshots = SnapshotService::new(
         &config.snapshot_directory(),
         config.node.id,
         config.storage.durability,
-        storage.freezer(),
+        workers.iter().map(|worker| worker.storage.freezer()).collect(),
         clock.clone(),
         answered,
     );
     let backups = backups::service(&config, snapshots.clone(), clock.clone());
+    let served_backups: Arc<dyn Backups> = Arc::new(ServedBackups(backups.clone()));
+    let follower: Arc<dyn RecordFollower> = Arc::new(GatewayFollower(gateway.clone()));
     let (limits_changed, limits) = watch::channel(config.limits.of_requests());
     let (refusal, reload_refusal) = watch::channel(None);
-    let event_loop = EventLoop::new(event_loop::Parts {
-        core,
-        clock,
-        transport: transport.clone(),
-        inbound,
-        storage,
-        answers,
-        snapshots,
-        snapshot_answers,
-        backups: Box::new(ServedBackups(backups.clone())),
-        gossip,
-        gossip_events,
-        to_gossip,
-        health,
-        follower: Box::new(GatewayFollower(gateway.clone())),
-        metrics: metrics.clone(),
-        telemetry,
-        service: service.clone(),
-        limits,
-        reload_refusal,
-        stop,
-        file_rules,
-        recorded_rules,
-        node: config.node.id,
-        advertise: place.advertise,
-        distance,
-        initial_members: config.cluster.members.clone(),
-        initial_names: config.cluster.names.clone(),
-        contacts: config.cluster.contacts.clone(),
-        relocation,
-        data_directory: config.node.data_directory.clone(),
-        audit: audit.clone(),
-    });
-    tracing::info!(node = %config.node.id, cluster = %config.cluster.id, address = %place.listen, "serving");
+    let (shards, queues) = Shards::new(&transports);
+    let mut member = Some(MemberParts { snapshot_answers, gossip, gossip_events, to_gossip });
+    // Spawn the event loops. To wake the main future of a runtime costs a system call; to wake a task does not.
+    let mut loops = JoinSet::new();
+    for ((worker, port), post) in workers.into_iter().zip(ports).zip(queues) {
+        let event_loop = EventLoop::new(event_loop::Parts {
+            core: worker.core,
+            clock: clock.clone(),
+            transport: port.transport,
+            inbound: port.inbound,
+            storage: worker.storage,
+            answers: worker.answers,
+            snapshots: snapshots.clone(),
+            backups: served_backups.clone(),
+            member: member.take(),
+            shards: shards.clone(),
+            post,
+            health: health.clone(),
+            follower: follower.clone(),
+            metrics: metrics.clone(),
+            telemetry: telemetry.clone(),
+            service: service.clone(),
+            limits: limits.clone(),
+            reload_refusal: reload_refusal.clone(),
+            stop: stop.clone(),
+            file_rules: file_rules.clone(),
+            recorded_rules: recorded_rules.clone(),
+            node: config.node.id,
+            advertise: place.advertise,
+            distance: port.distance,
+            initial_members: config.cluster.members.clone(),
+            initial_names: config.cluster.names.clone(),
+            contacts: config.cluster.contacts.clone(),
+            relocation: relocation.clone(),
+            data_directory: config.node.data_directory.clone(),
+            audit: audit.clone(),
+        });
+        loops.spawn_on(event_loop.run(), &port.thread);
+    }
+    tracing::info!(node = %config.node.id, cluster = %config.cluster.id, address = %place.listen, shards = %folders.count(), "serving");
     let may_be_balanced = config.http.data && config.node.name.is_some();
+    let data_directory = config.node.data_directory.clone();
     let reloader = Reloader {
         source: options.source,
         watch,
         running: config,
         log_level: options.log_level,
-        transport,
+        transports,
         gateway,
         authentication,
         limits: limits_changed,
@@ -295,11 +315,19 @@ async fn run_node(
         metrics,
         audit,
     };
-    // Spawn the event loop. To wake the main future of a runtime costs a system call; to wake a task does not.
-    let mut running = tokio::spawn(event_loop.run());
+    let mut running = std::pin::pin!(ended(loops));
+    // A node that splits drops its gossip, and does not leave it.
+    let gossip_end = async {
+        let end = gossip_end.await;
+        end.or_else(|error| if shards.ending().is_some() { Ok(()) } else { Err(error) })
+    };
     tokio::select! {
-        ended = &mut running => {
-            let mut standing = or_resume_panic(ended);
+        mut standing = &mut running => {
+            if let Some(Ending::Split(count)) = shards.ending() {
+                let _ = tokio::time::timeout(SPLIT_HTTP_WAIT, http.stop()).await;
+                folders.want(count).map_err(|source| ServeError::Split { path: data_directory, source })?;
+                return Ok(None);
+            }
             if standing == Standing::Left && may_be_balanced {
                 let lingering = tokio::time::sleep(HTTP_LINGER);
                 if until_stopped(lingering, service, signals, &AuditLog::default()).await.is_none() {
@@ -308,7 +336,7 @@ async fn run_node(
             }
             // The port is needed again if the process stays.
             http.stop().await;
-            return Ok(standing);
+            return Ok(Some(standing));
         }
         () = wait_for_stop(signals, reloader, service) => {}
         // Stop at once: an orderly stop would go on acknowledging writes.
@@ -318,26 +346,30 @@ async fn run_node(
         Err(error) = gossip_end => {
             http.stop().await;
             stopper.send_replace(true);
-            or_resume_panic(running.await);
+            running.await;
             return Err(ServeError::Gossip(error));
         }
     }
     // Finish the requests by HTTP first. They are carried out through the cluster, perhaps by this very node.
     tokio::select! {
         () = http.stop() => {}
-        ended = &mut running => {
-            or_resume_panic(ended);
-            return Ok(Standing::Member);
-        }
+        _ = &mut running => return Ok(Some(Standing::Member)),
     }
     stopper.send_replace(true);
-    or_resume_panic(running.await);
-    Ok(Standing::Member)
+    running.await;
+    Ok(Some(Standing::Member))
 }
 
-/// The result of the event loop. A panic of the event loop continues in this thread, so that the process ends.
-fn or_resume_panic(ended: Result<Standing, JoinError>) -> Standing {
-    ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+/// Waits for all event loops, and returns whether the node is still a member. A panic of one of them continues in this thread, so
+/// that the process ends.
+async fn ended(mut loops: JoinSet<Standing>) -> Standing {
+    let mut standing = Standing::Member;
+    while let Some(ended) = loops.join_next().await {
+        let own = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+        // Perhaps only one shard has followed the record without this node.
+        standing = if own == Standing::Member { standing } else { own };
+    }
+    standing
 }
 
 /// Returns when the node is to stop. Until then, reloads the files at each SIGHUP, and the credentials when they
@@ -373,7 +405,7 @@ async fn recover(
     joined: Option<ClusterRecord>,
 ) -> Result<Data, ServeError> {
     let config = config.clone();
-    let opening = tokio::task::spawn_blocking(move || open_data(&config, &clock, disk, joined));
+    let opening = tokio::task::spawn_blocking(move || open_data(&config, &clock, &disk, joined));
     opening.await.unwrap_or_else(|error| Err(ServeError::System(io::Error::other(error))))
 }
 

@@ -176,7 +176,7 @@ fn serve(node: PreparedNode) -> Result<(), ServeError> {
         log_level: None,
         stop_on_stdin_close: false,
     };
-    serve::run(node.config, options)
+    serve::run(node.config, options).map(drop)
 }
 
 /// Creates the table once the node is ready. Connecting earlier would take longer: a packet to a port on which

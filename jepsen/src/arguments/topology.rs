@@ -77,7 +77,7 @@ impl TestArguments {
         Ok(Datacenters { count, distance_ms: distance.unwrap_or(DISTANCE_MS) })
     }
 
-    /// Refuses a network, a table or a number of nodes with which addresses or N cannot change.
+    /// Refuses a network, a table or a number of nodes with which addresses or N cannot change, and shards that cannot work.
     fn check_nemesis(&self) -> Result<(), String> {
         match self.nemesis {
             Nemesis::Addresses if self.common.network == NetworkKind::Loopback => {
@@ -88,6 +88,9 @@ impl TestArguments {
             }
             Nemesis::Replication if self.node_count() < REPLICATION_HIGH.into() => {
                 Err(format!("replication raises N to {REPLICATION_HIGH}: choose more --nodes"))
+            }
+            nemesis if self.common.shards.is_some() && !nemesis.allows_shards() => {
+                Err(format!("{} works with one shard only: leave --shards out", nemesis.name()))
             }
             _ => Ok(()),
         }
@@ -136,6 +139,7 @@ mod tests {
             ("set --nemesis addresses --network loopback", "leave --network out"),
             ("sloppy --nemesis replication", "another workload"),
             ("set --nemesis replication --nodes 4", "choose more --nodes"),
+            ("set --nemesis delay --shards 2", "leave --shards out"),
             ("set --levels one", "choose local-quorum"),
             ("cas --levels quorum", "choose local-quorum"),
         ] {

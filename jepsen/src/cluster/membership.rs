@@ -4,10 +4,11 @@ use std::fs;
 use std::time::Duration;
 
 use quoit_client::{Client, ClusterRecord, NodeId};
+use std::path::Path;
 use tokio::time::{Instant, sleep};
 
 use super::error::file;
-use super::{Cluster, ClusterError, POLL, settings};
+use super::{Cluster, ClusterError, POLL, Program, settings};
 
 /// Number of members below which none leaves: the N of the tables.
 pub(crate) const MEMBERS_MIN: u16 = 3;
@@ -194,6 +195,15 @@ impl Cluster {
         self.run_until_done(&["tables", "alter", table, "--n", &n.to_string()]).await
     }
 
+    /// Raises the number of shards, and waits until all members serve with it. Nodes may be started and stopped meanwhile.
+    pub(crate) fn split(
+        &self,
+        count: usize,
+    ) -> impl Future<Output = Result<(), ClusterError>> + use<> {
+        let (program, client) = (self.program.clone(), self.client_directory.clone());
+        async move { run_until_done(&program, &client, &["shards", &count.to_string(), "--yes"]).await }
+    }
+
     /// Waits until all members know that a table has this N, and that the plan has ended. No fault may be active.
     pub(crate) async fn wait_for_replication(
         &self,
@@ -313,13 +323,21 @@ impl Cluster {
 
     /// Runs a command of an operator, and repeats it while it fails: nodes may still be recovering.
     async fn run_until_done(&self, arguments: &[&str]) -> Result<(), ClusterError> {
-        let began = Instant::now();
-        loop {
-            let client = &self.client_directory;
-            match self.program.operate(client, arguments, CHANGE_TIMEOUT).await {
-                Err(_) if began.elapsed() < CHANGE_TIMEOUT => sleep(POLL).await,
-                ended => return ended,
-            }
+        run_until_done(&self.program, &self.client_directory, arguments).await
+    }
+}
+
+/// Repeats a command until it succeeds, or the time for a change has passed.
+async fn run_until_done(
+    program: &Program,
+    client: &Path,
+    arguments: &[&str],
+) -> Result<(), ClusterError> {
+    let began = Instant::now();
+    loop {
+        match program.operate(client, arguments, CHANGE_TIMEOUT).await {
+            Err(_) if began.elapsed() < CHANGE_TIMEOUT => sleep(POLL).await,
+            ended => return ended,
         }
     }
 }
@@ -332,11 +350,11 @@ async fn has_staged_changes(client: &Client) -> bool {
 }
 
 /// A configuration with these contacts in place of earlier ones, or of the settings of a new cluster: the
-/// list of initial members, which is at its end, and two more.
+/// list of initial members, which is at its end, and three more.
 fn with_contacts(text: &str, contacts: &str) -> String {
     let kept = text.split("\n[[cluster.members]]").next().unwrap_or(text);
     let is_replaced = |line: &&str| {
-        let names = ["contacts = ", "vnodes = ", "replication = "];
+        let names = ["contacts = ", "vnodes = ", "shards = ", "replication = "];
         names.iter().any(|name| line.starts_with(name))
     };
     let mut lines = Vec::new();

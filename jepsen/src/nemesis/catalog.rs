@@ -27,6 +27,7 @@ pub(super) enum Fault {
     MoveOne,
     MoveAll,
     ChangeReplication,
+    Split,
     Clock,
     ClockJump,
     ClockStrobe,
@@ -97,6 +98,8 @@ pub(crate) enum Nemesis {
     Addresses,
     /// The table's N changes from 3 to 5 and back, while a node is killed, stands still or is cut off.
     Replication,
+    /// The number of shards doubles up to 8, while nodes are killed or lose their power.
+    Split,
     /// Restarts with wall clocks that are off by up to two hours.
     Clock,
     /// Wall clocks of some nodes jump while they run, by up to two hours, and back.
@@ -199,6 +202,7 @@ impl Nemesis {
             | Self::Rolling
             | Self::Addresses
             | Self::Replication
+            | Self::Split
             | Self::Clock
             | Self::ClockJump
             | Self::ClockStrobe
@@ -220,6 +224,11 @@ impl Nemesis {
         }
     }
 
+    /// Whether the nodes can have several shards. The relay knows one port of each node, and old nodes know no shards.
+    pub(crate) fn allows_shards(self) -> bool {
+        !self.disturbs_packets() && self != Self::Upgrade
+    }
+
     /// The kind of disk that the nodes need for these faults.
     pub(crate) fn disks(self) -> DiskKind {
         match self {
@@ -230,6 +239,7 @@ impl Nemesis {
             | Self::DiskHang
             | Self::PowerCut
             | Self::PowerBlink
+            | Self::Split
             | Self::Mix => DiskKind::Volatile,
             _ => DiskKind::Plain,
         }
@@ -320,6 +330,7 @@ impl Nemesis {
             Self::Rolling => one(&[Fault::Rolling]),
             Self::Addresses => one(&[Fault::MoveOne, Fault::MoveAll]),
             Self::Replication => one(&[Fault::ChangeReplication]),
+            Self::Split => one(&[Fault::Split]),
             Self::Clock => one(&[Fault::Clock]),
             Self::ClockJump => one(&[Fault::ClockJump]),
             Self::ClockStrobe => one(&[Fault::ClockStrobe]),
@@ -364,6 +375,7 @@ impl Fault {
                 | Self::MoveOne
                 | Self::MoveAll
                 | Self::ChangeReplication
+                | Self::Split
                 | Self::Restore
                 | Self::Corrupt
                 | Self::Clock

@@ -88,7 +88,7 @@ fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
 pub(super) fn damage(data: &Path, random: &mut Rng) -> Result<String, ClusterError> {
     let is_data = |path: &PathBuf| {
         let text = path.strip_prefix(data).unwrap_or(path).to_string_lossy().into_owned();
-        text.starts_with("tables/") || text.contains("log") || text.contains("segment")
+        text.contains("tables/") || text.contains("log") || text.contains("segment")
     };
     let mut found = files(data).map_err(file("read", data))?;
     found.retain(|path| is_data(path) && path.metadata().is_ok_and(|file| file.len() > 0));

@@ -124,6 +124,7 @@ pub use event::{
     ConnectionId, Effect, Effects, Event, HintChanges, StorageAnswer, StorageRequest, Tag,
 };
 pub use member::letters::Letter;
+pub use member::status::{add_statuses, answered_requests};
 pub use messages::{context, decoding, flags, handshake, peer, tasks, transactions};
 pub use node::{NodeCore, Recovered};
 pub use observer::counters::{Counters, HintCounters};

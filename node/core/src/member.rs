@@ -9,13 +9,13 @@
 //! | [`letters`] | what shards send each other |
 //! | [`wishes`] | combines the changes of the record that the shards want |
 //! | [`gathering`] | answers a client with the replies of all shards |
-//! | `status` | adds up the statuses of all shards |
+//! | [`status`] | adds up the statuses of all shards |
 //!
 //! A member with one shard uses none of this.
 
 pub(crate) mod gathering;
 pub(crate) mod letters;
-mod status;
+pub(crate) mod status;
 pub(crate) mod wishes;
 
 use quoit_ring::ShardId;

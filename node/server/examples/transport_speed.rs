@@ -12,7 +12,9 @@ use quoit_certificates::material::TlsMaterial;
 use quoit_core::handshake::{PEER_VERSION, PeerHello};
 use quoit_core::peer::{MergeAnswer, PeerHead, PeerMerge, PeerMessage};
 use quoit_protocol::Key;
-use quoit_ring::{ClusterId, ConfigurationNumber, Epoch, HybridTime, NodeId, TableId, VnodeIndex};
+use quoit_ring::{
+    ClusterId, ConfigurationNumber, Epoch, HybridTime, NodeId, ShardId, TableId, VnodeIndex,
+};
 use quoit_server::transport::{Arrived, Inbound, InboundQueue, Limits, Transport, TransportConfig};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
@@ -88,7 +90,15 @@ fn materials() -> (TlsMaterial, TlsMaterial) {
 fn node(node: NodeId, tls: TlsMaterial) -> (Transport, InboundQueue) {
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let limits = Limits::default();
-    let config = TransportConfig { listen, node, cluster: CLUSTER, tls, limits, distance: None };
+    let config = TransportConfig {
+        listen,
+        node,
+        shard: ShardId::WHOLE,
+        cluster: CLUSTER,
+        tls,
+        limits,
+        distance: None,
+    };
     let (transport, queue) = Transport::bind(config).expect("loopback has a free port");
     let address = transport.local_address().expect("it listens");
     transport.set_hello(PeerHello {
@@ -102,7 +112,8 @@ fn node(node: NodeId, tls: TlsMaterial) -> (Transport, InboundQueue) {
         epoch: Epoch(0),
         record_hash: 0,
         lineage: None,
-        shard: quoit_ring::ShardId::WHOLE,
+        shard: ShardId::WHOLE,
+        shard_ports: Vec::new(),
     });
     (transport, queue)
 }

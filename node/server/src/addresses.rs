@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use quoit_core::handshake::NamedMember;
-use quoit_ring::{ClusterRecord, Member, Names, NodeId, canonical};
+use quoit_ring::{ClusterRecord, Member, Names, NodeId, ShardId, canonical};
 
 use crate::log_target;
+use crate::shards::ShardAddresses;
 use crate::transport::Directory;
 
 /// All known addresses of the members in the record.
@@ -23,7 +24,7 @@ pub(crate) fn places(recorded: &[Member], configured: &[Member]) -> Vec<(NodeId,
 pub(crate) fn directory(
     record: Option<&ClusterRecord>,
     configured: &[Member],
-    names: &Names,
+    (names, shard): (&Names, ShardId),
 ) -> Directory {
     let mut directory = Directory::default();
     for node in record.map_or(configured, |record| &record.members).iter().map(|member| member.id) {
@@ -33,9 +34,19 @@ pub(crate) fn directory(
         directory.hosts.extend(names.host_of(node).map(|host| (node, host.clone())));
         directory
             .named
-            .extend(record.and_then(|it| NamedMember::of(it, node, quoit_ring::ShardId::WHOLE)).map(|it| (node, it)));
+            .extend(record.and_then(|it| NamedMember::of(it, node, shard)).map(|it| (node, it)));
     }
     directory
+}
+
+/// The members with the addresses of one of their further shards. These are unspecified until the first shard has heard them.
+pub(crate) fn of_shard(members: &[Member], heard: &ShardAddresses, shard: ShardId) -> Vec<Member> {
+    let placed = |member: &Member| {
+        let address = heard.get(&member.id).and_then(|all| all.get(shard.index() - 1));
+        let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
+        Member { address: address.copied().map_or(unknown, canonical), ..member.clone() }
+    };
+    members.iter().map(placed).collect()
 }
 
 /// All known addresses of the members that are in other datacenters than `node`. None if `node` is not a member.

@@ -1,8 +1,8 @@
-//! The event loop of a node. It collects the events that are waiting, has the core handle all of them, and
+//! The event loop of a node's shard. It collects the events that are waiting, has the core handle all of them, and
 //! carries out the effects. It makes no decisions itself.
 //!
 //! Each iteration is one batch:
-//! 1. `wait` collects received messages, storage answers and gossip events.
+//! 1. `wait` collects received messages, storage answers, gossip events and the post of other shards.
 //! 2. `handle` passes each of them to the core, which returns effects.
 //! 3. `carry_out` (in `effects`) executes the effects. All storage requests form one batch (one log write,
 //!    one fsync), and all messages for one connection share one network write.
@@ -14,6 +14,9 @@ mod access;
 mod effects;
 mod observation;
 mod parts;
+mod reporting;
+mod siblings;
+mod stopping;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,13 +27,14 @@ use quoit_core::event::{Effect, Effects, Event};
 use quoit_core::{NodeCore, Now};
 use quoit_gossip::{Gossip, GossipEvent};
 use quoit_quic::Distance;
-use quoit_ring::{Address, Member, Names, NodeId, Standing};
+use quoit_ring::{Address, ClusterRecord, Member, Names, NodeId, ShardId, Standing};
 use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
-pub use parts::{Backups, Parts, RecordFollower, RequestLimits};
+pub(crate) use observation::Observation;
+pub use parts::{Backups, MemberParts, Parts, RecordFollower, RequestLimits};
 
+use self::stopping::Shutdown;
 use crate::addresses;
 use crate::callers::Callers;
 use crate::clock::Clock;
@@ -42,6 +46,7 @@ use crate::metrics::Metrics;
 use crate::recorded_rules::RecordedRules;
 use crate::relocation::Relocation;
 use crate::service_manager::ServiceManager;
+use crate::shards::{Ending, Post, ShardAddresses, Shards};
 use crate::snapshots::{SnapshotAnswer, SnapshotService};
 use crate::storage_worker::{Answered, Answers, StorageWorker};
 use crate::telemetry::Telemetry;
@@ -51,16 +56,20 @@ use crate::transport::{Arrived, Directory, Inbound, InboundQueue, Transport};
 const BATCH_EVENTS_MAX: usize = 256;
 /// Maximum time without an iteration. The health check uses the iterations as a sign that the loop is alive.
 const IDLE_WAIT_MAX: Duration = Duration::from_millis(250);
-/// How often the metrics that change slowly are updated.
-const METRICS_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a stopping node waits for the operations that it coordinates.
-const DRAIN_LIMIT: Duration = Duration::from_secs(5);
-/// How long after the beginning of the stop a node may go on delivering hints to other nodes.
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(15);
+/// The same while the node starts or stops.
+const HURRIED_WAIT_MAX: Duration = Duration::from_millis(10);
 
 /// The event loop, with everything that it connects: the core, the network, storage and gossip. See [`Parts`].
 pub struct EventLoop {
     core: NodeCore,
+    shard: ShardId,
+    shards: Arc<Shards>,
+    post: UnboundedReceiver<Vec<Post>>,
+    /// The post for each shard that this batch has made so far.
+    outgoing: Vec<Vec<Post>>,
+    shard_addresses: watch::Receiver<ShardAddresses>,
+    latest_record: watch::Receiver<Option<Arc<ClusterRecord>>>,
+    ending: watch::Receiver<Option<Ending>>,
     clock: Clock,
     transport: Transport,
     inbound: InboundQueue,
@@ -68,13 +77,13 @@ pub struct EventLoop {
     answers: UnboundedReceiver<Answers>,
     snapshots: SnapshotService,
     snapshot_answers: UnboundedReceiver<SnapshotAnswer>,
-    backups: Box<dyn Backups>,
-    /// `None` after the node has left the gossip.
+    backups: Arc<dyn Backups>,
+    /// `None` after the node has left the gossip, and in all shards but the first one.
     gossip: Option<Gossip>,
     gossip_events: Receiver<GossipEvent>,
     to_gossip: Sender<(SocketAddr, bytes::Bytes)>,
     health: Arc<NodeHealth>,
-    follower: Box<dyn RecordFollower>,
+    follower: Arc<dyn RecordFollower>,
     metrics: Arc<Metrics>,
     telemetry: Telemetry,
     service: Arc<ServiceManager>,
@@ -102,9 +111,15 @@ pub struct EventLoop {
     data_directory: PathBuf,
     forecast: Forecast,
     callers: Callers,
+    /// Whether the node has been ready. Only the first shard knows.
     ready: bool,
-    /// Whether the node has left the cluster. It then stops.
-    has_left: bool,
+    /// Why this shard does not serve, as the others were told.
+    unready: Vec<String>,
+    is_stopping: bool,
+    /// Whether the loop of another shard was silent for too long, at the last observation.
+    is_sibling_stuck: bool,
+    /// How long this loop has worked since the start.
+    busy: Duration,
     /// Whether the last batch had more than one event.
     was_crowded: bool,
     observed_at: std::time::Instant,
@@ -119,25 +134,15 @@ struct EventBatch {
     messages: Vec<Arrived>,
     answers: Vec<Answers>,
     gossip: Vec<GossipEvent>,
+    post: Vec<Vec<Post>>,
     /// An event of a thread that makes a part of a snapshot.
     part: Option<Event>,
 }
 
 impl EventBatch {
     fn count(&self) -> usize {
-        self.messages.len() + self.answers.len() + self.gossip.len()
+        self.messages.len() + self.answers.len() + self.gossip.len() + self.post.len()
     }
-}
-
-/// How far a stopping node is.
-enum Shutdown {
-    NotStarted,
-    /// Waiting for operations in progress. Holds the time at which draining began.
-    Draining(tokio::time::Instant),
-    /// Delivering hints to reachable nodes. Holds the time at which draining began.
-    HandingOver(tokio::time::Instant),
-    /// The node is leaving the gossip, so that the others know at once that it is gone.
-    LeavingGossip(JoinHandle<()>),
 }
 
 impl EventLoop {
@@ -147,27 +152,25 @@ impl EventLoop {
         let mut batch = EventBatch::default();
         let mut effects = Effects::new();
         let mut shutdown = Shutdown::NotStarted;
-        let members = match self.core.record() {
-            Some(record) => {
-                self.members.clone_from(&record.members);
-                &self.members
-            }
-            None => &self.initial_members,
-        };
-        addresses::tell_moved(&self.relocation.members(members), &self.initial_members);
-        self.connect_members(members);
+        self.members = self.core.record().map_or_else(Vec::new, |record| record.members.clone());
+        if self.shard.is_first() {
+            let members = self.relocation.members(self.known_members());
+            addresses::tell_moved(&members, &self.initial_members);
+        }
+        self.connect_members(self.known_members());
         self.share_record();
         loop {
-            self.wait(&mut batch, !matches!(shutdown, Shutdown::NotStarted)).await;
+            self.wait(&mut batch).await;
             let began = std::time::Instant::now();
             let (now, events) = (self.clock.now(), batch.count());
             self.was_crowded = events > 1;
             self.enforce_files();
+            self.enforce_latest();
             self.handle(now, &mut batch, &mut effects);
             self.carry_out(now, &mut effects).await;
             self.report(now, events, began);
             shutdown = match shutdown {
-                Shutdown::LeavingGossip(task) if task.is_finished() => break,
+                Shutdown::Done => break,
                 other => self.advance_shutdown(other),
             };
         }
@@ -176,58 +179,12 @@ impl EventLoop {
         standing
     }
 
-    /// Moves on to the next step of stopping, if the present one is complete. The loop goes on handling
-    /// events meanwhile: clients that still send requests are told that the node is stopping, and turn to
-    /// another node.
-    fn advance_shutdown(&mut self, shutdown: Shutdown) -> Shutdown {
-        match shutdown {
-            Shutdown::NotStarted if *self.stop.borrow() || self.has_left => {
-                self.health.set_unready(vec!["the node is stopping".to_owned()]);
-                self.service.stopping();
-                // From here on the core begins no new operation.
-                self.core.drain();
-                Shutdown::Draining(tokio::time::Instant::now())
-            }
-            Shutdown::Draining(since)
-                if self.core.operation_count() == 0 || since.elapsed() >= DRAIN_LIMIT =>
-            {
-                let hints = self.core.deliverable_hints();
-                tracing::info!(
-                    target: log_target::EVENT_LOOP,
-                    unfinished = self.core.operation_count(), hints, "drained"
-                );
-                self.service.status(&format!("draining: delivering {hints} hints to other nodes"));
-                Shutdown::HandingOver(since)
-            }
-            Shutdown::HandingOver(since)
-                if self.core.deliverable_hints() == 0 || since.elapsed() >= HAND_OVER_LIMIT =>
-            {
-                tracing::info!(
-                    target: log_target::EVENT_LOOP,
-                    hints_left = self.core.deliverable_hints(), "handed over"
-                );
-                let gossip = self.gossip.take();
-                Shutdown::LeavingGossip(tokio::spawn(async move {
-                    if let Some(gossip) = gossip
-                        && let Err(error) = gossip.shutdown().await
-                    {
-                        tracing::debug!(
-                            target: log_target::EVENT_LOOP,
-                            %error, "gossip had already stopped"
-                        );
-                    }
-                }))
-            }
-            other => other,
-        }
-    }
-
     /// Waits for the first event, and then collects all others that are ready.
-    async fn wait(&mut self, batch: &mut EventBatch, draining: bool) {
+    async fn wait(&mut self, batch: &mut EventBatch) {
         // While too many writes wait for the disk, no messages are taken. The inbox then fills up, and QUIC's
         // flow control stops the senders. Storage answers are still handled, so operations in progress go on.
         let has_room = self.storage.has_room();
-        self.storage.polling().wait_for(self.first_event(batch, has_room, draining)).await;
+        self.storage.polling().wait_for(self.first_event(batch, has_room)).await;
         if batch.count() == 1 && !self.was_crowded {
             // A single event on an idle node: do not yield, there is nothing to batch it with.
             return;
@@ -240,26 +197,40 @@ impl EventLoop {
         while let Ok(answers) = self.answers.try_recv() {
             batch.answers.push(answers);
         }
+        while batch.post.len() < BATCH_EVENTS_MAX
+            && let Ok(post) = self.post.try_recv()
+        {
+            batch.post.push(post);
+        }
     }
 
     /// Waits for an event or for the core's next deadline. Takes messages only if the writer `has_room`.
-    async fn first_event(&mut self, batch: &mut EventBatch, has_room: bool, draining: bool) {
+    async fn first_event(&mut self, batch: &mut EventBatch, has_room: bool) {
         let now = self.clock.now().instant;
-        let until_deadline = self.core.next_deadline().map_or(IDLE_WAIT_MAX, |deadline| {
-            Duration::from_micros(deadline.0.saturating_sub(now.0)).min(IDLE_WAIT_MAX)
+        // The steps of a start and of a stop also wait for other shards, which send no event for that.
+        let is_starting = !self.ready && self.shard.is_first();
+        let is_hurried = self.is_stopping || (is_starting && !self.shard.is_whole());
+        let wait_max = if is_hurried { HURRIED_WAIT_MAX } else { IDLE_WAIT_MAX };
+        let until_deadline = self.core.next_deadline().map_or(wait_max, |deadline| {
+            Duration::from_micros(deadline.0.saturating_sub(now.0)).min(wait_max)
         });
+        let has_siblings = !self.shard.is_whole();
         tokio::select! {
             _ = self.inbound.recv_many(&mut batch.messages, BATCH_EVENTS_MAX), if has_room => {}
             _ = self.answers.recv_many(&mut batch.answers, BATCH_EVENTS_MAX) => {}
+            _ = self.post.recv_many(&mut batch.post, BATCH_EVENTS_MAX), if has_siblings => {}
+            Ok(()) = self.shard_addresses.changed(), if !self.shard.is_first() => {
+                self.connect_members(self.known_members());
+            }
+            Ok(()) = self.ending.changed(), if has_siblings => {}
             Some(event) = self.gossip_events.recv() => batch.gossip.push(event),
             Some(answer) = self.snapshot_answers.recv() => match answer {
                 SnapshotAnswer::ToClient(connection, request, message) => {
-                    self.callers.end(connection, request, &message, &self.metrics);
-                    self.transport.send_client(connection, request, &message);
+                    self.answer_client(connection, request, message);
                 }
                 SnapshotAnswer::ToCore(event) => batch.part = Some(event),
             },
-            _ = self.stop.changed(), if !draining => {}
+            _ = self.stop.changed(), if !self.is_stopping => {}
             Ok(()) = self.limits.changed() => {
                 let limits = *self.limits.borrow_and_update();
                 let (all, of_one) = (limits.in_flight_max, limits.in_flight_per_client_max);
@@ -284,6 +255,9 @@ impl EventLoop {
                 }
             }
             self.core.handle(now, Event::Storage { tag, answer }, effects);
+        }
+        for post in batch.post.drain(..).flatten() {
+            self.on_post(post, now, effects);
         }
         for Arrived { inbound, at } in batch.messages.drain(..) {
             let event = match inbound {
@@ -316,7 +290,9 @@ impl EventLoop {
                     Event::Client { connection, request, message, rights }
                 }
                 Inbound::PeerConnected { node, version } => {
-                    tracing::info!(target: log_target::EVENT_LOOP, %node, version, "connected");
+                    let shard = self.logged_shard();
+                    tracing::info!(target: log_target::EVENT_LOOP, %node, version, shard, "connected");
+                    self.share_addresses_of(node);
                     // Gossip may know the peer only by an address that it has had before.
                     if let (Some(gossip), Some(address)) =
                         (&self.gossip, self.transport.address_of(node))
@@ -326,7 +302,8 @@ impl EventLoop {
                     Event::PeerConnected { node, version }
                 }
                 Inbound::PeerDisconnected { node } => {
-                    tracing::warn!(target: log_target::EVENT_LOOP, %node, "connection lost");
+                    let shard = self.logged_shard();
+                    tracing::warn!(target: log_target::EVENT_LOOP, %node, shard, "connection lost");
                     Event::PeerDisconnected { node }
                 }
                 Inbound::ClientClosed { connection } => {
@@ -361,14 +338,26 @@ impl EventLoop {
         }
     }
 
+    /// The members of the record in force, or else those of the configuration.
+    fn known_members(&self) -> &[Member] {
+        self.core.record().map_or(&self.initial_members, |record| &record.members)
+    }
+
     /// Stays connected to these members, and to no other nodes.
     fn connect_members(&self, members: &[Member]) {
-        let members = &self.relocation.members(members);
-        self.follower.set_members(members);
-        if let Some(distance) = &self.distance {
-            distance.set_far(addresses::far(members, &self.initial_members, self.node));
+        let (members, configured) = match self.shard.is_first() {
+            true => (self.relocation.members(members), &self.initial_members[..]),
+            false => {
+                (addresses::of_shard(members, &self.shard_addresses.borrow(), self.shard), &[][..])
+            }
+        };
+        if self.shard.is_first() {
+            self.follower.set_members(&members);
         }
-        let members = addresses::places(members, &self.initial_members);
+        if let Some(distance) = &self.distance {
+            distance.set_far(addresses::far(&members, configured, self.node));
+        }
+        let members = addresses::places(&members, configured);
         for (_, address) in &members {
             if let Some(gossip) = &self.gossip {
                 gossip.contact(*address);
@@ -380,90 +369,34 @@ impl EventLoop {
     /// Passes on what the transport, the storage and the follower need from the core's present record.
     fn share_record(&mut self) {
         self.enforce_record();
-        self.follower.set_epoch(self.core.epoch());
-        self.transport.set_hello(self.core.hello(self.advertise));
-        let directory =
-            addresses::directory(self.core.record(), &self.initial_members, &self.initial_names);
-        self.transport.set_directory(Directory { contacts: self.contacts.clone(), ..directory });
+        if self.shard.is_first() {
+            self.follower.set_epoch(self.core.epoch());
+        }
+        self.share_hello();
+        let names = (&self.initial_names, self.shard);
+        let directory = addresses::directory(self.core.record(), &self.initial_members, names);
+        self.transport.set_directory(match self.shard.is_first() {
+            true => Directory { contacts: self.contacts.clone(), ..directory },
+            false => Directory { named: directory.named, ..Directory::default() },
+        });
         self.storage.reader().set_coordinators_max(self.core.coordinators_max());
         self.share_record_with_backups();
+    }
+
+    fn share_hello(&mut self) {
+        self.announced_incarnation = self.core.incarnation();
+        let mut hello = self.core.hello(self.advertise);
+        match self.shards.port_of(self.shard) {
+            Some(port) => hello.address.set_port(port),
+            None => hello.shard_ports = self.shards.ports().to_vec(),
+        }
+        self.transport.set_hello(hello);
     }
 
     fn share_record_with_backups(&self) {
         if let Some(record) = self.core.record().filter(|_| self.ready) {
             self.backups.follow(record);
         }
-    }
-
-    /// Updates the health check, the metrics and the service manager.
-    fn report(&mut self, now: Now, events: usize, began: std::time::Instant) {
-        self.clock.set_corrected(now.instant, self.core.corrected_wall(now));
-        if self.announced_incarnation != self.core.incarnation() {
-            self.announced_incarnation = self.core.incarnation();
-            self.transport.set_hello(self.core.hello(self.advertise));
-        }
-        self.health.heartbeat();
-        self.service.alive();
-        self.metrics.event_loop_round(events, began.elapsed());
-        self.metrics.set_in_flight(self.core.operation_count());
-        if self.observed_at.elapsed() >= METRICS_INTERVAL {
-            self.observed_at = began;
-            self.observe(now);
-        }
-        if *self.stop.borrow() || self.has_left {
-            return;
-        }
-        let mut reasons = self.core.not_ready(now);
-        if !self.recorded_rules.are_known() {
-            if self.core.has_caught_up() {
-                self.enforce_record();
-            } else if reasons.is_empty() {
-                reasons.push("fetching the present access rules from the other members".to_owned());
-            }
-        }
-        if reasons.is_empty() && !self.ready {
-            tracing::info!(target: log_target::EVENT_LOOP, "ready");
-            self.ready = true;
-            self.share_record_with_backups();
-            self.health.set_ready();
-            self.service.ready();
-        } else if !reasons.is_empty() {
-            reasons.extend(self.transport.unresolved());
-            self.service.status(&format!("joining: {}", reasons.join("; ")));
-            self.health.set_unready(reasons);
-        }
-        if self.ready {
-            self.report_disk();
-        }
-    }
-
-    /// Makes a node that has been ready unready while its disk hangs.
-    fn report_disk(&mut self) {
-        let problem = self.core.hanging_disk();
-        if problem.is_none() == self.health.is_ready() {
-            return;
-        }
-        if let Some(problem) = problem {
-            tracing::error!(target: log_target::EVENT_LOOP, "{problem}");
-            self.health.set_unready(vec![problem.to_owned()]);
-        } else {
-            tracing::info!(target: log_target::EVENT_LOOP, "the disk answers again");
-            self.health.set_ready();
-        }
-    }
-
-    async fn shut_down(self) {
-        tracing::info!(target: log_target::EVENT_LOOP, "stopping");
-        self.service.status("stopping: telling the other nodes and closing the store");
-        self.transport.close(Duration::from_secs(1)).await;
-        let storage = self.storage;
-        if tokio::task::spawn_blocking(move || storage.stop()).await.is_err() {
-            tracing::error!(
-                target: log_target::EVENT_LOOP,
-                "the storage threads ended with an error"
-            );
-        }
-        tracing::info!(target: log_target::EVENT_LOOP, "stopped");
     }
 }
 

@@ -2,7 +2,7 @@
 //! and report what happens in metrics, spans and the audit log.
 //!
 //! Begin with [`event_loop`], which connects the core to [`transport`] and [`storage_worker`]. `node/docs/design.md` shows
-//! the path of one write through the code.
+//! the path of one write through the code. A node with several [`shards`] has these three parts for each.
 //!
 //! **Absent by design:** the configuration file, the client library and the endpoints. The program passes settings in, and
 //! connects the gateway through [`event_loop::RecordFollower`].
@@ -21,6 +21,7 @@ pub mod metrics;
 pub mod recorded_rules;
 pub mod relocation;
 pub mod service_manager;
+pub mod shards;
 pub mod snapshots;
 pub mod storage_worker;
 pub mod telemetry;

@@ -11,6 +11,7 @@ mod compactions;
 mod datacenters;
 mod labels;
 mod recent;
+mod shards;
 mod spans;
 mod status;
 mod tables;
@@ -42,6 +43,8 @@ use certificates::Certificates;
 use compactions::CompactionSeries;
 use datacenters::DatacenterSeries;
 use recent::Recent;
+pub use shards::ShardLoad;
+use shards::ShardSeries;
 use spans::Spans;
 use status::{StatusSeries, gauge_value};
 use tables::TableSeries;
@@ -106,6 +109,7 @@ pub struct Metrics {
     status: StatusSeries,
     tables: TableSeries,
     compactions: CompactionSeries,
+    shards: ShardSeries,
     tracking: TrackingSeries,
     datacenters: DatacenterSeries,
     spans: Spans,
@@ -172,6 +176,7 @@ impl Metrics {
             status: StatusSeries::new(&mut registry),
             tables: TableSeries::new(&mut registry),
             compactions: CompactionSeries::new(&mut registry),
+            shards: ShardSeries::new(&mut registry),
             tracking: TrackingSeries::new(&mut registry),
             datacenters: DatacenterSeries::new(&mut registry),
             spans: Spans::new(&mut registry),
@@ -378,6 +383,11 @@ impl Metrics {
     /// Updates the metrics of flushes and compactions.
     pub fn set_tables_work(&self, work: TablesWork) {
         self.compactions.show(work);
+    }
+
+    /// Sets the load of each shard, in their order.
+    pub fn set_shards(&self, loads: &[ShardLoad]) {
+        self.shards.show(loads);
     }
 
     /// Updates the metrics of connections and messages.

@@ -44,10 +44,6 @@ impl RecordedRules {
     /// The refusal of a request that must not be judged by outdated rules. A node that has lost most of its peers never
     /// catches up, so an operator can still look at it, make a snapshot, and recover the cluster.
     pub(crate) fn put_off(&self, request: &ClientRequest) -> Option<Failure> {
-        if matches!(request, ClientRequest::ChangeMembers(it) if matches!(it.change, MembersChange::Shards(_)))
-        {
-            return Some(not_done(FailureCode::Invalid, "this program runs one shard only"));
-        }
         let may_go_on = self.are_known()
             || match request {
                 ClientRequest::ChangeMembers(it) => matches!(it.change, MembersChange::Recover(_)),

@@ -36,6 +36,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quoit_ring::ShardCount;
 use quoit_storage::store::{Durability, Maintainer, Reader, Writer};
 use quoit_storage_files::tables::{Tables, TablesWork};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -57,6 +58,8 @@ use writer::{Work, WriterChannel, WriterThread, lock_channel};
 
 /// Number of reading threads. Most of them only wait for the disk, which is fastest with many reads at a time.
 const READER_COUNT: usize = 16;
+/// The shards divide the readers, but each has at least this many.
+const SHARD_READERS_MIN: usize = 4;
 /// Number of cores for each thread that compacts.
 const CORES_PER_COMPACTION: usize = 4;
 /// Number of cores for each reader that may serve scans and repair, which mostly need the processor.
@@ -64,17 +67,20 @@ const CORES_PER_BACKGROUND_READER: usize = 2;
 /// Memory for each such reader. A scan holds one block of each run, and a block is as large as its largest value.
 const BYTES_PER_BACKGROUND_READER: u64 = 128 << 20;
 
-/// Number of compactions that may run at a time on this host.
-pub fn compaction_threads() -> usize {
-    (cores() / CORES_PER_COMPACTION).max(1)
+/// Number of compactions that run at a time in each shard.
+pub fn compaction_threads(shards: ShardCount) -> usize {
+    (cores() / CORES_PER_COMPACTION / shards.get()).max(1)
 }
 
-fn cores() -> usize {
+/// Number of cores that this process may use.
+pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// What the storage threads need: the parts of the store, and settings.
 pub struct Parts {
+    /// The number of shards in the node, each with a worker of its own.
+    pub shards: ShardCount,
     /// Executes all changes; there is only one.
     pub writer: Writer,
     /// Reads committed data.
@@ -142,8 +148,9 @@ impl StorageWorker {
         };
         let scans_max = usize::try_from(parts.scan_bytes_max / BYTES_PER_BACKGROUND_READER);
         let scans = (cores() / CORES_PER_BACKGROUND_READER).min(scans_max.unwrap_or(usize::MAX));
-        let reads = Reads::new(READER_COUNT, scans);
-        for number in 0..READER_COUNT {
+        let readers = (READER_COUNT / parts.shards.get()).max(SHARD_READERS_MIN);
+        let reads = Reads::new(readers, scans / parts.shards.get());
+        for number in 0..readers {
             let (reads, reader, answers) = (reads.clone(), parts.reader.clone(), answers.clone());
             let clock = parts.clock.clone();
             let work = move || read_loop(&reader, &clock, &reads, &answers);
@@ -175,7 +182,7 @@ impl StorageWorker {
         threads.push(spawn("quoit-write", Box::new(move || writing.run()))?);
         let (maintainer, stop) = (parts.maintainer.clone(), stopping.clone());
         threads.push(spawn("quoit-flush", Box::new(move || flush_loop(&maintainer, &stop)))?);
-        for number in 1..compaction_threads() {
+        for number in 1..compaction_threads(parts.shards) {
             let (maintainer, stop) = (parts.maintainer.clone(), stopping.clone());
             let work = move || further_compact_loop(&maintainer, &stop);
             threads.push(spawn(&format!("quoit-compact{number}"), Box::new(work))?);

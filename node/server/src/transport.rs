@@ -1,4 +1,4 @@
-//! The QUIC endpoint of a node, for peers and for clients. It has one UDP port and uses TLS 1.3 with
+//! The QUIC endpoint of a node's shard, for peers and for clients. It has one UDP port and uses TLS 1.3 with
 //! certificates on both sides. ALPN distinguishes peers from clients.
 //!
 //! **Peers.** Each node dials every other member. A request goes out on the connection that the requesting
@@ -85,7 +85,7 @@ use quoit_protocol::frame::{SHARED_STREAM_BODY_BYTES_MAX, put_frame};
 use quoit_protocol::{ClientResponse, FailureCode};
 use quoit_quic::{Distance, RECEIVED_PACKET_BYTES_MAX};
 use quoit_revocation::RevokedSerials;
-use quoit_ring::{ClusterId, NodeId};
+use quoit_ring::{ClusterId, NodeId, ShardCount, ShardId};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::time::timeout;
 
@@ -113,6 +113,8 @@ pub struct TransportConfig {
     pub listen: SocketAddr,
     /// The id of this node.
     pub node: NodeId,
+    /// The shard that the endpoint belongs to.
+    pub shard: ShardId,
     /// The cluster of this node.
     pub cluster: ClusterId,
     /// The certificates and the key that prove `node` and `cluster` to others.
@@ -179,7 +181,7 @@ impl Transport {
     /// # Panics
     /// Outside a tokio runtime with I/O and time.
     pub fn bind(config: TransportConfig) -> Result<(Self, InboundQueue), TransportError> {
-        let TransportConfig { listen, node, cluster, tls, limits, distance } = config;
+        let TransportConfig { listen, node, shard, cluster, tls, limits, distance } = config;
         let limits = limits.raised_to_minimum();
         let tls = TlsConfigs::new(&tls, node, cluster, &limits, RevokedSerials::default())?;
         let failed = |source| listen_error(listen, source);
@@ -192,7 +194,7 @@ impl Transport {
         }
         .map_err(failed)?;
         let (inbox, queue) = Inbox::new(limits.inbound_bytes_max);
-        let shared = Arc::new(Shared::new(endpoint, (node, cluster), tls, limits, inbox));
+        let shared = Arc::new(Shared::new(endpoint, (node, shard, cluster), tls, limits, inbox));
         tokio::spawn(accepting::accept(Arc::clone(&shared)));
         tokio::spawn(Finder::run(Arc::clone(&shared)));
         Ok((Self { owner: Arc::new(Owner { shared }) }, queue))
@@ -227,6 +229,18 @@ impl Transport {
     /// The address at which a connected member listens, as it says itself.
     pub fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
         self.shared().dialled(node).map(|link| link.address)
+    }
+
+    /// The addresses of a connected member's shards after the first one.
+    pub fn shard_addresses_of(&self, node: NodeId) -> Option<Vec<SocketAddr>> {
+        let link = self.shared().dialled(node)?;
+        let ip = link.connection.remote_address().ip();
+        Some(link.shard_ports.get()?.iter().map(|port| SocketAddr::new(ip, *port)).collect())
+    }
+
+    /// The greatest number of shards with which a peer has refused this node because it has fewer.
+    pub fn split_needed(&self) -> Option<ShardCount> {
+        *self.shared().split_needed.borrow()
     }
 
     /// Sets what this node says in its next handshakes. Existing connections are not affected.
@@ -406,6 +420,11 @@ impl Transport {
     fn shared(&self) -> &Arc<Shared> {
         &self.owner.shared
     }
+}
+
+/// The index of the shard to whose endpoint a client is connected.
+pub(crate) fn shard_of(connection: ConnectionId) -> usize {
+    (connection.0 >> shared::SHARD_SHIFT) as usize
 }
 
 /// Whether the request was rejected before any work was done for it.

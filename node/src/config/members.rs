@@ -8,8 +8,8 @@ use std::path::Path;
 use quoit_certificates::authority::{SharedSecret, cluster_of};
 use quoit_certificates::credentials::CredentialSource;
 use quoit_ring::{
-    Address, ClusterId, Member, Names, Naming, NodeId, NodeName, VnodeCount, Zone, check_spelling,
-    with_sources,
+    Address, ClusterId, Member, Names, Naming, NodeId, NodeName, ShardCount, VnodeCount, Zone,
+    check_spelling, with_sources,
 };
 
 use super::document::Section;
@@ -51,6 +51,7 @@ pub(super) fn read_node(section: &mut Section<'_>, directory: &Path) -> Option<N
             "others cannot reach the address that says \"any\"; write this host's own",
         );
     }
+    let shard_port = u16::try_from(positive(section, "shard_port", 1..=u16::MAX.into(), 0));
     let distance_ms = positive(section, "distance_ms", 0..=DISTANCE_MS_MAX.into(), 0);
     let listens_as_member = !section.has("listen") && !section.has("advertise");
     let place = read_place(section);
@@ -63,6 +64,7 @@ pub(super) fn read_node(section: &mut Section<'_>, directory: &Path) -> Option<N
         data_directory: directory.join(data_directory?),
         listen: listen?,
         advertise: advertise?,
+        shard_port: shard_port.ok().filter(|port| *port > 0),
         distance_ms,
     };
     let has_advertise = section.has("advertise");
@@ -100,6 +102,7 @@ pub(super) fn read_cluster(
         section.number("vnodes", 1..=VnodeCount::MAX.into(), VnodeCount::DEFAULT.get().into());
     let vnodes = u32::try_from(vnodes).map_or(Ok(VnodeCount::DEFAULT), VnodeCount::new);
     let vnodes = vnodes.map_err(|error| section.wrong("vnodes", error)).ok();
+    let shards = read_shards(section);
     if section.has("contacts") {
         let contacts = read_contacts(section);
         let node = node?;
@@ -109,6 +112,7 @@ pub(super) fn read_cluster(
         return Some(ClusterSettings {
             id: id?,
             vnodes: vnodes?,
+            shards,
             replication: 1,
             members: vec![own],
             names,
@@ -165,6 +169,7 @@ pub(super) fn read_cluster(
     Some(ClusterSettings {
         id: id?,
         vnodes: vnodes?,
+        shards,
         replication,
         members,
         names,
@@ -177,7 +182,7 @@ fn read_contacts(section: &mut Section<'_>) -> Vec<Address> {
     // The result is not used: the call makes the setting known, and reports a value of the wrong type.
     section.number("replication", 1..=255, 1);
     section.mark_known("members");
-    for key in ["members", "vnodes", "replication"] {
+    for key in ["members", "vnodes", "shards", "replication"] {
         if section.has(key) {
             section.wrong(
                 key,
@@ -376,6 +381,13 @@ fn zone_name(section: &mut Section<'_>, key: &'static str, name: String) -> Opti
         return None;
     }
     Some(name)
+}
+
+/// Reads `[cluster] shards`; `None` if it is left out or wrong.
+fn read_shards(section: &mut Section<'_>) -> Option<ShardCount> {
+    let count = section.number("shards", 1..=u32::from(ShardCount::MAX).into(), 0);
+    let count = u32::try_from(count).ok().filter(|count| *count > 0)?;
+    ShardCount::new(count).map_err(|error| section.wrong("shards", error)).ok()
 }
 
 #[cfg(test)]

@@ -33,6 +33,9 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "listen = \"{}\"", node.listen)?;
     writeln!(text, "advertise = \"{}\"", node.advertise)?;
     // Left out unless it is used, because it is for tests only.
+    if let Some(port) = node.shard_port {
+        writeln!(text, "shard_port = {port}")?;
+    }
     if node.distance_ms > 0 {
         writeln!(text, "distance_ms = {}", node.distance_ms)?;
     }
@@ -196,6 +199,9 @@ fn write_cluster(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "# The same on all initial members.\n[cluster]")?;
     writeln!(text, "id = \"{}\"", cluster.id)?;
     writeln!(text, "vnodes = {}", cluster.vnodes.get())?;
+    if let Some(shards) = cluster.shards {
+        writeln!(text, "shards = {shards}")?;
+    }
     writeln!(text, "replication = {}", cluster.replication)?;
     for member in &cluster.members {
         writeln!(text, "\n[[cluster.members]]")?;

@@ -95,9 +95,9 @@ fn a_newer_format_is_refused_even_if_its_fields_differ() {
         something: String,
     }
     let disk = TwinDisk::new(3);
-    let bytes = rmp_serde::to_vec_named(&Later { format: 2, something: "new".into() }).unwrap();
+    let bytes = rmp_serde::to_vec_named(&Later { format: 3, something: "new".into() }).unwrap();
     SmallFile::new(Arc::new(disk.clone()), IDENTITY_FILE).save(&bytes).unwrap();
-    refused(open(&disk), "format 2");
+    refused(open(&disk), "format 3");
 }
 
 #[test]
@@ -153,6 +153,7 @@ fn the_stored_format_never_changes() {
         boot_count: 4,
         incarnation: 5,
         started: WallTime(0),
+        has_shards: false,
         repaired: None,
     };
     let bytes = encode(&identity);
@@ -174,4 +175,18 @@ fn a_new_directory_may_have_hidden_files_and_others_are_to_be_removed() {
     refused(open(&disk), "remove notes.txt");
     disk.lose("notes.txt");
     assert_eq!(open(&disk).unwrap().boot_count, 1);
+}
+
+#[test]
+fn only_a_directory_with_shards_has_the_format_that_earlier_programs_refuse() {
+    let disk = TwinDisk::new(4);
+    let format = || {
+        let loaded = SmallFile::new(Arc::new(disk.clone()), IDENTITY_FILE).load().unwrap();
+        rmp_serde::from_slice::<Format>(&loaded.unwrap().bytes).unwrap().format
+    };
+    let identity = open(&disk).unwrap();
+    assert_eq!(format(), 1);
+    Identity { has_shards: true, ..identity }.count_start(Arc::new(disk.clone())).unwrap();
+    assert!(open(&disk).unwrap().has_shards);
+    assert_eq!(format(), 2);
 }

@@ -10,6 +10,7 @@ use quoit_cli::command;
 use rustix::fs::Access;
 
 use crate::identity::is_own_file;
+use crate::shard_folders::ShardFolders;
 
 /// How often a running node looks whether its directory is still there.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,6 +51,13 @@ pub enum DirectoryError {
 /// Refuses a directory with files that this process may not use, such as those of a run as root. Later, such files would
 /// look like a failing disk.
 pub(super) fn check_rights(top: &Path) -> Result<(), DirectoryError> {
+    check_rights_in(top, top)?;
+    // The start reports a directory that cannot be listed.
+    let shards = ShardFolders::of(top).map(|it| it.paths().collect::<Vec<_>>()).unwrap_or_default();
+    shards.iter().filter(|it| *it != top).try_for_each(|it| check_rights_in(it, top))
+}
+
+fn check_rights_in(store: &Path, top: &Path) -> Result<(), DirectoryError> {
     let check = |path: PathBuf, access| {
         let is_refused = rustix::fs::access(&path, access) == Err(rustix::io::Errno::ACCESS);
         let Some(found) = fs::metadata(&path).ok().filter(|_| is_refused) else { return Ok(()) };
@@ -59,8 +67,8 @@ pub(super) fn check_rights(top: &Path) -> Result<(), DirectoryError> {
     };
     let change = Access::READ_OK | Access::WRITE_OK;
     for folder in FOLDERS {
-        check(top.join(folder), change | Access::EXEC_OK)?;
-        for entry in fs::read_dir(top.join(folder)).into_iter().flatten().flatten() {
+        check(store.join(folder), change | Access::EXEC_OK)?;
+        for entry in fs::read_dir(store.join(folder)).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             match folder {
                 _ if name.starts_with('.') || name == "lost+found" => {}
@@ -81,13 +89,15 @@ pub(super) struct Presence {
 }
 
 impl Presence {
-    pub(super) fn of(top: &Path) -> Self {
-        let folder = |name: &str| {
-            let path = top.join(name);
+    /// The present folders of these stores.
+    pub(super) fn of(stores: impl Iterator<Item = PathBuf>) -> Self {
+        let folder = |(store, name): (PathBuf, &str)| {
+            let path = store.join(name);
             let inode = fs::metadata(&path).ok()?.ino();
             Some((path, inode, name == "log"))
         };
-        Self { folders: FOLDERS.into_iter().filter_map(folder).collect() }
+        let all = stores.flat_map(|store| FOLDERS.map(|name| (store.clone(), name)));
+        Self { folders: all.filter_map(folder).collect() }
     }
 
     /// Returns once a folder has gone. Open files would go on taking writes.
@@ -129,7 +139,8 @@ mod tests {
     #[test]
     fn a_folder_that_is_emptied_or_replaced_is_missing() {
         let top = directory();
-        let (presence, at) = (Presence::of(top.path()), |name| top.path().join(name));
+        let (presence, at) =
+            (Presence::of([top.path().to_owned()].into_iter()), |name| top.path().join(name));
         assert_eq!(presence.missing(), None);
         fs::rename(at("tables"), at("old")).expect("ours");
         fs::create_dir(at("tables")).expect("ours");

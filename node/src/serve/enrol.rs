@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::shard_folders::possible_folders;
 use quoit_core::enrolment::{EmptyNode, Enrolled, GENESIS_FILE, Reaction, Resumption, resume};
 use quoit_gateway::client_builder;
 use quoit_ring::{Applicant, ClusterRecord, NodeId, NodeName};
@@ -42,7 +43,7 @@ pub(super) async fn find_id(
     let with_stored_id = config.clone().with_id(stored.unwrap_or(config.node.id));
     if let (true, Some(node)) = (has_record(&with_stored_id, clock, &disk)?, stored) {
         // The start reports what is wrong with a record that cannot be read.
-        let Some(record) = stored_record(&disk) else { return Ok((node, None)) };
+        let Some(record) = stored_record(config, &disk) else { return Ok((node, None)) };
         let record = latest_record(config, node, record).await?;
         if resume(name, node, &record)? == Resumption::Continue {
             return Ok((node, None));
@@ -61,8 +62,10 @@ pub(super) async fn find_id(
     };
     let Enrolled { node, record } = enrol(config, applicant, place, clock, &disk, notices).await?;
     // An earlier start was interrupted before it had made a store.
-    if stored.is_some_and(|stored| stored != node) && disk.list("log").is_ok_and(|it| it.is_empty())
-    {
+    let logs = possible_folders().map(|folder| format!("{folder}/log")).chain(["log".to_owned()]);
+    let has_no_store =
+        || logs.map(|log| disk.list(&log)).all(|it| it.is_ok_and(|it| it.is_empty()));
+    if stored.is_some_and(|stored| stored != node) && has_no_store() {
         empty_directory(config)?;
     }
     tracing::info!(%name, %node, "this node has got its id");

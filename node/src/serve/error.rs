@@ -26,6 +26,19 @@ pub enum ServeError {
     /// The node may not use its data directory, or the directory has gone.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
+    /// The data could not be divided among more shards. It is unchanged, and the next start tries again.
+    #[error(
+        "cannot split the data in {} into more shards: free some space, or move the folder `tables` to the file system of the \
+         data directory, and start the node again",
+        path.display()
+    )]
+    Split {
+        /// The data directory.
+        path: PathBuf,
+        /// The error of the operating system.
+        #[source]
+        source: io::Error,
+    },
     /// The data directory cannot be used: another process uses it, or the system refuses access.
     #[error("cannot use the data directory {path}")]
     DataDirectory {

@@ -10,13 +10,15 @@ use quoit_core::CoreConfig;
 use quoit_core::handshake::Genesis;
 use quoit_gossip::{Gossip, GossipConfig, Link};
 use quoit_quic::Distance;
-use quoit_server::transport::{self, InboundQueue, Transport, TransportConfig};
+use quoit_ring::{ClusterRecord, ShardCount, ShardId};
+use quoit_server::storage_worker::cores;
+use quoit_server::transport::{self, InboundQueue, Transport, TransportConfig, TransportError};
 use tokio::sync::mpsc;
 
 use super::ServeError;
-use super::data::Data;
 use super::place::Place;
 use crate::config::Config;
+use crate::identity::Identity;
 
 /// Maximum number of gossip messages that wait in either direction. Further ones are dropped, because gossip repeats
 /// itself.
@@ -27,6 +29,10 @@ const UNACKNOWLEDGED_WRITES_MAX: usize = 8_192;
 /// How long a former owner keeps its data while the present owners are up, in milliseconds. The nodes begin their parts of
 /// a snapshot within 5 s.
 const LEFTOVER_MS: u64 = 15_000;
+/// With fewer cores, one shard uses the whole host.
+const SERVER_CORES_MIN: usize = 8;
+/// A shard keeps its event loop and its writer busy.
+pub(super) const CORES_PER_SHARD: usize = 2;
 
 /// The distance to other datacenters that the configuration adds for tests.
 pub(super) fn distance(config: &Config) -> Option<Arc<Distance>> {
@@ -38,36 +44,53 @@ pub(super) fn distance(config: &Config) -> Option<Arc<Distance>> {
     Some(Distance::new(Duration::from_millis(distance_ms)))
 }
 
+/// Opens the port of a shard. Call this within the runtime of the shard's thread.
 pub(super) fn bind_transport(
     config: &Config,
-    place: Place,
+    (listen, shard): (SocketAddr, ShardId),
     tls: TlsMaterial,
     distance: Option<Arc<Distance>>,
-) -> Result<(Transport, InboundQueue), ServeError> {
+) -> Result<(Transport, InboundQueue), TransportError> {
     let memory = config.limits.memory;
-    Ok(Transport::bind(TransportConfig {
-        listen: place.listen,
+    // The first port is opened before the number of shards is known, and serves all clients of earlier releases.
+    let share = |bytes: usize| if shard.is_first() { bytes } else { bytes / shard.count().get() };
+    Transport::bind(TransportConfig {
+        listen,
         node: config.node.id,
+        shard,
         cluster: config.cluster.id,
         tls,
         limits: transport::Limits {
             accept: config.limits.accept,
             queued_bytes_max: memory.queued,
-            queued_bytes_total_max: memory.queued_total,
-            inbound_bytes_max: memory.inbound,
-            large_bytes_max: memory.large,
+            queued_bytes_total_max: share(memory.queued_total).max(memory.queued),
+            inbound_bytes_max: share(memory.inbound),
+            large_bytes_max: share(memory.large),
             ..transport::Limits::default()
         },
         distance,
-    })?)
+    })
 }
 
-pub(super) fn core_config(config: &Config, data: &Data) -> CoreConfig {
-    let defaults = CoreConfig::new(config.node.id, genesis(config, data), random());
+/// The number of shards that a new cluster gets.
+fn first_shards(config: &Config) -> ShardCount {
+    let is_server = cores() >= SERVER_CORES_MIN && !config.is_local();
+    let fitting = ShardCount::at_most(if is_server { cores() / CORES_PER_SHARD } else { 1 });
+    config.cluster.shards.unwrap_or(fitting)
+}
+
+/// The settings of the whole node. `record` is the one that it starts with.
+pub(super) fn core_config(
+    config: &Config,
+    identity: &Identity,
+    record: Option<&ClusterRecord>,
+) -> CoreConfig {
+    let defaults = CoreConfig::new(config.node.id, genesis(config, record), random());
     CoreConfig {
         names: config.cluster.names.clone(),
-        boot_count: data.identity.boot_count,
-        incarnation: data.identity.incarnation,
+        first_shards: first_shards(config),
+        boot_count: identity.boot_count,
+        incarnation: identity.incarnation,
         limits: config.limits.data,
         operations_max: config.limits.in_flight_max,
         unacknowledged_writes_max: UNACKNOWLEDGED_WRITES_MAX,
@@ -90,8 +113,8 @@ pub(super) fn core_config(config: &Config, data: &Data) -> CoreConfig {
 
 /// The settings of a new cluster. The configuration of a node that has joined has none, so they are taken from the
 /// record.
-fn genesis(config: &Config, data: &Data) -> Genesis {
-    match &data.recovered.record.record {
+fn genesis(config: &Config, record: Option<&ClusterRecord>) -> Genesis {
+    match record {
         Some(record) if !config.cluster.contacts.is_empty() => {
             let replication = record.owners.first().map_or(1, Vec::len);
             let replication = u8::try_from(replication).unwrap_or(u8::MAX);

@@ -149,6 +149,7 @@ mod tests {
             data_directory: "data".into(),
             listen: listen.parse().unwrap(),
             advertise: "db:1".parse().unwrap(),
+            shard_port: None,
             distance_ms: 0,
         };
         let Place { listen, advertise } = locator.place(&node).await;

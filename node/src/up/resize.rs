@@ -22,10 +22,11 @@ use quoit_storage_files::disk::FileDisk;
 use super::manifest::{Manifest, check_nodes};
 use super::{Cluster, READY_TIMEOUT, UpError};
 use crate::config::Config;
+use crate::shard_folders::ShardFolders;
 
 /// The cluster record in a node's data directory; `None` if there is none, or if the node runs.
 pub(super) fn record_of(config: &Config) -> Option<ClusterRecord> {
-    let directory = &config.node.data_directory;
+    let directory = &ShardFolders::of(&config.node.data_directory).ok()?.paths().next()?;
     // `FileDisk::open` would create a missing directory.
     if !directory.is_dir() {
         return None;

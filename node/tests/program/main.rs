@@ -25,6 +25,7 @@ mod reload;
 mod replicas;
 mod schemas;
 mod security;
+mod shards;
 mod tracking;
 mod transactions;
 mod up;

@@ -139,7 +139,8 @@ impl Machine {
         self.process.iter().flat_map(|it| &it.shards).any(|shard| shard.worker.has_failed())
     }
 
-    pub(crate) fn split(&mut self, count: ShardCount) {
+    /// Gives each of `count` shards a copy of the store that has its keys. The node must not run.
+    pub fn split(&mut self, count: ShardCount) {
         let copy = |shard: ShardId| self.store_of(shard.first_token()).copy();
         self.stores = count.all().map(copy).collect();
     }

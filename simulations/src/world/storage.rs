@@ -34,7 +34,11 @@ impl World {
                     self.observe_proposal(cluster, node, mutation);
                 }
             }
-            StorageRequest::BeginEra if self.schedule.membership.is_planned() => {
+            // Changes of members and splits may start a node again before it is refilled.
+            StorageRequest::BeginEra
+                if self.schedule.membership.is_planned()
+                    || self.schedule.extras.shards.is_some() =>
+            {
                 let vnodes: Vec<VnodeIndex> = at.shard.vnodes(self.genesis.vnodes).collect();
                 self.on_distrusted(node, &vnodes);
             }

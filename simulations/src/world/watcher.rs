@@ -49,7 +49,7 @@ impl Watcher for World {
         let core = &cluster.shard(at).core;
         self.is_write_at_dead_member = moves::is_write(event)
             && core.record().is_some_and(|record| record.is_dead(node_id(at.node)));
-        self.checks.bounds.on_event(event, core.operation_count() - core.rebuild_count());
+        self.checks.bounds.on_event(event, asked_for(core));
     }
 
     fn on_handled(&mut self, cluster: &SimulatedCluster, at: At, effects: &[Effect]) {
@@ -57,8 +57,7 @@ impl Watcher for World {
             moves::check_dead_member(&mut self.checks.moves, at.node, effects);
         }
         let core = &cluster.shard(at).core;
-        let asked_for = core.operation_count() - core.rebuild_count();
-        self.checks.bounds.on_turn(asked_for, &self.schedule);
+        self.checks.bounds.on_turn(asked_for(core), &self.schedule);
     }
 
     fn on_effect(&mut self, cluster: &mut SimulatedCluster, at: At, effect: &Effect) {
@@ -164,4 +163,9 @@ impl Watcher for World {
     fn on_slow_read(&mut self, node: usize, answers: SlowAnswer<'_>) {
         self.check_slow_read(node, answers);
     }
+}
+
+/// The operations that clients have asked a shard for. Several rebuilds of a key may share one round.
+fn asked_for(core: &quoit_core::NodeCore) -> usize {
+    core.operation_count().saturating_sub(core.rebuild_count())
 }

@@ -133,8 +133,8 @@ fn seats_warning(record: &ClusterRecord, count: ShardCount) -> Option<String> {
 /// Asks for confirmation on a terminal. Programs must pass `--yes` instead.
 fn confirm_split(count: ShardCount) -> Result<(), CommandError> {
     let consequences = format!(
-        "a split into {count} shards cannot be undone; all keys wait for a second or two; each member needs {} that \
-         the others can reach: after its own port, or from `[node] shard_port` on",
+        "a split into {count} shards cannot be undone; all keys wait for a second or two; each member reads its \
+         configuration again, and needs {} that the others can reach: after its own port, or from `[node] shard_port` on",
         count_of(u64::from(u32::from(count)) - 1, "further UDP port")
     );
     let question = format!("{consequences}; type `{CONFIRMATION}` to continue:");

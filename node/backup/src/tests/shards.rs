@@ -41,7 +41,7 @@ impl RealNode {
             if has_parent {
                 inherit(&folder(ShardId::WHOLE), &folder(shard));
             }
-            let disk = Arc::new(FileDisk::open(&folder(shard)).unwrap());
+            let disk = Arc::new(FileDisk::open(folder(shard)).unwrap());
             let tables = Tables::open(&folder(shard).join("tables"), TablesOptions::default());
             let tables = Arc::new(tables.unwrap().0);
             let options = StoreOptions { vnodes: self.record.vnodes, ..StoreOptions::default() };

@@ -100,7 +100,7 @@ fn combined(mut replies: Vec<ClientResponse>) -> ClientResponse {
         }
     }
     if let ClientResponse::Status(all) = &mut first {
-        status::add(all, statuses);
+        status::add_statuses(all, statuses);
     }
     first
 }

@@ -45,8 +45,10 @@ pub(crate) enum Content {
 }
 
 impl Letter {
-    /// The shard that has sent the letter.
-    pub fn sender(&self) -> ShardId {
-        self.from
+    /// The connection and the request id, if the letter passes on a client's write. A driver whose disk is behind may refuse
+    /// that, as it would stop reading from its own clients.
+    pub fn passed_write(&self) -> Option<(ConnectionId, u64)> {
+        let Content::Client(client, message, _) = &self.content else { return None };
+        (message.head().is_some() && message.facts().is_write).then_some(*client)
     }
 }

@@ -9,17 +9,13 @@ use quoit_protocol::status::{
     ScrubStatus, shard_counter,
 };
 
-/// The counters of the answers that make up the load of a shard.
-const ANSWERS: [&str; 5] = ["reads", "writes", "pages", "transactions", "refused_transactions"];
 /// Number of conspicuous keys of each kind that are kept.
 const KEYS_MAX: usize = 20;
 
 /// Turns the status of the first shard into that of the member, given those of the `others` in their order.
-pub(super) fn add(all: &mut NodeStatus, others: Vec<NodeStatus>) {
+pub fn add_statuses(all: &mut NodeStatus, others: Vec<NodeStatus>) {
     let shards: Vec<&NodeStatus> = [&*all].into_iter().chain(&others).collect();
-    let load = |(index, it): (usize, &&NodeStatus)| {
-        (shard_counter(index), ANSWERS.iter().filter_map(|name| it.counter(name)).sum())
-    };
+    let load = |(index, it): (usize, &&NodeStatus)| (shard_counter(index), answered_requests(it));
     let mut entries: Vec<(String, u64)> = shards.iter().enumerate().map(load).collect();
     entries.push((SHARDS.to_owned(), shards.len() as u64));
     let problems = problems(&shards);
@@ -30,6 +26,12 @@ pub(super) fn add(all: &mut NodeStatus, others: Vec<NodeStatus>) {
     if let Some(activity) = &mut all.activity {
         keep_most_conspicuous(activity);
     }
+}
+
+/// The number of requests that a shard has answered with success: its load.
+pub fn answered_requests(status: &NodeStatus) -> u64 {
+    let answers = ["reads", "writes", "pages", "transactions", "refused_transactions"];
+    answers.iter().filter_map(|name| status.counter(name)).sum()
 }
 
 /// Each problem once, with its shards unless all have it.

@@ -111,14 +111,17 @@ pub struct PeerHello {
     /// The sender's shard. Since peer protocol 7.
     #[serde(default)]
     pub shard: ShardId,
+    /// In the hello of a first shard: the UDP ports of the sender's other shards. Only the driver knows them. Since peer protocol 7.
+    #[serde(default)]
+    pub shard_ports: Vec<u16>,
 }
 
-/// Leaves out the last two fields unless they are needed: older nodes refuse them.
+/// Leaves out the last three fields unless they are needed: older nodes refuse them.
 impl Serialize for PeerHello {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let has_shard = !self.shard.is_whole();
         let has_lineage = self.lineage.is_some() || has_shard;
-        let count = 9 + usize::from(has_lineage) + usize::from(has_shard);
+        let count = 9 + usize::from(has_lineage) + 2 * usize::from(has_shard);
         let mut fields = serializer.serialize_struct("PeerHello", count)?;
         fields.serialize_field("version_min", &self.version_min)?;
         fields.serialize_field("version_max", &self.version_max)?;
@@ -134,6 +137,7 @@ impl Serialize for PeerHello {
         }
         if has_shard {
             fields.serialize_field("shard", &self.shard)?;
+            fields.serialize_field("shard_ports", &self.shard_ports)?;
         }
         fields.end()
     }
@@ -246,8 +250,8 @@ pub fn judge(own: &PeerHello, theirs: &PeerHello, certified: NodeId) -> Result<(
     }
     if ours != other {
         return Err(format!(
-            "shard {other} of {} has reached shard {ours} of {}: the ports of a node's shards must follow each other, also \
-             behind a translation of addresses",
+            "shard {other} of {} has reached shard {ours} of {}: a translation of addresses must keep the ports of \
+             shards",
             theirs.node, own.node
         ));
     }
@@ -341,6 +345,7 @@ mod tests {
             record_hash: 0,
             lineage: None,
             shard: ShardId::WHOLE,
+            shard_ports: Vec::new(),
         }
     }
 

@@ -68,6 +68,7 @@ impl NodeCore {
                 incarnation: self.incarnation(),
             }),
             shard: self.shard(),
+            shard_ports: Vec::new(),
         }
     }
 

@@ -20,7 +20,7 @@ use quoit_protocol::{
 };
 use quoit_ring::{
     ClusterId, ClusterRecord, ConfigurationNumber, Epoch, HybridTime, Level, Member, NodeId,
-    Placement, RingKey, TableId, VnodeCount, VnodeIndex, WallTime, Zone, assignment,
+    Placement, RingKey, ShardId, TableId, VnodeCount, VnodeIndex, WallTime, Zone, assignment,
 };
 
 fn record() -> ClusterRecord {
@@ -57,7 +57,8 @@ fn samples() -> Vec<PeerMessage> {
     let time = HybridTime(5);
     let ballot = Ballot { round: 3, node: 1, nonce: u64::MAX };
     let hello = PeerHello {
-        shard: quoit_ring::ShardId::WHOLE,
+        shard: ShardId::WHOLE,
+        shard_ports: Vec::new(),
         version_min: 1,
         version_max: 1,
         cluster: ClusterId(7),

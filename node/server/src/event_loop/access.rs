@@ -18,11 +18,25 @@ impl EventLoop {
     /// Enforces the rules of the core's record. A request that arrives after this call is judged by them.
     pub(super) fn enforce_record(&mut self) {
         let Some(record) = self.core.record() else { return };
-        if self.recorded_rules.follow(record, self.core.has_caught_up()) {
+        let has_caught_up = self.core.has_caught_up();
+        if self.shard.is_first() && self.recorded_rules.follow(record, has_caught_up) {
             self.follower.on_revocation();
         }
-        if self.callers.follow(record) {
+        if !self.shard.is_whole() {
+            self.shards.enforce(record);
+            self.enforce_latest();
+        } else if self.callers.follow(record) {
             self.transport.set_revoked(record.access().revoked.iter().map(Revocation::certificate));
+            self.files_report = None;
+        }
+    }
+
+    /// Enforces the rules of the latest record of any shard, if there is a new one.
+    pub(super) fn enforce_latest(&mut self) {
+        if self.latest_record.has_changed().unwrap_or(false)
+            && let Some(record) = self.latest_record.borrow_and_update().clone()
+            && self.callers.follow(&record)
+        {
             self.files_report = None;
         }
     }

@@ -3,16 +3,18 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quoit_core::event::{Effect, Effects, Event, StorageRequest};
-use quoit_core::{Now, Spent};
-use quoit_protocol::members::ANNOUNCED_RECORD;
+use quoit_core::{ConnectionId, Now, Spent};
+use quoit_protocol::members::{ANNOUNCED_RECORD, SHARDS_SINCE};
 use quoit_protocol::{ClientResponse, RecordAnswer};
 use quoit_ring::{ClusterRecord, HybridTime};
 use quoit_storage::layout::StoredKey;
 
 use super::EventLoop;
 use crate::log_target;
+use crate::shards::{Ending, Post};
 use crate::storage_worker::{Request, Requests};
 use crate::telemetry::{Coordinated, FinishedRequest};
+use crate::transport::shard_of;
 
 /// The storage requests of one batch of events.
 #[derive(Default)]
@@ -40,13 +42,16 @@ impl EventLoop {
         }
         self.storage.submit(batch.writes, batch.reads);
         self.transport.flush();
+        self.send_post();
     }
 
     /// Connects to the members of a new record. If they or their addresses have changed, also sends the record to all clients: an idle
     /// client might know no living member in the end.
     fn follow_record(&mut self, record: ClusterRecord) {
         let (epoch, tables) = (record.epoch, record.visible_tables().count());
-        tracing::info!(target: log_target::EVENT_LOOP_EFFECTS, %epoch, tables, "cluster record");
+        if self.shard.is_first() {
+            tracing::info!(target: log_target::EVENT_LOOP_EFFECTS, %epoch, tables, "cluster record");
+        }
         self.connect_members(&record.members);
         self.share_record();
         // Clients must not go on with the former N: they choose nodes and the levels of conditional puts by it.
@@ -55,7 +60,7 @@ impl EventLoop {
         if self.members != record.members || has_new_stage {
             let is_first = self.members.is_empty();
             self.members.clone_from(&record.members);
-            if record.layout.is_some() || !is_first {
+            if (record.layout.is_some() || !is_first) && self.shard.is_first() {
                 self.announce(record);
             }
         }
@@ -66,6 +71,38 @@ impl EventLoop {
         let mut message = ClientResponse::from(Box::new(answer));
         self.relocation.adapt(&mut message);
         self.transport.announce(self.callers.informed(), ANNOUNCED_RECORD, &message);
+    }
+
+    /// Completes an answer and sends it, or passes it to the shard that has the client's connection.
+    pub(super) fn answer_client(
+        &mut self,
+        connection: ConnectionId,
+        request: u64,
+        mut message: ClientResponse,
+    ) {
+        let owner = shard_of(connection);
+        if owner != self.shard.index() {
+            return self.outgoing[owner].push(Post::Answer(connection, request, message));
+        }
+        self.callers.withhold_events(connection, request, &mut message, self.core.record());
+        self.callers.end(connection, request, &message, &self.metrics);
+        self.callers.adapt(connection, &mut message);
+        self.relocation.adapt(&mut message);
+        match &mut message {
+            ClientResponse::Welcome(welcome) if welcome.version >= SHARDS_SINCE => {
+                welcome.shard_ports = self.shards.ports().to_vec();
+            }
+            ClientResponse::Status(status) => {
+                self.report_files(status);
+                self.backups.report(status);
+                if let Some(activity) = &mut status.activity {
+                    activity.measured = self.metrics.measured();
+                    self.callers.withhold_apis(connection, &mut activity.measured);
+                }
+            }
+            _ => {}
+        }
+        self.transport.send_client(connection, request, &message);
     }
 
     /// Answers the read of one key on this thread, unless it needs the disk. That takes a few microseconds, which is less than
@@ -93,20 +130,8 @@ impl EventLoop {
             Effect::ToPeer { to, request, message } => {
                 self.transport.send_peer(to, request, &message);
             }
-            Effect::ToClient { connection, request, mut message } => {
-                self.callers.withhold_events(connection, request, &mut message, self.core.record());
-                self.callers.end(connection, request, &message, &self.metrics);
-                self.callers.adapt(connection, &mut message);
-                self.relocation.adapt(&mut message);
-                if let ClientResponse::Status(status) = &mut message {
-                    self.report_files(status);
-                    self.backups.report(status);
-                    if let Some(activity) = &mut status.activity {
-                        activity.measured = self.metrics.measured();
-                        self.callers.withhold_apis(connection, &mut activity.measured);
-                    }
-                }
-                self.transport.send_client(connection, request, &message);
+            Effect::ToClient { connection, request, message } => {
+                self.answer_client(connection, request, message);
             }
             Effect::ToStorage { tag, request, until } if request.is_read() => {
                 let request = Request { tag, request, until, sent_at: now.instant };
@@ -117,7 +142,8 @@ impl EventLoop {
             Effect::ToStorage { tag, request, until } => {
                 batch.writes.push(Request { tag, request, until, sent_at: now.instant });
             }
-            Effect::ToShard { .. } | Effect::Split(_) => unreachable!("splits are refused"),
+            Effect::ToShard { to, letter } => self.outgoing[to.index()].push(Post::Letter(letter)),
+            Effect::Split(count) => self.shards.end(Ending::Split(count)),
             Effect::Disconnect { node, reason } => {
                 tracing::warn!(
                     target: log_target::EVENT_LOOP_EFFECTS,
@@ -141,9 +167,12 @@ impl EventLoop {
                     target: log_target::EVENT_LOOP_EFFECTS,
                     "this node has left the cluster, and stops"
                 );
-                self.has_left = true;
+                self.shards.end(Ending::Left);
             }
-            Effect::Note(text) => tracing::warn!(target: log_target::EVENT_LOOP_EFFECTS, "{text}"),
+            Effect::Note(text) => {
+                let shard = self.logged_shard();
+                tracing::warn!(target: log_target::EVENT_LOOP_EFFECTS, shard, "{text}");
+            }
             Effect::Traced(trace) => self.telemetry.record(|| {
                 let ago_us = self.clock.instant().0.saturating_sub(trace.began.0);
                 let began = SystemTime::now().checked_sub(Duration::from_micros(ago_us));

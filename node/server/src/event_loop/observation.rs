@@ -1,43 +1,123 @@
 //! What the event loop does about once a second: it updates the metrics that change slowly and the text for the service
-//! manager, and lets the core decide about damaged blocks of the tables.
+//! manager, and lets the core decide about damaged blocks of the tables. The first shard adds up the figures of all.
 
-use quoit_core::Now;
+use quoit_core::{Now, add_statuses, answered_requests};
+use quoit_protocol::status::NodeStatus;
+use quoit_storage_files::tables::TablesWork;
 
 use super::EventLoop;
 use crate::disk_space::{self, Forecast};
 use crate::log_target;
 use crate::memory;
-use crate::metrics::StoragePart;
+use crate::metrics::{ShardLoad, StoragePart};
+use crate::shards::Ending;
+use crate::transport::TransportStats;
+
+/// The figures of one shard, or of the whole node.
+#[derive(Debug, Clone)]
+pub(crate) struct Observation {
+    /// With its activity.
+    status: NodeStatus,
+    transport: TransportStats,
+    work: TablesWork,
+    table_bytes: u64,
+    /// Size of the writes that wait for the disk.
+    waiting_bytes: u64,
+    in_flight: usize,
+    loads: Vec<ShardLoad>,
+}
+
+impl Observation {
+    /// Turns the figures of the first shard into those of the node.
+    fn add(&mut self, others: Vec<Self>) {
+        let mut statuses = Vec::new();
+        for other in others {
+            statuses.push(other.status);
+            self.transport.add(other.transport);
+            self.work.flushed_bytes += other.work.flushed_bytes;
+            self.work.compacted_bytes += other.work.compacted_bytes;
+            self.work.compactions += other.work.compactions;
+            self.work.backlog.bytes += other.work.backlog.bytes;
+            self.work.backlog.runs = self.work.backlog.runs.max(other.work.backlog.runs);
+            self.table_bytes += other.table_bytes;
+            self.waiting_bytes += other.waiting_bytes;
+            self.in_flight += other.in_flight;
+            self.loads.extend(other.loads);
+        }
+        if !statuses.is_empty() {
+            add_statuses(&mut self.status, statuses);
+        }
+    }
+}
 
 impl EventLoop {
     /// Does what is due about once a second.
     pub(super) fn observe(&mut self, now: Now) {
-        let passed = self.transport.stats();
-        self.core.set_twins(passed.twins.clone());
-        if self.ready && !*self.stop.borrow() && !self.has_left {
-            self.service.status(&self.status_line(passed.peers_connected));
-        }
-        self.metrics.set_transport(&passed);
-        if let Some(record) = self.core.record() {
-            self.metrics.set_datacenters(&passed, record, self.node);
-        }
         self.storage.decide_removal(|lost| self.core.may_give_up(lost, now));
+        if !self.shard.is_first() {
+            let space = disk_space::measure(&self.data_directory);
+            self.core.set_disk_space(space, None);
+            let own = self.observe_shard(now);
+            return self.shards.set_observed(self.shard, own);
+        }
+        self.check_split();
+        self.is_sibling_stuck = self.shards.is_any_stuck();
+        let Some(others) = self.shards.observed() else { return };
+        let own_bytes = self.storage.reader().figures().size.disk_bytes;
+        self.observe_space(others.iter().map(|it| it.table_bytes).sum::<u64>() + own_bytes, now);
+        let mut all = self.observe_shard(now);
+        all.add(others);
+        self.show(all);
+    }
+
+    /// Has the node split if a peer has more shards.
+    pub(super) fn check_split(&self) {
+        if let Some(count) = self.transport.split_needed() {
+            self.shards.end(Ending::Split(count));
+        }
+    }
+
+    fn observe_shard(&mut self, now: Now) -> Observation {
+        let transport = self.transport.stats();
+        self.core.set_twins(transport.twins.clone());
         let held = self.storage.reader().figures();
-        self.observe_space(held.size.disk_bytes, now);
-        self.metrics.set_storage_bytes(StoragePart::Tables, held.size.disk_bytes);
-        self.metrics.set_storage_bytes(StoragePart::Memory, held.memory_bytes);
-        self.metrics.set_tables_work(self.storage.tables_work());
-        self.metrics.set_unreadable(held.unreadable);
         if let Some(text) = &held.damage
             && held.damage != self.damage_logged
         {
             tracing::error!(
                 target: log_target::EVENT_LOOP_OBSERVATION,
-                "{text}; the other replicas answer, and rebuild it as it is read"
+                shard = self.logged_shard(), "{text}; the other replicas answer, and rebuild it as it is read"
             );
             self.damage_logged.clone_from(&held.damage);
         }
+        let table_bytes = held.size.disk_bytes;
         let mut status = self.core.status(held, now);
+        status.activity = self.core.activity(now).map(Box::new);
+        Observation {
+            loads: vec![ShardLoad { requests: answered_requests(&status), busy: self.busy }],
+            status,
+            transport,
+            work: self.storage.tables_work(),
+            table_bytes,
+            waiting_bytes: self.storage.waiting_bytes(),
+            in_flight: self.core.operation_count(),
+        }
+    }
+
+    /// Updates the metrics, the health and the service manager with the figures of the node.
+    fn show(&mut self, all: Observation) {
+        let Observation { mut status, transport, .. } = all;
+        if self.ready && !self.is_stopping && !*self.stop.borrow() {
+            self.service.status(&self.status_line(transport.peers_connected));
+        }
+        self.metrics.set_transport(&transport);
+        if let Some(record) = self.core.record() {
+            self.metrics.set_datacenters(&transport, record, self.node);
+        }
+        self.metrics.set_storage_bytes(StoragePart::Tables, all.table_bytes);
+        self.metrics.set_storage_bytes(StoragePart::Memory, status.storage.memory_bytes);
+        self.metrics.set_tables_work(all.work);
+        self.metrics.set_unreadable(status.storage.unreadable);
         self.report_files(&mut status);
         self.backups.report(&mut status);
         self.health.set_replica(status.node, status.recovering_vnodes);
@@ -45,9 +125,11 @@ impl EventLoop {
             self.metrics.take_tracking(&mut status, record);
         }
         self.metrics.set_status(&status);
-        self.metrics.set_storage_queued_bytes(self.storage.waiting_bytes());
-        if let Some(activity) = self.core.activity(now) {
-            self.metrics.set_activity(&activity);
+        self.metrics.set_storage_queued_bytes(all.waiting_bytes);
+        self.metrics.set_in_flight(all.in_flight);
+        self.metrics.set_shards(&all.loads);
+        if let Some(activity) = &status.activity {
+            self.metrics.set_activity(activity);
         }
         self.metrics.set_layout(self.core.record().and_then(|record| record.layout.as_ref()));
         self.metrics.second_is_over(memory::resident_bytes());
@@ -58,10 +140,12 @@ impl EventLoop {
         let Some(space) = disk_space::measure(&self.data_directory) else {
             return self.core.set_disk_space(None, None);
         };
+        // After a split, several shards count the same files.
+        let table_bytes = table_bytes.min(space.size_bytes.saturating_sub(space.free_bytes));
         // Moves and refills fill a disk quickly, but they end.
         let is_moving =
             self.core.record().is_some_and(|it| it.moves_to(self.node).next().is_some());
-        match is_moving || self.core.recovering().1 > 0 {
+        match is_moving || self.health.replica().is_some_and(|(_, refilling)| refilling > 0) {
             true => self.forecast = Forecast::default(),
             false => self.forecast.note(now.instant.0 / 1_000, space.free_bytes),
         }

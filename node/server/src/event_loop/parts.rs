@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quoit_core::NodeCore;
 use quoit_gossip::{Gossip, GossipEvent};
@@ -11,7 +12,7 @@ use quoit_protocol::backup::{BackupAnswer, BackupQuestion};
 use quoit_protocol::status::NodeStatus;
 use quoit_quic::Distance;
 use quoit_ring::{Address, ClusterRecord, Epoch, Member, Names, NodeId};
-use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver};
+use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver, channel, unbounded_channel};
 use tokio::sync::watch;
 
 use super::EventLoop;
@@ -25,12 +26,13 @@ use crate::metrics::Metrics;
 use crate::recorded_rules::RecordedRules;
 use crate::relocation::Relocation;
 use crate::service_manager::ServiceManager;
+use crate::shards::{Post, STARTING, Shards};
 use crate::snapshots::{SnapshotAnswer, SnapshotService};
 use crate::storage_worker::{Answers, StorageWorker};
 use crate::telemetry::Telemetry;
 use crate::transport::{InboundQueue, Transport};
 
-/// The running parts of a node that the event loop connects, and the loop's settings.
+/// The running parts of a shard and of its node that the event loop connects, and the loop's settings.
 pub struct Parts {
     /// The state machine that makes all decisions.
     pub core: NodeCore,
@@ -46,20 +48,18 @@ pub struct Parts {
     pub answers: UnboundedReceiver<Answers>,
     /// Makes, lists and deletes snapshots.
     pub snapshots: SnapshotService,
-    /// The answers of the snapshot service.
-    pub snapshot_answers: UnboundedReceiver<SnapshotAnswer>,
     /// Makes and uploads backups.
-    pub backups: Box<dyn Backups>,
-    /// The running failure detector.
-    pub gossip: Gossip,
-    /// What gossip finds out about peers.
-    pub gossip_events: Receiver<GossipEvent>,
-    /// Passes gossip messages from peers to the gossip library.
-    pub to_gossip: Sender<(SocketAddr, bytes::Bytes)>,
+    pub backups: Arc<dyn Backups>,
+    /// What only the first shard has.
+    pub member: Option<MemberParts>,
+    /// What the loops of all shards share.
+    pub shards: Arc<Shards>,
+    /// What the other loops send to this one.
+    pub post: UnboundedReceiver<Vec<Post>>,
     /// Where the loop notes that it is alive, and whether the node serves.
     pub health: Arc<NodeHealth>,
     /// Is told about changes of the cluster record.
-    pub follower: Box<dyn RecordFollower>,
+    pub follower: Arc<dyn RecordFollower>,
     /// The metrics that the loop updates.
     pub metrics: Arc<Metrics>,
     /// Takes the traced requests that have ended.
@@ -95,6 +95,18 @@ pub struct Parts {
     pub data_directory: PathBuf,
     /// Takes administrative actions and refusals.
     pub audit: AuditLog,
+}
+
+/// The parts that a node has once, and that talk to the core of its first shard.
+pub struct MemberParts {
+    /// The answers of the snapshot service.
+    pub snapshot_answers: UnboundedReceiver<SnapshotAnswer>,
+    /// The running failure detector.
+    pub gossip: Gossip,
+    /// What gossip finds out about peers.
+    pub gossip_events: Receiver<GossipEvent>,
+    /// Passes gossip messages from peers to the gossip library.
+    pub to_gossip: Sender<(SocketAddr, bytes::Bytes)>,
 }
 
 /// The limits for clients' requests.
@@ -150,19 +162,34 @@ impl EventLoop {
     /// Connects the parts. Nothing happens until [`EventLoop::run`].
     pub fn new(parts: Parts) -> Self {
         let roles = parts.file_rules.borrow().roles.clone();
+        let (shard, shards) = (parts.core.shard(), parts.shards);
+        // The other shards get channels that are closed.
+        let (snapshot_answers, gossip, gossip_events, to_gossip) = match parts.member {
+            Some(it) => (it.snapshot_answers, Some(it.gossip), it.gossip_events, it.to_gossip),
+            None => (unbounded_channel().1, None, channel(1).1, channel(1).0),
+        };
+        let mut latest_record = shards.latest.subscribe();
+        latest_record.mark_changed();
         Self {
             core: parts.core,
+            shard,
+            post: parts.post,
+            outgoing: shard.count().all().map(|_| Vec::new()).collect(),
+            shard_addresses: shards.addresses.subscribe(),
+            latest_record,
+            ending: shards.ending.subscribe(),
+            shards,
             clock: parts.clock,
             transport: parts.transport,
             inbound: parts.inbound,
             storage: parts.storage,
             answers: parts.answers,
             snapshots: parts.snapshots,
-            snapshot_answers: parts.snapshot_answers,
+            snapshot_answers,
             backups: parts.backups,
-            gossip: Some(parts.gossip),
-            gossip_events: parts.gossip_events,
-            to_gossip: parts.to_gossip,
+            gossip,
+            gossip_events,
+            to_gossip,
             health: parts.health,
             follower: parts.follower,
             metrics: parts.metrics,
@@ -188,7 +215,10 @@ impl EventLoop {
             forecast: Forecast::default(),
             callers: Callers::new(roles, parts.audit),
             ready: false,
-            has_left: false,
+            unready: vec![STARTING.to_owned()],
+            is_stopping: false,
+            is_sibling_stuck: false,
+            busy: Duration::ZERO,
             was_crowded: false,
             observed_at: std::time::Instant::now(),
             damage_logged: None,

@@ -77,7 +77,7 @@ impl Freezer {
     }
 
     /// Writes everything that is committed to the table files.
-    pub(super) fn flush_memory(&self) -> Result<(), FreezeError> {
+    pub(crate) fn flush_memory(&self) -> Result<(), FreezeError> {
         self.close(WriterCommand::CloseMemory)?;
         self.maintainer.flush().map_err(FreezeError::Flush)
     }

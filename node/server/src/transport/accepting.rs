@@ -9,7 +9,6 @@ use std::time::Instant;
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, ConnectionError, Incoming, TransportErrorCode};
 use quoit_certificates::bearer::{Bearer, bearer_of_connection};
-use quoit_core::handshake::judge;
 use quoit_core::peer::{ALPN_PEER, PeerHello, PeerMessage, PeerWelcome};
 use quoit_protocol::ClientRequest;
 use quoit_protocol::frame::{Frame, HEADER_BYTES};
@@ -254,7 +253,7 @@ async fn welcome_peer(
     let node = theirs.node;
     let verdict = shared
         .certified_id(bearer, node)
-        .and_then(|certified| judge(&own, &theirs, certified))
+        .and_then(|certified| shared.judge(&own, &theirs, certified))
         .and_then(|()| shared.check_member(&own, &theirs));
     let verdict = match verdict {
         Ok(()) => twins::check(shared, connection, &theirs).await,

@@ -29,6 +29,8 @@ pub(super) enum Close {
     Idle = 8,
     /// This node has only looked at the certificate, to see which member is at this address.
     Probed = 9,
+    /// The two nodes have different numbers of shards, until one of them has split.
+    Splitting = 10,
 }
 
 impl Close {

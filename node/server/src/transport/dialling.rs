@@ -15,7 +15,6 @@ use futures_util::stream::FuturesUnordered;
 use quinn::{Connection, ConnectionError, SendStream};
 use quoit_certificates::authority::any_node_name;
 use quoit_certificates::bearer::{Bearer, bearer_of_connection};
-use quoit_core::handshake::judge;
 use quoit_core::peer::{PeerHello, PeerMessage};
 use quoit_protocol::frame::put_frame;
 use quoit_ring::NodeId;
@@ -330,7 +329,10 @@ async fn dial(
         }
         Ok(Err(Fault::Close(close, reason))) => {
             close.close(&connection, &reason);
-            Err(DialError::Refused(reason))
+            Err(match close {
+                Close::Splitting => DialError::Unreachable(reason),
+                _ => DialError::Refused(reason),
+            })
         }
         Ok(Err(Fault::Lost)) => Err(dial_error(&connection.closed().await)),
         Ok(Ok(welcomed)) => Ok(welcomed),
@@ -376,8 +378,12 @@ async fn exchange_hellos(
     let PeerMessage::Welcome(welcome) = PeerMessage::read(&first).map_err(Fault::garbage)? else {
         return Err(Fault::garbage("the first answer is no welcome"));
     };
-    let verdict =
-        judge(&own, &welcome.hello, node).and_then(|()| shared.check_process(&welcome.hello));
+    let verdict = shared
+        .judge(&own, &welcome.hello, node)
+        .and_then(|()| shared.check_process(&welcome.hello));
+    if let (Err(reason), true) = (&verdict, own.shard.count() != welcome.hello.shard.count()) {
+        return Err(Fault::Close(Close::Splitting, reason.clone()));
+    }
     if let Some(theirs) = welcome.refused {
         let theirs: String = theirs.chars().take(THEIR_REASON_LENGTH_MAX).collect();
         let ours = verdict.err().unwrap_or_else(|| "no objection".into());
@@ -391,6 +397,7 @@ async fn exchange_hellos(
     open.write_chunk(frame.freeze()).await.map_err(|_| Fault::Lost)?;
     let link = shared.peer_link(connection.clone(), welcome.hello.address);
     let version = own.common_version(&welcome.hello);
+    link.shard_ports.get_or_init(|| welcome.hello.shard_ports);
     Ok(Welcomed { link, version, background: (send, frames), foreground: (open, answers) })
 }
 

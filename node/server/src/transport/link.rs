@@ -1,8 +1,8 @@
 //! One connection: its outgoing queues, and when the other side may send its next request.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use quinn::Connection;
@@ -25,6 +25,8 @@ pub(super) struct Link {
     pub(super) address: SocketAddr,
     /// The bearer of a client's certificate; `None` for peers.
     pub(super) bearer: Option<Arc<Bearer>>,
+    /// The ports of a peer's further shards, on a connection that this node has dialled.
+    pub(super) shard_ports: OnceLock<Vec<u16>>,
     pub(super) foreground: Arc<Outbox>,
     pub(super) background: Arc<Outbox>,
     since: Instant,
@@ -49,6 +51,7 @@ impl Link {
             connection,
             address,
             bearer,
+            shard_ports: OnceLock::new(),
             foreground,
             background,
             since: now,

@@ -9,9 +9,10 @@ use bytes::{Bytes, BytesMut};
 use quinn::{Connection, Endpoint};
 use quoit_certificates::bearer::Bearer;
 use quoit_core::event::ConnectionId;
+use quoit_core::handshake;
 use quoit_core::handshake::LAYOUT_SINCE;
 use quoit_core::peer::{Class, PeerHello};
-use quoit_ring::{ClusterId, Epoch, NodeId, canonical};
+use quoit_ring::{ClusterId, Epoch, NodeId, ShardCount, ShardId, canonical};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep_until, timeout};
 
@@ -39,10 +40,16 @@ struct State {
     closing: bool,
 }
 
+/// The bits of the id of a connection from here on are the index of its shard.
+pub(super) const SHARD_SHIFT: u32 = 56;
+
 pub(super) struct Shared {
     pub(super) endpoint: Endpoint,
     pub(super) node: NodeId,
+    shard: ShardId,
     pub(super) cluster: ClusterId,
+    /// See [`Transport::split_needed`](super::Transport::split_needed).
+    pub(super) split_needed: watch::Sender<Option<ShardCount>>,
     pub(super) limits: Limits,
     /// The present value of [`Limits::accept`], which a reload of the configuration may change.
     pub(super) accept_limits: Mutex<AcceptLimits>,
@@ -71,7 +78,7 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(
         endpoint: Endpoint,
-        (node, cluster): (NodeId, ClusterId),
+        (node, shard, cluster): (NodeId, ShardId, ClusterId),
         tls: TlsConfigs,
         limits: Limits,
         inbox: Inbox,
@@ -79,7 +86,9 @@ impl Shared {
         Self {
             endpoint,
             node,
+            shard,
             cluster,
+            split_needed: watch::Sender::default(),
             tls: Mutex::new(Arc::new(tls)),
             inbox,
             hello: watch::Sender::new(None),
@@ -148,6 +157,19 @@ impl Shared {
             ));
         }
         self.check_process(theirs)
+    }
+
+    /// Judges the hello of a peer, and notes if this node must split to talk to it.
+    pub(super) fn judge(
+        &self,
+        own: &PeerHello,
+        theirs: &PeerHello,
+        certified: NodeId,
+    ) -> Result<(), String> {
+        if let Some(count) = handshake::split_needed(own, theirs, certified) {
+            self.split_needed.send_modify(|known| *known = Some(count).max(*known));
+        }
+        handshake::judge(own, theirs, certified)
     }
 
     /// Checks that no later process has taken the place of a peer.
@@ -302,7 +324,8 @@ impl Shared {
             }
         }
         state.connections_made += 1;
-        let connection = ConnectionId(state.connections_made);
+        let connection =
+            ConnectionId((self.shard.index() as u64) << SHARD_SHIFT | state.connections_made);
         state.clients.insert(connection, Arc::clone(link));
         Some(connection)
     }

@@ -88,6 +88,36 @@ pub(super) struct Counters {
     pub(super) cut_off: AtomicU64,
 }
 
+impl TransportStats {
+    /// Adds the figures of another shard's endpoint. A peer counts as connected only if all shards reach it. The round trips stay.
+    pub(crate) fn add(&mut self, other: Self) {
+        self.peers_connected = self.peers_connected.min(other.peers_connected);
+        self.peers_accepted = self.peers_accepted.min(other.peers_accepted);
+        self.clients += other.clients;
+        for (all, one) in [
+            (&mut self.queued_bytes, other.queued_bytes),
+            (&mut self.sent_bytes, other.sent_bytes),
+            (&mut self.received_bytes, other.received_bytes),
+            (&mut self.sent_messages, other.sent_messages),
+            (&mut self.received_messages, other.received_messages),
+            (&mut self.dropped_unconnected, other.dropped_unconnected),
+            (&mut self.dropped_full, other.dropped_full),
+            (&mut self.refused, other.refused),
+            (&mut self.turned_away, other.turned_away),
+            (&mut self.shed, other.shed),
+            (&mut self.retried, other.retried),
+            (&mut self.garbage, other.garbage),
+            (&mut self.cut_off, other.cut_off),
+        ] {
+            *all += one;
+        }
+        for (peer, (sent, received)) in other.peer_bytes {
+            let all = self.peer_bytes.entry(peer).or_default();
+            *all = (all.0 + sent, all.1 + received);
+        }
+    }
+}
+
 impl Counters {
     pub(super) fn read(&self) -> TransportStats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);

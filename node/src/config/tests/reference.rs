@@ -21,6 +21,11 @@ const ENTRIES: &str = "entries, see below";
 const DEFAULTS_IN_WORDS: &[(&str, &str)] = &[
     ("node.listen", "the node's address in `cluster.members`"),
     ("node.advertise", "as `listen`"),
+    ("node.shard_port", "the port after that of `listen`; on loopback, any free ones"),
+    (
+        "cluster.shards",
+        "half of the cores if there are 8 or more, unless only this host reaches the cluster; else `1`",
+    ),
     ("node.distance_ms", "`0`"),
     ("node.id", "required without `name`"),
     ("cluster.id", "the id in the authority's certificate, or that of the secret"),

@@ -44,6 +44,7 @@ mod rescaling;
 mod scrub;
 mod sessions;
 mod settle;
+mod shards;
 mod siblings;
 mod sloppy;
 mod spans;

@@ -118,7 +118,8 @@ fn a_wiped_node_takes_the_id_of_its_name_and_the_earlier_process_is_refused() {
     });
     assert!(world.stored(id, table, "k").is_some());
 
-    let member = NamedMember::of(world.record(node(1)), id, quoit_ring::ShardId::WHOLE).expect("it has a name");
+    let member = NamedMember::of(world.record(node(1)), id, quoit_ring::ShardId::WHOLE)
+        .expect("it has a name");
     assert_eq!(member.judge(&world.core(id).hello(address_of(2))), Ok(()));
     assert!(
         member.judge(&earlier).expect_err("it was replaced").contains("has taken the place of c")

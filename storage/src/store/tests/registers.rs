@@ -135,6 +135,24 @@ fn after_a_restart_every_ballot_counts_as_promised_that_may_have_been() {
 }
 
 #[test]
+fn the_part_of_a_split_store_keeps_its_promises_and_its_distrust() {
+    let shard = quoit_ring::ShardCount::at_most(2).shard_of(register().token());
+    let mut rig = Rig::new(1);
+    promise(&mut rig, 20).unwrap();
+    let mut rig = rig.kill();
+    rig.writer.keep_only(shard).unwrap();
+    assert!(matches!(accept(&mut rig, state(15, "late")), MutationOutcome::Older(_)));
+    assert_eq!(rig.read(&register()), absent());
+
+    let mut rig = Rig::new(1);
+    rig.writer.distrust(&[options().vnodes.vnode_of(register().token())]);
+    rig.writer.commit().unwrap();
+    let mut rig = rig.kill();
+    rig.writer.keep_only(shard).unwrap();
+    assert_eq!(rig.read(&register()), Found::Unreadable);
+}
+
+#[test]
 fn if_the_last_lease_is_damaged_the_first_one_of_the_next_run_takes_its_place() {
     let (mut rig, lease) = (Rig::new(1), 0x1122_3344_5566_u64);
     accept(&mut rig, state(10, "old"));

@@ -10,7 +10,9 @@ use quoit_certificates::authority::Parsed;
 use quoit_core::handshake::{PEER_VERSION, PEER_VERSION_MIN};
 use quoit_core::peer::PeerHello;
 use quoit_protocol::{ALPN_CLIENT, ClientRequest, Failure, FailureCode, Head, Hello, Key};
-use quoit_ring::{ClusterId, ConfigurationNumber, Epoch, HybridTime, NodeId, TableId, VnodeIndex};
+use quoit_ring::{
+    ClusterId, ConfigurationNumber, Epoch, HybridTime, NodeId, ShardId, TableId, VnodeIndex,
+};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, IsCa,
     KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
@@ -95,6 +97,7 @@ pub(super) fn loopback(port: u16) -> SocketAddr {
 
 pub(super) fn config(tls: TlsMaterial, node: u64, port: u16) -> TransportConfig {
     TransportConfig {
+        shard: ShardId::WHOLE,
         listen: loopback(port),
         node: NodeId(node),
         cluster: CLUSTER,
@@ -148,7 +151,8 @@ impl Node {
             epoch: Epoch(0),
             record_hash: 0,
             lineage: None,
-            shard: quoit_ring::ShardId::WHOLE,
+            shard: ShardId::WHOLE,
+            shard_ports: Vec::new(),
         }
     }
 

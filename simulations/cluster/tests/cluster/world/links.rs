@@ -61,7 +61,8 @@ impl World {
         self.connect_all();
     }
 
-    pub(super) fn connect_all(&mut self) {
+    /// Connects all running nodes whose links are not cut.
+    pub fn connect_all(&mut self) {
         let ids = self.ids();
         for from in &ids {
             for to in ids.iter().filter(|to| *to != from) {

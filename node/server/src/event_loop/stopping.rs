@@ -1,0 +1,130 @@
+//! The steps in which an event loop ends: because the node is told to stop, has left the cluster, or splits its shards.
+
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::EventLoop;
+use crate::log_target;
+use crate::shards::Ending;
+
+/// How long a stopping node waits for the operations that it coordinates.
+const DRAIN_LIMIT: Duration = Duration::from_secs(5);
+/// How long after the beginning of the stop a node may go on delivering hints to other nodes.
+const HAND_OVER_LIMIT: Duration = Duration::from_secs(15);
+/// How long a node that splits goes on as a replica: at least and at most. The other members stop at the same time, and need it for
+/// their last operations. All keys wait meanwhile.
+const SPLIT_DRAIN: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(500));
+
+/// How far a stopping node is. The times are those at which draining began.
+pub(super) enum Shutdown {
+    NotStarted,
+    /// Waiting for operations in progress.
+    Draining(Instant),
+    /// Waiting for those of the other shards.
+    Drained(Instant),
+    /// Delivering hints to reachable nodes.
+    HandingOver(Instant),
+    /// The node is leaving the gossip, so that the others know at once that it is gone.
+    LeavingGossip(JoinHandle<()>),
+    Done,
+}
+
+impl EventLoop {
+    /// Moves on to the next step of stopping, if the present one is complete. The loop goes on handling
+    /// events meanwhile: clients that still send requests are told that the node is stopping, and turn to
+    /// another node.
+    pub(super) fn advance_shutdown(&mut self, shutdown: Shutdown) -> Shutdown {
+        match shutdown {
+            Shutdown::NotStarted if *self.stop.borrow() || self.ending.borrow().is_some() => {
+                self.is_stopping = true;
+                self.announce_stop();
+                // From here on the core begins no new operation.
+                self.core.drain();
+                Shutdown::Draining(Instant::now())
+            }
+            Shutdown::Draining(since)
+                if self.core.operation_count() == 0 || self.is_late(since) =>
+            {
+                self.shards.on_drained();
+                self.advance_shutdown(Shutdown::Drained(since))
+            }
+            Shutdown::Drained(since) if self.splits() && since.elapsed() < SPLIT_DRAIN.0 => {
+                shutdown
+            }
+            Shutdown::Drained(since) if self.shards.are_drained() || self.is_late(since) => {
+                let (hints, shard) = (self.core.deliverable_hints(), self.logged_shard());
+                tracing::info!(
+                    target: log_target::EVENT_LOOP,
+                    unfinished = self.core.operation_count(), hints, shard, "drained"
+                );
+                if self.splits() {
+                    return Shutdown::Done;
+                }
+                self.service.status(&format!("draining: delivering {hints} hints to other nodes"));
+                Shutdown::HandingOver(since)
+            }
+            Shutdown::HandingOver(since)
+                if self.core.deliverable_hints() == 0 || since.elapsed() >= HAND_OVER_LIMIT =>
+            {
+                tracing::info!(
+                    target: log_target::EVENT_LOOP,
+                    hints_left = self.core.deliverable_hints(), shard = self.logged_shard(), "handed over"
+                );
+                let Some(gossip) = self.gossip.take() else { return Shutdown::Done };
+                Shutdown::LeavingGossip(tokio::spawn(async move {
+                    if let Err(error) = gossip.shutdown().await {
+                        tracing::debug!(
+                            target: log_target::EVENT_LOOP,
+                            %error, "gossip had already stopped"
+                        );
+                    }
+                }))
+            }
+            Shutdown::LeavingGossip(task) if task.is_finished() => Shutdown::Done,
+            other => other,
+        }
+    }
+
+    /// Whether the node stops only to start again with more shards.
+    fn splits(&self) -> bool {
+        matches!(*self.ending.borrow(), Some(Ending::Split(_))) && !*self.stop.borrow()
+    }
+
+    fn is_late(&self, since: Instant) -> bool {
+        since.elapsed() >= if self.splits() { SPLIT_DRAIN.1 } else { DRAIN_LIMIT }
+    }
+
+    fn announce_stop(&self) {
+        if self.splits() {
+            self.health.set_unready(vec!["the node is splitting its shards".to_owned()]);
+        } else {
+            self.health.set_unready(vec!["the node is stopping".to_owned()]);
+            self.service.stopping();
+        }
+    }
+
+    /// Ends the transport and the storage threads.
+    pub(super) async fn shut_down(self) {
+        let (splits, shard) = (self.splits(), self.logged_shard());
+        tracing::info!(target: log_target::EVENT_LOOP, shard, "stopping");
+        self.service.status("stopping: telling the other nodes and closing the store");
+        self.transport.close(if splits { SPLIT_DRAIN.0 } else { Duration::from_secs(1) }).await;
+        let storage = self.storage;
+        let stop = move || {
+            // Otherwise each new shard would replay the whole log. That is slower, but no reason to fail.
+            if splits && let Err(error) = storage.freezer().flush_memory() {
+                tracing::warn!(target: log_target::EVENT_LOOP, %error, "cannot flush before the split");
+            }
+            storage.stop();
+        };
+        if tokio::task::spawn_blocking(stop).await.is_err() {
+            tracing::error!(
+                target: log_target::EVENT_LOOP,
+                "the storage threads ended with an error"
+            );
+        }
+        tracing::info!(target: log_target::EVENT_LOOP, shard, "stopped");
+    }
+}

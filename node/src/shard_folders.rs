@@ -1,0 +1,320 @@
+//! Where the shards of a node have their data, and how it is split.
+//!
+//! | folder in the data directory | contents |
+//! |---|---|
+//! | (the directory itself) | the identity; in a node with one shard, also the store and the documents |
+//! | `shards-4/0` to `shards-4/3` | the store and the documents of each of four shards |
+//! | `shards-8.new` | a split into eight shards that is wanted, or was interrupted |
+//!
+//! A split gives each new shard a copy of the store that had its keys. Table files never change, so they are linked. Renaming the
+//! folder completes the split. So after a crash it begins again, or only the former data is left to delete.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::path::{Path, PathBuf};
+
+use quoit_ring::{ShardCount, ShardId};
+
+use crate::identity::DATA_DIRECTORIES;
+
+/// How the names of the folders begin, and how that of an unfinished one ends.
+const PREFIX: &str = "shards-";
+const UNFINISHED: &str = ".new";
+/// The documents of a shard. Each has two copies, and perhaps an unfinished third one.
+const DOCUMENTS: [&str; 6] = ["checkpoint", "run", "record", "vote", "continuity", "scrub"];
+/// What the tables note beside their folder.
+const TABLE_NOTES: [&str; 4] =
+    ["tables.marker", "tables.lock", "tables.condemned", "tables.rebuilt"];
+/// The folder of a store with the table files.
+const TABLE_FILES: &str = "tables/tables";
+/// Files of the commit log that only hold space.
+const SPARE_FILES: [&str; 5] = ["spare", "next", "filling", "dropped", "retired"];
+/// The unit in which files are copied. One that has only zeros is left as a hole.
+const CHUNK_BYTES: u64 = 1 << 20;
+
+/// The folders of a node's shards.
+#[derive(Debug, Clone)]
+pub(crate) struct ShardFolders {
+    top: PathBuf,
+    count: ShardCount,
+}
+
+impl ShardFolders {
+    /// Finds out how many shards a data directory has.
+    pub(crate) fn of(top: &Path) -> io::Result<Self> {
+        let count = counts(top, "")?.into_iter().max().unwrap_or(ShardCount::ONE);
+        Ok(Self { top: top.to_owned(), count })
+    }
+
+    pub(crate) fn count(&self) -> ShardCount {
+        self.count
+    }
+
+    /// The folder with the store and the documents of a shard.
+    pub(crate) fn path(&self, shard: ShardId) -> PathBuf {
+        match shard.is_whole() {
+            true => self.top.clone(),
+            false => self.folder(shard.count(), "").join(shard.to_string()),
+        }
+    }
+
+    /// The folders of all shards, in their order.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        self.count.all().map(|shard| self.path(shard))
+    }
+
+    fn folder(&self, count: ShardCount, suffix: &str) -> PathBuf {
+        self.top.join(format!("{PREFIX}{count}{suffix}"))
+    }
+
+    /// Notes that the next start is to split the data.
+    pub(crate) fn want(&self, count: ShardCount) -> io::Result<()> {
+        make_folder(&self.folder(count, UNFINISHED))
+    }
+
+    /// The number of shards after [`Self::split_to`].
+    pub(crate) fn count_after(&self, least: ShardCount) -> io::Result<ShardCount> {
+        Ok(counts(&self.top, UNFINISHED)?.into_iter().fold(least.max(self.count), ShardCount::max))
+    }
+
+    /// Splits the data if that was wanted, or if `least` is more than there are shards. No store may be open.
+    pub(crate) fn split_to(&mut self, least: ShardCount) -> io::Result<()> {
+        let wanted = self.count_after(least)?;
+        if wanted > self.count {
+            tracing::info!(from = %self.count, to = %wanted, "splitting the shards");
+            let new = self.folder(wanted, UNFINISHED);
+            remove_folder(&new)?;
+            make_folder(&new)?;
+            let copy = |shard: ShardId| {
+                copy_store(&self.path(shard.parent(self.count)), &new.join(shard.to_string()))
+            };
+            // The time goes into syncs, and all keys wait.
+            std::thread::scope(|scope| {
+                let copies: Vec<_> = wanted.all().map(|it| scope.spawn(move || copy(it))).collect();
+                copies.into_iter().try_for_each(|it| it.join().expect("a copy does not panic"))
+            })?;
+            sync(&new)?;
+            fs::rename(&new, self.folder(wanted, ""))?;
+            sync(&self.top)?;
+            self.count = wanted;
+        }
+        self.remove_former()
+    }
+
+    /// Deletes the data from before the last split, and what interrupted splits have left.
+    fn remove_former(&self) -> io::Result<()> {
+        for count in counts(&self.top, UNFINISHED)? {
+            remove_folder(&self.folder(count, UNFINISHED))?;
+        }
+        for count in counts(&self.top, "")?.into_iter().filter(|it| *it < self.count) {
+            remove_folder(&self.folder(count, ""))?;
+        }
+        if self.count > ShardCount::ONE {
+            DATA_DIRECTORIES.iter().try_for_each(|it| remove_folder(&self.top.join(it)))?;
+            let documents = names_in(&self.top)?.into_iter().filter(|name| is_document(name));
+            documents.into_iter().try_for_each(|name| fs::remove_file(self.top.join(name)))?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the data of several shards, at one moment.
+    pub(crate) fn remove_all(&self) -> io::Result<()> {
+        self.remove_former()?;
+        if self.count > ShardCount::ONE {
+            let doomed = self.folder(self.count, UNFINISHED);
+            fs::rename(self.folder(self.count, ""), &doomed)?;
+            sync(&self.top)?;
+            remove_folder(&doomed)?;
+        }
+        Ok(())
+    }
+}
+
+/// The folders that several shards may have in a data directory.
+pub(crate) fn possible_folders() -> impl Iterator<Item = String> {
+    let counts = (1..=ShardCount::MAX.get().ilog2()).map(|bits| 1_u32 << bits);
+    counts.flat_map(|count| (0..count).map(move |index| format!("{PREFIX}{count}/{index}")))
+}
+
+/// The numbers of shards of the folders whose names have a suffix.
+fn counts(top: &Path, suffix: &str) -> io::Result<Vec<ShardCount>> {
+    Ok(names_in(top)?.iter().filter_map(|name| count_of(name, suffix)).collect())
+}
+
+fn count_of(name: &str, suffix: &str) -> Option<ShardCount> {
+    let digits = name.strip_prefix(PREFIX)?.strip_suffix(suffix)?;
+    let count = ShardCount::new(digits.parse().ok()?).ok()?;
+    (count > ShardCount::ONE && count.to_string() == digits).then_some(count)
+}
+
+/// Whether a file beside the folders of a store belongs to its shard.
+fn is_document(name: &str) -> bool {
+    let is_copy =
+        |(document, copy)| DOCUMENTS.contains(&document) && ["a", "b", "new"].contains(&copy);
+    name.rsplit_once('.').is_some_and(is_copy) || TABLE_NOTES.contains(&name)
+}
+
+/// The names in a folder; none if it is missing.
+fn names_in(folder: &Path) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        names.extend(entry?.file_name().into_string());
+    }
+    names.retain(|name| name != "lost+found");
+    Ok(names)
+}
+
+/// Copies the store and the documents of a shard, durably.
+fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
+    make_folder(to)?;
+    for name in names_in(from)?.into_iter().filter(|name| is_document(name)) {
+        copy_file(&from.join(&name), &to.join(&name))?;
+    }
+    for folder in DATA_DIRECTORIES.iter().filter(|it| from.join(it).is_dir()) {
+        copy_folder(from, to, Path::new(folder))?;
+    }
+    sync(to)
+}
+
+fn copy_folder(from: &Path, to: &Path, folder: &Path) -> io::Result<()> {
+    make_folder(&to.join(folder))?;
+    for name in names_in(&from.join(folder))? {
+        let entry = folder.join(&name);
+        let (source, target) = (from.join(&entry), to.join(&entry));
+        if source.is_dir() {
+            copy_folder(from, to, &entry)?;
+        } else if folder == Path::new(TABLE_FILES) {
+            // The tables may be on another file system, or on one without links.
+            fs::hard_link(&source, &target).or_else(|_| copy_file(&source, &target))?;
+        } else if !SPARE_FILES.contains(&name.as_str()) {
+            copy_file(&source, &target)?;
+        }
+    }
+    sync(&to.join(folder))
+}
+
+/// Copies a file with its mode. Most of a segment of the log may be zeros, which take neither time nor space here.
+fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
+    let (source, target) = (File::open(from)?, File::create_new(to)?);
+    target.set_permissions(source.metadata()?.permissions())?;
+    let (mut chunk, mut length) = (Vec::new(), 0);
+    while (&source).take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
+        if chunk[0] != 0 || chunk[1..] != chunk[..chunk.len() - 1] {
+            target.write_all_at(&chunk, length)?;
+        }
+        length += chunk.len() as u64;
+        chunk.clear();
+    }
+    target.set_len(length)?;
+    target.sync_all()
+}
+
+fn make_folder(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Deletes everything in a folder, and then the folder itself if that is possible: it may be a mount point or a link.
+pub(crate) fn remove_folder(folder: &Path) -> io::Result<()> {
+    if !folder.is_dir() {
+        return Ok(());
+    }
+    for path in names_in(folder)?.into_iter().map(|name| folder.join(name)) {
+        match fs::symlink_metadata(&path)?.is_dir() {
+            true => fs::remove_dir_all(path)?,
+            false => fs::remove_file(path)?,
+        }
+    }
+    sync(folder)?;
+    let _ = fs::remove_dir(folder);
+    Ok(())
+}
+
+fn sync(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    fn count(count: u32) -> ShardCount {
+        ShardCount::new(count).expect("a power of two")
+    }
+
+    fn segment() -> Vec<u8> {
+        [vec![7; 10], vec![0; 3 << 20], vec![8], vec![0; 2 << 20]].concat()
+    }
+
+    /// The data directory of a node with one shard.
+    fn directory() -> (tempfile::TempDir, ShardFolders) {
+        let top = tempfile::tempdir().expect("a temporary directory");
+        let files = [
+            "identity.a",
+            "record.a",
+            "tables.marker",
+            "log/spare",
+            "tables/list.a",
+            "tables/tables/1",
+        ];
+        for name in files.into_iter().chain(["snapshots/s/manifest"]) {
+            make_folder(top.path().join(name).parent().expect("it has one")).expect("ours");
+            fs::write(top.path().join(name), name).expect("ours");
+        }
+        fs::write(top.path().join("log/1.log"), segment()).expect("ours");
+        let folders = ShardFolders::of(top.path()).expect("ours");
+        (top, folders)
+    }
+
+    fn listed(folder: &Path) -> String {
+        let mut names = names_in(folder).expect("ours");
+        names.sort();
+        names.join(" ")
+    }
+
+    #[test]
+    fn each_shard_gets_the_store_of_its_parent_and_shares_only_the_table_files() {
+        let (top, mut folders) = directory();
+        folders.split_to(count(2)).expect("ours");
+        fs::write(top.path().join("shards-2/1/record.a"), "later").expect("ours");
+        fs::write(top.path().join("shards-2/0/tables.condemned"), "damaged").expect("ours");
+        folders.want(count(4)).expect("ours");
+        folders.split_to(ShardCount::ONE).expect("ours");
+        assert_eq!(listed(top.path()), "identity.a shards-4 snapshots");
+        let read = |name: &str| {
+            folders.paths().map(|it| fs::read(it.join(name)).expect("copied")).collect::<Vec<_>>()
+        };
+        assert_eq!(read("record.a"), ["record.a", "record.a", "later", "later"].map(str::as_bytes));
+        assert!(read("log/1.log").iter().all(|it| *it == segment()));
+        let first = top.path().join("shards-4/0");
+        let links = |name| fs::metadata(first.join(name)).expect("copied").nlink();
+        assert_eq!((links("tables/tables/1"), links("tables/list.a")), (4, 1));
+        assert_eq!(listed(&first.join("log")), "1.log");
+        assert_eq!(listed(&first), "log record.a tables tables.condemned tables.marker");
+    }
+
+    #[test]
+    fn a_split_that_was_interrupted_begins_again_or_is_complete() {
+        let (top, mut folders) = directory();
+        make_folder(&top.path().join("shards-2.new/0")).expect("ours");
+        fs::write(top.path().join("shards-2.new/0/record.a"), "torn").expect("ours");
+        assert_eq!(ShardFolders::of(top.path()).expect("ours").count(), ShardCount::ONE);
+        folders.split_to(ShardCount::ONE).expect("ours");
+        let record = top.path().join("shards-2/0/record.a");
+        assert_eq!(fs::read(&record).expect("copied"), b"record.a");
+
+        fs::write(top.path().join("record.a"), "left by a crash").expect("ours");
+        let mut folders = ShardFolders::of(top.path()).expect("ours");
+        folders.split_to(count(2)).expect("ours");
+        assert_eq!(fs::read(&record).expect("kept"), b"record.a");
+        assert_eq!(listed(top.path()), "identity.a shards-2 snapshots");
+        folders.remove_all().expect("ours");
+        assert_eq!(listed(top.path()), "identity.a snapshots");
+    }
+}

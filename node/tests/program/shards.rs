@@ -1,0 +1,161 @@
+//! Nodes with several shards: a split under load and kills, the loss of one shard, snapshots, and a node that joins.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use quoit_client::{Context, blocking};
+
+use crate::backup::{client, fill, held};
+use crate::cluster::{Up, describe, serve, signal};
+use crate::disks::until;
+use crate::ports::free_base_port;
+
+/// The number of shards that each member runs.
+fn counts(up: &Up) -> Vec<u64> {
+    up.nodes_of(&["status"]).iter().filter_map(|node| node["shards"].as_u64()).collect()
+}
+
+/// Writes new keys until `stop` is set, and returns those that were acknowledged.
+fn write_on(
+    client: &blocking::Client,
+    table: &str,
+    (stop, done): (&AtomicBool, &AtomicU64),
+) -> Vec<String> {
+    let table = client.table(table).expect("there");
+    let keys = (0..).map(|number| format!("new {number}"));
+    keys.take_while(|_| !stop.load(Ordering::Relaxed))
+        .filter(|key| table.put(key.as_str(), key.clone(), &Context::none()).is_ok())
+        .inspect(|_| _ = done.fetch_add(1, Ordering::Relaxed))
+        .collect()
+}
+
+/// Sets a flag when it is dropped, so that a failed test ends its threads.
+struct Stopper<'a>(&'a AtomicBool);
+
+impl Drop for Stopper<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Copies the folders of a snapshot, and returns the copies.
+fn carry(up: &Up, name: &str, to: &Path) -> Vec<String> {
+    fs::create_dir(to).expect("ours");
+    let copy = |(id, _): &(String, u32)| {
+        let (from, to) = (up.directory.join(id).join("data/snapshots").join(name), to.join(id));
+        assert!(
+            Command::new("cp").arg("-r").args([&from, &to]).status().expect("cp runs").success()
+        );
+        to.to_str().expect("text").to_owned()
+    };
+    up.nodes.iter().map(copy).collect()
+}
+
+#[test]
+fn a_split_under_load_and_kills_loses_no_acknowledged_write() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let client = client(&up);
+    fill(&up, &client);
+    let tables = ["latest", "register"];
+    for policy in tables {
+        up.run(&["tables", "create", policy, "--policy", policy]);
+    }
+    let before = (held(&client, "names"), held(&client, "carts"));
+    up.fails(&["shards", "4"], 2, "--yes");
+    up.fails(&["shards", "3", "--yes"], 2, "power of two");
+    let (stop, done) = (AtomicBool::new(false), AtomicU64::new(0));
+    let go_on = || {
+        let wanted = done.load(Ordering::Relaxed) + 100;
+        until("writes succeed", || done.load(Ordering::Relaxed) >= wanted);
+    };
+    let (written, mut restarted) = std::thread::scope(|scope| {
+        let stopper = Stopper(&stop);
+        let (client, flags) = (&client, (&stop, &done));
+        let writers = tables.map(|table| scope.spawn(move || write_on(client, table, flags)));
+        go_on();
+        up.run(&["shards", "2", "--yes"]);
+        assert_eq!(counts(&up), [2, 2, 2]);
+        go_on();
+
+        // n3 is killed somewhere in its next split. The command waits until it is back.
+        let mut command = up.command(&["shards", "4", "--yes"]);
+        let split = scope.spawn(move || command.output().expect("the program runs"));
+        let data = up.directory.join("n3/data");
+        while !split.is_finished()
+            && !["shards-4.new", "shards-4"].iter().any(|it| data.join(it).exists())
+        {
+            std::thread::yield_now();
+        }
+        signal("-KILL", up.nodes[2].1);
+        up.wait_for("n3 died");
+        let restarted = serve(&up.directory.join("n3/quoit.toml"));
+        let output = split.join().expect("the split ends");
+        assert!(output.status.success(), "{}", describe(&output));
+        go_on();
+        drop(stopper);
+        (writers.map(|writer| writer.join().expect("it ends")), restarted)
+    });
+    up.wait_for_states(&["serving"; 3]);
+    assert_eq!(counts(&up), [4, 4, 4]);
+    up.fails(&["shards", "2", "--yes"], 2, "4");
+    assert!(before == (held(&client, "names"), held(&client, "carts")));
+    for (table, keys) in tables.iter().zip(written) {
+        let held = held(&client, table);
+        let is_lost = |key: &&String| !held.contains_key(&(key.as_bytes().to_vec(), Vec::new()));
+        assert_eq!(keys.iter().find(is_lost), None, "in {table}");
+    }
+    let requests = up.json(&["shards"])["requests"].clone();
+    let requests: Vec<u64> = serde_json::from_value(requests).expect("numbers");
+    assert!(requests.len() == 4 && !requests.contains(&0), "{requests:?}");
+    drop(restarted.stdin.take());
+    assert!(restarted.wait().expect("ours").success());
+    up.stop();
+}
+
+#[test]
+fn a_lost_shard_is_refilled_and_a_snapshot_of_all_shards_is_restored() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let (directory, base_port) = (scratch.path().join("data"), free_base_port());
+    let up = Up::start(&directory, base_port);
+    up.run(&["shards", "2", "--yes"]);
+    up.wait_for_states(&["serving"; 3]);
+    let before = {
+        let client = client(&up);
+        fill(&up, &client);
+        (held(&client, "names"), held(&client, "carts"))
+    };
+    up.stop();
+
+    // Without its identity, the directory is not taken for a new one.
+    let (data, aside) = (directory.join("n2/data"), scratch.path());
+    let rename = |from: &Path, to: &Path| {
+        for name in ["identity.a", "identity.b"] {
+            fs::rename(from.join(name), to.join(name)).expect("ours");
+        }
+    };
+    rename(&data, aside);
+    let mut refused = serve(&directory.join("n2/quoit.toml"));
+    until("the node refuses its directory", || refused.try_wait().expect("ours").is_some());
+    assert!(!refused.wait().expect("ours").success());
+    rename(aside, &data);
+
+    // One node loses a shard, and a fourth one joins with the cluster's number of shards.
+    fs::remove_dir_all(directory.join("n1/data/shards-2/1")).expect("ours");
+    let up = Up::start_sized(&directory, base_port, 4, &[]);
+    up.wait_for_states(&["serving"; 4]);
+    assert_eq!(counts(&up), [2, 2, 2, 2]);
+    up.run(&["repair"]);
+    up.run(&["snapshot", "create", "all"]);
+    let folders = carry(&up, "all", &scratch.path().join("backup"));
+    up.stop();
+
+    let other = Up::start_sized(&scratch.path().join("other"), free_base_port(), 1, &[]);
+    let folders = folders.iter().map(String::as_str);
+    other.run(&["restore"].into_iter().chain(folders).collect::<Vec<_>>());
+    let client = client(&other);
+    assert!(before == (held(&client, "names"), held(&client, "carts")));
+    other.stop();
+}
