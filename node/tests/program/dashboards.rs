@@ -332,9 +332,8 @@ fn row_of(metric: &str) -> String {
         // Every histogram has this label for its buckets.
         "le" => None,
         // The values of these labels differ between clusters.
-        "commit" | "datacenter" | "member" | "peer" | "table_id" | "target" | "version" => {
-            Some(format!("`{label}`"))
-        }
+        "commit" | "datacenter" | "member" | "peer" | "shard" | "table_id" | "target"
+        | "version" => Some(format!("`{label}`")),
         "operation" if name.starts_with("quoit_api_") => {
             Some(format!("`{label}`, such as PutItem"))
         }

@@ -144,10 +144,13 @@ fn a_lost_shard_is_refilled_and_a_snapshot_of_all_shards_is_restored() {
 
     // One node loses a shard, and a fourth one joins with the cluster's number of shards.
     fs::remove_dir_all(directory.join("n1/data/shards-2/1")).expect("ours");
+    let up = Up::start(&directory, base_port);
+    up.wait_for_states(&["serving"; 3]);
+    up.stop();
     let up = Up::start_sized(&directory, base_port, 4, &[]);
     up.wait_for_states(&["serving"; 4]);
     assert_eq!(counts(&up), [2, 2, 2, 2]);
-    up.run(&["repair"]);
+    up.run(&["repair", "run"]);
     up.run(&["snapshot", "create", "all"]);
     let folders = carry(&up, "all", &scratch.path().join("backup"));
     up.stop();

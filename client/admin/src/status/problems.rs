@@ -167,10 +167,14 @@ impl ClusterView {
             Trouble::SeenDown(observers) => {
                 let observers = list_text(observers);
                 let answer = one_or_more("answers", "answer");
+                let ports = match self.shards() > Some(1) {
+                    true => ", also on the port of each further shard",
+                    false => "",
+                };
                 let what = format!("{ids} {answer}, but {is} seen as down by {observers}");
                 Problem::of_nodes(nodes, what).remedied(format!(
                     "normal for some seconds after a start; if it stays, check whether UDP passes \
-                     between {} and {observers}, both ways",
+                     between {} and {observers}, both ways{ports}",
                     self.addresses_text(nodes)
                 ))
             }

@@ -85,6 +85,14 @@ mod tests {
     }
 
     #[test]
+    fn a_member_that_is_seen_as_down_gets_advice_about_the_ports_of_its_shards() {
+        let cut_off = NodeStatus { members: status(1, &[2]).members, ..sharded_status(1, &[0; 2]) };
+        let problems = view(vec![cut_off, sharded_status(2, &[0; 2])], &[]).problems();
+        let mut remedies = problems.iter().filter_map(|it| it.remedy.as_deref());
+        assert!(remedies.any(|it| it.ends_with("the port of each further shard")), "{problems:?}");
+    }
+
+    #[test]
     fn the_requests_of_members_with_equal_shards_are_added() {
         let answers = vec![sharded_status(1, &[1, 2]), sharded_status(2, &[10, 20])];
         assert_eq!(

@@ -120,6 +120,10 @@ fn a_split_is_refused_with_the_reason() {
 fn a_new_cluster_begins_with_the_configured_shards_if_its_members_have_enough_seats() {
     for (vnodes, shards) in [(64, 4), (16, 2), (8, 1)] {
         let mut world = World::sized(4, 3, vnodes, |config| config.first_shards = count(4));
+        world.run_until("a node has the first record", |world| {
+            let has_record = |id| !world.is_running(id) || world.core(id).record().is_some();
+            world.ids().into_iter().all(has_record)
+        });
         settle(&mut world, shards);
         assert_eq!(world.record(node(1)).shard_count(), count(shards));
     }
