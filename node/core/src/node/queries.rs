@@ -99,8 +99,12 @@ impl NodeCore {
             "no cluster record yet: a majority of the initial members must be up once".to_owned()
         });
         let unconfirmed = self.unconfirmed();
+        // A new cluster splits as soon as it has its first record, and must not seem ready before.
+        let wanted = self.record().map(|record| record.shard_count());
+        let splits = wanted.filter(|wanted| *wanted > self.shard().count());
         [
             missing,
+            splits.map(|count| format!("this node is about to split into {count} shards")),
             unconfirmed,
             self.cluster.clocks.problem.clone(),
             self.shard.storage_problem.clone(),

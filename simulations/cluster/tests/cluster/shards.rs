@@ -124,6 +124,9 @@ fn a_new_cluster_begins_with_the_configured_shards_if_its_members_have_enough_se
             let has_record = |id| !world.is_running(id) || world.core(id).record().is_some();
             world.ids().into_iter().all(has_record)
         });
+        for id in world.ids().into_iter().filter(|id| shards > 1 && world.is_running(*id)) {
+            assert!(!world.core(id).problems().is_empty(), "{id} seems ready before its split");
+        }
         settle(&mut world, shards);
         assert_eq!(world.record(node(1)).shard_count(), count(shards));
     }
