@@ -145,7 +145,8 @@ mod tests {
         let both = wanting(4, &[finish.clone(), ready.clone()]);
         let proposed = |first| changes(&[first, both.clone()], OWN, Epoch(5));
         assert_eq!(proposed(wanting(5, &[])), std::slice::from_ref(&finish));
-        assert_eq!(proposed(wanting(5, std::slice::from_ref(&ready))), [ready, finish]);
+        assert_eq!(proposed(wanting(5, std::slice::from_ref(&ready))), [ready.clone(), finish]);
+        assert_eq!(changes(&[wanting(5, &[ready]), wanting(5, &[])], OWN, Epoch(5)), []);
     }
 
     #[test]

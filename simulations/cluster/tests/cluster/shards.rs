@@ -145,6 +145,9 @@ fn a_disk_from_before_a_split_is_recognised_and_refilled() {
     let answer = ask_for(&mut world, 2);
     assert!(matches!(answer, ClientResponse::Members(_)), "{answer:?}");
     world.restore(node(3), &copy);
+    world.run_until("the others have split", |world| {
+        !world.is_running(node(1)) && !world.is_running(node(2))
+    });
     settle(&mut world, 2);
     assert!(incarnations(&world, node(3)).iter().all(|it| *it > before));
     world.crash(node(1), false);
