@@ -18,6 +18,7 @@ pub mod memory;
 pub mod ready;
 pub mod reload;
 mod relocation;
+pub mod restart;
 pub mod restore;
 pub mod serve;
 mod shard_folders;

@@ -330,17 +330,11 @@ fn serve(options: &ServeArguments) -> Result<(), Failure> {
     }
 }
 
-/// Replaces this process by a new start of the same command. It keeps its id, so a service manager sees no stop. Returns only if
-/// that fails.
+/// Starts the node again for a split. Returns only if that fails.
 fn start_again() -> std::io::Error {
     use std::os::unix::process::CommandExt;
 
-    // An upgrade may have replaced the file.
-    let program = std::env::current_exe().ok().filter(|path| path.exists());
-    let mut command =
-        std::process::Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
-    let mut arguments = std::env::args_os();
-    let error = command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+    let error = quoit_node::restart::own_command().exec();
     let text = format!("cannot start again to split the shards ({error}): start the node yourself");
     std::io::Error::new(error.kind(), text)
 }

@@ -2,7 +2,8 @@
 
 use std::ffi::OsStr;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+
+use crate::restart::own_command;
 
 /// Minimum of `limits.memory_mib` with which a node uses huge pages and keeps freed memory, in bytes.
 const ROOMY_LIMIT_MIN: u64 = 1 << 30;
@@ -19,14 +20,7 @@ pub fn fit_allocator_to(limit_bytes: Option<u64>) {
     if !keeps_too_much(limit_bytes, std::env::var_os(PURGE_DELAY).as_deref()) {
         return;
     }
-    let mut arguments = std::env::args_os();
-    let error = match std::env::current_exe() {
-        Ok(program) => {
-            let called = arguments.next().unwrap_or_default();
-            Command::new(program).arg0(called).args(arguments).env(PURGE_DELAY, "0").exec()
-        }
-        Err(error) => error,
-    };
+    let error = own_command().env(PURGE_DELAY, "0").exec();
     tracing::warn!(%error, "the node may exceed limits.memory_mib: set {PURGE_DELAY}=0 in its environment");
 }
 

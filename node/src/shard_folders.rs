@@ -14,7 +14,11 @@ use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 
+use quoit_core::SCRUB_FILE;
+use quoit_core::continuity::CONTINUITY_FILE;
+use quoit_core::record::{RECORD_FILE, VOTE_FILE};
 use quoit_ring::{ShardCount, ShardId};
+use quoit_storage::store::{CHECKPOINT_FILE, RUN_FILE};
 
 use crate::identity::DATA_DIRECTORIES;
 
@@ -22,7 +26,8 @@ use crate::identity::DATA_DIRECTORIES;
 const PREFIX: &str = "shards-";
 const UNFINISHED: &str = ".new";
 /// The documents of a shard. Each has two copies, and perhaps an unfinished third one.
-const DOCUMENTS: [&str; 6] = ["checkpoint", "run", "record", "vote", "continuity", "scrub"];
+const DOCUMENTS: [&str; 6] =
+    [CHECKPOINT_FILE, RUN_FILE, RECORD_FILE, VOTE_FILE, CONTINUITY_FILE, SCRUB_FILE];
 /// What the tables note beside their folder.
 const TABLE_NOTES: [&str; 4] =
     ["tables.marker", "tables.lock", "tables.condemned", "tables.rebuilt"];

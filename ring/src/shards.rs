@@ -23,7 +23,7 @@ pub struct ShardCount(u8);
 /// Why a cluster cannot have a number of shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ShardCountError {
-    /// The ring cannot be divided into so many parts.
+    /// The number is not a power of two from 1 to 64.
     #[error("{0} shards: choose a power of two from 1 to {max}", max = ShardCount::MAX)]
     Impossible(u32),
     /// The cluster has this number of shards, which is greater.

@@ -114,6 +114,7 @@ pub use registers::Promised;
 pub use report::{OpenError, StoreReport};
 pub use rows::RowSearch;
 pub use runs::BootId;
+pub use runs::RUN_FILE;
 pub use scrub::{ScrubStep, Scrubbed};
 pub use stand_ins::FallbackWrite;
 pub use writer::{CommitError, Durability, Writer};

@@ -1,10 +1,10 @@
 //! Hosts whose nodes join and leave the cluster, with the commands that operators use.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use quoit_client::{Client, ClusterRecord, NodeId};
-use std::path::Path;
 use tokio::time::{Instant, sleep};
 
 use super::error::file;

@@ -158,6 +158,5 @@ pub(super) fn read(
 
 /// Half of the cores that the process may use. The others are for the event loop and the storage threads.
 fn fitting_threads() -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    (cores / 2).clamp(1, 16)
+    (quoit_server::storage_worker::cores() / 2).clamp(1, 16)
 }

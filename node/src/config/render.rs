@@ -32,10 +32,10 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "data_directory = {}", path(&node.data_directory))?;
     writeln!(text, "listen = \"{}\"", node.listen)?;
     writeln!(text, "advertise = \"{}\"", node.advertise)?;
-    // Left out unless it is used, because it is for tests only.
     if let Some(port) = node.shard_port {
         writeln!(text, "shard_port = {port}")?;
     }
+    // Left out unless it is used, because it is for tests only.
     if node.distance_ms > 0 {
         writeln!(text, "distance_ms = {}", node.distance_ms)?;
     }

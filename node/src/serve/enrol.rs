@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::shard_folders::possible_folders;
 use quoit_core::enrolment::{EmptyNode, Enrolled, GENESIS_FILE, Reaction, Resumption, resume};
 use quoit_gateway::client_builder;
 use quoit_ring::{Applicant, ClusterRecord, NodeId, NodeName};
@@ -25,6 +24,7 @@ use super::place::Place;
 use crate::config::Config;
 use crate::credentials::{CHECK_INTERVAL, read_credentials};
 use crate::identity::Identity;
+use crate::shard_folders::possible_folders;
 
 /// How long a node that was leaving waits for a contact to say whether it has left.
 const STANDING_PATIENCE: Duration = Duration::from_secs(5);

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::place::Place;
 use quoit_certificates::material::TlsMaterial;
 use quoit_core::NodeCore;
 use quoit_quic::Distance;
@@ -20,6 +19,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use super::ServeError;
 use super::data::ShardData;
 use super::parts::{CORES_PER_SHARD, bind_transport, core_config, distance};
+use super::place::Place;
 use crate::config::Config;
 use crate::identity::Identity;
 
@@ -63,11 +63,11 @@ impl Port {
         tls: &TlsMaterial,
         reserved: &[u16],
     ) -> Result<Vec<Self>, ServeError> {
-        let mut ports = vec![self];
+        let (mut ports, cores) = (vec![self], cores());
         for shard in count.first().siblings() {
-            let thread = match shard.index() < cores() {
+            let thread = match shard.index() < cores {
                 true => start_thread(shard).map_err(ServeError::System)?,
-                false => ports[shard.index() % cores()].thread.clone(),
+                false => ports[shard.index() % cores].thread.clone(),
             };
             let open = |port| {
                 let place = (SocketAddr::new(listen.ip(), port), shard);

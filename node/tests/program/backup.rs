@@ -80,22 +80,24 @@ fn change_all(client: &blocking::Client) {
 }
 
 /// Copies the folders of a snapshot, as a backup would: the originals contain links to live files.
-fn carry(up: &Up, name: &str, to: &Path) -> Vec<String> {
+pub(super) fn carry(up: &Up, name: &str, to: &Path) -> Vec<String> {
     let folders = up.nodes.iter().map(|(id, _)| {
         let (from, to) = (up.directory.join(id).join("data/snapshots").join(name), to.join(id));
-        fs::create_dir_all(to.join("tables")).expect("made");
-        for folder in [Path::new(""), Path::new("tables")] {
-            for entry in fs::read_dir(from.join(folder)).expect("there") {
-                let entry = entry.expect("there");
-                if entry.file_type().expect("told").is_file() {
-                    fs::copy(entry.path(), to.join(folder).join(entry.file_name()))
-                        .expect("copied");
-                }
-            }
-        }
+        copy_folder(&from, &to);
         to.to_str().expect("text").to_owned()
     });
     folders.collect()
+}
+
+fn copy_folder(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("made");
+    for entry in fs::read_dir(from).expect("there").map(|entry| entry.expect("there")) {
+        let target = to.join(entry.file_name());
+        match entry.file_type().expect("told").is_dir() {
+            true => copy_folder(&entry.path(), &target),
+            false => _ = fs::copy(entry.path(), target).expect("copied"),
+        }
+    }
 }
 
 fn args<'a>(first: &[&'a str], folders: &'a [String]) -> Vec<&'a str> {

@@ -2,12 +2,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quoit_client::{Context, blocking};
 
-use crate::backup::{client, fill, held};
+use crate::backup::{carry, client, fill, held};
 use crate::cluster::{Up, describe, serve, signal};
 use crate::disks::until;
 use crate::ports::free_base_port;
@@ -38,19 +37,6 @@ impl Drop for Stopper<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
-}
-
-/// Copies the folders of a snapshot, and returns the copies.
-fn carry(up: &Up, name: &str, to: &Path) -> Vec<String> {
-    fs::create_dir(to).expect("ours");
-    let copy = |(id, _): &(String, u32)| {
-        let (from, to) = (up.directory.join(id).join("data/snapshots").join(name), to.join(id));
-        assert!(
-            Command::new("cp").arg("-r").args([&from, &to]).status().expect("cp runs").success()
-        );
-        to.to_str().expect("text").to_owned()
-    };
-    up.nodes.iter().map(copy).collect()
 }
 
 #[test]

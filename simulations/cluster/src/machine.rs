@@ -62,6 +62,7 @@ pub struct DiskCopy {
 
 impl Clone for DiskCopy {
     fn clone(&self) -> Self {
+        // Clones of the stores would share their contents.
         Self { stores: self.stores.iter().map(Store::copy).collect() }
     }
 }

@@ -374,7 +374,7 @@ impl World {
     }
 }
 
-/// The store of a machine that a fault of a disk strikes now.
+/// Chooses the shard whose store gets a disk fault. The choice depends on the time, so that faults reach all shards.
 fn struck(cluster: &SimulatedCluster, node: usize) -> &Store {
     &cluster.machines[node].stores[struck_index(cluster, node)]
 }

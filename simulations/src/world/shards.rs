@@ -23,7 +23,7 @@ const FIRST_REQUESTS_MAX: u32 = 60;
 const CLEANED_S: u32 = 120;
 
 impl World {
-    /// Gives the cluster its first number of shards, and plans the later split. Returns whether all members have split in time.
+    /// Gives the cluster its first number of shards. Returns whether all members have split in time.
     pub(super) fn begin_shards(&mut self, cluster: &mut SimulatedCluster) -> bool {
         let Some(count) = self.schedule.extras.shards.map(|it| it.first) else { return true };
         let is_pending = |world: &Self, cluster: &SimulatedCluster| {

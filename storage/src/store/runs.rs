@@ -25,7 +25,7 @@ use crate::small_file::SmallFile;
 use crate::stored::Era;
 
 /// The small file that holds the note.
-const RUN_FILE: &str = "run";
+pub const RUN_FILE: &str = "run";
 
 const FORMAT: u8 = 1;
 const NOTE_BYTES: usize = 21;

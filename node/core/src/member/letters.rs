@@ -35,7 +35,7 @@ pub(crate) enum Content {
     Offer(Offer),
     /// Whether gossip considers a member alive.
     Belief(NodeId, bool),
-    /// The record that the sender follows now.
+    /// A cluster record that the sender has just adopted. The receiver adopts it too, unless it has a later one.
     Record(SharedRecord),
     /// All that the sender wants of the record, in place of its earlier wishes.
     Wishes(Wishes),

@@ -23,18 +23,6 @@ use crate::shard::operations::Operation;
 use crate::time::Now;
 
 impl NodeCore {
-    /// Refuses a request for which the client lacks the right.
-    pub(super) fn forbid(
-        &mut self,
-        (connection, request): ClientRequestId,
-        reason: String,
-        now: Now,
-        effects: &mut Effects,
-    ) {
-        let failure = not_done(FailureCode::Forbidden, reason);
-        turn!(self, now, effects).refuse(Origin::Client { connection, request }, failure);
-    }
-
     /// Begins a client's request. The client's rights were checked before.
     pub(super) fn on_client(
         &mut self,

@@ -210,7 +210,9 @@ impl NodeCore {
     pub(super) fn publisher_of(&self, lane: LaneId, now: Now) -> Option<NodeId> {
         let log = self.record()?.table_by_id(lane.table)?.tracking.as_ref()?.log;
         let (routing, key) = self.routing_of(log, &lane.state_key()).ok()?;
-        self.cluster.has(routing.vnode).then_some(())?;
+        if !self.cluster.has(routing.vnode) {
+            return None;
+        }
         let origin = Origin::Own { shard: self.shard(), job: Job::Publisher, request: 0 };
         self.coordinator_of(routing, &key, origin, EXTENSION_SINCE, now).ok()
     }

@@ -172,7 +172,7 @@ impl NodeCore {
         self.on_record_events(events, now, effects);
     }
 
-    /// Why the shards must not be split now. All members stop for a moment, so a member that is away would be missed.
+    /// Refuses a split while a member cannot be reached, or runs a release without shards.
     fn split_refusal(&self) -> Option<Failure> {
         let (record, own) = (self.record()?, self.cluster.own());
         let is_away = |node: &NodeId| {

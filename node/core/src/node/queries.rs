@@ -100,8 +100,7 @@ impl NodeCore {
         });
         let unconfirmed = self.unconfirmed();
         // A new cluster splits as soon as it has its first record, and must not seem ready before.
-        let wanted = self.record().map(|record| record.shard_count());
-        let splits = wanted.filter(|wanted| *wanted > self.shard().count());
+        let splits = self.wanted_split();
         [
             missing,
             splits.map(|count| format!("this node is about to split into {count} shards")),

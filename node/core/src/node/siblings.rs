@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use quoit_protocol::rights::Rights;
-use quoit_protocol::{ClientRequest, ClientResponse, RecordAnswer};
+use quoit_protocol::{ClientRequest, ClientResponse, FailureCode, RecordAnswer};
 use quoit_ring::{Epoch, NodeId, ShardCount, ShardId};
 
 use super::clients::overloaded;
 use super::{NodeCore, turn};
 use crate::cluster::ClientRequestId;
-use crate::coordinator::operation::Origin;
+use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Asker, Effect, Effects, StatusDetail};
 use crate::member::gathering::{Gathered, Question};
 use crate::member::letters::{Content, Letter};
@@ -80,7 +80,10 @@ impl NodeCore {
         }
         match rights.forbid(&message, self.record()) {
             None => self.on_client(client, rights.idempotency_scope(), message, now, effects),
-            Some(reason) => self.forbid(client, reason, now, effects),
+            Some(reason) => {
+                let failure = not_done(FailureCode::Forbidden, reason);
+                self.tell(Asker::Client(client.0, client.1), failure.into(), now, effects);
+            }
         }
     }
 
@@ -144,8 +147,12 @@ impl NodeCore {
 
     /// Has the member split if the record wants more shards.
     pub(super) fn ask_for_split(&self, effects: &mut Effects) {
-        let wanted = self.record().map(|record| record.shard_count());
-        effects.extend(wanted.filter(|it| *it > self.shard().count()).map(Effect::Split));
+        effects.extend(self.wanted_split().map(Effect::Split));
+    }
+
+    /// The number of shards in the record, if this member has fewer.
+    pub(super) fn wanted_split(&self) -> Option<ShardCount> {
+        Some(self.record()?.shard_count()).filter(|wanted| *wanted > self.shard().count())
     }
 
     /// Changes what this shard, which is one of several, wants of the record.
@@ -244,7 +251,7 @@ impl NodeCore {
         }
     }
 
-    /// Sends this shard's reply to a [`Question`].
+    /// Answers a client, or the shard that gathers the replies to a [`Question`].
     pub(super) fn tell(
         &mut self,
         to: Asker,

@@ -3,6 +3,7 @@
 
 use quoit_core::{Now, add_statuses, answered_requests};
 use quoit_protocol::status::NodeStatus;
+use quoit_storage::store::StoreFigures;
 use quoit_storage_files::tables::TablesWork;
 
 use super::EventLoop;
@@ -54,18 +55,19 @@ impl EventLoop {
     /// Does what is due about once a second.
     pub(super) fn observe(&mut self, now: Now) {
         self.storage.decide_removal(|lost| self.core.may_give_up(lost, now));
+        let held = self.storage.reader().figures();
         if !self.shard.is_first() {
             let space = disk_space::measure(&self.data_directory);
             self.core.set_disk_space(space, None);
-            let own = self.observe_shard(now);
+            let own = self.observe_shard(held, now);
             return self.shards.set_observed(self.shard, own);
         }
         self.check_split();
         self.is_sibling_stuck = self.shards.is_any_stuck();
         let Some(others) = self.shards.observed() else { return };
-        let own_bytes = self.storage.reader().figures().size.disk_bytes;
+        let own_bytes = held.size.disk_bytes;
         self.observe_space(others.iter().map(|it| it.table_bytes).sum::<u64>() + own_bytes, now);
-        let mut all = self.observe_shard(now);
+        let mut all = self.observe_shard(held, now);
         all.add(others);
         self.show(all);
     }
@@ -77,10 +79,9 @@ impl EventLoop {
         }
     }
 
-    fn observe_shard(&mut self, now: Now) -> Observation {
+    fn observe_shard(&mut self, held: StoreFigures, now: Now) -> Observation {
         let transport = self.transport.stats();
         self.core.set_twins(transport.twins.clone());
-        let held = self.storage.reader().figures();
         if let Some(text) = &held.damage
             && held.damage != self.damage_logged
         {

@@ -34,7 +34,7 @@ impl EventLoop {
         }
     }
 
-    /// Tells the other shards where their part of a member listens, which the first shard has just connected to.
+    /// When the first shard has connected to a member, tells the other shards the addresses of that member's further shards.
     pub(super) fn share_addresses_of(&self, node: NodeId) {
         let is_needed = self.shard.is_first() && !self.shard.is_whole();
         if let Some(heard) = self.transport.shard_addresses_of(node).filter(|_| is_needed) {

@@ -9,8 +9,7 @@ use bytes::{Bytes, BytesMut};
 use quinn::{Connection, Endpoint};
 use quoit_certificates::bearer::Bearer;
 use quoit_core::event::ConnectionId;
-use quoit_core::handshake;
-use quoit_core::handshake::LAYOUT_SINCE;
+use quoit_core::handshake::{self, LAYOUT_SINCE};
 use quoit_core::peer::{Class, PeerHello};
 use quoit_ring::{ClusterId, Epoch, NodeId, ShardCount, ShardId, canonical};
 use tokio::sync::{Semaphore, watch};
@@ -40,7 +39,7 @@ struct State {
     closing: bool,
 }
 
-/// The bits of the id of a connection from here on are the index of its shard.
+/// The id of a client's connection has the index of its shard in the top 8 bits.
 pub(super) const SHARD_SHIFT: u32 = 56;
 
 pub(super) struct Shared {

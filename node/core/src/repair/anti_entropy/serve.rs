@@ -447,7 +447,7 @@ pub(super) mod tests {
         let rows = vec![row(1, b"no set"), row(2, b""), row(1, b"")];
         let request = ExchangeRequest::HandOver(HandOver { head, rows: rows.clone() });
         let Ok(StorageRequest::ApplyMany { mutations, .. }) =
-            request.admit(&record, (NodeId(1), quoit_ring::ShardId::WHOLE), NodeId(2), |_| None)
+            request.admit(&record, (NodeId(1), ShardId::WHOLE), NodeId(2), |_| None)
         else {
             panic!("the peer has done nothing wrong");
         };
@@ -457,8 +457,7 @@ pub(super) mod tests {
         assert_eq!((of_table(1), of_table(2)), (2, 1));
         // The peer follows the same version of the record, so it cannot know a table that the record does not have.
         let request = ExchangeRequest::HandOver(HandOver { head, rows: vec![row(3, b"")] });
-        let admitted =
-            request.admit(&record, (NodeId(1), quoit_ring::ShardId::WHOLE), NodeId(2), |_| None);
+        let admitted = request.admit(&record, (NodeId(1), ShardId::WHOLE), NodeId(2), |_| None);
         assert!(matches!(admitted, Err(NotServed::Malformed(_))));
     }
 }

@@ -42,8 +42,8 @@ pub(super) struct Round {
     pub(super) until: HybridTime,
     pub(super) began: Instant,
     pub(super) ask_at: Instant,
-    /// The kinds of tables in the record.
     shard: ShardId,
+    /// The kinds of tables in the record.
     kinds: BTreeSet<TableKind>,
     pub(super) promises: Promises,
     /// The virtual nodes that are not settled yet, with the progress of each kind of table.

@@ -134,7 +134,9 @@ pub(super) fn check_handed_over(
 mod tests {
     use bytes::Bytes;
     use quoit_ring::layout::{Layout, Move};
-    use quoit_ring::{ConfigurationNumber, ConflictPolicy, Epoch, HybridTime, Member, TableId};
+    use quoit_ring::{
+        ConfigurationNumber, ConflictPolicy, Epoch, HybridTime, Member, ShardId, TableId,
+    };
     use quoit_storage::layout::StoredKey;
     use quoit_storage::store::PlacementSet;
 
@@ -183,7 +185,7 @@ mod tests {
     fn a_step_is_served_under_the_same_configuration_number_whatever_the_epochs_are() {
         for record in [record(false), record(true)] {
             let admit = |own, request: ExchangeRequest| {
-                request.admit(&record, (own, quoit_ring::ShardId::WHOLE), LEARNER, |_| None)
+                request.admit(&record, (own, ShardId::WHOLE), LEARNER, |_| None)
             };
             assert!(matches!(admit(OWN, nodes(5, VNODE)), Ok(StorageRequest::CompareNodes { .. })));
             assert!(matches!(admit(OWN, nodes(4, VNODE)), Err(NotServed::OtherRecord)));
@@ -220,9 +222,7 @@ mod tests {
                     vnodes: vec![(VNODE, ConfigurationNumber(5))],
                 };
                 [ExchangeRequest::Roots(roots), nodes(5, VNODE)].map(|request| {
-                    request
-                        .admit(record, (OWN, quoit_ring::ShardId::WHOLE), NodeId(2), |_| None)
-                        .is_ok()
+                    request.admit(record, (OWN, ShardId::WHOLE), NodeId(2), |_| None).is_ok()
                 })
             };
             assert_eq!(admit(&record), [is_served; 2]);
@@ -237,12 +237,7 @@ mod tests {
         let admit = |vnodes: Vec<(VnodeIndex, ConfigurationNumber)>, roots: Vec<u64>| {
             let roots = roots.into_iter().map(|hash| (HybridTime::ZERO, hash)).collect();
             let message = CompareRoots { head: head(5), first: 0, roots, vnodes };
-            ExchangeRequest::Roots(message).admit(
-                &record,
-                (OWN, quoit_ring::ShardId::WHOLE),
-                LEARNER,
-                |_| None,
-            )
+            ExchangeRequest::Roots(message).admit(&record, (OWN, ShardId::WHOLE), LEARNER, |_| None)
         };
         for (number, expected) in [(5, 7), (4, !7), (6, !7)] {
             let Ok(StorageRequest::CompareRoots { vnodes, theirs, .. }) =
@@ -266,12 +261,7 @@ mod tests {
         let push = |from, authority, distrust: Option<Distrust>| {
             let rows = vec![row(&record, 2)];
             let message = Push { head: head(5), vnode: VNODE, authority, rows };
-            ExchangeRequest::Push(message).admit(
-                &record,
-                (OWN, quoit_ring::ShardId::WHOLE),
-                from,
-                |_| distrust,
-            )
+            ExchangeRequest::Push(message).admit(&record, (OWN, ShardId::WHOLE), from, |_| distrust)
         };
         let of_others = Distrust::Of(PlacementSet::of([1].map(Placement::new)).expect("few"));
         assert!(push(LEARNER, None, None).is_ok());
@@ -291,8 +281,7 @@ mod tests {
         let push = Push { head: head(5), vnode: VNODE, authority: None, rows: rows.clone() };
         let hand_over = HandOver { head: head(5), rows };
         for request in [ExchangeRequest::Push(push), ExchangeRequest::HandOver(hand_over)] {
-            let admitted =
-                request.admit(&record, (OWN, quoit_ring::ShardId::WHOLE), NodeId(2), |_| None);
+            let admitted = request.admit(&record, (OWN, ShardId::WHOLE), NodeId(2), |_| None);
             assert!(matches!(admitted, Err(NotServed::OtherRecord)));
         }
     }
@@ -306,7 +295,7 @@ mod tests {
             let message = HandOver { head: head(4), rows: vec![row(&record, 2)] };
             let admitted = ExchangeRequest::HandOver(message).admit(
                 &record,
-                (own, quoit_ring::ShardId::WHOLE),
+                (own, ShardId::WHOLE),
                 NodeId(2),
                 |_| None,
             );
