@@ -89,7 +89,19 @@ impl Cluster {
 
 #[test]
 fn a_change_holds_on_open_connections_in_all_datacenters_when_its_command_ends() {
+    change_rules(&Cluster::start_with(&["--datacenters", "3"]).with_carts());
+}
+
+#[test]
+fn a_change_holds_at_the_ports_of_all_shards() {
     let cluster = Cluster::start_with(&["--datacenters", "3"]).with_carts();
+    cluster.fails("shop", "shards 2 --yes", 5, "admin is needed");
+    cluster.does(ADMIN, "shards 2 --yes");
+    change_rules(&cluster);
+}
+
+/// Changes roles and revokes certificates while a client is connected.
+fn change_rules(cluster: &Cluster) {
     let shop = ClientBuilder::from_directory(cluster.path("shop")).expect("it is ours");
     let shop = blocking::connect(shop).expect("it may connect");
     let carts = shop.table("carts").expect("it may read");
