@@ -36,7 +36,7 @@ expect() {
 transfer_again() {
     for _ in $(seq 20); do
         example bank 1
-        tail -n 1 "$scratch/bank" | grep -q '^0 transfers' || return 0
+        [[ "$(tail -n 1 "$scratch/bank")" = "0 transfers"* ]] || return 0
     done
     echo "the bank makes no transfers"
     exit 1
