@@ -1,4 +1,4 @@
-//! Requests of operators about the members of the cluster, its access rules and its backups.
+//! Requests of operators about the members of the cluster, their disks, its access rules and its backups.
 //!
 //! They are hidden from the documentation, because only the commands of the `quoit` program need them. Nothing is
 //! promised about them to other programs.
@@ -6,6 +6,7 @@
 use quoit_protocol::FailureCode;
 use quoit_protocol::access::{AccessAction, AccessAnswer, AskAccess};
 use quoit_protocol::backup::{AskBackups, BackupAnswer, BackupQuestion, ChangeBackups};
+use quoit_protocol::disks::{AskDisks, Disks, DisksAction};
 use quoit_protocol::members::{AskMembers, ChangeMembers, Members, MembersChange};
 use quoit_ring::NodeId;
 use quoit_ring::backup::BackupChange;
@@ -77,6 +78,12 @@ impl Client {
     ) -> Result<AccessAnswer, MembersError> {
         let request = AskAccess { action, deadline_ms: 0 };
         Ok(*self.ask(Some(node), request).await.ok_or(MembersError::Closed)??)
+    }
+
+    /// Asks a node about its data directories, or gives it an order about them.
+    #[doc(hidden)]
+    pub async fn disks(&self, node: NodeId, action: DisksAction) -> Result<Disks, MembersError> {
+        Ok(*self.ask(Some(node), AskDisks { action }).await.ok_or(MembersError::Closed)??)
     }
 
     /// Asks a node about backups.

@@ -61,7 +61,7 @@ pub(crate) struct TestArguments {
     /// Duration of the test in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIME_MAX))]
     pub(crate) time: u64,
-    /// Number of nodes [default: 9 for grow-shrink, 3 for upgrade and disk-hang, 3 in each of several datacenters, otherwise 5].
+    /// Number of nodes [default: 9 for grow-shrink, 3 for upgrade, disk-hang and failing directories, 3 in each of several datacenters, otherwise 5].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     pub(crate) nodes: Option<u16>,
     /// Number of datacenters, over which the nodes and the clients are divided.
@@ -104,7 +104,7 @@ pub(crate) struct AllArguments {
     /// Run only the first tests of the matrix, which find most bugs.
     #[arg(long, value_name = "COUNT")]
     pub(crate) first: Option<usize>,
-    /// Run only the tests in which members, datacenters or N change, datacenters are cut off, or a disk hangs.
+    /// Run only the tests in which members, datacenters or N change, datacenters are cut off, or a disk hangs or fails.
     #[arg(long)]
     pub(crate) changes: bool,
     /// Run only the workloads with feeds and indexes, but with every nemesis.

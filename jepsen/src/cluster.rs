@@ -26,7 +26,7 @@ use rustls::ClientConfig;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use directory::new_directory;
-pub(crate) use disk::{CutReport, Disk, DiskFaults, DiskKind, Keep};
+pub(crate) use disk::{CutReport, DIRECTORIES, Disk, DiskFaults, DiskKind, Keep};
 pub(crate) use endpoint::{Endpoint, HttpsCertificate, SERVER_NAME};
 pub(crate) use error::{ClusterError, file};
 pub(crate) use membership::{MEMBERS_MIN, Standing};
@@ -220,7 +220,7 @@ impl Cluster {
             // a disk that has lost writes.
             self.nodes[*at].send_kill();
         }
-        let disks = some.iter().filter_map(|at| self.nodes[*at].disk());
+        let disks = some.iter().flat_map(|at| self.nodes[*at].disks());
         let report = disks.map(|disk| disk.cut(keep, random)).sum();
         for at in some {
             self.nodes[*at].kill().await;
@@ -374,8 +374,15 @@ fn configuration(
     let initial_members = usize::from(options.initial_members);
     let ClusterOptions { datacenters, nodes, .. } = options;
     let distance = datacenters.distance_line();
+    let data = match options.disks {
+        DiskKind::Several => {
+            let names = Vec::from_iter((0..DIRECTORIES.into()).map(node::directory_name));
+            format!("data_directories = {names:?}")
+        }
+        _ => "data_directory = \"data\"".to_owned(),
+    };
     let mut text = format!(
-        "[node]\nid = \"n{number}\"\ndata_directory = \"data\"\nlisten = \"{}\"\n\
+        "[node]\nid = \"n{number}\"\n{data}\nlisten = \"{}\"\n\
          advertise = \"{}\"\n{distance}\n\
          [tls]\nauthority = \"authority.pem\"\ncertificate = \"node.pem\"\nkey = \"node.key\"\n\n\
          {}\n\

@@ -36,7 +36,8 @@
 //! its keys are read by quorum only.
 //!
 //! **Disks.** After SIGKILL the kernel still has everything that a node wrote, so SIGKILL cannot reveal
-//! a missing fsync. For `power-cut`, `power-blink`, `fail-fsync`, `slow-fsync`, `disk-errors`, `disk-hang` and `mix` each
+//! a missing fsync. For `power-cut`, `power-blink`, `fail-fsync`, `slow-fsync`, `disk-errors`, `disk-hang`, `directory`,
+//! `directory-cut` and `mix` each
 //! node keeps its data on a file system of the suite (FUSE; needs `/dev/fuse` and root). It lives in
 //! this process' memory and knows what was synced: sectors by a sync of their file, names by a sync of
 //! their directory. A power cut kills the node and then keeps all, nothing or a random part of what was
@@ -82,6 +83,7 @@
 //! - `datacenter-loss`: the last datacenter is lost for good and removed, by `quoit recover` if it had most voters. In
 //!   later rounds new nodes join there first. In both stories, clients work in the other datacenters.
 //! - `disk-hang`: the syncs of one node do not return, while it answers everything else. Its status must name a problem.
+//! - `directory`: one of the four data directories of a node fails, and later works again or is replaced.
 //!
 //! `all --changes` runs these, and all other tests in which members or datacenters change.
 //!

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 
 use crate::arguments::{AllArguments, CommonArguments};
-use crate::cluster::{Disk, DiskKind, NetworkKind};
+use crate::cluster::{DIRECTORIES, Disk, DiskKind, NetworkKind};
 use crate::nemesis::Nemesis;
 use crate::workload::Workload;
 
@@ -38,6 +38,8 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Cas, Nemesis::DatacenterJoin),
     (Workload::Latest, Nemesis::DatacenterLoss),
     (Workload::Cas, Nemesis::DiskHang),
+    (Workload::Cas, Nemesis::Directory),
+    (Workload::Set, Nemesis::DirectoryCut),
     (Workload::Lock, Nemesis::Mix),
     (Workload::DynamodbClaim, Nemesis::Pause),
     (Workload::WatchLatest, Nemesis::Mix),
@@ -124,6 +126,8 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Add, Nemesis::DatacenterLoss),
     (Workload::Insert, Nemesis::DatacenterLoss),
     (Workload::Add, Nemesis::DiskHang),
+    (Workload::Latest, Nemesis::Directory),
+    (Workload::Bank, Nemesis::DirectoryCut),
     (Workload::DynamodbAdd, Nemesis::Addresses),
     (Workload::DynamodbAdd, Nemesis::Replication),
     (Workload::Bank, Nemesis::Replication),
@@ -160,7 +164,7 @@ pub(crate) fn run(
     let is_possible = |disks: DiskKind| match disks {
         DiskKind::Plain => true,
         DiskKind::Small => has_root,
-        DiskKind::Volatile => has_root && volatile_disks.is_ok(),
+        DiskKind::Volatile | DiskKind::Several => has_root && volatile_disks.is_ok(),
     };
     let chosen = match (tracked, transactions) {
         (true, _) => TRACKED,
@@ -173,6 +177,9 @@ pub(crate) fn run(
         .filter(|(_, nemesis)| *nemesis != Nemesis::Addresses || has_root)
         .filter(|(_, nemesis)| *nemesis != Nemesis::Upgrade || old.is_some())
         .filter(|(_, nemesis)| common.shards.is_none() || nemesis.allows_shards())
+        .filter(|(_, it)| {
+            it.disks() != DiskKind::Several || common.shards.is_none_or(|it| it >= DIRECTORIES)
+        })
         .filter(|(_, nemesis)| !changes || is_about_changes(*nemesis))
         .take(first.unwrap_or(usize::MAX))
         .collect();

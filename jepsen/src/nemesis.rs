@@ -6,6 +6,7 @@ mod age;
 mod catalog;
 mod clock;
 mod datacenters;
+mod directories;
 mod disk;
 mod hang;
 mod members;
@@ -26,7 +27,7 @@ use fastrand::Rng;
 use quoit_client::{Client, Level, Table};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::cluster::{Cluster, ClusterError, DiskFaults, LOSS_PERCENT_MAX};
+use crate::cluster::{Cluster, ClusterError, DIRECTORIES, DiskFaults, LOSS_PERCENT_MAX};
 use crate::recorder::Recorder;
 use crate::relay::Counts;
 
@@ -187,6 +188,8 @@ async fn hold(
             | Fault::GrowAndShrink
             | Fault::BurnDatacenter
             | Fault::HangDisk
+            | Fault::FailDirectory
+            | Fault::FailDirectoryAndCut
             | Fault::Upgrade,
         ] => HOLD_SHORT_MS,
         _ => HOLD_MS,
@@ -325,6 +328,16 @@ async fn begin(
         Fault::JoinDatacenter => datacenters::join(cluster, client, recorder, random).await?,
         Fault::LoseDatacenter => datacenters::lose(cluster, client, state.level, recorder).await?,
         Fault::HangDisk => hang::hang(cluster, client, one, state.level, recorder, random).await?,
+        Fault::FailDirectory | Fault::FailDirectoryAndCut => {
+            let story = directories::Story {
+                at: one,
+                disk: random.u8(..DIRECTORIES).into(),
+                cuts_power: fault == Fault::FailDirectoryAndCut,
+                replaces: state.survives_loss && random.bool(),
+                level: state.level,
+            };
+            story.play(cluster, client, recorder, random).await?
+        }
         Fault::Upgrade => {
             let transacted = state.has_transactions.then_some(state.table);
             upgrade::upgrade_in_turn(cluster, client, transacted, recorder).await?
@@ -367,10 +380,8 @@ pub(crate) async fn heal_all(cluster: &mut Cluster) -> Result<(), ClusterError> 
     for at in cluster.inside() {
         let was_full = disk::free(&cluster.nodes[at].data())?;
         let node = &mut cluster.nodes[at];
-        let has_failed = node.disk().is_some_and(|disk| {
-            disk.set_faults(DiskFaults::default());
-            disk.take_failed()
-        });
+        node.disks().iter().for_each(|disk| disk.set_faults(DiskFaults::default()));
+        let has_failed = node.take_failed();
         node.move_clock(0)?;
         // Restart the node if its clock was set at its start, and if its disk was full or failed: a node
         // that could not write its log asks for a restart.

@@ -53,8 +53,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has met damage on its disk"
           action: "quoit scrub status; the others answer meanwhile, but look at the disk"
+      - alert: QuoitDirectoryFailed
+        expr: quoit_directory_works == 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its data directory {{ $labels.directory }}"
+          action: "quoit disks; mount the disk and restart the node, or replace the disk"
       - alert: QuoitDiskNearlyFull
-        expr: quoit_disk_size_bytes > 0 and (quoit_disk_free_bytes < 2^30 or quoit_disk_free_bytes < ignoring (part) quoit_storage_bytes{part="tables"} / 2)
+        expr: quoit_disk_size_bytes > 0 and on (instance) (quoit_disk_free_bytes < 2^30 or quoit_disk_free_bytes < ignoring (part) quoit_storage_bytes{part="tables"} / 2 or on (instance) quoit_directory_nearly_full == 1)
         for: 10m
         labels: { severity: warning }
         annotations:

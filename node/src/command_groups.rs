@@ -23,7 +23,7 @@ pub const GROUPS: [(&str, &[&str]); 8] = [
             "shards",
         ],
     ),
-    ("Repair and recover", &["hints", "scrub", "repair", "recover"]),
+    ("Repair and recover", &["hints", "scrub", "repair", "disks", "recover"]),
     ("Control access", &["ca", "access", "token"]),
     ("Set up the shell", &["completions"]),
 ];

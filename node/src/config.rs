@@ -7,6 +7,7 @@
 
 mod access;
 mod backup;
+mod directories;
 mod document;
 mod http;
 mod instances;
@@ -71,6 +72,8 @@ pub const NO_ID: NodeId = NodeId(0);
 
 /// The default name of the audit log, in the data directory.
 pub const AUDIT_FILE: &str = "audit.jsonl";
+/// The default folder of the snapshots, in the first data directory.
+pub(crate) const SNAPSHOTS_FOLDER: &str = "snapshots";
 /// Maximum length of a configuration file, in bytes.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -123,8 +126,10 @@ pub struct NodeSettings {
     pub id: NodeId,
     /// `name`: takes the place of `id`. The cluster then gives the node its id.
     pub name: Option<NodeName>,
-    /// `data_directory`: the directory of the node's data.
+    /// `data_directory`: the directory of the node's data; or the first of `data_directories`.
     pub data_directory: PathBuf,
+    /// `data_directories`: one directory for each disk, with absolute paths. Empty if only `data_directory` is set.
+    pub data_directories: Vec<PathBuf>,
     /// `listen`: the UDP address for peers and clients (QUIC). Default: the node's address in the list of members.
     pub listen: Address,
     /// `advertise`: the address at which others reach the node. Default: `listen`.
@@ -140,6 +145,14 @@ impl NodeSettings {
     /// The node's id; `None` while a node with a name has not found it.
     pub fn known_id(&self) -> Option<NodeId> {
         (self.name.is_none() || self.id != NO_ID).then_some(self.id)
+    }
+
+    /// All data directories.
+    pub fn directories(&self) -> &[PathBuf] {
+        match self.data_directories.is_empty() {
+            true => std::slice::from_ref(&self.data_directory),
+            false => &self.data_directories,
+        }
     }
 
     /// The node's name, or else its id.
@@ -327,9 +340,22 @@ impl Config {
 
     /// The directory of this node's snapshots.
     pub fn snapshot_directory(&self) -> PathBuf {
-        let own = || self.node.data_directory.join("snapshots");
+        self.snapshot_directory_in(&self.node.data_directory)
+    }
+
+    /// The same, given the first data directory that works.
+    pub(crate) fn snapshot_directory_in(&self, home: &Path) -> PathBuf {
+        let own = || home.join(SNAPSHOTS_FOLDER);
         let configured = self.storage.snapshot_directory.as_ref();
         configured.map_or_else(own, |directory| directory.join(self.node.id.to_string()))
+    }
+
+    /// The settings of the audit log, given the first data directory that works. By default, the log is there.
+    pub fn audit_in(&self, home: &Path) -> AuditSettings {
+        match self.audit.file == self.node.data_directory.join(AUDIT_FILE) {
+            true => AuditSettings { file: home.join(AUDIT_FILE), ..self.audit.clone() },
+            false => self.audit.clone(),
+        }
     }
 
     /// The configuration of a node with a name that has found its id.

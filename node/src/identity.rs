@@ -22,9 +22,18 @@ const FORMAT: u16 = 2;
 const FORMAT_OF_ONE_SHARD: u16 = 1;
 /// Number of bits of a start's time in [`Identity::generation`].
 const START_BITS: u32 = 20;
-/// Files that may be in a new directory: the lock, an interrupted save of the identity, and the genesis of
-/// `quoit init`.
-const NEW_FILES: [&str; 5] = ["LOCK", "identity.new", "genesis.a", "genesis.b", "genesis.new"];
+/// Files that may be in a new directory: the lock, an interrupted save of the identity, the genesis of
+/// `quoit init`, and the assignments of several directories.
+const NEW_FILES: [&str; 8] = [
+    "LOCK",
+    "identity.new",
+    "genesis.a",
+    "genesis.b",
+    "genesis.new",
+    "disks.a",
+    "disks.b",
+    "disks.new",
+];
 /// The directories with a node's data.
 pub(crate) const DATA_DIRECTORIES: [&str; 2] = ["log", "tables"];
 /// What an operator can do about a directory without a usable identity.
@@ -46,7 +55,7 @@ pub struct Identity {
     pub incarnation: u64,
     /// Time of this start, by this node's clock.
     pub started: WallTime,
-    /// Whether the data is in several shards, or is about to be split.
+    /// Whether the data is in several shards or directories, or is about to be split.
     pub has_shards: bool,
     /// A line for the program's log, if one of the two copies was damaged and has been replaced.
     pub repaired: Option<String>,
@@ -131,6 +140,16 @@ pub enum IdentityError {
     /// The files of the directory cannot be listed.
     #[error("the data directory cannot be read")]
     Disk(#[source] std::io::Error),
+}
+
+impl IdentityError {
+    /// Whether the directory is intact, but belongs to another node or program.
+    pub(crate) fn is_of_another(&self) -> bool {
+        matches!(
+            self,
+            Self::OtherNode { .. } | Self::OtherCluster { .. } | Self::NewerFormat { .. }
+        )
+    }
 }
 
 fn lost_hint(error: &SmallFileError) -> String {
@@ -230,14 +249,9 @@ impl Identity {
 /// this node's.
 fn check_new(disk: &dyn Disk) -> Result<(), IdentityError> {
     let root = disk.list("").map_err(IdentityError::Disk)?;
-    // The audit log may exist before there is any data. Hidden files, such as `.gitkeep`, are never the node's.
     let is_visible = |name: &String| !name.starts_with('.');
-    let is_expected =
-        |name: &String| NEW_FILES.contains(&name.as_str()) || name.starts_with(AUDIT_FILE);
-    let (own, others): (Vec<_>, Vec<_>) = root
-        .into_iter()
-        .filter(|it| is_visible(it) && !is_expected(it))
-        .partition(|it| is_own_file(it));
+    let (own, others): (Vec<_>, Vec<_>) =
+        root.into_iter().filter(|it| !is_in_new_directory(it)).partition(|it| is_own_file(it));
     if let Some(example) = own.into_iter().next() {
         return Err(IdentityError::Gone { example });
     }
@@ -248,6 +262,15 @@ fn check_new(disk: &dyn Disk) -> Result<(), IdentityError> {
         }
     }
     others.into_iter().next().map_or(Ok(()), |example| Err(IdentityError::Foreign { example }))
+}
+
+/// Whether a directory that has an entry with this name may still count as a new one. The audit log may exist before there is any data.
+/// Hidden files, such as `.gitkeep`, are never the node's, and an empty file system has `lost+found`.
+pub(crate) fn is_in_new_directory(name: &str) -> bool {
+    NEW_FILES.contains(&name)
+        || name.starts_with(AUDIT_FILE)
+        || name.starts_with('.')
+        || name == "lost+found"
 }
 
 /// Whether a file at the top of a data directory is one that a node writes: a copy of a document, or a note of the tables.

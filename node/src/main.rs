@@ -321,21 +321,23 @@ fn serve(options: &ServeArguments) -> Result<(), Failure> {
     };
     match quoit_node::serve::run(config, serve_options) {
         Ok(Served::Stopped) => Ok(()),
-        Ok(Served::Splits) if may_begin_anew => Err(not_done(start_again())),
-        Ok(Served::Splits) => Err(not_done(std::io::Error::other(
-            "the node has stopped to split its shards, and cannot read its configuration from a pipe again: start it yourself",
+        Ok(Served::StartsAgain) if may_begin_anew => Err(not_done(start_again())),
+        Ok(Served::StartsAgain) => Err(not_done(std::io::Error::other(
+            "the node has stopped to split or move its shards, and cannot read its configuration from a pipe again: start it yourself",
         ))),
         Err(error) if error.is_bad_input() => Err(bad_input(error)),
         Err(error) => Err(not_done(error)),
     }
 }
 
-/// Starts the node again for a split. Returns only if that fails.
+/// Starts the node again for a split or a change of its disks. Returns only if that fails.
 fn start_again() -> std::io::Error {
     use std::os::unix::process::CommandExt;
 
     let error = quoit_node::restart::own_command().exec();
-    let text = format!("cannot start again to split the shards ({error}): start the node yourself");
+    let text = format!(
+        "cannot start again to split or move the shards ({error}): start the node yourself"
+    );
     std::io::Error::new(error.kind(), text)
 }
 

@@ -1,10 +1,11 @@
 //! `quoit serve`: waits for the node's addresses and id if it has names (modules `lobby`, `place` and `enrol`), lets a new
-//! node join its cluster (module `join`), opens the data directory (module `data`), starts
-//! all parts of a node (modules `parts` and `shards`), and runs the event loops until the node is told to stop.
+//! node join its cluster (module `join`), opens the data directories (module `data`), starts
+//! all parts of a node (modules `parts`, `shards` and `disks`), and runs the event loops until the node is told to stop.
 
 mod backups;
 mod data;
 mod directory;
+mod disks;
 mod enrol;
 mod error;
 mod join;
@@ -14,13 +15,15 @@ mod place;
 mod shards;
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quoit_gateway::{Authentication, HttpError};
-use quoit_ring::{ClusterRecord, ShardId, Standing};
+use quoit_ring::{ClusterRecord, ShardCount, ShardId, Standing};
 use quoit_server::audit::AuditLog;
 use quoit_server::clock::Clock;
+use quoit_server::directories::Directories;
 use quoit_server::event_loop::{self, Backups, EventLoop, MemberParts, RecordFollower};
 use quoit_server::file_rules::FileRules;
 use quoit_server::health::NodeHealth;
@@ -31,11 +34,11 @@ use quoit_server::shards::{Ending, Shards};
 use quoit_server::snapshots::SnapshotService;
 use quoit_server::telemetry::Telemetry;
 use quoit_server::transport::{TransportError, check_material};
-use quoit_storage::disk::Disk;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+pub use crate::disks::DisksError;
 pub use crate::relocation::RelocationError;
 pub use directory::DirectoryError;
 pub use error::ServeError;
@@ -44,16 +47,20 @@ pub use quoit_server::file_rules::SecretError;
 
 use crate::config::{Config, Source};
 use crate::credentials::{expiry_times, read_credentials, token_secret};
+use crate::disks::DataDirectories;
 use crate::endpoints::{GatewayFollower, NodeHost, open_http};
 use crate::log::LogLevel;
 use crate::reload::{self, CredentialWatch, Reloader};
 use crate::relocation;
+use crate::shard_folders::ShardFolders;
 use crate::stop::{StopReason, StopSignals};
 use backups::ServedBackups;
-use data::{Data, has_record, open_data, open_disk, stored_record};
-use directory::{Presence, check_rights};
+use data::{Data, has_record, open_data, stored_record};
+pub(crate) use directory::check_rights;
+use disks::DiskService;
 use join::Candidate;
 use lobby::{Notices, Prepared};
+pub(crate) use parts::random;
 use parts::start_gossip;
 use shards::{Port, Worker};
 
@@ -64,14 +71,16 @@ const RECOVERING: &str = "recovering: opening the tables and replaying the log";
 const HTTP_LINGER: Duration = Duration::from_secs(15);
 /// How long a node that splits waits for its requests by HTTP. The other members have stopped too, so few can still succeed.
 const SPLIT_HTTP_WAIT: Duration = Duration::from_millis(100);
+/// Maximum number of requests about the data directories that wait for their answer.
+const DISK_QUESTIONS_MAX: usize = 16;
 
 /// Why [`run`] has returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Served {
     /// The node was told to stop, or is no member any more.
     Stopped,
-    /// The node is to have more shards. The program must start again, and then splits the data.
-    Splits,
+    /// The node is to have more shards, or to use its directories differently. The program must start again, and does that then.
+    StartsAgain,
 }
 
 /// Options of `quoit serve` that are not in the configuration.
@@ -142,7 +151,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<Served, ServeErr
         // The new start would not know of a signal that has come meanwhile.
         let signal = tokio::time::timeout(Duration::from_millis(1), signals.next()).await;
         let stops = signal.is_ok_and(|reason| reason != StopReason::Hangup);
-        return Ok(if stops { Served::Stopped } else { Served::Splits });
+        return Ok(if stops { Served::Stopped } else { Served::StartsAgain });
     };
     if standing != Standing::Member && config.node.name.is_some() {
         let _http = lobby::idle(&config, standing, &clock, &service)?;
@@ -153,7 +162,7 @@ async fn serve(config: Config, options: ServeOptions) -> Result<Served, ServeErr
 }
 
 /// Runs the node until it is told to stop, or is no member any more. It counts as a member if it was told to stop. Returns `None` if
-/// the node has stopped for a split.
+/// the node has stopped to start again.
 async fn run_node(
     prepared: Prepared,
     options: ServeOptions,
@@ -167,8 +176,13 @@ async fn run_node(
     // Before the files are read, so that no change is missed.
     let watch = CredentialWatch::new(&config);
     let tls = read_credentials(&config)?;
-    check_rights(&config.node.data_directory)?;
-    let audit = AuditLog::open(&config.audit)?;
+    let finding = DataDirectories::find(config.node.directories());
+    let Some(directories) = until_stopped(finding, service, signals, &AuditLog::default()).await
+    else {
+        return Ok(Some(Standing::Member));
+    };
+    let mut directories = directories?;
+    let audit = AuditLog::open(&config.audit_in(directories.home().0))?;
     // `_export` sends the last spans when it is dropped. Declared early, it is dropped after everything that makes
     // spans.
     let (telemetry, _export) = Telemetry::start(&config.telemetry, config.node.id, &metrics)
@@ -205,7 +219,6 @@ async fn run_node(
     let candidate = may_join.then(|| Candidate::new(&config, &tls, files, &clock, &notices));
     let client = quoit_gateway::client_builder(config.cluster.id, &tls);
     let first = Port::open(&config, (place.listen, ShardId::WHOLE), &tls, Handle::current())?;
-    let disk = open_disk(&config)?;
     // Until this node serves, HTTP reaches the cluster through the other members.
     let follow_rules = |record: &ClusterRecord| {
         if recorded_rules.follow(record, false) {
@@ -213,7 +226,7 @@ async fn run_node(
         }
     };
     if let Some(candidate) = candidate
-        && !has_record(&config, &clock, &disk)?
+        && !has_record(&config, &clock, &mut directories)?
     {
         let joining = until_stopped(candidate.join(follow_rules), service, signals, &audit);
         let Some(record) = joining.await else { return Ok(Some(Standing::Member)) };
@@ -221,39 +234,45 @@ async fn run_node(
     }
     service.status(RECOVERING);
     health.set_unready(vec![RECOVERING.to_owned()]);
-    let stored = stored_record(&config, &disk);
+    let stored = stored_record(&directories);
     if let Some(record) = stored.as_ref().or(joined.as_ref()) {
         follow_rules(record);
     }
-    let relocation = relocation::check(&config, stored.as_ref(), client, disk.clone()).await?;
+    let home = directories.home().1.clone();
+    let relocation = relocation::check(&config, stored.as_ref(), client, home).await?;
     let recorded = stored.map_or_else(Vec::new, |record| record.members);
     gateway.set_members(&relocation.members(&recorded));
-    let opening = recover(&config, clock.clone(), disk.clone(), joined);
+    let opening = recover(&config, clock.clone(), directories, joined);
     let Some(data) = until_stopped(opening, service, signals, &audit).await else {
         return Ok(Some(Standing::Member));
     };
-    let Data { identity, folders, shards: stores } = data?;
-    let presence = Presence::of(folders.paths());
+    let Data { identity, directories, shards: stores } = data?;
+    let (count, home) = (stores[0].shard.count(), directories.home().0.to_owned());
+    let running_directories = Arc::new(directories.running(config.node.id, count));
     let (gossip, gossip_events, to_gossip) =
         start_gossip(&config, place, &first.transport, identity.generation()).await?;
     let gossip_end = gossip.stopped();
     let reserved =
         shards::ports_of_members(&config, stores[0].recovered.record.record.as_ref(), place);
-    let ports = first.open_further(&config, (place.listen, folders.count()), &tls, &reserved)?;
+    let ports = first.open_further(&config, (place.listen, count), &tls, &reserved)?;
     let transports: Vec<_> = ports.iter().map(|port| port.transport.clone()).collect();
     let start = |store| Worker::start(&config, &identity, store, (&clock, &metrics));
     let workers: io::Result<Vec<Worker>> = stores.into_iter().map(start).collect();
     let workers = workers.map_err(ServeError::System)?;
     let (answered, snapshot_answers) = mpsc::unbounded_channel();
     let snapshots = SnapshotService::new(
-        &config.snapshot_directory(),
+        &config.snapshot_directory_in(&home),
         config.node.id,
         config.storage.durability,
-        workers.iter().map(|worker| worker.storage.freezer()).collect(),
+        (workers.iter().map(|it| it.storage.freezer()).collect(), running_directories.clone()),
         clock.clone(),
-        answered,
+        answered.clone(),
     );
-    let backups = backups::service(&config, snapshots.clone(), clock.clone());
+    let (own, all) = ((config.node.id, identity.boot_count), running_directories.clone());
+    let disk_service = DiskService::new(own, (directories, count), all, snapshots.clone());
+    let (disk_questions, questions) = mpsc::channel(DISK_QUESTIONS_MAX);
+    tokio::spawn(disk_service.clone().answer_all(questions, answered));
+    let backups = backups::service(&config, &home, snapshots.clone(), clock.clone());
     let served_backups: Arc<dyn Backups> = Arc::new(ServedBackups(backups.clone()));
     let follower: Arc<dyn RecordFollower> = Arc::new(GatewayFollower(gateway.clone()));
     let (limits_changed, limits) = watch::channel(config.limits.of_requests());
@@ -292,14 +311,14 @@ async fn run_node(
             initial_names: config.cluster.names.clone(),
             contacts: config.cluster.contacts.clone(),
             relocation: relocation.clone(),
-            data_directory: config.node.data_directory.clone(),
+            directories: running_directories.clone(),
+            disk_questions: disk_questions.clone(),
             audit: audit.clone(),
         });
         loops.spawn_on(event_loop.run(), &port.thread);
     }
-    tracing::info!(node = %config.node.id, cluster = %config.cluster.id, address = %place.listen, shards = %folders.count(), "serving");
+    tracing::info!(node = %config.node.id, cluster = %config.cluster.id, address = %place.listen, shards = %count, "serving");
     let may_be_balanced = config.http.data && config.node.name.is_some();
-    let data_directory = config.node.data_directory.clone();
     let reloader = Reloader {
         source: options.source,
         watch,
@@ -316,7 +335,7 @@ async fn run_node(
         audit,
     };
     let mut running = std::pin::pin!(ended(loops));
-    // A node that splits drops its gossip, and does not leave it.
+    // A node that starts again drops its gossip, and does not leave it.
     let gossip_end = async {
         let end = gossip_end.await;
         end.or_else(|error| if shards.ending().is_some() { Ok(()) } else { Err(error) })
@@ -325,7 +344,7 @@ async fn run_node(
         mut standing = &mut running => {
             if let Some(Ending::Split(count)) = shards.ending() {
                 let _ = tokio::time::timeout(SPLIT_HTTP_WAIT, http.stop()).await;
-                folders.want(count).map_err(|source| ServeError::Split { path: data_directory, source })?;
+                want_split(&running_directories, count)?;
                 return Ok(None);
             }
             if standing == Standing::Left && may_be_balanced {
@@ -339,8 +358,16 @@ async fn run_node(
             return Ok(Some(standing));
         }
         () = wait_for_stop(signals, reloader, service) => {}
+        () = disk_service.wants_restart() => {
+            tokio::select! {
+                () = http.stop() => shards.end(Ending::Restart),
+                _ = &mut running => return Ok(None),
+            }
+            running.await;
+            return Ok(None);
+        }
         // Stop at once: an orderly stop would go on acknowledging writes.
-        lost = presence.lost() => return Err(lost.into()),
+        lost = disks::watch(running_directories.clone()) => return Err(lost.into()),
         // Without gossip, the node would not notice which peers are alive. Stop with an error, after which systemd
         // starts the node again.
         Err(error) = gossip_end => {
@@ -358,6 +385,16 @@ async fn run_node(
     stopper.send_replace(true);
     running.await;
     Ok(Some(Standing::Member))
+}
+
+/// Notes that the next start is to split the data. One directory is enough for that.
+fn want_split(directories: &Directories, count: ShardCount) -> Result<(), ServeError> {
+    let want = |top: &Path| {
+        let noted = ShardFolders::of(top).and_then(|it| it.want(count));
+        noted.map_err(|source| ServeError::Split { path: top.to_owned(), source })
+    };
+    let working = directories.all().iter().filter(|it| it.trouble().is_none());
+    working.map(|it| want(&it.path)).reduce(Result::or).unwrap_or(Ok(()))
 }
 
 /// Waits for all event loops, and returns whether the node is still a member. A panic of one of them continues in this thread, so
@@ -401,11 +438,12 @@ async fn wait_for_stop(
 async fn recover(
     config: &Config,
     clock: Clock,
-    disk: Arc<dyn Disk>,
+    directories: DataDirectories,
     joined: Option<ClusterRecord>,
 ) -> Result<Data, ServeError> {
     let config = config.clone();
-    let opening = tokio::task::spawn_blocking(move || open_data(&config, &clock, &disk, joined));
+    let opening =
+        tokio::task::spawn_blocking(move || open_data(&config, &clock, directories, joined));
     opening.await.unwrap_or_else(|error| Err(ServeError::System(io::Error::other(error))))
 }
 

@@ -1,17 +1,19 @@
-//! Where the shards of a node have their data, and how it is split.
+//! Where the shards have their data within one data directory, and how it is split.
 //!
 //! | folder in the data directory | contents |
 //! |---|---|
 //! | (the directory itself) | the identity; in a node with one shard, also the store and the documents |
-//! | `shards-4/0` to `shards-4/3` | the store and the documents of each of four shards |
+//! | `shards-4/0` to `shards-4/3` | the store and the documents of each of four shards, or of those that lie in this directory |
 //! | `shards-8.new` | a split into eight shards that is wanted, or was interrupted |
 //!
 //! A split gives each new shard a copy of the store that had its keys. Table files never change, so they are linked. Renaming the
 //! folder completes the split. So after a crash it begins again, or only the former data is left to delete.
 
+pub(crate) mod copying;
+
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use quoit_core::SCRUB_FILE;
@@ -20,6 +22,7 @@ use quoit_core::record::{RECORD_FILE, VOTE_FILE};
 use quoit_ring::{ShardCount, ShardId};
 use quoit_storage::store::{CHECKPOINT_FILE, RUN_FILE};
 
+use self::copying::complete_copy;
 use crate::identity::DATA_DIRECTORIES;
 
 /// How the names of the folders begin, and how that of an unfinished one ends.
@@ -31,12 +34,6 @@ const DOCUMENTS: [&str; 6] =
 /// What the tables note beside their folder.
 const TABLE_NOTES: [&str; 4] =
     ["tables.marker", "tables.lock", "tables.condemned", "tables.rebuilt"];
-/// The folder of a store with the table files.
-const TABLE_FILES: &str = "tables/tables";
-/// Files of the commit log that only hold space.
-const SPARE_FILES: [&str; 5] = ["spare", "next", "filling", "dropped", "retired"];
-/// The unit in which files are copied. One that has only zeros is left as a hole.
-const CHUNK_BYTES: u64 = 1 << 20;
 
 /// The folders of a node's shards.
 #[derive(Debug, Clone)]
@@ -56,17 +53,9 @@ impl ShardFolders {
         self.count
     }
 
-    /// The folder with the store and the documents of a shard.
-    pub(crate) fn path(&self, shard: ShardId) -> PathBuf {
-        match shard.is_whole() {
-            true => self.top.clone(),
-            false => self.folder(shard.count(), "").join(shard.to_string()),
-        }
-    }
-
     /// The folders of all shards, in their order.
     pub(crate) fn paths(&self) -> impl Iterator<Item = PathBuf> {
-        self.count.all().map(|shard| self.path(shard))
+        self.count.all().map(|shard| folder_of(&self.top, shard))
     }
 
     fn folder(&self, count: ShardCount, suffix: &str) -> PathBuf {
@@ -83,8 +72,13 @@ impl ShardFolders {
         Ok(counts(&self.top, UNFINISHED)?.into_iter().fold(least.max(self.count), ShardCount::max))
     }
 
-    /// Splits the data if that was wanted, or if `least` is more than there are shards. No store may be open.
-    pub(crate) fn split_to(&mut self, least: ShardCount) -> io::Result<()> {
+    /// Splits the data if that was wanted, or if `least` is more than there are shards. `is_here` says which of the new
+    /// shards lie in this directory. No store may be open.
+    pub(crate) fn split_to(
+        &mut self,
+        least: ShardCount,
+        is_here: impl Fn(ShardId) -> bool,
+    ) -> io::Result<()> {
         let wanted = self.count_after(least)?;
         if wanted > self.count {
             tracing::info!(from = %self.count, to = %wanted, "splitting the shards");
@@ -92,11 +86,18 @@ impl ShardFolders {
             remove_folder(&new)?;
             make_folder(&new)?;
             let copy = |shard: ShardId| {
-                copy_store(&self.path(shard.parent(self.count)), &new.join(shard.to_string()))
+                complete_copy(
+                    &folder_of(&self.top, shard.parent(self.count)),
+                    &new.join(shard.to_string()),
+                )
             };
             // The time goes into syncs, and all keys wait.
             std::thread::scope(|scope| {
-                let copies: Vec<_> = wanted.all().map(|it| scope.spawn(move || copy(it))).collect();
+                let copies: Vec<_> = wanted
+                    .all()
+                    .filter(|it| is_here(*it))
+                    .map(|it| scope.spawn(move || copy(it)))
+                    .collect();
                 copies.into_iter().try_for_each(|it| it.join().expect("a copy does not panic"))
             })?;
             sync(&new)?;
@@ -136,6 +137,14 @@ impl ShardFolders {
     }
 }
 
+/// The folder with the store and the documents of a shard, in a data directory.
+pub(crate) fn folder_of(top: &Path, shard: ShardId) -> PathBuf {
+    match shard.is_whole() {
+        true => top.to_owned(),
+        false => top.join(format!("{PREFIX}{}/{shard}", shard.count())),
+    }
+}
+
 /// The folders that several shards may have in a data directory.
 pub(crate) fn possible_folders() -> impl Iterator<Item = String> {
     let counts = (1..=ShardCount::MAX.get().ilog2()).map(|bits| 1_u32 << bits);
@@ -161,7 +170,7 @@ fn is_document(name: &str) -> bool {
 }
 
 /// The names in a folder; none if it is missing.
-fn names_in(folder: &Path) -> io::Result<Vec<String>> {
+pub(crate) fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -174,52 +183,7 @@ fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Copies the store and the documents of a shard, durably.
-fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
-    make_folder(to)?;
-    for name in names_in(from)?.into_iter().filter(|name| is_document(name)) {
-        copy_file(&from.join(&name), &to.join(&name))?;
-    }
-    for folder in DATA_DIRECTORIES.iter().filter(|it| from.join(it).is_dir()) {
-        copy_folder(from, to, Path::new(folder))?;
-    }
-    sync(to)
-}
-
-fn copy_folder(from: &Path, to: &Path, folder: &Path) -> io::Result<()> {
-    make_folder(&to.join(folder))?;
-    for name in names_in(&from.join(folder))? {
-        let entry = folder.join(&name);
-        let (source, target) = (from.join(&entry), to.join(&entry));
-        if source.is_dir() {
-            copy_folder(from, to, &entry)?;
-        } else if folder == Path::new(TABLE_FILES) {
-            // The tables may be on another file system, or on one without links.
-            fs::hard_link(&source, &target).or_else(|_| copy_file(&source, &target))?;
-        } else if !SPARE_FILES.contains(&name.as_str()) {
-            copy_file(&source, &target)?;
-        }
-    }
-    sync(&to.join(folder))
-}
-
-/// Copies a file with its mode. Most of a segment of the log may be zeros, which take neither time nor space here.
-fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
-    let (source, target) = (File::open(from)?, File::create_new(to)?);
-    target.set_permissions(source.metadata()?.permissions())?;
-    let (mut chunk, mut length) = (Vec::new(), 0);
-    while (&source).take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
-        if chunk[0] != 0 || chunk[1..] != chunk[..chunk.len() - 1] {
-            target.write_all_at(&chunk, length)?;
-        }
-        length += chunk.len() as u64;
-        chunk.clear();
-    }
-    target.set_len(length)?;
-    target.sync_all()
-}
-
-fn make_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
@@ -239,7 +203,7 @@ pub(crate) fn remove_folder(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn sync(folder: &Path) -> io::Result<()> {
+pub(crate) fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
@@ -286,11 +250,11 @@ mod tests {
     #[test]
     fn each_shard_gets_the_store_of_its_parent_and_shares_only_the_table_files() {
         let (top, mut folders) = directory();
-        folders.split_to(count(2)).expect("ours");
+        folders.split_to(count(2), |_| true).expect("ours");
         fs::write(top.path().join("shards-2/1/record.a"), "later").expect("ours");
         fs::write(top.path().join("shards-2/0/tables.condemned"), "damaged").expect("ours");
         folders.want(count(4)).expect("ours");
-        folders.split_to(ShardCount::ONE).expect("ours");
+        folders.split_to(ShardCount::ONE, |_| true).expect("ours");
         assert_eq!(listed(top.path()), "identity.a shards-4 snapshots");
         let read = |name: &str| {
             folders.paths().map(|it| fs::read(it.join(name)).expect("copied")).collect::<Vec<_>>()
@@ -310,13 +274,13 @@ mod tests {
         make_folder(&top.path().join("shards-2.new/0")).expect("ours");
         fs::write(top.path().join("shards-2.new/0/record.a"), "torn").expect("ours");
         assert_eq!(ShardFolders::of(top.path()).expect("ours").count(), ShardCount::ONE);
-        folders.split_to(ShardCount::ONE).expect("ours");
+        folders.split_to(ShardCount::ONE, |_| true).expect("ours");
         let record = top.path().join("shards-2/0/record.a");
         assert_eq!(fs::read(&record).expect("copied"), b"record.a");
 
         fs::write(top.path().join("record.a"), "left by a crash").expect("ours");
         let mut folders = ShardFolders::of(top.path()).expect("ours");
-        folders.split_to(count(2)).expect("ours");
+        folders.split_to(count(2), |_| true).expect("ours");
         assert_eq!(fs::read(&record).expect("kept"), b"record.a");
         assert_eq!(listed(top.path()), "identity.a shards-2 snapshots");
         folders.remove_all().expect("ours");

@@ -281,6 +281,7 @@ impl Feature {
             Fault::Rumour { .. } => Some(Self::Rivals),
             Fault::SlowReads { .. } => Some(Self::SlowReads),
             Fault::HangDisk { .. } => Some(Self::HungDisks),
+            Fault::FailDirectory { .. } => Some(Self::Shards),
             Fault::FillDisk { .. } | Fault::SlowDisk { .. } | Fault::FailSyncs { .. } => {
                 Some(Self::FailingDisks)
             }

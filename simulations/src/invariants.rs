@@ -147,6 +147,7 @@ pub(crate) struct Checks {
     pub(crate) endings: Verdict,
     pub(crate) snapshots: Verdict,
     pub(crate) shards: Verdict,
+    pub(crate) stopped: Verdict,
 }
 
 impl Checks {
@@ -196,11 +197,12 @@ impl Checks {
             endings: Verdict::default(),
             snapshots: Verdict::default(),
             shards: Verdict::default(),
+            stopped: Verdict::default(),
         }
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 45] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 46] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -251,6 +253,7 @@ impl Checks {
             (44, "after the faults, no intent and no unfinished decision is left", &self.endings),
             (45, "a restored snapshot has each transaction wholly or not at all", &self.snapshots),
             (46, "each shard works on its own keys, and keeps no others", &self.shards),
+            (47, "a shard without its directory uses no store", &self.stopped),
         ]
     }
 

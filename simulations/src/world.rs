@@ -18,6 +18,7 @@
 //! - `tracking`: feeds and indexes, their watchers and queries;
 //! - `transactions`: calls, their steps, and the states of intents and decisions;
 //! - `access`, `bursts`: changes of the access rules, and requests that only keep nodes busy;
+//! - `directories`: data directories that fail;
 //! - `shards`: splits, and whether each shard keeps only its own keys;
 //! - `faults`, `removal`: planned faults, and the removal of the damage that they leave;
 //! - `members`, `operator`, `moments`, `moves`: machines that join and leave, the commands for that,
@@ -37,6 +38,7 @@ mod changes;
 mod conditions;
 mod copies;
 mod datacenters;
+mod directories;
 mod ending;
 mod events;
 mod exposure;

@@ -25,6 +25,7 @@ mod change;
 mod clock;
 pub mod decoding;
 mod definitions;
+mod disks;
 mod duration;
 mod edit;
 mod export;
@@ -70,6 +71,7 @@ pub use arguments::{
 };
 pub use change::AddArguments;
 pub use definitions::Definitions;
+pub use disks::DisksArguments;
 pub use duration::{ParseTimeToLiveError, TimeToLive};
 pub use edit::EditArguments;
 pub use export::{ExportArguments, ExportFormat};
@@ -197,6 +199,7 @@ pub enum ClusterCommand {
     Apply(ApplyArguments),
     Cancel(CancelArguments),
     Shards(ShardsArguments),
+    Disks(DisksArguments),
     Recover(RecoverArguments),
     Access(AccessArguments),
     Token(TokenArguments),
@@ -237,6 +240,7 @@ impl ClusterCommand {
             Self::Apply(arguments) => members::apply(&client, arguments, of_change).await,
             Self::Cancel(arguments) => members::cancel(&client, arguments, of_change).await,
             Self::Shards(arguments) => members::shards(&client, arguments, output).await,
+            Self::Disks(arguments) => disks::run(&client, arguments, output).await,
             Self::Access(arguments) => access::run(&client, arguments, output).await,
             Self::Token(arguments) => access::run_token(&client, arguments, output).await,
             Self::Recover(arguments) => members::recover(&client, arguments, of_change).await,

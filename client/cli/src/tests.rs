@@ -103,6 +103,9 @@ fn valid_lines_parse() {
         "quoit apply 7c41 --wait --yes",
         "quoit cancel",
         "quoit shards --json",
+        "quoit disks",
+        "quoit disks replace n2 /mnt/b --yes",
+        "quoit disks balance n2",
         "quoit shards 16 --yes",
         "quoit recover --lost n2,n3 --yes",
         "quoit serve",
@@ -182,6 +185,7 @@ fn wrong_lines_are_refused_with_a_reason() {
         ("quoit shards 128", "a power of two from 1 to 64"),
         ("quoit shards many", "a power of two from 1 to 64"),
         ("quoit shards --yes", "required"),
+        ("quoit disks replace n2", "<DIRECTORY>"),
     ] {
         let error = parse(line).expect_err(line).to_string();
         assert!(error.contains(reason), "{line}: {error}");
@@ -214,6 +218,7 @@ fn every_command_says_what_it_does() {
         ("apply", "Start the plan"),
         ("cancel", "Discard the staged changes"),
         ("shards", "Show the shards of each member"),
+        ("disks", "Show the data directories"),
         ("recover", "Continue a cluster"),
         ("access", "Give roles to clients"),
         ("token", "Create and delete access tokens"),

@@ -6,6 +6,7 @@ use crate::access::{AccessAnswer, AskAccess};
 use crate::activity::AskActivity;
 use crate::backup::{AskBackups, BackupAnswer, ChangeBackups};
 use crate::change::{AskTime, ChangeKey, Changed};
+use crate::disks::{AskDisks, Disks};
 use crate::edit::{EditKey, Edited};
 use crate::facts::{Blank, Describe, Facts, Part, Target, requests};
 use crate::feed::{LanePage, ReadLane};
@@ -53,6 +54,7 @@ requests! {
         ExportIndex(Box<ExportIndex>) = 45,
         Transact(Box<Transact>) = 47,
         ExportSpan(Box<ExportSpan>) = 48,
+        AskDisks(AskDisks) = 49,
     }
 }
 
@@ -93,6 +95,7 @@ crate::messages! {
         IndexPage(IndexPage) = 99,
         Transacted(Box<Transacted>) = 102,
         SpanPage(Box<SpanPage>) = 103,
+        Disks(Box<Disks>) = 104,
     }
 }
 
@@ -106,6 +109,7 @@ impl ClientResponse {
             Self::Members(members) => Some(members.node),
             Self::Access(answer) => Some(answer.node),
             Self::Backups(answer) => Some(answer.node),
+            Self::Disks(disks) => Some(disks.node),
             Self::Got(_)
             | Self::Written(_)
             | Self::Page(_)

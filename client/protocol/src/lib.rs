@@ -7,6 +7,7 @@ pub mod change;
 mod client_message;
 pub mod condition;
 pub mod decoding;
+pub mod disks;
 pub mod edit;
 mod exchange;
 pub mod expiry;

@@ -242,6 +242,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         | ClientResponse::Origins(_)
         | ClientResponse::Access(_)
         | ClientResponse::Backups(_)
+        | ClientResponse::Disks(_)
         | ClientResponse::Members(_) => HybridTime::ZERO,
     }
 }

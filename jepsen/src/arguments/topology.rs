@@ -3,7 +3,7 @@
 use quoit_client::Level;
 
 use super::TestArguments;
-use crate::cluster::NetworkKind;
+use crate::cluster::{DIRECTORIES, DiskKind, NetworkKind};
 use crate::datacenters::{Datacenters, NODES_EACH};
 use crate::nemesis::{Nemesis, REPLICATION_HIGH};
 use crate::workload::Workload;
@@ -91,6 +91,14 @@ impl TestArguments {
             }
             nemesis if self.common.shards.is_some() && !nemesis.allows_shards() => {
                 Err(format!("{} works with one shard only: leave --shards out", nemesis.name()))
+            }
+            nemesis
+                if nemesis.disks() == DiskKind::Several
+                    && self.common.shards.is_some_and(|it| it < DIRECTORIES) =>
+            {
+                Err(format!(
+                    "each of the {DIRECTORIES} data directories needs a shard: choose more --shards"
+                ))
             }
             _ => Ok(()),
         }

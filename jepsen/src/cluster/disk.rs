@@ -50,7 +50,12 @@ pub(crate) enum DiskKind {
     Small,
     /// A disk for each node whose power can be cut (FUSE; needs root).
     Volatile,
+    /// [`DIRECTORIES`] such disks for each node, each with a data directory.
+    Several,
 }
+
+/// Number of data directories of a node with [`DiskKind::Several`].
+pub(crate) const DIRECTORIES: u8 = 4;
 
 /// A handle to a mounted disk. The kernel removes the mount together with the namespaces.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use super::disk::{DISK_BYTES, Disk, DiskKind};
+use super::disk::{DIRECTORIES, DISK_BYTES, Disk, DiskKind};
 use super::error::{ClusterError, file};
 use super::membership::Standing;
 use super::network::Network;
@@ -40,7 +40,7 @@ pub(crate) struct Node {
     /// Additional offset of all nodes after the clocks jumped ahead, in milliseconds. It never
     /// decreases.
     pub(crate) age_ms: i64,
-    disk: Option<Disk>,
+    disks: Vec<Disk>,
     /// Offset in the clock file, in milliseconds, which a running node adds as well.
     clock_moved_ms: i64,
     /// The planted bug to activate.
@@ -67,7 +67,7 @@ impl Node {
             program,
             clock_offset_ms: 0,
             age_ms: 0,
-            disk: None,
+            disks: Vec::new(),
             clock_moved_ms: 0,
             plant,
             process: None,
@@ -95,7 +95,12 @@ impl Node {
     }
 
     pub(crate) fn data(&self) -> PathBuf {
-        self.directory.join("data")
+        self.data_of(0)
+    }
+
+    /// The data directory on one of several disks.
+    pub(crate) fn data_of(&self, disk: usize) -> PathBuf {
+        self.directory.join(directory_name(disk))
     }
 
     pub(super) fn log(&self) -> PathBuf {
@@ -132,21 +137,26 @@ impl Node {
         if kind == DiskKind::Plain {
             return Ok(());
         }
-        let data = self.data();
-        fs::create_dir_all(&data).map_err(file("made", &data))?;
-        if kind == DiskKind::Volatile {
-            let seed = seed ^ u64::from(self.number);
-            self.disk = Some(Disk::mount(&data, DISK_BYTES, seed)?);
+        for at in 0..if kind == DiskKind::Several { DIRECTORIES } else { 1 } {
+            let data = self.data_of(at.into());
+            fs::create_dir_all(&data).map_err(file("made", &data))?;
+            if kind != DiskKind::Small {
+                let seed = seed ^ u64::from(self.number) ^ u64::from(at) << 16;
+                self.disks.push(Disk::mount(&data, DISK_BYTES, seed)?);
+            }
+        }
+        if kind != DiskKind::Small {
             return Ok(());
         }
-        let (size, data) = (format!("size={DISK_BYTES}"), data.to_string_lossy().into_owned());
+        let (size, data) =
+            (format!("size={DISK_BYTES}"), self.data().to_string_lossy().into_owned());
         run_with_input("mount", &["-t", "tmpfs", "-o", &size, "jepsen", &data], "").await
     }
 
     /// Deletes the node's data. The node must not be running.
     pub(crate) fn wipe(&mut self) -> Result<(), ClusterError> {
-        if let Some(disk) = &self.disk {
-            disk.replace();
+        if !self.disks.is_empty() {
+            self.disks.iter().for_each(Disk::replace);
             return Ok(());
         }
         let data = self.data();
@@ -156,9 +166,14 @@ impl Node {
         }
     }
 
-    /// The node's disk, if its power can be cut.
-    pub(crate) fn disk(&self) -> Option<&Disk> {
-        self.disk.as_ref()
+    /// The node's disks, if their power can be cut.
+    pub(crate) fn disks(&self) -> &[Disk] {
+        &self.disks
+    }
+
+    /// Whether a call of any disk has failed on purpose since the last call of this function.
+    pub(crate) fn take_failed(&self) -> bool {
+        self.disks.iter().filter(|disk| disk.take_failed()).count() > 0
     }
 
     pub(super) fn start(&mut self, network: &Network) -> Result<(), ClusterError> {
@@ -295,4 +310,9 @@ impl Node {
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
     }
+}
+
+/// The name of the data directory on a node's disk, which is counted from 0.
+pub(super) fn directory_name(disk: usize) -> String {
+    if disk == 0 { "data".to_owned() } else { format!("data-{}", disk + 1) }
 }

@@ -51,6 +51,8 @@ pub(super) enum Fault {
     JoinDatacenter,
     LoseDatacenter,
     HangDisk,
+    FailDirectory,
+    FailDirectoryAndCut,
     Upgrade,
     Leap,
 }
@@ -122,6 +124,11 @@ pub(crate) enum Nemesis {
     DiskErrors,
     /// Syncs (fsync) of one node do not return for 20 s or more. Requests must go on, and the node must report it.
     DiskHang,
+    /// One of the four data directories of a node fails. Requests must go on, and the node must report it. Then the disk works
+    /// again, or is replaced.
+    Directory,
+    /// Like `directory`, while some or all nodes lose their power, and start again.
+    DirectoryCut,
     /// The power of one, some or all nodes is cut, which loses what they had not synced.
     PowerCut,
     /// The power of one node is cut while its syncs are slow, and is back at once.
@@ -194,6 +201,8 @@ impl Nemesis {
             | Self::DatacenterJoin
             | Self::DatacenterLoss
             | Self::DiskHang
+            | Self::Directory
+            | Self::DirectoryCut
             | Self::Loss
             | Self::Hints
             | Self::Kill
@@ -233,6 +242,7 @@ impl Nemesis {
     pub(crate) fn disks(self) -> DiskKind {
         match self {
             Self::DiskFull => DiskKind::Small,
+            Self::Directory | Self::DirectoryCut => DiskKind::Several,
             Self::SlowFsync
             | Self::FailFsync
             | Self::DiskErrors
@@ -276,14 +286,14 @@ impl Nemesis {
 
     /// Whether this nemesis tells a story: it says in the history when requests must succeed.
     pub(crate) fn is_story(self) -> bool {
-        self.changes_last_datacenter() || self == Self::DiskHang
+        self.changes_last_datacenter() || matches!(self, Self::DiskHang | Self::Directory)
     }
 
     /// Number of nodes unless the command line has one.
     pub(crate) fn default_nodes(self) -> u16 {
         match self {
             Self::GrowShrink => 9,
-            Self::Upgrade | Self::DiskHang => 3,
+            Self::Upgrade | Self::DiskHang | Self::Directory | Self::DirectoryCut => 3,
             _ => 5,
         }
     }
@@ -319,6 +329,8 @@ impl Nemesis {
             Self::DatacenterJoin => one(&[Fault::JoinDatacenter]),
             Self::DatacenterLoss => one(&[Fault::LoseDatacenter]),
             Self::DiskHang => one(&[Fault::HangDisk]),
+            Self::Directory => one(&[Fault::FailDirectory]),
+            Self::DirectoryCut => one(&[Fault::FailDirectoryAndCut]),
             Self::Loss => one(&[Fault::Loss]),
             Self::Delay => one(&[Fault::Delay]),
             Self::Reorder => one(&[Fault::Reorder]),
@@ -392,6 +404,8 @@ impl Fault {
                 | Self::JoinDatacenter
                 | Self::LoseDatacenter
                 | Self::HangDisk
+                | Self::FailDirectory
+                | Self::FailDirectoryAndCut
                 | Self::Upgrade
                 | Self::Leap
         )

@@ -29,7 +29,7 @@ pub(super) async fn hang(
     let description = format!("the disk of {} hangs", names(&[at]));
     recorder.nemesis(EXCUSED, "requests may fail until the hang is noticed", "");
     recorder.nemesis("start", &description, &description);
-    if let Some(disk) = cluster.nodes[at].disk() {
+    for disk in cluster.nodes[at].disks() {
         disk.set_faults(DiskFaults { hangs: true, ..DiskFaults::default() });
     }
     sleep(NOTICE).await;

@@ -19,12 +19,12 @@ const SLOW_BEFORE_CUT_MS: (u64, u64) = (400, 1_500);
 const FAILING_PER_MILLE: std::ops::Range<u16> = 2..200;
 
 /// Selects all nodes in a third of the cases, and some of them otherwise.
-fn some_or_all(count: usize, random: &mut Rng) -> Vec<usize> {
+pub(super) fn some_or_all(count: usize, random: &mut Rng) -> Vec<usize> {
     if random.u8(..3) == 0 { (0..count).collect() } else { some_of(count, random) }
 }
 
 fn set_faults(cluster: &Cluster, some: &[usize], faults: &DiskFaults) {
-    for disk in some.iter().filter_map(|at| cluster.nodes[*at].disk()) {
+    for disk in some.iter().flat_map(|at| cluster.nodes[*at].disks()) {
         disk.set_faults(faults.clone());
     }
 }
@@ -100,7 +100,12 @@ async fn slow_down(cluster: &Cluster, some: &[usize], recorder: &Recorder, rando
     sleep(Duration::from_millis(random.u64(delay..before))).await;
 }
 
-async fn cut_now(cluster: &mut Cluster, some: &[usize], keep: Keep, random: &mut Rng) -> String {
+pub(super) async fn cut_now(
+    cluster: &mut Cluster,
+    some: &[usize],
+    keep: Keep,
+    random: &mut Rng,
+) -> String {
     let report = cluster.cut_power(some, keep, random).await;
     let kept = match keep {
         Keep::All => "all",
@@ -117,7 +122,7 @@ async fn cut_now(cluster: &mut Cluster, some: &[usize], keep: Keep, random: &mut
 /// Cuts the power of the nodes whose disks failed. What looked written there may not be on the disk, and
 /// only a power cut shows that.
 pub(super) async fn end_failures(cluster: &mut Cluster, random: &mut Rng) -> Option<String> {
-    let failed = |at: &usize| cluster.nodes[*at].disk().is_some_and(|disk| disk.take_failed());
+    let failed = |at: &usize| cluster.nodes[*at].take_failed();
     let failed: Vec<usize> = (0..cluster.nodes.len()).filter(failed).collect();
     if failed.is_empty() {
         return None;

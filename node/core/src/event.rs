@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quoit_protocol::access::FileQuestion;
 use quoit_protocol::backup::{BackupAnswer, BackupQuestion};
+use quoit_protocol::disks::DisksAction;
 use quoit_protocol::snapshot::SnapshotAction;
 use quoit_protocol::{ClientRequest, ClientResponse, SharedRecord};
 use quoit_ring::{Epoch, NodeId, ShardCount, ShardId};
@@ -83,7 +84,13 @@ pub enum Event {
         /// What has happened.
         event: PartEvent,
     },
-    /// The instant [`crate::NodeCore::next_deadline`] has come. Also the first event of every core.
+    /// The data directory of this shard, which is one of several, has failed or is missing. The shard stops until the process
+    /// ends. If this is the first event, the store may be an empty one: the core never uses it.
+    DiskFailed {
+        /// What has happened and what to do, as text for operators.
+        reason: String,
+    },
+    /// The instant [`crate::NodeCore::next_deadline`] has come. Also the first event of a core whose disk works.
     Tick,
 }
 
@@ -168,6 +175,15 @@ pub enum Effect {
         question: BackupQuestion,
         /// The part of the answer that the core knows.
         answer: Box<BackupAnswer>,
+    },
+    /// Answer a client about the data directories, which the core does not know.
+    Disks {
+        /// The client's connection.
+        connection: ConnectionId,
+        /// The client's request id.
+        request: u64,
+        /// What the client asks for.
+        action: DisksAction,
     },
     /// Create, list or delete snapshots, and answer the client. Snapshots are files, which the core does not know.
     Snapshots {

@@ -3,7 +3,7 @@
 //! This file has the constructor and [`NodeCore::handle`]. The handlers are in files of their own, by the source of the
 //! event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data, `membership` those
 //! of changes of members, `configurations` what these mean for operations, `registers` the requests for `register`
-//! tables, `siblings` what passes between shards, `transactions` those for several keys, `holds` what stops these for a snapshot, `indexes` queries, `jobs` and `sweeps` the background work of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
+//! tables, `siblings` what passes between shards, `stopped` a shard without its disk, `transactions` those for several keys, `holds` what stops these for a snapshot, `indexes` queries, `jobs` and `sweeps` the background work of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
 //! and `status` what the core tells about itself.
 
 mod access;
@@ -24,6 +24,7 @@ mod registers;
 mod siblings;
 mod spans;
 mod status;
+mod stopped;
 mod storage;
 mod sweeps;
 mod tables;
@@ -93,7 +94,7 @@ pub struct Recovered {
 ///
 /// 1. [`NodeCore::new`], once for each start of the process, with what the disk holds. Before that, the driver must
 ///    have stored the increased [`CoreConfig::boot_count`].
-/// 2. [`NodeCore::handle`], first with [`Event::Tick`], then with each event, in the order in which the events
+/// 2. [`NodeCore::handle`], first with [`Event::Tick`] or [`Event::DiskFailed`], then with each event, in the order in which the events
 ///    happened. The driver may pass the same `now` for a batch of events, but `now.instant` must never go back.
 /// 3. After each event, or batch of events: execute the effects and empty the list.
 /// 4. Then [`NodeCore::next_deadline`]. Wait for the next event, but no longer than until this instant; then pass
@@ -230,6 +231,7 @@ impl NodeCore {
             Event::Letter(letter) => self.on_letter(*letter, now, effects),
             Event::Storage { tag, answer } => self.on_storage(tag, answer, now, effects),
             Event::Part { snapshot, event } => self.on_part(snapshot, event, now, effects),
+            Event::DiskFailed { reason } => self.on_disk_failed(reason, now, effects),
             Event::Tick => {
                 self.offer_names(now, effects);
                 self.on_deadline(now, effects);
@@ -237,6 +239,7 @@ impl NodeCore {
         }
         // Each step uses the results of those before: a finished merge may complete a refill, and any step may leave
         // messages to this node itself, which `finish_event` delivers.
+        self.follow_unsaved_records(now, effects);
         self.on_vnodes_merged(now);
         self.trust_refilled_vnodes(now, effects);
         self.end_relabelling(now);
@@ -323,7 +326,8 @@ impl NodeCore {
         self.shard.membership.set_free_disk(permille);
     }
 
-    /// Sets what the node's status says about the disk: its space, and a warning if that is short.
+    /// Sets what the node's status says about the disk: its space, and a warning if that is short. The status of a member is the sum
+    /// over its shards, so of those that share a disk, all but one get only [`NodeCore::set_free_disk`].
     pub fn set_disk_space(&mut self, space: Option<DiskSpace>, problem: Option<String>) {
         self.set_free_disk(space.map(DiskSpace::free_permille));
         (self.observer.notices.disk_space, self.observer.notices.space_problem) = (space, problem);
@@ -337,7 +341,8 @@ impl NodeCore {
 
     /// Why the node is not ready although it may have been before: its disk hangs. `None` as soon as the disk answers.
     pub fn hanging_disk(&self) -> Option<&'static str> {
-        self.shard.pending.storage.disk_watch.hangs().then_some(DISK_HANGS)
+        let hangs = self.shard.pending.storage.disk_watch.hangs();
+        (hangs && self.stop_reason().is_none()).then_some(DISK_HANGS)
     }
 
     pub(crate) fn reload_problem(&self) -> Option<String> {

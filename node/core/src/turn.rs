@@ -176,6 +176,7 @@ impl Turn<'_> {
             | ClientResponse::Origins(_)
             | ClientResponse::Access(_)
             | ClientResponse::Backups(_)
+            | ClientResponse::Disks(_)
             | ClientResponse::Members(_)
             | ClientResponse::Traced(_) => {}
         }

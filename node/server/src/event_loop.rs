@@ -11,6 +11,7 @@
 //! does not do that if only single events come, since that would merely delay them.
 
 mod access;
+mod directory;
 mod effects;
 mod observation;
 mod parts;
@@ -19,7 +20,6 @@ mod siblings;
 mod stopping;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +38,7 @@ use self::stopping::Shutdown;
 use crate::addresses;
 use crate::callers::Callers;
 use crate::clock::Clock;
+use crate::directories::{Directories, DiskQuestion};
 use crate::disk_space::Forecast;
 use crate::file_rules::{FileRules, Fingerprints};
 use crate::health::NodeHealth;
@@ -108,7 +109,8 @@ pub struct EventLoop {
     /// The epoch in which the stage of the running change of N began, as clients last heard of it.
     rescaling_stage: Option<quoit_ring::Epoch>,
     relocation: Relocation,
-    data_directory: PathBuf,
+    directories: Arc<Directories>,
+    disk_questions: Sender<DiskQuestion>,
     forecast: Forecast,
     callers: Callers,
     /// Whether the node has been ready. Only the first shard knows.
@@ -166,6 +168,7 @@ impl EventLoop {
             self.was_crowded = events > 1;
             self.enforce_files();
             self.enforce_latest();
+            self.check_directory(now, &mut effects);
             self.handle(now, &mut batch, &mut effects);
             self.carry_out(now, &mut effects).await;
             self.report(now, events, began);
@@ -183,7 +186,7 @@ impl EventLoop {
     async fn wait(&mut self, batch: &mut EventBatch) {
         // While too many writes wait for the disk, no messages are taken. The inbox then fills up, and QUIC's
         // flow control stops the senders. Storage answers are still handled, so operations in progress go on.
-        let has_room = self.storage.has_room();
+        let has_room = self.has_room();
         self.storage.polling().wait_for(self.first_event(batch, has_room)).await;
         if batch.count() == 1 && !self.was_crowded {
             // A single event on an idle node: do not yield, there is nothing to batch it with.
@@ -202,6 +205,11 @@ impl EventLoop {
         {
             batch.post.push(post);
         }
+    }
+
+    /// Whether the writer can take more. A stopped shard gives it nothing, and must go on hearing gossip and operators.
+    fn has_room(&self) -> bool {
+        self.storage.has_room() || self.core.stop_reason().is_some()
     }
 
     /// Waits for an event or for the core's next deadline. Takes messages only if the writer `has_room`.

@@ -11,6 +11,7 @@ mod addresses;
 pub mod audit;
 mod callers;
 pub mod clock;
+pub mod directories;
 mod disk_space;
 pub mod event_loop;
 pub mod file_rules;

@@ -9,6 +9,7 @@ mod backups;
 mod certificates;
 mod compactions;
 mod datacenters;
+mod directories;
 mod labels;
 mod recent;
 mod shards;
@@ -36,12 +37,14 @@ use quoit_ring::layout::Layout;
 use quoit_ring::{ClusterRecord, NodeId, Table};
 use quoit_storage_files::tables::TablesWork;
 
+use crate::directories::Directories;
 use crate::transport::TransportStats;
 use apis::ApiSeries;
 use backups::BackupSeries;
 use certificates::Certificates;
 use compactions::CompactionSeries;
 use datacenters::DatacenterSeries;
+use directories::DirectorySeries;
 use recent::Recent;
 pub use shards::ShardLoad;
 use shards::ShardSeries;
@@ -104,8 +107,7 @@ pub struct Metrics {
     read_siblings: Histogram,
     resident_bytes: Gauge,
     storage_queued_bytes: Gauge,
-    disk_free_bytes: Gauge,
-    disk_size_bytes: Gauge,
+    directories: DirectorySeries,
     status: StatusSeries,
     tables: TableSeries,
     compactions: CompactionSeries,
@@ -170,8 +172,7 @@ impl Metrics {
             read_siblings: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
             resident_bytes: Gauge::default(),
             storage_queued_bytes: Gauge::default(),
-            disk_free_bytes: Gauge::default(),
-            disk_size_bytes: Gauge::default(),
+            directories: DirectorySeries::new(&mut registry),
             recent: Recent::new(),
             status: StatusSeries::new(&mut registry),
             tables: TableSeries::new(&mut registry),
@@ -231,16 +232,6 @@ impl Metrics {
             "storage_queued_bytes",
             "Writes that wait for the disk",
             self.storage_queued_bytes.clone(),
-        );
-        registry.register(
-            "disk_free_bytes",
-            "Free space of the disk with the data",
-            self.disk_free_bytes.clone(),
-        );
-        registry.register(
-            "disk_size_bytes",
-            "Size of the disk with the data",
-            self.disk_size_bytes.clone(),
         );
         Arc::new(self)
     }
@@ -369,10 +360,9 @@ impl Metrics {
         self.status.show_layout(layout);
     }
 
-    /// Sets the space of the disk.
-    pub fn set_disk_space(&self, space: quoit_core::DiskSpace) {
-        self.disk_free_bytes.set(gauge_value(space.free_bytes));
-        self.disk_size_bytes.set(gauge_value(space.size_bytes));
+    /// Sets the state and the space of the data directories.
+    pub fn set_directories(&self, directories: &Directories) {
+        self.directories.show(directories);
     }
 
     /// Sets the size of the writes that wait for the disk.

@@ -37,6 +37,8 @@ pub enum Post {
 /// Why all event loops end although the node was not told to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ending {
+    /// The node is to start again, with another use of its data directories.
+    Restart,
     /// The node is to start again with this number of shards.
     Split(ShardCount),
     /// The node has left the cluster.
@@ -99,7 +101,7 @@ impl Shards {
     }
 
     /// Has all event loops end. A node that has left does not split any more.
-    pub(crate) fn end(&self, ending: Ending) {
+    pub fn end(&self, ending: Ending) {
         self.ending.send_if_modified(|known| {
             let before = std::mem::replace(known, Some(ending).max(*known));
             before != *known

@@ -12,7 +12,7 @@
 mod freezing;
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ use quoit_protocol::snapshot::{
     NodeSnapshots, Origin, Origins, SnapshotAction, SnapshotInfo, SnapshotState,
 };
 use quoit_protocol::{ClientResponse, Failure, FailureCode};
-use quoit_ring::{NodeId, ShardCount};
+use quoit_ring::{NodeId, ShardCount, ShardId};
 use quoit_storage::store::Durability;
 use quoit_storage_files::snapshot::{
     HeldStore, Listed, Manifest, SnapshotError, SnapshotName, Snapshots,
@@ -33,6 +33,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use self::freezing::{Freezing, FrozenPart};
 use crate::clock::Clock;
+use crate::directories::Directories;
 use crate::log_target;
 use crate::storage_worker::Freezer;
 
@@ -77,6 +78,7 @@ struct Inner {
     node: NodeId,
     durability: &'static str,
     snapshots: Snapshots,
+    directories: Arc<Directories>,
     freezing: Freezing,
     last: Mutex<Option<Attempt>>,
     questions: AtomicUsize,
@@ -106,7 +108,7 @@ impl SnapshotService {
         directory: &Path,
         node: NodeId,
         durability: Durability,
-        freezers: Vec<Freezer>,
+        (freezers, directories): (Vec<Freezer>, Arc<Directories>),
         clock: Clock,
         answers: UnboundedSender<SnapshotAnswer>,
     ) -> Self {
@@ -127,6 +129,7 @@ impl SnapshotService {
             node,
             durability,
             snapshots,
+            directories,
             freezing: Freezing::new(freezers, clock, answers.clone()),
             last,
             questions,
@@ -148,7 +151,7 @@ impl SnapshotService {
         id: u64,
     ) -> Result<Duration, String> {
         // The names of operators' snapshots have no spaces.
-        let part = self.inner.freezing.freeze(&format!("backup {name}"))?;
+        let part = self.inner.freeze(&format!("backup {name}"))?;
         let took = part.took;
         self.inner.store(snapshots, name, Some(id), part).map(|_| took)
     }
@@ -283,9 +286,27 @@ impl Inner {
         Ok(())
     }
 
+    /// Takes the state of all stores. A part without some shards would look as if their keys were absent.
+    fn freeze(&self, snapshot: &str) -> Result<FrozenPart, String> {
+        let check = || self.directories.lack().map_or(Ok(()), Err);
+        check()?;
+        let part = self.freezing.freeze(snapshot)?;
+        check().map(|()| part)
+    }
+
+    /// Where the files of a shard go that lies on another disk than a folder of snapshots in the first data directory: into the same
+    /// folder of its own directory, so that they can be linked. `None` if they go into that folder itself.
+    fn annex(&self, snapshots: &Snapshots, shard: ShardId) -> Option<PathBuf> {
+        let (first, own) = (&self.directories.all()[0].path, &self.directories.of(shard).path);
+        let root = std::path::absolute(snapshots.root()).ok().filter(|_| first != own)?;
+        // Another file system is mounted there to get all files.
+        let device = |path: &Path| path.ancestors().find_map(|it| Some(it.metadata().ok()?.dev()));
+        Some(own.join(root.strip_prefix(first).ok()?)).filter(|_| device(&root) == device(first))
+    }
+
     fn make(&self, name: SnapshotName, id: Option<u64>) {
         let began = Instant::now();
-        let part = self.freezing.freeze(&name.to_string());
+        let part = self.freeze(&name.to_string());
         let outcome =
             match part.and_then(|part| self.store(&self.snapshots, name.clone(), id, part)) {
                 Ok(manifest) => {
@@ -339,7 +360,12 @@ impl Inner {
             let name = &manifest.name;
             tracing::warn!(target: log_target::SNAPSHOTS, %name, reason = LACKS_HOLD, "a part does not count");
         }
-        let stores = frozen.iter().map(|it| HeldStore { tables: &it.tables, flushed: &it.flushed });
+        let annexes = Vec::from_iter(manifest.shards.all().map(|it| self.annex(snapshots, it)));
+        let stores = frozen.iter().zip(&annexes).map(|(it, annex)| HeldStore {
+            tables: &it.tables,
+            flushed: &it.flushed,
+            annex: annex.as_deref(),
+        });
         snapshots
             .create(manifest, &Vec::from_iter(stores))
             .map_err(|error| quoit_ring::with_sources(&error))

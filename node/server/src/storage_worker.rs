@@ -31,7 +31,7 @@ mod writer;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -118,6 +118,7 @@ pub struct StorageWorker {
     /// Number of bytes of values that wait for the writer.
     waiting_bytes: Arc<AtomicUsize>,
     waiting_bytes_max: usize,
+    failure: Arc<OnceLock<String>>,
     stopping: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -131,6 +132,7 @@ impl StorageWorker {
         let (answers, answered) = unbounded_channel();
         let stopping = Arc::new(AtomicBool::new(false));
         let waiting_bytes = Arc::new(AtomicUsize::new(0));
+        let failure = Arc::new(OnceLock::new());
         let mut threads = Vec::new();
         let spawn = |name: &str, work: Box<dyn FnOnce() + Send>| {
             let name = name.to_owned();
@@ -172,6 +174,7 @@ impl StorageWorker {
             periodic_interval: parts.periodic_interval,
             metrics: parts.metrics,
             failure_logged: None,
+            failure: failure.clone(),
             waiting_bytes: waiting_bytes.clone(),
             clock: parts.clock,
             throttle: Throttle::default(),
@@ -207,6 +210,7 @@ impl StorageWorker {
             reader: parts.reader,
             waiting_bytes,
             waiting_bytes_max: parts.waiting_bytes_max,
+            failure,
             stopping,
             threads,
         };
@@ -241,6 +245,11 @@ impl StorageWorker {
     /// stops the senders until the disk has caught up.
     pub fn has_room(&self) -> bool {
         self.waiting_bytes.load(Ordering::Relaxed) < self.waiting_bytes_max
+    }
+
+    /// The error of the disk after which the store accepts no more writes. A full disk is no such error.
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.get().map(String::as_str)
     }
 
     /// Number of bytes of values that wait for the writer.

@@ -12,8 +12,9 @@ use quoit_ring::{
     check_spelling, with_sources,
 };
 
+use super::directories::{has_data, read_directories};
 use super::document::Section;
-use super::values::{address, address_or, non_empty, parse_address, positive};
+use super::values::{address, address_or, parse_address, positive};
 use super::{
     ClusterSettings, DISTANCE_MS_MAX, HTTP_PORT_OFFSET, LISTEN, NO_ID, NodeSettings, REPLICATION,
 };
@@ -36,8 +37,7 @@ pub(super) struct NodeDraft {
 
 pub(super) fn read_node(section: &mut Section<'_>, directory: &Path) -> Option<NodeDraft> {
     let identity = read_id_or_name(section);
-    let data_directory = section.required("data_directory", "\"data\"");
-    let data_directory = non_empty(section, "data_directory", data_directory);
+    let data = read_directories(section, directory);
     let listen = address_or(section, "listen", LISTEN.into());
     let advertise = address_or(section, "advertise", listen.clone().unwrap_or(LISTEN.into()));
     // Others cannot reach the default, which is on loopback. A node with an id and an IP address has had that default in
@@ -58,10 +58,12 @@ pub(super) fn read_node(section: &mut Section<'_>, directory: &Path) -> Option<N
     let place_keys = ["zone", "datacenter", "rack", "capacity"];
     let has_place = place_keys.into_iter().any(|key| section.has(key));
     let (id, name) = identity?;
+    let (data_directory, data_directories) = data?;
     let settings = NodeSettings {
         id,
         name,
-        data_directory: directory.join(data_directory?),
+        data_directory,
+        data_directories,
         listen: listen?,
         advertise: advertise?,
         shard_port: shard_port.ok().filter(|port| *port > 0),
@@ -152,10 +154,7 @@ pub(super) fn read_cluster(
         if own.is_some() || members.len() == listed {
             check_own(section, &members, &names, &draft.settings);
         }
-        // A cluster that was founded with two spellings has both datacenters, and its nodes must still start.
-        if !has_data(&draft.settings.data_directory) {
-            check_datacenters(section, &members);
-        }
+        check_datacenters(section, &members, &draft.settings);
     }
     let count = u8::try_from(listed).unwrap_or(u8::MAX).max(1);
     let replication = section.number("replication", 1..=255, REPLICATION.min(count).into());
@@ -333,19 +332,14 @@ fn check_members(section: &mut Section<'_>, members: &[Member], names: &Names) {
     }
 }
 
-/// Whether a node has run in this data directory.
-fn has_data(directory: &Path) -> bool {
-    let mut entries = directory.read_dir().into_iter().flatten().flatten();
-    // An empty file system has this folder.
-    entries.any(|entry| entry.file_name() != "lost+found")
-}
-
 /// Reports datacenters whose names differ only in their spelling.
-fn check_datacenters(section: &mut Section<'_>, members: &[Member]) {
+fn check_datacenters(section: &mut Section<'_>, members: &[Member], node: &NodeSettings) {
     let names: BTreeSet<&str> = members.iter().map(|it| it.zone.datacenter.as_str()).collect();
     for name in &names {
         if let Err(misspelling) =
             check_spelling(name, names.iter().copied().take_while(|it| it < name))
+            // A cluster that was founded with two spellings has both datacenters, and its nodes must still start.
+            && !node.directories().iter().any(|it| has_data(it))
         {
             section.wrong("members", misspelling);
         }

@@ -29,7 +29,12 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
         Some(name) => writeln!(text, "name = \"{name}\"")?,
         None => writeln!(text, "id = \"{}\"", node.id)?,
     }
-    writeln!(text, "data_directory = {}", path(&node.data_directory))?;
+    match Vec::from_iter(node.data_directories.iter().map(|it| path(it))).join(", ") {
+        list if list.is_empty() => {
+            writeln!(text, "data_directory = {}", path(&node.data_directory))?
+        }
+        list => writeln!(text, "data_directories = [{list}]")?,
+    }
     writeln!(text, "listen = \"{}\"", node.listen)?;
     writeln!(text, "advertise = \"{}\"", node.advertise)?;
     if let Some(port) = node.shard_port {

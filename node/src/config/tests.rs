@@ -576,3 +576,31 @@ fn a_mistake_is_reported_with_its_cause_alone() {
         assert!(problems.len() == 1 && problems[0].message.contains(cause), "{problems:?}");
     }
 }
+
+#[test]
+fn several_data_directories_take_the_place_of_one() {
+    let with = |lines: &str| {
+        let text = minimal().replace("data_directory = \"data\"", lines);
+        Config::parse(&text, Path::new("/srv/n2"), &BTreeMap::new())
+    };
+    let config = with("data_directories = [\"/mnt/a/\", \"./b\"]").expect("it is right");
+    assert_eq!(config.node.directories(), ["/mnt/a", "/srv/n2/b"].map(PathBuf::from));
+    assert_eq!(
+        Config::parse(&config.to_toml(), Path::new("/"), &BTreeMap::new()).as_ref(),
+        Ok(&config)
+    );
+    let former = tempfile::tempdir().expect("a temporary directory");
+    std::fs::write(former.path().join("identity.a"), "").expect("ours");
+    let beside = format!("data_directory = {:?}\ndata_directories = [\"/mnt/a\"]", former.path());
+    for (lines, reason) in [
+        ("data_directories = []", "write 1 to 64"),
+        ("data_directories = [\"a\", \"\"]", "an empty path"),
+        ("data_directories = [\"a\", \"./a/\"]", "overlap"),
+        ("data_directories = [\"a/b\", \"a\"]", "overlap"),
+        ("data_directories = \"a\"", "a list"),
+        (&beside, "holds the data of a node"),
+    ] {
+        let problems = with(lines).expect_err(lines);
+        assert!(problems.len() == 1 && problems[0].to_string().contains(reason), "{problems:?}");
+    }
+}

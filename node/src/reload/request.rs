@@ -74,22 +74,28 @@ pub enum RequestError {
 /// # Errors
 /// See [`RequestError`].
 pub fn reload(config: &Config) -> Result<Option<String>, RequestError> {
-    let (node, directory) = (config.node.label(), &config.node.data_directory);
+    let node = config.node.label();
     let not_told = |source| RequestError::NotTold { node: node.clone(), source };
-    let Some(process) = process_of(directory).map_err(not_told)? else {
-        return Err(RequestError::NotRunning { node, directory: directory.clone() });
+    // The node has locked the directories that work. Another one may give any error.
+    let holders = config.node.directories().iter().map(|it| Ok(process_of(it)?.map(|id| (id, it))));
+    let holder: Option<io::Result<_>> = holders.filter_map(Result::transpose).reduce(Result::or);
+    let Some((process, home)) = holder.transpose().map_err(not_told)? else {
+        return Err(RequestError::NotRunning {
+            node,
+            directory: config.node.data_directory.clone(),
+        });
     };
+    let audit = config.audit_in(home);
     // Open the log before sending the signal: only lines that are written after this are read.
-    let log = AuditTail::open(&config.audit.file);
+    let log = AuditTail::open(&audit.file);
     let id = Pid::from_raw(process).expect("the id of a process is not 0");
     kill_process(id, Signal::HUP).map_err(|error| not_told(error.into()))?;
     let unknown = |reason: String| RequestError::Unknown { node: node.clone(), reason };
-    if !config.audit.enabled {
+    if !audit.enabled {
         return Err(unknown("[audit] enabled is false".to_owned()));
     }
-    let unreadable = |error: io::Error| {
-        unknown(format!("{} cannot be read: {error}", config.audit.file.display()))
-    };
+    let unreadable =
+        |error: io::Error| unknown(format!("{} cannot be read: {error}", audit.file.display()));
     let mut log = log.map_err(unreadable)?;
     let began = Instant::now();
     while began.elapsed() < OUTCOME_TIMEOUT {
@@ -106,7 +112,7 @@ pub fn reload(config: &Config) -> Result<Option<String>, RequestError> {
         std::thread::sleep(POLL_INTERVAL);
     }
     let seconds = OUTCOME_TIMEOUT.as_secs();
-    Err(unknown(format!("{} has no outcome after {seconds} s", config.audit.file.display())))
+    Err(unknown(format!("{} has no outcome after {seconds} s", audit.file.display())))
 }
 
 /// The id of the process that has locked a data directory; `None` if there is no such process.

@@ -1,5 +1,6 @@
 //! Connects the backups to the server. The two packages do not know each other.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,15 +17,20 @@ use quoit_storage_files::tables::HeldTables;
 use crate::config::Config;
 
 /// The folder of the parts that wait for their upload, in the data directory.
-const FOLDER: &str = "backups";
+pub(super) const FOLDER: &str = "backups";
 
-/// The backups of the node with this configuration.
-pub(super) fn service(config: &Config, snapshots: SnapshotService, clock: Clock) -> BackupService {
+/// The backups of the node with this configuration. `home` is the first data directory that works.
+pub(super) fn service(
+    config: &Config,
+    home: &Path,
+    snapshots: SnapshotService,
+    clock: Clock,
+) -> BackupService {
     // The node serves nevertheless. Each step of the backups reads the files again, and reports its failure.
     if let Err(error) = config.backup.check_files() {
         tracing::warn!(reason = with_sources(&error), "backups will fail until this is corrected");
     }
-    let (directory, host) = (config.node.data_directory.join(FOLDER), Server { snapshots, clock });
+    let (directory, host) = (home.join(FOLDER), Server { snapshots, clock });
     BackupService::new(config.node.id, &directory, config.backup.clone(), Arc::new(host))
 }
 

@@ -1,4 +1,4 @@
-//! Opens a node's data directory: the identity, the cluster record, the tables and the store.
+//! Opens a node's data directories: the identity, the cluster record, the tables and the store.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -17,16 +17,18 @@ use quoit_server::storage_worker::compaction_threads;
 use quoit_storage::disk::Disk;
 use quoit_storage::small_file::{SmallFile, SmallFileError};
 use quoit_storage::store::{self, BootId, OpenError, Opened, StoreOptions};
-use quoit_storage_files::disk::FileDisk;
 use quoit_storage_files::tables::{OpenReport, Tables, TablesOptions, remove_leftovers};
 use rustix::process::{Resource, getrlimit};
 
 use super::ServeError;
 use super::parts::random;
 use crate::config::Config;
+use crate::disks::{DISKS_FILE, DataDirectories, DisksError, failed_in, lock};
 use crate::identity::{DATA_DIRECTORIES, IDENTITY_FILE, Identity, is_own_file};
-use crate::shard_folders::{ShardFolders, remove_folder};
+use crate::shard_folders::{ShardFolders, folder_of, remove_folder};
 
+/// The folder with the empty stores of stopped shards, in a data directory.
+const PLACEHOLDERS: &str = "placeholders";
 /// No shard gets less of a size, unless the whole node has less.
 const SHARE_BYTES_MIN: u64 = 1 << 20;
 /// Bits of a file mode for the group and for everybody else.
@@ -43,10 +45,10 @@ fn boot_id() -> BootId {
     BootId(number.unwrap_or_else(|_| u128::from(random())).max(1))
 }
 
-/// The contents of an open data directory.
+/// The contents of the open data directories.
 pub(super) struct Data {
     pub(super) identity: Identity,
-    pub(super) folders: ShardFolders,
+    pub(super) directories: DataDirectories,
     pub(super) shards: Vec<ShardData>,
 }
 
@@ -58,50 +60,64 @@ pub(super) struct ShardData {
     pub(super) recovered: Recovered,
 }
 
-/// Locks the data directory, and creates it if it is missing.
-pub(super) fn open_disk(config: &Config) -> Result<Arc<dyn Disk>, ServeError> {
-    open_folder(&config.node.data_directory)
-}
-
-fn open_folder(path: &Path) -> Result<Arc<dyn Disk>, ServeError> {
-    Ok(Arc::new(FileDisk::open(path).map_err(failed_in(path))?))
-}
-
-fn failed_in(path: &Path) -> impl FnOnce(io::Error) -> ServeError {
-    |source| ServeError::DataDirectory { path: path.to_owned(), source }
-}
-
-/// The disks of all shards, in their order. `disk` is that of the data directory.
-fn shard_disks(config: &Config, disk: &Arc<dyn Disk>) -> Result<Vec<Arc<dyn Disk>>, ServeError> {
-    let top = &config.node.data_directory;
-    match ShardFolders::of(top).map_err(failed_in(top))? {
-        folders if folders.count() == ShardCount::ONE => Ok(vec![disk.clone()]),
-        folders => folders.paths().map(|path| open_folder(&path)).collect(),
+/// The identity of this start: that of the directory with the most starts. Fails if a directory belongs to another node.
+fn identity_of(
+    config: &Config,
+    clock: &Clock,
+    directories: &mut DataDirectories,
+) -> Result<Identity, ServeError> {
+    let (mut found, mut foreign) = (Vec::new(), None);
+    directories.try_each(|_, _, disk| {
+        match Identity::check(disk.clone(), config.cluster.id, config.node.id, clock.wall()) {
+            Err(error) if error.is_of_another() => foreign = Some(error),
+            checked => found.push(checked?),
+        }
+        Ok(())
+    })?;
+    if let Some(error) = foreign {
+        return Err(error.into());
     }
+    found.iter().filter_map(|it| it.repaired.as_ref()).for_each(|line| tracing::warn!("{line}"));
+    Ok(found.into_iter().max_by_key(|it| it.boot_count).expect("one directory works"))
 }
 
-/// Whether the data directory has a cluster record. Fails if the directory does not belong to this node.
+/// The stored form of the cluster record in each shard of a directory that has one.
+fn records_in(directories: &DataDirectories, top: &Path) -> Result<Vec<Bytes>, ServeError> {
+    let mut records = Vec::new();
+    for shard in directories.shards_in(top).map_err(failed_in(top))? {
+        records.extend(read_small(&directories.lock_shard(top, shard)?, RECORD_FILE)?);
+    }
+    Ok(records)
+}
+
+/// Whether the node has a cluster record. Fails if a directory does not belong to this node.
 pub(super) fn has_record(
     config: &Config,
     clock: &Clock,
-    disk: &Arc<dyn Disk>,
+    directories: &mut DataDirectories,
 ) -> Result<bool, ServeError> {
-    let identity = Identity::check(disk.clone(), config.cluster.id, config.node.id, clock.wall())?;
-    if let Some(repaired) = &identity.repaired {
-        tracing::warn!("{repaired}");
-    }
+    identity_of(config, clock, directories)?;
     let mut has_any = false;
-    for disk in shard_disks(config, disk)? {
-        has_any |= read_small(&disk, RECORD_FILE)?.is_some();
-    }
+    directories.try_each(|all, top, _| {
+        has_any |= !records_in(all, top)?.is_empty();
+        Ok(())
+    })?;
     Ok(has_any)
 }
 
-/// Deletes the store and the documents of a node that has left the cluster. Snapshots and the audit log stay.
+/// Deletes the store and the documents of a node that has left the cluster. Snapshots, the audit log and the assignments
+/// of the disks stay.
 ///
 /// The record and the identity go last. After an interruption, the next start therefore knows that the rest is not needed.
-pub(super) fn empty_directory(config: &Config) -> Result<(), ServeError> {
-    let top = &config.node.data_directory;
+pub(super) fn empty_directories(directories: &DataDirectories) -> Result<(), ServeError> {
+    // A disk that returns later would claim that the node has its former id.
+    if !directories.do_all_work() {
+        return Err(DisksError::CannotEmpty.into());
+    }
+    directories.working().try_for_each(|(top, _)| empty_directory(top))
+}
+
+fn empty_directory(top: &Path) -> Result<(), ServeError> {
     let is_copy_of =
         |name: &str, document| name.rsplit_once('.').is_some_and(|it| it.0 == document);
     let empty = || -> io::Result<()> {
@@ -111,6 +127,7 @@ pub(super) fn empty_directory(config: &Config) -> Result<(), ServeError> {
             names.extend(entry?.file_name().into_string());
         }
         names.retain(|name| is_own_file(name) || DATA_DIRECTORIES.contains(&name.as_str()));
+        names.retain(|name| !is_copy_of(name, DISKS_FILE));
         names.sort_by_key(|name| (is_copy_of(name, IDENTITY_FILE), is_copy_of(name, RECORD_FILE)));
         for path in names.iter().map(|name| top.join(name)) {
             match path.is_dir() {
@@ -121,70 +138,115 @@ pub(super) fn empty_directory(config: &Config) -> Result<(), ServeError> {
         }
         Ok(())
     };
-    empty().map_err(|source| ServeError::DataDirectory { path: top.clone(), source })
+    empty().map_err(failed_in(top))
 }
 
 /// The latest cluster record that any shard has stored. `None` without a readable record: [`open_data`] reports what is wrong.
-pub(super) fn stored_record(config: &Config, disk: &Arc<dyn Disk>) -> Option<ClusterRecord> {
-    let stored = |disk: Arc<dyn Disk>| {
-        let bytes = read_small(&disk, RECORD_FILE).ok().flatten()?;
-        RecordState::read(Some(&bytes[..]), None).ok()?.record
-    };
-    shard_disks(config, disk).ok()?.into_iter().filter_map(stored).max_by_key(|it| it.epoch)
+pub(super) fn stored_record(directories: &DataDirectories) -> Option<ClusterRecord> {
+    let stored = directories.working().filter_map(|(top, _)| records_in(directories, top).ok());
+    let read = |bytes: Bytes| RecordState::read(Some(&bytes[..]), None).ok()?.record;
+    stored.flatten().filter_map(read).max_by_key(|it| it.epoch)
 }
 
-/// Opens the stores and the tables, after a split if one is due. This may take long, because the commit logs are replayed. `joined`
-/// is the cluster record of a node that has just joined, whose directory has none yet.
+/// Opens the stores and the tables, after the splits and moves that are due. This may take long, because the commit logs are replayed.
+/// `joined` is the cluster record of a node that has just joined, whose directories have none yet.
 pub(super) fn open_data(
     config: &Config,
     clock: &Clock,
-    disk: &Arc<dyn Disk>,
+    mut directories: DataDirectories,
     joined: Option<ClusterRecord>,
 ) -> Result<Data, ServeError> {
-    let path = &config.node.data_directory;
-    let mut identity =
-        Identity::check(disk.clone(), config.cluster.id, config.node.id, clock.wall())?;
-    if let Err(error) = close_to_others(path, &config.snapshot_directory()) {
-        tracing::warn!(%error, directory = %path.display(), "other users of this host may read the data");
+    let mut identity = identity_of(config, clock, &mut directories)?;
+    directories.working().for_each(|(top, _)| tidy(config, top));
+    // A shard whose folder was emptied must know its peers too, or it would not ask them whether it has lost data.
+    let known = stored_record(&directories).or(joined);
+    let least = known.as_ref().map_or(ShardCount::ONE, ClusterRecord::shard_count);
+    let count = directories.shard_count(least)?;
+    identity.has_shards |= count > ShardCount::ONE || directories.is_spread();
+    directories.settle(count)?;
+    directories.try_each(|_, _, disk| Ok(identity.count_start(disk.clone())?))?;
+    directories.split_to(count)?;
+    // To copy one memtable takes no longer than to replay its log.
+    directories.move_shards(count, config.storage.memtable_bytes)?;
+    let open = |shard, place, disk| {
+        open_shard(config, (shard, place), disk, known.clone(), identity.boot_count)
+    };
+    let shards = open_shards(&mut directories, count, open)?;
+    Ok(Data { identity, directories, shards })
+}
+
+/// Prepares a directory for the start. Nothing here is a reason not to start.
+fn tidy(config: &Config, top: &Path) {
+    if let Err(error) = close_to_others(top, &config.snapshot_directory_in(top)) {
+        tracing::warn!(%error, directory = %top.display(), "other users of this host may read the data");
     }
-    let mut folders = ShardFolders::of(path).map_err(failed_in(path))?;
+    if let Err(error) = remove_folder(&top.join(PLACEHOLDERS)) {
+        tracing::warn!(%error, "cannot delete the placeholders of stopped shards");
+    }
     // Do this before the first write: files left by failed flushes and compactions may fill the disk.
-    for folder in folders.paths() {
+    for folder in ShardFolders::of(top).iter().flat_map(ShardFolders::paths) {
         if let Err(error) = remove_leftovers(&folder.join("tables")) {
             tracing::warn!(%error, "cannot delete files that failed flushes and compactions have left");
         }
     }
-    // A shard whose folder was emptied must know its peers too, or it would not ask them whether it has lost data.
-    let known = stored_record(config, disk).or(joined);
-    let least = known.as_ref().map_or(ShardCount::ONE, ClusterRecord::shard_count);
-    identity.has_shards |= folders.count_after(least).map_err(failed_in(path))? > ShardCount::ONE;
-    identity.count_start(disk.clone())?;
-    if let Some(repaired) = &identity.repaired {
-        tracing::warn!("{repaired}");
+}
+
+/// Opens all shards at the same time. A shard whose directory does not work gets a placeholder in another directory.
+fn open_shards(
+    directories: &mut DataDirectories,
+    count: ShardCount,
+    open: impl Fn(ShardId, Location, Arc<dyn Disk>) -> Result<ShardData, ServeError> + Sync,
+) -> Result<Vec<ShardData>, ServeError> {
+    let open_own = |shard| {
+        let top = directories.top_of(shard)?.to_owned();
+        let place = Location::Own(folder_of(&top, shard));
+        let opened = directories.lock_shard(&top, shard).and_then(|disk| open(shard, place, disk));
+        Some((top, opened))
+    };
+    let opened: Vec<_> = std::thread::scope(|scope| {
+        let threads = Vec::from_iter(count.all().map(|it| scope.spawn(move || open_own(it))));
+        threads
+            .into_iter()
+            .map(|it| it.join().unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect()
+    });
+    let mut shards = Vec::new();
+    for opened in opened {
+        shards.push(match opened {
+            Some((top, Err(error))) => directories.fail(&top, error).map(|()| None)?,
+            other => other.and_then(|(_, opened)| opened.ok()),
+        });
     }
-    folders.split_to(least).map_err(|source| ServeError::Split { path: path.clone(), source })?;
-    let disks = folders.count().all().zip(shard_disks(config, disk)?);
-    let (folders_of, known, boot_count) = (&folders, &known, identity.boot_count);
-    let shards = std::thread::scope(|scope| {
-        let open = |(shard, disk)| {
-            let place = (shard, folders_of.path(shard));
-            scope.spawn(move || open_shard(config, place, disk, known.clone(), boot_count))
-        };
-        let opening: Vec<_> = disks.map(open).collect();
-        let joined = opening.into_iter().map(|thread| thread.join());
-        joined.map(|it| it.unwrap_or_else(|panic| resume_unwind(panic))).collect::<Result<_, _>>()
-    })?;
-    Ok(Data { identity, folders, shards })
+    let placeholder = |shard: ShardId| {
+        let folders =
+            directories.working().map(|(top, _)| top.join(PLACEHOLDERS).join(shard.to_string()));
+        let mut attempts =
+            folders.map(|it| open(shard, Location::Placeholder(it.clone()), lock(&it)?));
+        let first = attempts.next().expect("one directory works");
+        first.or_else(|error| attempts.find(Result::is_ok).unwrap_or(Err(error)))
+    };
+    let complete = |(shard, own): (ShardId, Option<ShardData>)| {
+        own.filter(|_| directories.top_of(shard).is_some()).map_or_else(|| placeholder(shard), Ok)
+    };
+    count.all().zip(shards).map(complete).collect()
+}
+
+/// The folder in which the store of a shard is opened.
+enum Location {
+    Own(PathBuf),
+    /// An empty store for a stopped shard. Nothing is ever stored in it.
+    Placeholder(PathBuf),
 }
 
 /// Opens the store of one shard. It gets the record `known` if it has none.
 fn open_shard(
     config: &Config,
-    (shard, path): (ShardId, PathBuf),
+    (shard, location): (ShardId, Location),
     disk: Arc<dyn Disk>,
     known: Option<ClusterRecord>,
     boot_count: u64,
 ) -> Result<ShardData, ServeError> {
+    let (Location::Own(path) | Location::Placeholder(path)) = &location;
     let record = read_small(&disk, RECORD_FILE)?;
     let vote = read_small(&disk, VOTE_FILE)?;
     let mut record = RecordState::read(record.as_deref(), vote.as_deref())?;
@@ -193,13 +255,16 @@ fn open_shard(
     // If the scrub's progress cannot be read, the scrub starts from the beginning.
     let scrub = read_small(&disk, SCRUB_FILE).ok().flatten();
     let has_served = record.record.is_some();
-    let (tables, lost) = open_tables(config, (shard.count(), &path), &disk, has_served)?;
+    let (tables, lost) = open_tables(config, (shard.count(), path), &disk, has_served)?;
     if !has_served {
         record.record = known;
     }
     let record_file = SmallFile::new(disk.clone(), RECORD_FILE);
     let vnodes = record.record.as_ref().map_or(config.cluster.vnodes, |record| record.vnodes);
-    let options = store_options(config, vnodes, shard.count());
+    let mut options = store_options(config, vnodes, shard.count());
+    if matches!(location, Location::Placeholder(_)) {
+        options.segment_bytes = options.segment_bytes.min(SHARE_BYTES_MIN);
+    }
     let mut opened = store::open(disk, tables.clone(), options, lost.clone(), random())?;
     let lost_power = record
         .begin_run((config.node.id, shard), &mut opened.writer, boot_id())

@@ -4,7 +4,6 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use quoit_cli::command;
 use rustix::fs::Access;
@@ -12,8 +11,6 @@ use rustix::fs::Access;
 use crate::identity::is_own_file;
 use crate::shard_folders::ShardFolders;
 
-/// How often a running node looks whether its directory is still there.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The folders with the node's data. The first one is the data directory itself.
 const FOLDERS: [&str; 4] = ["", "log", "tables", "tables/tables"];
 
@@ -50,7 +47,7 @@ pub enum DirectoryError {
 
 /// Refuses a directory with files that this process may not use, such as those of a run as root. Later, such files would
 /// look like a failing disk.
-pub(super) fn check_rights(top: &Path) -> Result<(), DirectoryError> {
+pub(crate) fn check_rights(top: &Path) -> Result<(), DirectoryError> {
     check_rights_in(top, top)?;
     // The start reports a directory that cannot be listed.
     let shards = ShardFolders::of(top).map(|it| it.paths().collect::<Vec<_>>()).unwrap_or_default();
@@ -82,7 +79,7 @@ fn check_rights_in(store: &Path, top: &Path) -> Result<(), DirectoryError> {
 }
 
 /// The folders of an open data directory.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct Presence {
     /// The path of each folder, its inode, and whether it always has files.
     folders: Vec<(PathBuf, u64, bool)>,
@@ -100,20 +97,8 @@ impl Presence {
         Self { folders: all.filter_map(folder).collect() }
     }
 
-    /// Returns once a folder has gone. Open files would go on taking writes.
-    pub(super) async fn lost(self) -> DirectoryError {
-        loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            // Another thread, because the disk may hang.
-            let presence = self.clone();
-            if let Ok(Some(path)) = tokio::task::spawn_blocking(move || presence.missing()).await {
-                return DirectoryError::Gone(path);
-            }
-        }
-    }
-
     /// A folder that has gone. Errors of the disk do not count: the store reports these.
-    fn missing(&self) -> Option<PathBuf> {
+    pub(super) fn missing(&self) -> Option<PathBuf> {
         let is_empty = |path| fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
         let gone = self.folders.iter().find(|(path, inode, has_files)| match fs::metadata(path) {
             Ok(found) => found.ino() != *inode || (*has_files && is_empty(path)),

@@ -16,13 +16,13 @@ use quoit_storage::small_file::SmallFile;
 use tokio::time::{sleep, timeout};
 
 use super::ServeError;
-use super::data::{empty_directory, has_record, open_disk, stored_record};
-use super::directory::check_rights;
+use super::data::{empty_directories, has_record, stored_record};
 use super::join::Candidate;
 use super::lobby::Notices;
 use super::place::Place;
 use crate::config::Config;
 use crate::credentials::{CHECK_INTERVAL, read_credentials};
+use crate::disks::DataDirectories;
 use crate::identity::Identity;
 use crate::shard_folders::possible_folders;
 
@@ -37,19 +37,22 @@ pub(super) async fn find_id(
     clock: &Clock,
     notices: &Notices,
 ) -> Result<(NodeId, Option<ClusterRecord>), ServeError> {
-    check_rights(&config.node.data_directory)?;
-    let disk = open_disk(config)?;
-    let mut stored = Identity::stored_node(Arc::clone(&disk))?;
+    let mut directories = DataDirectories::find(config.node.directories()).await?;
+    let mut stored = None;
+    directories.try_each(|_, _, disk| {
+        stored = stored.or(Identity::stored_node(Arc::clone(disk))?);
+        Ok(())
+    })?;
     let with_stored_id = config.clone().with_id(stored.unwrap_or(config.node.id));
-    if let (true, Some(node)) = (has_record(&with_stored_id, clock, &disk)?, stored) {
+    if let (true, Some(node)) = (has_record(&with_stored_id, clock, &mut directories)?, stored) {
         // The start reports what is wrong with a record that cannot be read.
-        let Some(record) = stored_record(config, &disk) else { return Ok((node, None)) };
+        let Some(record) = stored_record(&directories) else { return Ok((node, None)) };
         let record = latest_record(config, node, record).await?;
         if resume(name, node, &record)? == Resumption::Continue {
             return Ok((node, None));
         }
         tracing::warn!(%node, "this node has left the cluster: emptying its store, to join as a new node");
-        empty_directory(config)?;
+        empty_directories(&directories)?;
         stored = None;
     }
     let own = &config.cluster.members[0];
@@ -60,13 +63,15 @@ pub(super) async fn find_id(
         zone: own.zone.clone(),
         capacity: own.capacity,
     };
-    let Enrolled { node, record } = enrol(config, applicant, place, clock, &disk, notices).await?;
+    let (_, home) = directories.home();
+    let Enrolled { node, record } = enrol(config, applicant, place, clock, home, notices).await?;
     // An earlier start was interrupted before it had made a store.
-    let logs = possible_folders().map(|folder| format!("{folder}/log")).chain(["log".to_owned()]);
-    let has_no_store =
-        || logs.map(|log| disk.list(&log)).all(|it| it.is_ok_and(|it| it.is_empty()));
+    let logs =
+        || possible_folders().map(|folder| format!("{folder}/log")).chain(["log".to_owned()]);
+    let lists = directories.working().flat_map(|(_, disk)| logs().map(|log| disk.list(&log)));
+    let has_no_store = || { lists }.all(|it| it.is_ok_and(|it| it.is_empty()));
     if stored.is_some_and(|stored| stored != node) && has_no_store() {
-        empty_directory(config)?;
+        empty_directories(&directories)?;
     }
     tracing::info!(%name, %node, "this node has got its id");
     Ok((node, Some(*record)))

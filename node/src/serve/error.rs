@@ -13,7 +13,7 @@ use quoit_storage::small_file::SmallFileError;
 use quoit_storage::store::OpenError;
 use quoit_storage_files::tables::TablesError;
 
-use super::{DirectoryError, JoinClusterError, RelocationError, SecretError};
+use super::{DirectoryError, DisksError, JoinClusterError, RelocationError, SecretError};
 use crate::credentials::CredentialFileError;
 use crate::identity::IdentityError;
 
@@ -26,6 +26,9 @@ pub enum ServeError {
     /// The node may not use its data directory, or the directory has gone.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
+    /// The data directories do not fit together.
+    #[error(transparent)]
+    Disks(#[from] DisksError),
     /// The data could not be divided among more shards. It is unchanged, and the next start tries again.
     #[error(
         "cannot split the data in {} into more shards: free some space, or move the folder `tables` to the file system of the \

@@ -76,7 +76,9 @@ pub(super) fn bind_transport(
 fn first_shards(config: &Config) -> ShardCount {
     let is_server = cores() >= SERVER_CORES_MIN && !config.is_local();
     let fitting = ShardCount::at_most(if is_server { cores() / CORES_PER_SHARD } else { 1 });
-    config.cluster.shards.unwrap_or(fitting)
+    // Each disk needs a shard.
+    let for_disks = ShardCount::at_most(config.node.directories().len().next_power_of_two());
+    config.cluster.shards.unwrap_or(fitting.max(for_disks))
 }
 
 /// The settings of the whole node. `record` is the one that it starts with.
@@ -125,7 +127,7 @@ fn genesis(config: &Config, record: Option<&ClusterRecord>) -> Genesis {
 }
 
 /// A random number that nobody can guess.
-pub(super) fn random() -> u64 {
+pub(crate) fn random() -> u64 {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes).expect("the system gives random numbers");
     u64::from_le_bytes(bytes)

@@ -147,6 +147,7 @@ mod tests {
             id: NodeId(1),
             name: None,
             data_directory: "data".into(),
+            data_directories: Vec::new(),
             listen: listen.parse().unwrap(),
             advertise: "db:1".parse().unwrap(),
             shard_port: None,

@@ -2,7 +2,7 @@
 //!
 //! `quoit up` finds them by the lock of their data directory. It shows them, and never stops them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quoit_cli::command;
 use quoit_ring::NodeId;
@@ -25,16 +25,20 @@ impl ManualNode {
     /// The process that uses a node's data directory; `None` if there is none. Do not call this for a node that is
     /// just starting: see [`FileDisk::holder`].
     pub(super) fn find(node: &PreparedNode) -> Result<Option<Self>, UpError> {
-        let data_directory = &node.config.node.data_directory;
+        let found = node.config.node.directories().iter().map(|it| Self::find_in(node, it));
+        found.filter_map(Result::transpose).reduce(Result::or).transpose()
+    }
+
+    fn find_in(node: &PreparedNode, data_directory: &Path) -> Result<Option<Self>, UpError> {
         let holder = FileDisk::holder(data_directory).map_err(|source| UpError::File {
             action: "read",
-            path: data_directory.clone(),
+            path: data_directory.to_owned(),
             source,
         })?;
         Ok(holder.map(|holder| Self {
             node: node.config.node.id,
             process: holder.process,
-            data_directory: data_directory.clone(),
+            data_directory: data_directory.to_owned(),
         }))
     }
 

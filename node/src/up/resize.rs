@@ -24,14 +24,17 @@ use super::{Cluster, READY_TIMEOUT, UpError};
 use crate::config::Config;
 use crate::shard_folders::ShardFolders;
 
-/// The cluster record in a node's data directory; `None` if there is none, or if the node runs.
+/// The latest cluster record in a node's data directories; `None` if there is none, or if the node runs.
 pub(super) fn record_of(config: &Config) -> Option<ClusterRecord> {
-    let directory = &ShardFolders::of(&config.node.data_directory).ok()?.paths().next()?;
-    // `FileDisk::open` would create a missing directory.
-    if !directory.is_dir() {
-        return None;
-    }
-    let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(directory).ok()?);
+    let tops = config.node.directories().iter().filter_map(|top| ShardFolders::of(top).ok());
+    let folders = tops.flat_map(|top| Vec::from_iter(top.paths()));
+    folders.filter_map(|it| record_in(&it)).max_by_key(|it| it.epoch)
+}
+
+fn record_in(folder: &Path) -> Option<ClusterRecord> {
+    // `FileDisk::open` would write into a directory whose disk is not mounted.
+    ["a", "b"].iter().find(|copy| folder.join(RECORD_FILE).with_extension(copy).exists())?;
+    let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(folder).ok()?);
     let loaded = SmallFile::new(disk, RECORD_FILE).load().ok()??;
     RecordState::read(Some(&loaded.bytes[..]), None).ok()?.record
 }

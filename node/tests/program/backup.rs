@@ -93,7 +93,7 @@ fn copy_folder(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("made");
     for entry in fs::read_dir(from).expect("there").map(|entry| entry.expect("there")) {
         let target = to.join(entry.file_name());
-        match entry.file_type().expect("told").is_dir() {
+        match entry.path().is_dir() {
             true => copy_folder(&entry.path(), &target),
             false => _ = fs::copy(entry.path(), target).expect("copied"),
         }

@@ -12,9 +12,10 @@ use quoit_protocol::status::{
 };
 use quoit_ring::layout::{Layout, Move, separated};
 use quoit_ring::{
-    ClusterId, ClusterRecord, Epoch, Member, NodeId, RingKey, TableId, VnodeCount, VnodeIndex,
-    Zone, assignment,
+    ClusterId, ClusterRecord, Epoch, Member, NodeId, RingKey, ShardId, TableId, VnodeCount,
+    VnodeIndex, Zone, assignment,
 };
+use quoit_server::directories::{Directories, Directory};
 use quoit_server::metrics::Metrics;
 use quoit_server::transport::TransportStats;
 
@@ -120,6 +121,20 @@ fn a_cluster_whose_datacenters_do_not_count_separately_has_no_series_for_them() 
     assert!(!text.contains("quoit_datacenter") && !text.contains("quoit_relayed"), "{text}");
 }
 
+/// The only data directory of a node.
+fn directories(path: &str) -> Directories {
+    let only = Directory::new(path.into(), vec![ShardId::WHOLE], None);
+    Directories::new(NodeId(1), vec![only], |path| path.display().to_string())
+}
+
+#[test]
+fn the_path_of_a_directory_stays_one_label() {
+    let metrics = Metrics::new();
+    metrics.set_directories(&directories("/a\"} 0\n\\"));
+    let line = r#"quoit_directory_works{directory="/a\"} 0\n\\"} 1"#;
+    assert!(metrics.text().lines().any(|it| it == line), "{}", metrics.text());
+}
+
 /// The metrics of a node with this status.
 fn text() -> String {
     let metrics = Metrics::new();
@@ -134,6 +149,7 @@ fn text() -> String {
     metrics.take_tracking(&mut sweeping_status(), &tracked_record(true));
     metrics.set_status(&status);
     metrics.set_layout(Some(&layout()));
+    metrics.set_directories(&directories("/"));
     for outcome in ["done", "condition_false", "refused", "overloaded", "unavailable", "unknown"] {
         metrics.api_request("dynamodb", "PutItem", outcome, Duration::ZERO);
     }
@@ -332,8 +348,8 @@ fn row_of(metric: &str) -> String {
         // Every histogram has this label for its buckets.
         "le" => None,
         // The values of these labels differ between clusters.
-        "commit" | "datacenter" | "member" | "peer" | "shard" | "table_id" | "target"
-        | "version" => Some(format!("`{label}`")),
+        "commit" | "datacenter" | "directory" | "member" | "peer" | "shard" | "table_id"
+        | "target" | "version" => Some(format!("`{label}`")),
         "operation" if name.starts_with("quoit_api_") => {
             Some(format!("`{label}`, such as PutItem"))
         }

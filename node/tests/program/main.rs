@@ -13,6 +13,7 @@ mod copies;
 mod corpus;
 mod dashboards;
 mod datacenters;
+mod directories;
 mod disks;
 mod items;
 mod library;

@@ -4,7 +4,7 @@
 //! the parts of a [`Store`](crate::Store).
 
 use crate::events::{Event, Task};
-use crate::{SimulatedCluster, Watcher};
+use crate::{At, SimulatedCluster, Watcher};
 
 /// Maximum time until a machine loses its power after [`Fault::Tear`], if its disk has too little to do.
 const TEAR_US_MAX: u64 = 200_000;
@@ -43,6 +43,9 @@ pub enum Fault {
     SlowDisk { node: usize, more_us: u64 },
     /// Commits do not return. Counted.
     HangDisk { node: usize },
+    /// The data directory of a shard, which is one of several, fails. The shard stops soon, and is stopped at each start. A machine
+    /// has one such fault at a time. After its end, the node needs a restart.
+    FailDirectory { at: At },
     /// On all machines, some reads are held up while the store changes. Counted.
     SlowReads,
 }
@@ -89,6 +92,7 @@ impl SimulatedCluster {
             Fault::StrobeClock { node, by_ms } => self.machines[node].strobe_ms = by_ms,
             Fault::SlowDisk { node, more_us } => self.machines[node].more_sync_us = more_us,
             Fault::HangDisk { node } => self.machines[node].hangs += 1,
+            Fault::FailDirectory { at } => self.fail_directory(at),
             Fault::SlowReads => self.slow_reads += 1,
         }
     }
@@ -112,6 +116,7 @@ impl SimulatedCluster {
             Fault::StrobeClock { node, .. } => self.machines[node].strobe_ms = 0,
             Fault::SlowDisk { node, .. } => self.machines[node].more_sync_us = 0,
             Fault::HangDisk { node } => self.machines[node].hangs -= 1,
+            Fault::FailDirectory { at } => self.machines[at.node].failed = None,
             Fault::SlowReads => self.slow_reads -= 1,
         }
     }

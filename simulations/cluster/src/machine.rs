@@ -22,6 +22,8 @@ pub struct Machine {
     pub stores: Vec<Store>,
     /// `None` while the node does not run.
     pub process: Option<Process>,
+    /// The part of the ring whose data directory has failed. Its shards are stopped.
+    pub(crate) failed: Option<ShardId>,
     /// The correct wall clock time at which virtual time began.
     born: WallTime,
     /// The random stream of the disk's latency.
@@ -100,6 +102,7 @@ impl Machine {
             layout,
             stores: vec![Store { disk, tables: TwinTables::new() }],
             process: None,
+            failed: None,
             born,
             latency: stream(seed, "latency", at as u64),
             jumped_ms: 0,
@@ -128,6 +131,15 @@ impl Machine {
     /// The data of the shard that has the keys with a token.
     pub fn store_of(&self, token: Token) -> &Store {
         &self.stores[self.count().shard_of(token).index()]
+    }
+
+    /// The shards whose data directory has failed. After a split, both parts are in the same directory.
+    pub fn failed_shards(&self) -> Vec<ShardId> {
+        let is_in = |shard: &ShardId| {
+            self.failed
+                .is_some_and(|it| it.count() <= shard.count() && shard.parent(it.count()) == it)
+        };
+        self.count().all().filter(is_in).collect()
     }
 
     /// Whether requests wait for a storage thread.

@@ -1,10 +1,11 @@
 //! The processes of the nodes: start, end, and the execution of the core's effects.
 
 use quoit_core::handshake::Genesis;
-use quoit_core::{CoreConfig, Effect, Event as CoreEvent, NodeCore, Spent};
+use quoit_core::{CoreConfig, Effect, Event as CoreEvent, NodeCore, Recovered, Spent};
 use quoit_ring::{ClusterRecord, NodeId};
 
 use crate::events::Task;
+use crate::shards::disk_failed;
 use crate::{
     At, Ending, Process, Shard, SimulatedCluster, Watcher, Worker, index_of, node_id, stream,
 };
@@ -31,14 +32,18 @@ impl SimulatedCluster {
         let machine = &mut self.machines[node];
         assert!(machine.process.is_none(), "n{} runs already", node + 1);
         machine.starts += 1;
-        let (mut shards, mut damage) = (Vec::new(), Vec::new());
+        let (mut shards, mut damage, failed) = (Vec::new(), Vec::new(), machine.failed_shards());
         for (shard, store) in machine.count().all().zip(&machine.stores) {
             // Each start needs a seed of its own: actors are drawn from it, and none may be used again.
             let seed = stream(self.seed, "process", (node as u64) << 32 | machine.starts).draw();
             let mut config = CoreConfig::new(node_id(node), genesis.clone(), seed).for_shard(shard);
-            let (worker, recovered, found) =
+            let (worker, mut recovered, found) =
                 Worker::open(machine, store, (node_id(node), shard), config.seed)?;
             damage.extend(found);
+            // The store of a stopped shard is open only for the checkers. Its core knows nothing but a record.
+            if failed.contains(&shard) {
+                recovered = Recovered { record: recovered.record, ..Recovered::default() };
+            }
             config.boot_count = machine.starts;
             watcher.configure(node, &mut config);
             let hints = recovered.hints.waiting.values();
@@ -59,7 +64,8 @@ impl SimulatedCluster {
         self.log(|| format!("n{} starts {damage:?}", node + 1));
         watcher.on_started(self, node);
         for at in self.shards_of(node) {
-            self.handle(at, CoreEvent::Tick, watcher);
+            let first = if failed.contains(&at.shard) { disk_failed() } else { CoreEvent::Tick };
+            self.handle(at, first, watcher);
             self.dial_all(at);
         }
         Ok(())
@@ -157,13 +163,14 @@ impl SimulatedCluster {
             Effect::Note(text) => self.log(|| format!("{at} notes: {text}")),
             // A node closes a connection only after an invalid message, which is for the watcher to judge.
             Effect::Disconnect { .. } => {}
-            // Snapshots and access rules in files need a real file system. Facts for gossip and trace spans have no
+            // Snapshots, directories and access rules in files need a real file system. Facts for gossip and trace spans have no
             // use here.
             Effect::Publish { .. }
             | Effect::Traced(_)
             | Effect::Snapshots { .. }
             | Effect::Part { .. }
             | Effect::Backups { .. }
+            | Effect::Disks { .. }
             | Effect::AccessFiles { .. } => {}
         }
     }

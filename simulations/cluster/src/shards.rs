@@ -1,4 +1,4 @@
-//! What the driver of a node does for its shards: carries their letters, and splits them.
+//! What the driver of a node does for its shards: carries their letters, splits them, and stops those of a failed directory.
 
 use quoit_core::{Event as CoreEvent, Letter};
 use quoit_ring::{ShardCount, ShardId};
@@ -14,6 +14,13 @@ const LATE_ONE_IN: (u64, u64) = (64, 16);
 const LATE_US_MAX: (u64, u64) = (5_000, 1_500_000);
 /// Maximum time until a node that is to split has stopped.
 const STOP_US_MAX: u64 = 300_000;
+/// Maximum time until a node notices that a data directory has failed.
+const FAILURE_NOTICED_US: u64 = 1_000_000;
+
+/// What a shard is told when its data directory has failed.
+pub(crate) fn disk_failed() -> CoreEvent {
+    CoreEvent::DiskFailed { reason: "a data directory has failed".to_owned() }
+}
 
 impl SimulatedCluster {
     /// A shard that is known to run.
@@ -55,6 +62,13 @@ impl SimulatedCluster {
         let (delay_us, to) = (*last_us - now_us, At { shard: to, ..from });
         self.log(|| format!("{from} -> {to} {letter:?}"));
         self.schedule_task(delay_us, to, Task::Event(Box::new(CoreEvent::Letter(letter))));
+    }
+
+    pub(crate) fn fail_directory(&mut self, at: At) {
+        let machine = &mut self.machines[at.node];
+        machine.failed = Some(at.shard);
+        let delay_us = machine.latency.below(FAILURE_NOTICED_US);
+        self.schedule_task(delay_us, at, Task::Event(Box::new(disk_failed())));
     }
 
     /// Has a running node split soon.

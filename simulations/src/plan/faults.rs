@@ -72,6 +72,9 @@ pub enum Fault {
     FailWrites { node: u32, count: u64, for_ms: u64 },
     /// The next `count` fsyncs fail. The node is restarted afterwards.
     FailSyncs { node: u32, count: u64, for_ms: u64 },
+    /// The data directory of one of several shards fails, and the other shards go on. In the end the node is restarted, with the
+    /// same disk or, if it `is_replaced`, with an empty one.
+    FailDirectory { node: u32, is_replaced: bool, for_ms: u64 },
     /// The next `count` reads of the disk fail.
     FailReads { node: u32, count: u64 },
     /// The next `count` flushes of the sorted tables fail.
@@ -126,6 +129,7 @@ impl Fault {
             Self::HangDisk { .. } => "hung disk",
             Self::FailWrites { .. } => "write errors",
             Self::FailSyncs { .. } => "fsync errors",
+            Self::FailDirectory { .. } => "failed directory",
             Self::FailReads { .. } => "read errors",
             Self::FailFlushes { .. } => "failed flush",
             Self::Flush { .. } => "flush",
@@ -164,6 +168,7 @@ impl Fault {
             | Self::HangDisk { for_ms, .. }
             | Self::FailWrites { for_ms, .. }
             | Self::FailSyncs { for_ms, .. }
+            | Self::FailDirectory { for_ms, .. }
             | Self::Restore { for_ms, .. }
             | Self::Wipe { for_ms, .. } => for_ms,
             Self::Break { .. }
@@ -186,6 +191,7 @@ impl Fault {
         matches!(
             self,
             Self::FailWrites { .. }
+                | Self::FailDirectory { is_replaced: true, .. }
                 | Self::RotTable { .. }
                 | Self::RotValue { .. }
                 | Self::Misplace { .. }
@@ -241,6 +247,7 @@ impl Fault {
             | Self::HangDisk { node, .. }
             | Self::FailWrites { node, .. }
             | Self::FailSyncs { node, .. }
+            | Self::FailDirectory { node, .. }
             | Self::FailReads { node, .. }
             | Self::FailFlushes { node, .. }
             | Self::Flush { node }

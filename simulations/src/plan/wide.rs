@@ -111,6 +111,7 @@ pub(super) fn draw(seed: u64) -> Schedule {
     set_clocks(&mut run);
     draw_extras(&mut run);
     draw_shards(&mut run);
+    faults::fail_directories(&mut run);
     run.schedule.put_in_order();
     run.schedule
 }

@@ -28,7 +28,10 @@ impl World {
             self.lasting.insert(at);
         }
         self.change_blocks(cluster, &fault, true);
-        self.apply_fault(cluster, &fault);
+        match fault {
+            Fault::FailDirectory { node, .. } => self.fail_directory(cluster, node as usize, at),
+            _ => self.apply_fault(cluster, &fault),
+        }
     }
 
     fn apply_fault(&mut self, cluster: &mut SimulatedCluster, fault: &Fault) {
@@ -197,6 +200,9 @@ impl World {
                 }
             }
             Fault::SplitDatacenters { .. } => self.end_cut(),
+            Fault::FailDirectory { node, is_replaced, .. } => {
+                self.mend_directory(cluster, (node as usize, at), is_replaced);
+            }
             Fault::FillDisk { node, .. } => {
                 cluster.machines[node as usize].stores.iter().for_each(|it| it.disk.limit(None));
                 self.tell_free_disk(cluster, node as usize, 900);
@@ -379,7 +385,7 @@ fn struck(cluster: &SimulatedCluster, node: usize) -> &Store {
     &cluster.machines[node].stores[struck_index(cluster, node)]
 }
 
-fn struck_index(cluster: &SimulatedCluster, node: usize) -> usize {
+pub(super) fn struck_index(cluster: &SimulatedCluster, node: usize) -> usize {
     (cluster.time_us() / 1_000) as usize % cluster.machines[node].stores.len()
 }
 

@@ -43,6 +43,10 @@ pub(super) struct History {
     pub(super) replaced: Vec<ShardId>,
     /// Whether that has ever happened to a shard.
     pub(super) was_replaced: ByShard<bool>,
+    /// The index of the planned fault that keeps a data directory failed, and the shard that it has struck.
+    pub(super) failed_directory: Option<(usize, ShardId)>,
+    /// The shards that the latest process has started without their directory.
+    pub(super) started_without: Vec<ShardId>,
     /// When the machine last lost data that it had acknowledged: by a wiped or replaced disk, or by
     /// a power failure before a sync.
     pub(super) lost_data_us: Option<u64>,

@@ -20,6 +20,7 @@ impl World {
         request: &StorageRequest,
     ) {
         let (node, life) = (at.node, cluster.shard(at).life);
+        self.check_stopped(at, request);
         match request {
             StorageRequest::Apply { mutation, .. }
             | StorageRequest::Learn { mutation }

@@ -90,8 +90,11 @@ impl Watcher for World {
     }
 
     fn on_followed(&mut self, cluster: &mut SimulatedCluster, at: At, record: Box<ClusterRecord>) {
-        self.observe_record(cluster, at, record);
-        self.plan_pass(cluster);
+        // A stopped shard follows records only in memory, and nothing depends on them.
+        if cluster.shard(at).core.stop_reason().is_none() {
+            self.observe_record(cluster, at, record);
+            self.plan_pass(cluster);
+        }
     }
 
     fn on_sent(

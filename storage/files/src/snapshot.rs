@@ -7,13 +7,15 @@
 //!                tables/17 ...   the table files: links to the node's own files, which never change
 //! ```
 //!
-//! A node with several shards has one manifest, and the other files once for each shard, in `shard-0`, `shard-1` and so on.
+//! A node with several shards has one manifest, and the other files once for each shard, in `shard-0`, `shard-1` and so on. These
+//! may be links to other disks (`annexes`).
 //!
 //! A snapshot is created under the name `.making-NAME`, and renamed once everything is durable. Before it is deleted,
 //! it is renamed to `.deleting-NAME`. So a folder with a plain name is always complete, and the next start removes
 //! the folders that a crash has left. Links need no space at first. But files that the node's compactions replace
 //! later stay on the disk for the snapshot.
 
+mod annexes;
 mod manifest;
 mod read;
 mod shards;
@@ -31,6 +33,7 @@ use std::sync::Arc;
 use quoit_ring::{ShardCount, ShardId};
 use xxhash_rust::xxh3::xxh3_128;
 
+pub use annexes::remove_orphans;
 pub use manifest::{
     MANIFEST_FILE, Manifest, ManifestError, NameError, SnapshotFile, SnapshotName, TablePolicy,
 };
@@ -113,6 +116,8 @@ pub struct HeldStore<'a> {
     pub tables: &'a HeldTables,
     /// The encoded state of the virtual nodes that belongs to these files.
     pub flushed: &'a [u8],
+    /// The absolute path of a folder of snapshots on this store's disk, if its files are to stay there.
+    pub annex: Option<&'a Path>,
 }
 
 impl HeldStore<'_> {
@@ -159,8 +164,9 @@ impl Snapshots {
     /// The disk failed.
     pub fn clean(&self) -> Result<(), SnapshotError> {
         for (name, path) in self.folders()? {
-            if name.starts_with(MAKING) || name.starts_with(DELETING) {
-                self.operations.remove(&path).map_err(SnapshotError::io("removed", &path))?;
+            if let Some(name) = name.strip_prefix(MAKING).or(name.strip_prefix(DELETING)) {
+                self.remove_with_annexes(&path, name)
+                    .map_err(SnapshotError::io("removed", &path))?;
             }
         }
         Ok(())
@@ -217,6 +223,7 @@ impl Snapshots {
         let listed = |name: SnapshotName| {
             let folder = self.folder(&name);
             let manifest = Manifest::read(&folder).map_err(|error| error.to_string());
+            let manifest = manifest.and_then(|it| check_shards(&folder, it));
             let own = manifest.iter().flat_map(|manifest| manifest.own_files(&folder));
             let own_bytes = own.map(|file| file.bytes).sum();
             Listed { name, manifest, own_bytes }
@@ -261,6 +268,12 @@ impl Snapshots {
             manifest.files.extend(store.files(shard)?);
         }
         self.check_space(stores, &manifest)?;
+        for root in stores.iter().filter_map(|it| it.annex) {
+            // The order of the data directories has changed since a snapshot with this name was made.
+            if Self::new(root).folder(&manifest.name).exists() {
+                return Err(SnapshotError::Exists(manifest.name));
+            }
+        }
         let making = self.root.join(format!("{MAKING}{}", manifest.name));
         let made = self.fill(&making, &manifest, stores);
         let made = made.and_then(|()| {
@@ -272,7 +285,7 @@ impl Snapshots {
         });
         if made.is_err() {
             // If this fails, the next start removes the folder.
-            let _ = self.operations.remove(&making);
+            let _ = self.remove_with_annexes(&making, &manifest.name.to_string());
         }
         made.map(|()| manifest)
     }
@@ -287,7 +300,9 @@ impl Snapshots {
             .make_directory(&self.root)
             .map_err(SnapshotError::io("made", &self.root))?;
         let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
-        let is_linked = |it: &HeldStore<'_>| device(&self.root) == device(&it.tables.directory);
+        let is_linked = |it: &HeldStore<'_>| {
+            it.annex.is_some() || device(&self.root) == device(&it.tables.directory)
+        };
         let copied_bytes = match stores.iter().all(is_linked) {
             true => 0,
             false => manifest.bytes(),
@@ -315,12 +330,16 @@ impl Snapshots {
         let mut placed = BTreeMap::new();
         for (shard, store) in manifest.shards.all().zip(stores) {
             let folder = making.join(folder_of(shard));
+            if let Some(root) = store.annex {
+                self.begin_annex(making, (root, &manifest.name), shard)
+                    .map_err(failed("made", root))?;
+            }
             let tables = folder.join("tables");
             operations.make_directory(&tables).map_err(failed("made", &tables))?;
             for table in &store.tables.tables {
                 let to = folder.join(&table.name);
                 // A file that several shards have is copied to another file system only once.
-                let earlier = placed.insert((&table.name, table.checksum), to.clone());
+                let earlier = placed.insert((store.annex, &table.name, table.checksum), to.clone());
                 let from = earlier.unwrap_or_else(|| store.tables.directory.join(&table.name));
                 operations.link_or_copy(&from, &to).map_err(failed("linked", &to))?;
             }
@@ -356,7 +375,18 @@ impl Snapshots {
             .remove(&deleting)
             .and_then(|()| self.operations.rename(&folder, &deleting))
             .and_then(|()| self.operations.sync_directory(&self.root))
-            .and_then(|()| self.operations.remove(&deleting))
+            .and_then(|()| self.remove_with_annexes(&deleting, &name.to_string()))
             .map_err(SnapshotError::io("deleted", &folder))
+    }
+}
+
+/// Passes a manifest on if the folders of all its shards are there.
+fn check_shards(folder: &Path, manifest: Manifest) -> Result<Manifest, String> {
+    let missing = manifest.shards.all().find(|it| !folder.join(folder_of(*it)).is_dir());
+    match missing {
+        Some(shard) => Err(format!(
+            "the files of shard {shard} are missing: their disk has failed or was replaced"
+        )),
+        None => Ok(manifest),
     }
 }

@@ -9,6 +9,7 @@ use crate::access::{AccessAction, AskAccess};
 use crate::activity::AskActivity;
 use crate::backup::{AskBackups, BackupQuestion, ChangeBackups, Inspection};
 use crate::change::{AskTime, ChangeKey, KeyAction, KeyCondition};
+use crate::disks::{AskDisks, DisksAction};
 use crate::edit::{EditAction, EditKey, ItemEdit};
 use crate::feed::{LanePosition, ReadLane};
 use crate::index::{ExportIndex, QueryIndex};
@@ -136,6 +137,15 @@ fn all_requests_have_the_listed_facts() {
         (
             AskBackups { question: BackupQuestion::Start(1, Inspection::Verify(None)) }.into(),
             "7 Operate Never - Status verify_backups",
+        ),
+        (AskDisks { action: DisksAction::List }.into(), "7 Observe Never - Status -"),
+        (
+            AskDisks { action: DisksAction::Replace(name()) }.into(),
+            "7 Operate Never unknown Status replace_disk t",
+        ),
+        (
+            AskDisks { action: DisksAction::Balance }.into(),
+            "7 Operate Never unknown Status balance_disks",
         ),
         (access(AccessAction::Show).into(), "7 Operate Never - Status -"),
         (

@@ -92,7 +92,8 @@ impl Host for RealNode {
             files: Vec::new(),
             record: self.record.clone(),
         };
-        let stores = frozen.iter().map(|(flushed, tables)| HeldStore { tables, flushed });
+        let stores =
+            frozen.iter().map(|(flushed, tables)| HeldStore { tables, flushed, annex: None });
         into.create(manifest, &Vec::from_iter(stores)).unwrap();
         Ok(Duration::ZERO)
     }

@@ -131,6 +131,8 @@ pub(crate) struct Continuity {
     is_declared_dead: bool,
     /// Earliest time of the next step, after a failure.
     retry_at: Option<Instant>,
+    /// Why the shard has stopped: its disk has failed. It is never confirmed again.
+    stop_reason: Option<String>,
 }
 
 impl Continuity {
@@ -177,6 +179,7 @@ impl Continuity {
             is_behind: false,
             is_declared_dead: false,
             retry_at: None,
+            stop_reason: None,
         }
     }
 
@@ -187,7 +190,16 @@ impl Continuity {
 
     /// Whether the check for a loss has ended, so that the node may vote.
     fn is_checked(&self) -> bool {
-        self.stage == Stage::Confirmed
+        self.stage == Stage::Confirmed && self.stop_reason.is_none()
+    }
+
+    /// Ends the check for good, because the disk has failed.
+    pub(crate) fn stop(&mut self, reason: String) {
+        self.stop_reason = Some(reason);
+    }
+
+    pub(crate) fn stop_reason(&self) -> Option<&str> {
+        self.stop_reason.as_deref()
     }
 
     /// Whether the record in force says that this node is dead.
@@ -198,6 +210,9 @@ impl Continuity {
     /// Why the node is not confirmed, as text for clients.
     pub(crate) fn refusal(&self) -> &'static str {
         match self.is_declared_dead {
+            _ if self.stop_reason.is_some() => {
+                "this node's disk for the key has failed: ask another"
+            }
             true => "this node was removed from the cluster: ask another",
             false => "this replica is still checking whether it has lost data",
         }
@@ -327,6 +342,10 @@ impl Continuity {
         self.retry_at = None;
         self.has_listened |= instant.ms_since(self.began) >= LISTEN_MS;
         self.has_listened_far |= instant.ms_since(self.began) >= FAR_LISTEN_MS;
+        if self.stop_reason.is_some() {
+            self.save_at = None;
+            return None;
+        }
         match self.stage {
             // Not before `held` is durable: otherwise, after a crash, the additions of this start would count as part
             // of the disk.
@@ -376,7 +395,8 @@ impl Continuity {
         node != self.own && self.owners.as_ref().is_none_or(|owners| owners.contains(&node))
     }
 
-    fn has_heard_enough(&self, members: &[NodeId]) -> bool {
+    /// Whether enough members have answered for the check.
+    pub(crate) fn has_heard_enough(&self, members: &[NodeId]) -> bool {
         let (answered, all) = self.answered(members);
         answered == all
             || (answered >= Self::needed(all) && self.has_listened)

@@ -26,6 +26,8 @@ pub struct Liveness {
 #[derive(Debug, Clone, Default)]
 struct Peer {
     connected: bool,
+    /// Whether the peer's shard has said that it has no disk. It then counts as disconnected.
+    is_stopped: bool,
     /// The version of the peer protocol on this connection; 0 if not connected.
     version: u16,
     /// The version of the cluster record that the peer has last announced on this connection; 0 if none.
@@ -36,6 +38,12 @@ struct Peer {
     /// difference of two wall clocks, this stays correct if this node's wall clock jumps.
     ahead: Option<(i64, Instant)>,
     greatest: Greatest,
+}
+
+impl Peer {
+    fn is_usable(&self) -> bool {
+        self.connected && !self.is_stopped
+    }
 }
 
 /// The greatest of a peer's recent readings, as [`Peer::ahead`] counts them.
@@ -74,10 +82,20 @@ impl Liveness {
     /// Notes that the connection to a peer is lost.
     pub fn on_disconnected(&mut self, node: NodeId) {
         let peer = self.peers.entry(node).or_default();
-        peer.connected = false;
+        (peer.connected, peer.is_stopped) = (false, false);
         // The peer may restart with another version, and send requests before this node has connected to it.
         peer.version = 0;
         peer.epoch = Epoch(0);
+    }
+
+    /// Notes whether a peer's shard has stopped, and returns what was known before.
+    pub(crate) fn set_stopped(&mut self, node: NodeId, is_stopped: bool) -> bool {
+        std::mem::replace(&mut self.peers.entry(node).or_default().is_stopped, is_stopped)
+    }
+
+    /// Whether a peer has a connection, although it counts as disconnected: its shard has stopped.
+    pub(crate) fn is_stopped(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.connected && peer.is_stopped)
     }
 
     /// Notes the version of the cluster record that a peer follows.
@@ -105,17 +123,17 @@ impl Liveness {
 
     /// Whether a peer is connected.
     pub fn is_connected(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.connected)
+        self.peers.get(&node).is_some_and(Peer::is_usable)
     }
 
     /// Whether a peer is connected and uses at least this version of the peer protocol.
     pub fn speaks(&self, node: NodeId, version: u16) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.version >= version)
+        self.peers.get(&node).is_some_and(|peer| peer.version >= version && !peer.is_stopped)
     }
 
     /// Whether a peer is connected and gossip considers it alive.
     pub fn is_up(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.connected && !peer.seems_dead)
+        self.peers.get(&node).is_some_and(|peer| peer.is_usable() && !peer.seems_dead)
     }
 
     /// The peer's wall clock minus this node's, by the latest reading, in milliseconds; 0 without a reading.

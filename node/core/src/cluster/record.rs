@@ -118,6 +118,8 @@ pub struct RecordConsensus<O> {
     /// Incarnation under which this node votes: 0 if it has never lost data. `None` until the node knows whether it
     /// has; then it must not vote.
     votes_as: Option<u64>,
+    /// `false` once the shard has stopped. Records are then not saved, and the core puts them into force at once.
+    pub(crate) has_disk: bool,
 }
 
 /// What [`RecordConsensus`] reports to its node, which must act on it.
@@ -185,6 +187,7 @@ impl<O: Clone> RecordConsensus<O> {
             loopback: VecDeque::new(),
             vote_unsaved: false,
             votes_as: None,
+            has_disk: true,
         }
     }
 
@@ -478,9 +481,17 @@ impl<O: Clone> RecordConsensus<O> {
     }
 
     fn save_record(&mut self, record: ClusterRecord, effects: &mut Effects) {
-        let request = StorageRequest::Save { name: RECORD_FILE, bytes: write_file(&record) };
-        effects.push(Effect::ToStorage { tag: Tag::Core(CoreTask::Record), request, until: None });
+        if self.has_disk {
+            let request = StorageRequest::Save { name: RECORD_FILE, bytes: write_file(&record) };
+            let tag = Tag::Core(CoreTask::Record);
+            effects.push(Effect::ToStorage { tag, request, until: None });
+        }
         self.adopting.push_back(record);
+    }
+
+    /// Whether a decided record waits although there is no disk to save it on.
+    pub(crate) fn has_unsaved_record(&self) -> bool {
+        !self.has_disk && !self.adopting.is_empty()
     }
 
     /// Handles the result of saving the oldest record in `adopting`. If the save failed, the record is dropped; pings

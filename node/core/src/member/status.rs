@@ -5,8 +5,7 @@ use std::cmp::Reverse;
 use quoit_protocol::activity::Activity;
 use quoit_protocol::feed::{LAG_ENTRY_END, SWEEP_ENTRY_END};
 use quoit_protocol::status::{
-    DISK_FREE_BYTES, DISK_SIZE_BYTES, ExchangeStatus, NodeStatus, RepairStatus, SHARDS,
-    ScrubStatus, shard_counter,
+    ExchangeStatus, NodeStatus, RepairStatus, SHARDS, ScrubStatus, shard_counter,
 };
 
 /// Number of conspicuous keys of each kind that are kept.
@@ -118,8 +117,6 @@ fn join<T, K: PartialEq>(
 
 fn add_counter((name, all): &mut (String, u64), (_, one): (String, u64)) {
     *all = match name.as_str() {
-        // The shards share their disk.
-        DISK_FREE_BYTES | DISK_SIZE_BYTES => *all,
         name if name.ends_with(LAG_ENTRY_END) => one.max(*all),
         name if name.ends_with(SWEEP_ENTRY_END) => one.min(*all),
         _ => all.saturating_add(one),

@@ -301,6 +301,10 @@ pub struct Ping {
     pub remembered: Option<Life>,
 }
 
+/// Sent in place of a [`Ping`] by a shard whose data directory has failed. Only members with several shards exchange it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stopped {}
+
 /// The learner of joint configurations has all data, and takes over the coordination of writes from the source. From
 /// then on, the source forwards all writes. Since peer protocol 6.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -379,6 +383,7 @@ quoit_protocol::messages! {
         RetirementReport(Box<RetirementReport>) = 192,
         EmptyVnodes(PeerEmptyVnodes) = 193,
         EmptyVnodesAnswer(EmptyVnodesAnswer) = 194,
+        Stopped(Stopped) = 195,
     }
 }
 
@@ -437,6 +442,7 @@ impl PeerMessage {
             | Self::Decided(_)
             | Self::AskRecord(_)
             | Self::Ping(_)
+            | Self::Stopped(_)
             | Self::CompareRoots(_)
             | Self::RootsCompared(_)
             | Self::CompareNodes(_)

@@ -19,7 +19,12 @@ impl NodeCore {
     /// that has just started may have access rules of any age.
     pub fn has_caught_up(&self) -> bool {
         let is_ahead = |node| self.cluster.liveness.epoch(node) > self.epoch();
-        self.cluster.continuity.is_confirmed() && !self.cluster.consensus.members().any(is_ahead)
+        let (continuity, members) = (&self.cluster.continuity, || self.cluster.consensus.members());
+        let has_compared = match self.stop_reason() {
+            None => continuity.is_confirmed(),
+            Some(_) => continuity.has_heard_enough(&Vec::from_iter(members())),
+        };
+        has_compared && !members().any(is_ahead)
     }
 
     pub(super) fn has_extension(&self) -> bool {

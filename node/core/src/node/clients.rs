@@ -95,6 +95,9 @@ impl NodeCore {
                 let action = Some(asked.action);
                 effects.push(Effect::Snapshots { connection, request, action });
             }
+            ClientRequest::AskDisks(asked) => {
+                effects.push(Effect::Disks { connection, request, action: asked.action });
+            }
             ClientRequest::AskOrigins(_) => {
                 effects.push(Effect::Snapshots { connection, request, action: None });
             }
@@ -354,8 +357,9 @@ impl NodeCore {
                     turn.cluster.is_reachable(node)
                         && turn.cluster.may_coordinate(node, routed.level)
                 }));
-        // The client may reach no other node, so a node whose disk hangs passes its writes on.
-        let passes_on = turn.outbox.is_disk_hanging()
+        // The client may reach no other node, so a node whose disk hangs or has failed passes its writes on.
+        let has_stopped = turn.cluster.continuity.stop_reason().is_some();
+        let passes_on = (turn.outbox.is_disk_hanging() || has_stopped)
             && matches!(origin, Origin::Client { .. })
             && tally.old_list().any(|node| {
                 node != own

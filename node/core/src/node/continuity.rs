@@ -94,7 +94,7 @@ impl NodeCore {
     }
 
     /// Sets whether this node may vote on the cluster record, and under which incarnation.
-    fn update_vote_right(&mut self, now: Now, effects: &mut Effects) {
+    pub(super) fn update_vote_right(&mut self, now: Now, effects: &mut Effects) {
         let votes_as = self.cluster.continuity.votes_as();
         let mut events = Vec::new();
         self.cluster.consensus.set_votes_as(votes_as, now.instant, effects, &mut events);
@@ -300,6 +300,9 @@ impl NodeCore {
     pub(super) fn unconfirmed(&self) -> Option<String> {
         if self.cluster.continuity.is_confirmed() {
             return None;
+        }
+        if let Some(reason) = self.stop_reason() {
+            return Some(reason.to_owned());
         }
         if self.cluster.continuity.is_declared_dead() {
             let text = "this node was removed from the cluster, but is running again: it stores and answers nothing, \

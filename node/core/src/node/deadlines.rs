@@ -53,9 +53,11 @@ impl NodeCore {
             self.check_clock(now);
             self.shard.pending.storage.disk_watch.check();
             self.shard.note_hanging_disk();
-            self.ask_durable_sequence(now, effects);
+            if self.stop_reason().is_none() {
+                self.ask_durable_sequence(now, effects);
+            }
             self.send_pings(now, effects);
-            self.ask_for_split(effects);
+            self.share_record(now, effects);
         }
     }
 
@@ -100,12 +102,13 @@ impl NodeCore {
         }
     }
 
-    /// Pings all connected members.
+    /// Pings all connected members, also those whose shard has stopped.
     pub(super) fn send_pings(&mut self, now: Now, effects: &mut Effects) {
         let own = self.cluster.config.node;
         let peers = self.cluster.consensus.members().filter(|id| *id != own);
+        let liveness = &self.cluster.liveness;
         let peers: Vec<NodeId> =
-            peers.filter(|id| self.cluster.liveness.is_connected(*id)).collect();
+            peers.filter(|id| liveness.is_connected(*id) || liveness.is_stopped(*id)).collect();
         for peer in peers {
             self.send_ping(peer, now, effects);
         }
@@ -178,6 +181,7 @@ impl NodeCore {
         let wanted = self.shard.clock.wanted_lease(now.wall, self.cluster.config.lease_ms);
         if let Some(lease) = wanted
             && is_clock_right
+            && self.stop_reason().is_none()
             && !self.shard.lease.is_asked
             && self.shard.lease.not_before <= now.instant
             && !self.waits_for_clocks(now)

@@ -8,7 +8,7 @@ use super::{NodeCore, turn};
 use crate::admission::KeyMessage;
 use crate::coordinator::operation::{OperationId, Origin, Progress};
 use crate::event::{Effect, Effects, Tag};
-use crate::messages::peer::{PeerMessage, Ping, Refusal, Relay, Relayed};
+use crate::messages::peer::{PeerMessage, Ping, Refusal, Relay, Relayed, Stopped};
 use crate::repair::anti_entropy::serve::{ExchangeRequest, NotServed};
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
 use crate::shard::operations::Operation;
@@ -213,6 +213,7 @@ impl NodeCore {
             PeerMessage::PartReport(report) => self.on_part_report(from, *report, now, effects),
             PeerMessage::RetirementReport(it) => self.on_retirement_report(from, *it, now, effects),
             PeerMessage::Ping(ping) => self.on_ping(from, &ping, now, effects),
+            PeerMessage::Stopped(_) => self.on_peer_stopped(from, now, effects),
             PeerMessage::TakeOver(ask) => self.on_take_over(from, request, &ask, now, effects),
             // `Hello` and `Welcome` belong to the handshake, which the driver has completed. `membership` has taken
             // every `TookOver` above.
@@ -458,6 +459,11 @@ impl NodeCore {
     pub(super) fn on_peer_lost(&mut self, node: NodeId, now: Now, effects: &mut Effects) {
         // First, so that no operation below turns to the lost peer again.
         self.cluster.liveness.on_disconnected(node);
+        self.give_up_on(node, now, effects);
+    }
+
+    /// Ends all that waits for a peer which counts as disconnected.
+    pub(super) fn give_up_on(&mut self, node: NodeId, now: Now, effects: &mut Effects) {
         self.shard.pending.silences.end(node);
         self.shard.register_keys.in_transit.on_peer_lost(node);
         self.shard.holds.parts.on_peer_lost(node);
@@ -482,6 +488,7 @@ impl NodeCore {
 
     fn on_ping(&mut self, from: NodeId, ping: &Ping, now: Now, effects: &mut Effects) {
         self.adopt_peer_time(ping.time, now);
+        self.cluster.liveness.set_stopped(from, false);
         self.cluster.liveness.on_clock(from, ping.wall, now.instant);
         self.cluster.liveness.on_epoch(from, ping.epoch);
         self.cluster.consensus.on_epoch_seen(from, ping.epoch, now.instant, effects);
@@ -490,6 +497,9 @@ impl NodeCore {
     }
 
     pub(super) fn send_ping(&mut self, to: NodeId, now: Now, effects: &mut Effects) {
+        if self.stop_reason().is_some() {
+            return effects.push(Effect::ToPeer { to, request: 0, message: Stopped {}.into() });
+        }
         let message = Ping {
             wall: now.wall,
             time: self.shard.clock.read(now.wall),

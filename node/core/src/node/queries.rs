@@ -106,7 +106,7 @@ impl NodeCore {
             splits.map(|count| format!("this node is about to split into {count} shards")),
             unconfirmed,
             self.cluster.clocks.problem.clone(),
-            self.shard.storage_problem.clone(),
+            self.shard.storage_problem.clone().filter(|_| self.stop_reason().is_none()),
         ]
         .into_iter()
         .flatten()
@@ -115,7 +115,8 @@ impl NodeCore {
 
     /// Reasons why the node is not ready to serve after its start. Empty from the first time on that there are none.
     pub fn not_ready(&mut self, now: Now) -> Vec<String> {
-        if self.cluster.process.was_ready {
+        // The other shards serve without one that has stopped.
+        if self.cluster.process.was_ready || self.stop_reason().is_some() {
             return Vec::new();
         }
         let mut reasons = self.problems();

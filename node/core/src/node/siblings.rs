@@ -120,9 +120,10 @@ impl NodeCore {
         }
     }
 
-    /// Passes a new record on. Each shard would also get it from its peers, but later.
+    /// Passes the record on: when it is new, and again with the pings. A shard may have missed it in all members, through crashes or
+    /// failed disks, and then no peer of that shard has it.
     pub(super) fn share_record(&mut self, now: Now, effects: &mut Effects) {
-        self.ask_for_split(effects);
+        effects.extend(self.wanted_split().map(Effect::Split));
         let (own, epoch) = (self.shard(), self.epoch());
         let record = self.cluster.consensus.current_shared().filter(|_| !own.is_whole());
         let Some(content) = record.cloned().map(Content::Record) else { return };
@@ -143,11 +144,6 @@ impl NodeCore {
         let has_old = self.cluster.consensus.members().any(is_old);
         self.cluster.consensus.first_shards =
             if has_old { ShardCount::ONE } else { self.cluster.config.first_shards };
-    }
-
-    /// Has the member split if the record wants more shards.
-    pub(super) fn ask_for_split(&self, effects: &mut Effects) {
-        effects.extend(self.wanted_split().map(Effect::Split));
     }
 
     /// The number of shards in the record, if this member has fewer.

@@ -106,7 +106,10 @@ impl NodeCore {
         let own = self.cluster.config.node;
         let members = self.cluster.consensus.members().map(|node| MemberStatus {
             node,
-            up: node == own || self.cluster.liveness.is_up(node),
+            // A member with a stopped shard reports that itself.
+            up: node == own
+                || self.cluster.liveness.is_up(node)
+                || self.cluster.liveness.is_stopped(node),
             clock_offset_ms: self.cluster.liveness.offset_ms(node, now),
         });
         let mut counters = self.counters().named();

@@ -159,6 +159,7 @@ impl Counters {
             | ClientResponse::Origins(_)
             | ClientResponse::Access(_)
             | ClientResponse::Backups(_)
+            | ClientResponse::Disks(_)
             | ClientResponse::Members(_)
             | ClientResponse::Traced(_) => {}
         }

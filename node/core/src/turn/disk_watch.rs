@@ -25,7 +25,7 @@ pub struct DiskSpace {
 
 impl DiskSpace {
     /// The free part, in thousandths.
-    pub(crate) fn free_permille(self) -> u16 {
+    pub fn free_permille(self) -> u16 {
         let permille = u128::from(self.free_bytes) * 1_000 / u128::from(self.size_bytes.max(1));
         u16::try_from(permille).unwrap_or(u16::MAX)
     }

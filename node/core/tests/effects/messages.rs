@@ -245,6 +245,7 @@ fn samples() -> Vec<PeerMessage> {
         Box::new(ChangeForwarded { changed }).into(),
         Box::new(ForwardEdit { edit: *EditKey::new(head().table, key(), edit, None) }).into(),
         Box::new(EditForwarded { edited }).into(),
+        Stopped {}.into(),
         Ping {
             wall: WallTime(8),
             time,

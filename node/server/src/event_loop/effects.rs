@@ -10,6 +10,7 @@ use quoit_ring::{ClusterRecord, HybridTime};
 use quoit_storage::layout::StoredKey;
 
 use super::EventLoop;
+use crate::directories::DiskQuestion;
 use crate::log_target;
 use crate::shards::{Ending, Post};
 use crate::storage_worker::{Request, Requests};
@@ -94,6 +95,7 @@ impl EventLoop {
             }
             ClientResponse::Status(status) => {
                 self.report_files(status);
+                status.problems.extend(self.directories.idle_problems());
                 self.backups.report(status);
                 if let Some(activity) = &mut status.activity {
                     activity.measured = self.metrics.measured();
@@ -188,6 +190,9 @@ impl EventLoop {
             Effect::Backups { connection, request, question, mut answer } => {
                 self.backups.answer(question, self.core.record(), &mut answer);
                 effects.push(Effect::ToClient { connection, request, message: answer.into() });
+            }
+            Effect::Disks { connection, request, action } => {
+                self.ask_about_disks(DiskQuestion { connection, request, action }, effects);
             }
             Effect::Snapshots { connection, request, action } => {
                 self.snapshots.ask(connection, request, action, self.core.record().is_some());

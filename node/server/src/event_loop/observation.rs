@@ -7,7 +7,6 @@ use quoit_storage::store::StoreFigures;
 use quoit_storage_files::tables::TablesWork;
 
 use super::EventLoop;
-use crate::disk_space::{self, Forecast};
 use crate::log_target;
 use crate::memory;
 use crate::metrics::{ShardLoad, StoragePart};
@@ -54,19 +53,19 @@ impl Observation {
 impl EventLoop {
     /// Does what is due about once a second.
     pub(super) fn observe(&mut self, now: Now) {
-        self.storage.decide_removal(|lost| self.core.may_give_up(lost, now));
+        if self.core.stop_reason().is_none() {
+            self.storage.decide_removal(|lost| self.core.may_give_up(lost, now));
+        }
         let held = self.storage.reader().figures();
+        self.observe_space(held.size.disk_bytes, now);
         if !self.shard.is_first() {
-            let space = disk_space::measure(&self.data_directory);
-            self.core.set_disk_space(space, None);
             let own = self.observe_shard(held, now);
             return self.shards.set_observed(self.shard, own);
         }
         self.check_split();
         self.is_sibling_stuck = self.shards.is_any_stuck();
         let Some(others) = self.shards.observed() else { return };
-        let own_bytes = held.size.disk_bytes;
-        self.observe_space(others.iter().map(|it| it.table_bytes).sum::<u64>() + own_bytes, now);
+        self.show_directories();
         let mut all = self.observe_shard(held, now);
         all.add(others);
         self.show(all);
@@ -134,28 +133,6 @@ impl EventLoop {
         }
         self.metrics.set_layout(self.core.record().and_then(|record| record.layout.as_ref()));
         self.metrics.second_is_over(memory::resident_bytes());
-    }
-
-    /// Measures the free space, and tells the core and the metrics. `table_bytes` is the size of the table files.
-    fn observe_space(&mut self, table_bytes: u64, now: Now) {
-        let Some(space) = disk_space::measure(&self.data_directory) else {
-            return self.core.set_disk_space(None, None);
-        };
-        // After a split, several shards count the same files.
-        let table_bytes = table_bytes.min(space.size_bytes.saturating_sub(space.free_bytes));
-        // Moves and refills fill a disk quickly, but they end.
-        let is_moving =
-            self.core.record().is_some_and(|it| it.moves_to(self.node).next().is_some());
-        match is_moving || self.health.replica().is_some_and(|(_, refilling)| refilling > 0) {
-            true => self.forecast = Forecast::default(),
-            false => self.forecast.note(now.instant.0 / 1_000, space.free_bytes),
-        }
-        let snapshot_bytes = || self.snapshots.freeable_bytes(&self.data_directory);
-        let (hours, has_pending) = (self.forecast.full_in_hours(), self.backups.has_pending());
-        let problem = disk_space::problem(space, table_bytes, hours, has_pending, snapshot_bytes);
-        self.backups.set_disk_nearly_full(space.free_bytes < disk_space::needed_bytes(table_bytes));
-        self.core.set_disk_space(Some(space), problem);
-        self.metrics.set_disk_space(space);
     }
 
     /// The state of a serving node in one line, for the service manager.

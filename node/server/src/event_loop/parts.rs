@@ -1,7 +1,6 @@
 //! What the program gives to the event loop at its start.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +18,7 @@ use super::EventLoop;
 use crate::audit::AuditLog;
 use crate::callers::Callers;
 use crate::clock::Clock;
+use crate::directories::{Directories, DiskQuestion};
 use crate::disk_space::Forecast;
 use crate::file_rules::FileRules;
 use crate::health::NodeHealth;
@@ -91,8 +91,10 @@ pub struct Parts {
     pub contacts: Vec<Address>,
     /// The addresses in the record that belong to the place from which the cluster has moved.
     pub relocation: Relocation,
-    /// The directory whose file system is watched for free space.
-    pub data_directory: PathBuf,
+    /// The node's data directories.
+    pub directories: Arc<Directories>,
+    /// Takes the requests of operators about them. The answers come as those of the snapshot service do.
+    pub disk_questions: Sender<DiskQuestion>,
     /// Takes administrative actions and refusals.
     pub audit: AuditLog,
 }
@@ -211,7 +213,8 @@ impl EventLoop {
             members: Vec::new(),
             rescaling_stage: None,
             relocation: parts.relocation,
-            data_directory: parts.data_directory,
+            directories: parts.directories,
+            disk_questions: parts.disk_questions,
             forecast: Forecast::default(),
             callers: Callers::new(roles, parts.audit),
             ready: false,

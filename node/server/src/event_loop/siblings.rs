@@ -17,9 +17,7 @@ impl EventLoop {
             Post::Letter(letter) => letter,
         };
         // Flow control cannot stop this client, because it is connected to another shard.
-        if let Some((connection, request)) =
-            letter.passed_write().filter(|_| !self.storage.has_room())
-        {
+        if let Some((connection, request)) = letter.passed_write().filter(|_| !self.has_room()) {
             let reason = "too many writes wait for this node's disk: try again later";
             let message = not_done(FailureCode::Overloaded, reason).into();
             return effects.push(Effect::ToClient { connection, request, message });

@@ -1,4 +1,4 @@
-//! The steps in which an event loop ends: because the node is told to stop, has left the cluster, or splits its shards.
+//! The steps in which an event loop ends: because the node is told to stop, has left the cluster, or starts again.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl EventLoop {
                     target: log_target::EVENT_LOOP,
                     unfinished = self.core.operation_count(), hints, shard, "drained"
                 );
-                if self.splits() {
+                if self.starts_again() {
                     return Shutdown::Done;
                 }
                 self.service.status(&format!("draining: delivering {hints} hints to other nodes"));
@@ -92,6 +92,11 @@ impl EventLoop {
         matches!(*self.ending.borrow(), Some(Ending::Split(_))) && !*self.stop.borrow()
     }
 
+    /// Whether the node stops only to start again, for a split or for its directories.
+    fn starts_again(&self) -> bool {
+        self.splits() || (*self.ending.borrow() == Some(Ending::Restart) && !*self.stop.borrow())
+    }
+
     fn is_late(&self, since: Instant) -> bool {
         since.elapsed() >= if self.splits() { SPLIT_DRAIN.1 } else { DRAIN_LIMIT }
     }
@@ -99,6 +104,8 @@ impl EventLoop {
     fn announce_stop(&self) {
         if self.splits() {
             self.health.set_unready(vec!["the node is splitting its shards".to_owned()]);
+        } else if self.starts_again() {
+            self.health.set_unready(vec!["the node is starting again".to_owned()]);
         } else {
             self.health.set_unready(vec!["the node is stopping".to_owned()]);
             self.service.stopping();
@@ -111,11 +118,15 @@ impl EventLoop {
         tracing::info!(target: log_target::EVENT_LOOP, shard, "stopping");
         self.service.status("stopping: telling the other nodes and closing the store");
         self.transport.close(if splits { SPLIT_DRAIN.0 } else { Duration::from_secs(1) }).await;
-        let storage = self.storage;
+        if self.core.stop_reason().is_some() {
+            // Its threads may wait for the disk for ever, and have nothing to save. They end with the process.
+            return std::mem::forget(self.storage);
+        }
+        let (flushes, storage) = (self.starts_again(), self.storage);
         let stop = move || {
-            // Otherwise each new shard would replay the whole log. That is slower, but no reason to fail.
-            if splits && let Err(error) = storage.freezer().flush_memory() {
-                tracing::warn!(target: log_target::EVENT_LOOP, %error, "cannot flush before the split");
+            // Otherwise the start would copy and replay the whole log. That is slower, but no reason to fail.
+            if flushes && let Err(error) = storage.freezer().flush_memory() {
+                tracing::warn!(target: log_target::EVENT_LOOP, %error, "cannot flush before the new start");
             }
             storage.stop();
         };

@@ -15,7 +15,7 @@ use quoit_ring::layout::Layout;
 
 use crate::transport::TransportStats;
 
-type Gauges = Family<Label, Gauge>;
+pub(super) type Gauges = Family<Label, Gauge>;
 pub(super) type Seconds = Family<Label, Gauge<f64, std::sync::atomic::AtomicU64>>;
 pub(super) type Counters = Family<Label, Counter>;
 

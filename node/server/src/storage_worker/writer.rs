@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -103,6 +103,8 @@ pub(super) struct WriterThread {
     pub(super) metrics: Arc<Metrics>,
     /// When a failed commit was last logged.
     pub(super) failure_logged: Option<Instant>,
+    /// The error after which the store accepts no more writes.
+    pub(super) failure: Arc<OnceLock<String>>,
     pub(super) waiting_bytes: Arc<AtomicUsize>,
     pub(super) clock: Clock,
     pub(super) throttle: Throttle,
@@ -264,6 +266,9 @@ impl WriterThread {
                     target: log_target::STORAGE_WORKER_WRITER,
                     %error, "cannot commit a batch of writes"
                 );
+            }
+            if let CommitError::Poisoned(cause) = &error {
+                self.failure.get_or_init(|| cause.clone());
             }
             let reason = error.to_string();
             for answered in &mut final_answers {

@@ -24,8 +24,10 @@ const DEFAULTS_IN_WORDS: &[(&str, &str)] = &[
     ("node.shard_port", "the port after that of `listen`; on loopback, any free ones"),
     (
         "cluster.shards",
-        "half of the cores if there are 8 or more, unless only this host reaches the cluster; else `1`",
+        "half of the cores if there are 8 or more, unless only this host reaches the cluster; else `1`; at least one for each data directory",
     ),
+    ("node.data_directory", "required without `data_directories`"),
+    ("node.data_directories", "none"),
     ("node.distance_ms", "`0`"),
     ("node.id", "required without `name`"),
     ("cluster.id", "the id in the authority's certificate, or that of the secret"),

@@ -205,3 +205,18 @@ fn damage_disk(run: &mut Run, random: &mut Random) {
         at_ms += 500 + random.below(6_000);
     }
 }
+
+/// In half of the runs with shards, data directories fail. They are replaced only in runs that lose disks.
+pub(super) fn fail_directories(run: &mut Run) {
+    let mut random = run.random("directories");
+    if run.schedule.extras.shards.is_none() || random.below(2) == 0 {
+        return;
+    }
+    let mut at_ms = random.below(6_000);
+    while at_ms < run.length_ms {
+        let ((node, _), for_ms) = (draw_pair(run, &mut random), 200 + random.below(9_000));
+        let is_replaced = run.has(Feature::LostDisks) && random.below(2) == 0;
+        run.schedule.plan_fault(at_ms, Fault::FailDirectory { node, is_replaced, for_ms });
+        at_ms += 2_000 + random.below(10_000);
+    }
+}

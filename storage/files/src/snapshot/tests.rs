@@ -75,7 +75,7 @@ fn freeze(node: &mut Node) -> (Bytes, HeldTables) {
 }
 
 fn store((flushed, tables): &(Bytes, HeldTables)) -> HeldStore<'_> {
-    HeldStore { tables, flushed }
+    HeldStore { tables, flushed, annex: None }
 }
 
 fn name(text: &str) -> SnapshotName {

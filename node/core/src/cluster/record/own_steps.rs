@@ -79,7 +79,7 @@ impl<O: Clone> RecordConsensus<O> {
     pub(super) fn record_with_own_steps(&self) -> Option<ClusterRecord> {
         let WantedSteps { tracking, transactions, holds } = &self.own_steps;
         let has_steps = !tracking.is_empty() || !transactions.is_empty() || !holds.is_empty();
-        let mut next = self.current().filter(|_| has_steps && self.votes_as.is_some())?.clone();
+        let mut next = self.current().filter(|_| has_steps && self.may_want())?.clone();
         next.epoch = Epoch(next.epoch.0.checked_add(1)?);
         let mut has_changed = false;
         for (table, step) in tracking {

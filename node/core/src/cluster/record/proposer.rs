@@ -249,17 +249,21 @@ impl<O> RecordConsensus<O> {
             && self.propose_at.is_none_or(|at| at <= now)
     }
 
+    /// Whether this node may propose what it wants itself. A first shard that has stopped wants nothing, but still proposes for the others.
+    pub(super) fn may_want(&self) -> bool {
+        self.votes_as.is_some() || !self.has_disk
+    }
+
     /// The next record, with this node's incarnation and address and the changes that the node wants, if the record in
     /// force lacks any of them. `None` before the node's start is confirmed: until then its disk may be an old copy,
     /// with an outdated address.
     pub(super) fn record_with_own_changes(&self) -> Option<ClusterRecord> {
-        let record = self.current.as_deref()?;
-        let incarnation = self.votes_as?;
+        let record = self.current.as_deref().filter(|_| self.may_want())?;
         let at = record.members.iter().position(|member| member.id == self.node)?;
         let configured = self.genesis.members.iter().find(|member| member.id == self.node);
         let address = configured.map_or(record.members[at].address, |member| member.address);
         let others = self.incarnations.iter().map(|(shard, it)| (*shard, *it));
-        let mut renewed: Vec<_> = others.chain([(self.shard, incarnation)]).collect();
+        let mut renewed: Vec<_> = others.chain(self.votes_as.map(|it| (self.shard, it))).collect();
         renewed.retain(|(shard, it)| *it > record.incarnation_of(self.node, *shard));
         let naming = self.own_naming(record);
         if renewed.is_empty() && address == record.members[at].address && naming.is_none() {

@@ -1,0 +1,193 @@
+//! Nodes with several data directories: a disk that goes away under a running node or before a start, its replacement, a further
+//! disk, and snapshots.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use quoit_client::{ClientBuilder, Context, NodeId, blocking};
+use serde_json::Value;
+
+use crate::backup::{carry, client, fill, held};
+use crate::cluster::Up;
+use crate::disks::until;
+use crate::ports::free_base_port;
+
+/// Gives the nodes of a stopped cluster further data directories.
+fn add_directories(cluster: &Path, nodes: &[&str], further: &str) {
+    for path in nodes.iter().map(|node| cluster.join(node).join("quoit.toml")) {
+        let list = format!("data_directories = [\"data\", {further}]");
+        let text = fs::read_to_string(&path).expect("ours");
+        fs::write(path, text.replace("data_directory = \"data\"", &list)).expect("ours");
+    }
+}
+
+/// The directories of the node at this position, as `quoit disks` shows them.
+fn listed(up: &Up, node: usize) -> Vec<Value> {
+    up.nodes_of(&["disks"])[node]["directories"].as_array().cloned().unwrap_or_default()
+}
+
+/// The number of shards in each directory of a node, and a `!` for one that does not work.
+fn shares(up: &Up, node: usize) -> String {
+    let share = |it: &Value| {
+        let count = it["shards"].as_array().expect("a list").len();
+        format!("{count}{}", if it["state"] == "working" { "" } else { "!" })
+    };
+    Vec::from_iter(listed(up, node).iter().map(share)).join(" ")
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("text")
+}
+
+/// Makes requests of several kinds for keys of all shards. Each must succeed.
+fn use_all_shards(up: &Up, client: &blocking::Client, round: &str) {
+    for name in ["latest", "register"] {
+        let table = client.table(name).expect("there");
+        for key in (0..40).map(|number| format!("{round} {number}")) {
+            table.put(key.as_str(), round.to_owned(), &Context::none()).expect("it is available");
+            table.get(key.as_str()).expect("it is available");
+        }
+        assert_eq!(
+            held(client, name).keys().filter(|it| it.0.starts_with(round.as_bytes())).count(),
+            40
+        );
+    }
+    up.run(&["tables", "create", round]);
+}
+
+/// The number of keys in each of three nodes.
+#[tokio::main(flavor = "current_thread")]
+async fn live_keys(up: &Up) -> Vec<u64> {
+    let builder = ClientBuilder::from_directory(up.client()).expect("ours");
+    let (client, mut keys) = (builder.connect().await.expect("it runs"), Vec::new());
+    for node in 1..=3 {
+        let status = client.status(NodeId(node)).await.expect("it answers");
+        keys.push(status.tables.iter().map(|it| it.live_keys).sum());
+    }
+    keys
+}
+
+/// Whether a further data directory has files of snapshots.
+fn has_annex(directory: &Path) -> bool {
+    fs::read_dir(directory.join("snapshots")).is_ok_and(|mut entries| entries.next().is_some())
+}
+
+#[test]
+fn a_failed_disk_costs_only_its_shards_and_is_refilled_after_its_replacement() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let (directory, base_port) = (scratch.path().join("cluster"), free_base_port());
+    Up::start(&directory, base_port).stop();
+    add_directories(&directory, &["n1", "n2", "n3"], r#""b", "c", "d""#);
+    let up = Up::start(&directory, base_port);
+    up.run(&["shards", "4", "--yes"]);
+    up.wait_for_states(&["serving"; 3]);
+    assert_eq!([0, 1, 2].map(|node| shares(&up, node)), ["1 1 1 1"; 3]);
+    let first = client(&up);
+    fill(&up, &first);
+    for policy in ["latest", "register"] {
+        up.run(&["tables", "create", policy, "--policy", policy]);
+    }
+    up.run(&["tables", "create", "single", "--n", "1"]);
+    let before = (held(&first, "names"), held(&first, "carts"));
+
+    // The disk of the first shard goes away, with the votes and the audit log.
+    let (lost, aside): (PathBuf, _) = (directory.join("n1/data"), scratch.path().join("unmounted"));
+    up.fails(&["disks", "replace", "n1", text(&lost), "--yes"], 2, "works");
+    fs::rename(&lost, &aside).expect("ours");
+    up.wait_for_states(&["degraded", "serving", "serving"]);
+    assert_eq!(shares(&up, 0), "1! 1 1 1");
+    assert!(up.json(&["status"])["problems"].to_string().contains(text(&lost)));
+    use_all_shards(&up, &first, "running");
+    let refused = up.command(&["snapshot", "create", "part"]).output().expect("it runs");
+    assert!(!refused.status.success() && !lost.exists());
+    drop(first);
+    up.stop();
+
+    // The node starts without it, and does not take an empty directory for it.
+    fs::create_dir(&lost).expect("ours");
+    let up = Up::start(&directory, base_port);
+    up.wait_for_states(&["degraded", "serving", "serving"]);
+    let second = client(&up);
+    use_all_shards(&up, &second, "started");
+    assert_eq!(fs::read_dir(&lost).expect("ours").count(), 0);
+    up.fails(&["disks", "balance", "n1"], 2, "is empty or missing");
+    up.fails(&["disks", "replace", "n1", text(&lost)], 2, "--yes");
+    up.run(&["disks", "replace", "n1", text(&lost), "--yes"]);
+    assert_eq!(shares(&up, 0), "1 1 1 1");
+
+    // Only the table without other replicas waits for the operator, and only in the lost quarter of the ring.
+    let status = || up.nodes_of(&["status"]).swap_remove(0);
+    until("the shard knows of its loss", || status()["state"] == "degraded");
+    let count = |name: &str| status()[name].as_u64().expect("a number");
+    assert!((1..=count("replica_vnodes") / 4).contains(&count("recovering_vnodes")));
+    up.run(&["tables", "drop", "single", "--yes"]);
+    up.wait_for_states(&["serving"; 3]);
+    until("all replicas have all keys", || live_keys(&up).windows(2).all(|it| it[0] == it[1]));
+    assert!(before == (held(&second, "names"), held(&second, "carts")));
+    up.stop();
+}
+
+#[test]
+fn shards_move_to_further_disks_and_snapshots_stay_on_the_disks_of_their_shards() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let (directory, base_port) = (scratch.path().join("cluster"), free_base_port());
+    let up = Up::start_sized(&directory, base_port, 1, &[]);
+    up.run(&["shards", "4", "--yes"]);
+    let before = {
+        let client = client(&up);
+        fill(&up, &client);
+        // Too much to be moved without an order.
+        up.run(&["tables", "create", "large"]);
+        let (table, mut random) = (client.table("large").expect("made"), 1_u64);
+        for key in 0..12 {
+            let mut next = || {
+                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                (random ^ random >> 32).to_le_bytes()
+            };
+            let value = Vec::from_iter((0..1 << 16).flat_map(|_| next()));
+            table.put(key.to_string().as_str(), value, &Context::none()).expect("written");
+        }
+        ["names", "carts", "large"].map(|table| held(&client, table))
+    };
+    up.run(&["snapshot", "create", "flushed"]);
+    up.stop();
+
+    add_directories(&directory, &["n1"], r#""b""#);
+    let up = Up::start_sized(&directory, base_port, 1, &[("QUOIT_STORAGE_MEMTABLE_MIB", "1")]);
+    assert_eq!(
+        (shares(&up, 0), &up.nodes_of(&["disks"])[0]["is_balanced"]),
+        ("4 0".into(), &false.into())
+    );
+    up.run(&["disks", "balance", "n1"]);
+    assert_eq!(shares(&up, 0), "2 2");
+    up.wait_for_states(&["serving"]);
+    assert!(!directory.join("n1/data/shards-4/3").exists());
+    let tables = |up: &Up| ["names", "carts", "large"].map(|table| held(&client(up), table));
+    assert!(before == tables(&up));
+
+    up.run(&["snapshot", "create", "all"]);
+    assert!(has_annex(&directory.join("n1/b")));
+    let folders = carry(&up, "all", &scratch.path().join("backup"));
+    up.stop();
+
+    // The files stay while the folder of the snapshots is away, and go with their snapshot even if their disk is away then.
+    let start_without = |name: &str| {
+        fs::rename(directory.join(name), scratch.path().join("away")).expect("ours");
+        Up::start_sized(&directory, base_port, 1, &[])
+    };
+    let put_back =
+        |name: &str| fs::rename(scratch.path().join("away"), directory.join(name)).expect("ours");
+    start_without("n1/data/snapshots").stop();
+    put_back("n1/data/snapshots");
+    let up = start_without("n1/b");
+    up.run(&["snapshot", "delete", "all"]);
+    up.stop();
+    put_back("n1/b");
+    assert!(has_annex(&directory.join("n1/b")));
+    Up::start_sized(&directory, base_port, 1, &[]).stop();
+    assert!(!has_annex(&directory.join("n1/b")));
+    let other = Up::start_sized(&scratch.path().join("other"), free_base_port(), 1, &[]);
+    other.run(&["restore", &folders[0]]);
+    assert!(before == tables(&other));
+    other.stop();
+}
