@@ -148,3 +148,23 @@ fn a_lost_shard_is_refilled_and_a_snapshot_of_all_shards_is_restored() {
     assert!(before == (held(&client, "names"), held(&client, "carts")));
     other.stop();
 }
+
+#[test]
+fn a_shard_that_has_missed_a_record_in_all_members_gets_it_from_the_other_shards() {
+    for shard in ["0", "1"] {
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let (directory, base_port) = (scratch.path().join("data"), free_base_port());
+        let folder = directory.join("n1/data/shards-2").join(shard);
+        let up = Up::start_sized(&directory, base_port, 1, &[]);
+        up.run(&["shards", "2", "--yes"]);
+        let before = fs::read(folder.join("record.a")).expect("ours");
+        up.run(&["tables", "create", "t"]);
+        up.stop();
+        ["record.a", "record.b"]
+            .iter()
+            .for_each(|it| fs::write(folder.join(it), &before).expect("ours"));
+        let up = Up::start_sized(&directory, base_port, 1, &[]);
+        (0..16).for_each(|key| drop(up.run(&["put", "t", &key.to_string(), "v"])));
+        up.stop();
+    }
+}
