@@ -17,7 +17,7 @@ use crate::config::{Config, Resources};
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 30] = [
+pub const TARGETS: [(&str, Target); 31] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("cursors", quoit_protocol::decoding::cursors),
@@ -37,6 +37,7 @@ pub const TARGETS: [(&str, Target); 30] = [
     ("logs", quoit_storage::decoding::logs),
     ("small_files", quoit_storage::decoding::small_files),
     ("configurations", configurations),
+    ("assignments", assignments),
     ("addresses", addresses),
     ("secrets", secrets),
     ("http_requests", http_requests),
@@ -90,6 +91,11 @@ pub fn secrets(bytes: &[u8]) {
     if let Ok(secret) = SharedSecret::parse(bytes) {
         assert!(secret.authority(secret.cluster()).is_ok(), "any 32 bytes are a secret");
     }
+}
+
+/// The document of a data directory with the assignments of the shards.
+pub fn assignments(bytes: &[u8]) {
+    crate::disks::check_document(bytes);
 }
 
 /// An HTTP request: its target and its headers.

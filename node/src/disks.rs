@@ -83,6 +83,22 @@ struct Document {
     assignments: Assignments,
 }
 
+impl Document {
+    /// `None` if the bytes are not understood.
+    fn read(bytes: &[u8]) -> Option<Self> {
+        rmp_serde::from_slice(bytes).ok().filter(|it: &Self| it.assignments.is_valid())
+    }
+}
+
+/// For [`crate::decoding`]: with any document that is understood, each shard gets a disk, and moves can be planned.
+pub(crate) fn check_document(bytes: &[u8]) {
+    let Some(Document { own, mut assignments }) = Document::read(bytes) else { return };
+    let (count, disks) = (assignments.count(), [(own, 1), (DiskId(!own.0), u64::MAX)]);
+    assignments.place_homeless(count, &disks);
+    assert!(count.all().all(|shard| assignments.disk_of(shard).is_some()));
+    assert!(assignments.moves(count, &disks).len() <= count.get());
+}
+
 /// All directories of a node, with the locks of those that it uses.
 pub(crate) struct DataDirectories {
     /// Those of the configuration in their order, and then those that have shards but are not listed.

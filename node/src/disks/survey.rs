@@ -179,8 +179,7 @@ fn look_at(path: &Path) -> Result<Found, ServeError> {
     if ["a", "b"].iter().any(|copy| names.contains(&format!("{DISKS_FILE}.{copy}"))) {
         let disk = lock(path)?;
         if let Some(loaded) = SmallFile::new(disk.clone(), DISKS_FILE).load()? {
-            let document = rmp_serde::from_slice::<Document>(&loaded.bytes).ok();
-            let document = document.filter(|it| it.assignments.is_valid());
+            let document = Document::read(&loaded.bytes);
             return Ok(Found::Known(disk, document.ok_or(DisksError::NotUnderstood(path.into()))?));
         }
     }

@@ -388,7 +388,7 @@ impl World {
                     let (at, times) = ((read.table, read.key), (read.began_us, cluster.time_us()));
                     self.ledger.on_final_got(at, &got, times, &mut self.checks, &truth);
                     // The repair may have been refused by a full queue: try again.
-                    if got.repaired {
+                    if got.repaired && !self.may_dispute_expiry(read.table, &got) {
                         failed.push((at, "its replicas differ still".to_owned()));
                     }
                 }
@@ -398,6 +398,14 @@ impl World {
             }
         }
         failed
+    }
+
+    /// Whether the replicas of a `register` table may disagree for good about the expiry of a value, because their clocks are wrong.
+    /// Each read then takes a round, and reports that as a repair, although the replicas are equal.
+    fn may_dispute_expiry(&self, table: u32, got: &Got) -> bool {
+        self.schedule.bounds.expiry_error_ms.is_none()
+            && self.tables.plan(table).policy == ConflictPolicy::Register
+            && got.siblings.iter().any(|it| it.expires.is_some())
     }
 
     /// Stores the result of a read of the final phase.

@@ -52,3 +52,10 @@ fn plans_go_on_until_a_rack_without_seats_has_got_them() {
     let report = run(&plan::draw(60_012_948, Profile::Wide), false);
     assert_eq!(report.violation, None, "{report}");
 }
+
+#[test]
+fn a_sloppy_write_during_a_move_survives_the_loss_of_one_disk_after_the_source_has_given_up() {
+    let report = run(&plan::draw(71_008_928, Profile::Wide), false);
+    assert_eq!(report.violation, None, "{report}");
+    assert!(report.tally.faults["wiped disk"] > 0, "the seed has another run: {report}");
+}

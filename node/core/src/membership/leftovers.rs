@@ -4,8 +4,9 @@
 //!    seat is lost, so nothing about former ownerships is stored. It does not matter whether the store trusts the data:
 //!    after a recovery of the cluster, for example, a node distrusts data that no owner may have. The search begins
 //!    after all earlier writes, which a read does not wait for.
-//! 2. **Final exchange.** The present owners get everything that they lack. Usually that is nothing: it matters for
-//!    writes that this node took in a sloppy table, and is a second barrier against the loss of acknowledged writes.
+//! 2. **Final exchange.** A present owner gets everything that it lacks. Usually that is nothing, and this is only a second
+//!    barrier against the loss of acknowledged writes. But a write in a sloppy table does not wait for the learner, so this
+//!    node may have one of its few copies. Such data goes to a majority of the owners.
 //!    Only an owner that is trusted counts: one that is being refilled could accept what was deleted long ago.
 //! 3. **Keep.** The data stays for a while, so that snapshots of different nodes have all data together.
 //! 4. **Distrust**, durably. So no later record can make this node an owner that is trusted, but empty.
@@ -82,12 +83,40 @@ struct Look {
 struct Leftover {
     /// The placements of tables of which the present owners may lack something.
     to_send: BTreeSet<Placement>,
+    /// The owners that have everything of a placement which still needs others.
+    reached: BTreeSet<(Placement, NodeId)>,
+    /// Whether the running transfer completes its placement.
+    is_last: bool,
     /// When the owners had everything.
     done_at: Option<Instant>,
     /// Earliest time of the next transfer.
     next_at: Instant,
     /// Number of transfers that have failed.
     failures: usize,
+}
+
+impl Leftover {
+    /// The owners that can take the data of a placement next, and how many of them must still get it. Dead ones do not count.
+    fn receivers(
+        &self,
+        record: &ClusterRecord,
+        vnode: VnodeIndex,
+        placement: Placement,
+    ) -> (Vec<NodeId>, usize) {
+        let living =
+            Vec::from_iter(record.primaries(vnode, placement).filter(|it| !record.is_dead(*it)));
+        let is_sloppy =
+            record.tables.iter().any(|it| it.options.sloppy && it.placement() == placement);
+        let wanted = if is_sloppy { record.replica_count(vnode, placement) / 2 + 1 } else { 1 };
+        let lacking = Vec::from_iter(
+            living.iter().copied().filter(|it| !self.reached.contains(&(placement, *it))),
+        );
+        match wanted.min(living.len()).saturating_sub(living.len() - lacking.len()) {
+            // Enough have it, because the owners have changed. One more exchange ends this.
+            0 => (living, 1),
+            missing => (lacking, missing),
+        }
+    }
 }
 
 impl Leftovers {
@@ -213,8 +242,7 @@ impl Leftovers {
         let mut waits = BTreeSet::new();
         for (&vnode, leftover) in self.held.iter().filter(|(vnode, _)| is_awaited(**vnode)) {
             for &placement in &leftover.to_send {
-                let owners = record.primaries(vnode, placement);
-                let living: Vec<NodeId> = owners.filter(|owner| !record.is_dead(*owner)).collect();
+                let (living, _) = leftover.receivers(record, vnode, placement);
                 if !living.iter().any(|owner| liveness.is_up(*owner)) {
                     waits.extend(living.into_iter().map(Wait::Member));
                 }
@@ -334,9 +362,9 @@ impl Leftovers {
             {
                 continue;
             }
-            let owners = record.primaries(vnode, placement);
-            let owners: Vec<NodeId> =
-                owners.filter(|owner| turn.cluster.is_alive(*owner)).collect();
+            let (mut owners, missing) = leftover.receivers(record, vnode, placement);
+            owners.retain(|owner| turn.cluster.is_alive(*owner));
+            leftover.is_last = missing <= 1;
             // Each failure moves on to the next owner, so one owner that refuses does not block the exchange.
             if let Some(&peer) = owners.get(leftover.failures % owners.len().max(1)) {
                 let id = TransferId { vnode, placement, peer };
@@ -350,7 +378,11 @@ impl Leftovers {
         let Some(leftover) = self.held.get_mut(&ended.id.vnode) else { return };
         match &ended.result {
             Ok(result) if result.is_scattered && result.is_trusted => {
-                leftover.to_send.remove(&ended.id.placement);
+                leftover.reached.insert((ended.id.placement, ended.id.peer));
+                if leftover.is_last {
+                    leftover.to_send.remove(&ended.id.placement);
+                    leftover.reached.retain(|(placement, _)| *placement != ended.id.placement);
+                }
             }
             Ok(_) | Err(_) => {
                 leftover.failures += 1;

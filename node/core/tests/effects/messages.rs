@@ -288,7 +288,7 @@ fn every_message_is_decoded_to_itself() {
             .chain(178..=179)
             .chain(182..=183)
             .chain(187..=188)
-            .chain(191..=194)
+            .chain(191..=195)
             .collect(),
         "each kind has a sample here"
     );

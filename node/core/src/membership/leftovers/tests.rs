@@ -205,3 +205,19 @@ fn a_former_owner_gets_a_seat_back_without_a_final_exchange_if_dead_owners_preve
         assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::new());
     }
 }
+
+#[test]
+fn the_data_of_a_sloppy_table_goes_to_a_majority_of_the_owners() {
+    let mut sloppy = record(1, Vec::new());
+    sloppy.tables[0].options.sloppy = true;
+    let mut node = Node::new(sloppy);
+    node.advance();
+    assert!(node.look(true));
+    let mut receivers = BTreeSet::new();
+    while !node.leftovers.is_sent(VNODE) {
+        node.advance();
+        assert!(receivers.insert(node.receiver()), "an owner gets it twice");
+        node.sent(JobResult { is_scattered: true, ..WHOLE });
+    }
+    assert_eq!(receivers.len(), 2);
+}
