@@ -73,15 +73,17 @@ fn an_acknowledged_write_that_only_a_former_owner_had_is_not_lost() {
 #[test]
 fn a_member_that_gets_its_seat_back_does_not_delete_what_it_has_forgotten() {
     let (mut world, key) = with_write_of_former_owner();
-    // The final exchange was with the first owner. While this one is down, nobody can give "x" back.
-    let counts = [key.first, key.second].map(|id| key.count(&mut world, id));
-    assert_eq!(counts, [Some(1), Some(0)]);
+    // The final exchanges were with two owners. While these are down, nobody can give "x" back.
+    let counts = [key.first, key.second, node(1)].map(|id| key.count(&mut world, id));
+    assert_eq!(counts, [Some(1), Some(1), Some(0)]);
     world.crash(key.first, false);
+    world.crash(key.second, false);
     let vnode = vnode_of(&world, key.name);
     move_seat(&mut world, vnode, key.former);
     finish(&mut world);
     world.recover_all();
     world.run_ms(5_000);
+    assert_eq!(key.count(&mut world, key.former), Some(0), "it has forgotten the value");
     key.put(&mut world, "y", Level::All);
     assert_eq!(key.read(&mut world), ["x", "y"]);
     world.end();
