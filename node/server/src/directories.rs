@@ -30,7 +30,7 @@ pub struct DiskQuestion {
 pub enum Trouble {
     /// The disk reports this error.
     Failed(String),
-    /// The directory has had data, and is empty or missing now.
+    /// The node has stored data here, but the directory is empty or missing, as when its disk is not mounted.
     Empty,
     /// The directory has shards, but the configuration does not list it any more.
     Unlisted,
@@ -127,10 +127,11 @@ impl Directories {
 
     /// What is wrong with a directory and what to do, as text for operators.
     pub fn problem_of(&self, directory: &Directory) -> Option<String> {
+        let trouble = directory.trouble()?;
         let path = directory.path.display();
         let replace =
             format!("`quoit disks replace {} {}`", self.node, (self.quoted)(&directory.path));
-        let (what, remedy) = match directory.trouble()? {
+        let (what, remedy) = match trouble {
             Trouble::Failed(error) => (
                 format!("has failed ({error})"),
                 format!(

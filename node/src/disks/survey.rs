@@ -37,7 +37,7 @@ impl DataDirectories {
         surveyed.unwrap_or_else(|error| Err(ServeError::System(io::Error::other(error))))
     }
 
-    /// Locks the directories that can be used, and creates those that are new.
+    /// Finds out what each configured directory holds. Creates the new directories, and locks all usable ones against other processes.
     pub(super) fn survey(paths: &[PathBuf]) -> Result<Self, ServeError> {
         let found = look_at_all(paths)?;
         let documents = paths.iter().zip(&found).filter_map(|(path, found)| match found {

@@ -166,7 +166,8 @@ pub(super) fn open_data(
     directories.settle(count)?;
     directories.try_each(|_, _, disk| Ok(identity.count_start(disk.clone())?))?;
     directories.split_to(count)?;
-    // To copy one memtable takes no longer than to replay its log.
+    // A start moves only shards up to the size of one memtable, so that it stays quick.
+    // Larger shards wait for `quoit disks balance`.
     directories.move_shards(count, config.storage.memtable_bytes)?;
     let open = |shard, place, disk| {
         open_shard(config, (shard, place), disk, known.clone(), identity.boot_count)
