@@ -166,7 +166,7 @@ pub(super) fn open_data(
     directories.settle(count)?;
     directories.try_each(|_, _, disk| Ok(identity.count_start(disk.clone())?))?;
     directories.split_to(count)?;
-    // A start moves only shards up to the size of one memtable, so that it stays quick.
+    // To stay quick, a start copies at most as many bytes as one memtable holds.
     // Larger shards wait for `quoit disks balance`.
     directories.move_shards(count, config.storage.memtable_bytes)?;
     let open = |shard, place, disk| {

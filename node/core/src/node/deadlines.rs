@@ -102,7 +102,8 @@ impl NodeCore {
         }
     }
 
-    /// Pings all connected members, also those whose shard has stopped.
+    /// Pings all connected members. A member whose shard has stopped, because its disk has failed, counts as down but is still
+    /// connected, so it gets pings too.
     pub(super) fn send_pings(&mut self, now: Now, effects: &mut Effects) {
         let own = self.cluster.config.node;
         let peers = self.cluster.consensus.members().filter(|id| *id != own);
