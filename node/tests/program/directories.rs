@@ -89,6 +89,7 @@ fn a_failed_disk_costs_only_its_shards_and_is_refilled_after_its_replacement() {
     }
     up.run(&["tables", "create", "single", "--n", "1"]);
     let before = (held(&first, "names"), held(&first, "carts"));
+    up.run(&["snapshot", "create", "moved"]);
 
     // The disk of the first shard goes away, with the votes and the audit log.
     let (lost, aside): (PathBuf, _) = (directory.join("n1/data"), scratch.path().join("unmounted"));
@@ -114,6 +115,7 @@ fn a_failed_disk_costs_only_its_shards_and_is_refilled_after_its_replacement() {
     up.fails(&["disks", "replace", "n1", text(&lost)], 2, "--yes");
     up.run(&["disks", "replace", "n1", text(&lost), "--yes"]);
     assert_eq!(shares(&up, 0), "1 1 1 1");
+    assert!(has_annex(&directory.join("n1/b")), "the folder of a snapshot may be elsewhere");
 
     // Only the table without other replicas waits for the operator, and only in the lost quarter of the ring.
     let status = || up.nodes_of(&["status"]).swap_remove(0);
@@ -136,15 +138,15 @@ fn shards_move_to_further_disks_and_snapshots_stay_on_the_disks_of_their_shards(
     let before = {
         let client = client(&up);
         fill(&up, &client);
-        // Too much to be moved without an order.
+        // Too much to be moved without an order. The keys are many, so that each shard gets more than 1 MiB of them.
         up.run(&["tables", "create", "large"]);
         let (table, mut random) = (client.table("large").expect("made"), 1_u64);
-        for key in 0..12 {
+        for key in 0..160 {
             let mut next = || {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 (random ^ random >> 32).to_le_bytes()
             };
-            let value = Vec::from_iter((0..1 << 16).flat_map(|_| next()));
+            let value = Vec::from_iter((0..1 << 14).flat_map(|_| next()));
             table.put(key.to_string().as_str(), value, &Context::none()).expect("written");
         }
         ["names", "carts", "large"].map(|table| held(&client, table))
