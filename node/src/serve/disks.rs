@@ -18,7 +18,6 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 use super::backups;
 use super::directory::{DirectoryError, Presence};
-use crate::config::SNAPSHOTS_FOLDER;
 use crate::disks::DataDirectories;
 use crate::disks::moves::Move;
 use crate::shard_folders::folder_of;
@@ -66,13 +65,12 @@ async fn watch_one(directories: Arc<Directories>, at: usize) -> Option<Directory
     None
 }
 
-/// Deletes the files of the snapshots and backups whose folders were on a disk that is given up.
-fn remove_orphaned_files(directories: &DataDirectories) {
-    for folder in [SNAPSHOTS_FOLDER, backups::FOLDER] {
-        let roots = Vec::from_iter(directories.working().map(|(top, _)| top.join(folder)));
-        if let Err(error) = remove_orphans(&roots) {
-            tracing::warn!(reason = with_sources(&error), "cannot delete the rest of a snapshot");
-        }
+/// Deletes the files of the waiting backups whose folders were on a disk that is given up. Those of snapshots stay, because an
+/// operator may have moved a snapshot's folder elsewhere, with its links to them.
+fn remove_orphaned_backups(directories: &DataDirectories) {
+    let roots = Vec::from_iter(directories.working().map(|(top, _)| top.join(backups::FOLDER)));
+    if let Err(error) = remove_orphans(&roots) {
+        tracing::warn!(reason = with_sources(&error), "cannot delete the rest of a backup");
     }
 }
 
@@ -149,7 +147,7 @@ impl DiskService {
             it.path == self.running.all()[0].path || it.trouble() == Some(&Trouble::Unlisted)
         };
         if self.running.all().iter().filter(is_out).all(|it| it.path == path && is_first(it)) {
-            remove_orphaned_files(&stored);
+            remove_orphaned_backups(&stored);
         }
         tracing::warn!(directory = %path.display(), "an operator has given up the data of a directory");
         self.restart.notify_one();
