@@ -73,10 +73,11 @@ impl Writer {
                     (flag, _) => flag,
                 }
             }
-            (FlagChange::Expiring(after), None) => {
+            // If the clock has gone back, an event can show a value again whose expiry was published. It then expires again.
+            (FlagChange::Published(_, after) | FlagChange::Expiring(after), None) => {
                 next_expiry(held.set.versions(), floor.max(*after)).map(Flag::Expires)
             }
-            (_, flag) => flag,
+            (FlagChange::Expiring(_), flag) => flag,
         };
         let flag = flag.filter(|flag| self.wants_flag(&key, flag.due()));
         if flag != held.flag {
@@ -161,11 +162,8 @@ fn after_event(
     let expiry = next_expiry(held.versions(), at);
     let merged = published.merge(held, policy);
     if merged.has_same_pairs(published) {
-        return match flag {
-            // The event is older than the one that has moved the flag.
-            Flag::Expires(due) if due > at => Some(flag),
-            Flag::Expires(_) | Flag::Changed(_) => expiry.map(Flag::Expires),
-        };
+        // The flag may go back: this event may be the last one, although an earlier one has had a later time.
+        return expiry.map(Flag::Expires);
     }
     // The flag of a busy key may never be cleared. It must still advance, or it would hold back the floor.
     let unpublished = merged.versions().iter().find(|version| !published.holds(version.dot));

@@ -89,7 +89,18 @@ fn a_flag_moves_from_one_expiry_to_the_next() {
     let (mut rig, key) = (rig(), key(1));
     rig.apply(merge(&key, expiring(&key, 10, 50)));
     rig.apply(merge(&key, expiring(&key, 11, 70)));
-    for (at, expected) in [(20, expires(50)), (50, expires(70)), (20, expires(70)), (80, None)] {
+    for (at, expected) in [(20, expires(50)), (50, expires(70)), (80, None)] {
+        let event = event(&rig, &key, at);
+        assert_eq!(change(&mut rig, &key, &event), expected, "{at}");
+    }
+}
+
+#[test]
+fn a_value_that_an_event_shows_again_after_the_clock_went_back_expires_again() {
+    let (mut rig, key) = (rig(), key(1));
+    rig.apply(merge(&key, expiring(&key, 10, 50)));
+    rig.apply(merge(&key, expiring(&key, 11, 70)));
+    for (at, expected) in [(80, None), (60, expires(70)), (20, expires(50))] {
         let event = event(&rig, &key, at);
         assert_eq!(change(&mut rig, &key, &event), expected, "{at}");
     }
