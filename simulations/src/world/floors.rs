@@ -50,7 +50,8 @@ impl World {
         let (Some(lost_data_us), Some(process)) = (history.lost_data_us, &machine.process) else {
             return;
         };
-        let lost_synced_us = history.lost_synced_us;
+        // Only some shards of the machine may have lost their disk.
+        let lost_synced_us = history.lost_synced_us.filter(|_| history.was_replaced.get(at.shard));
         let floor = process.of_vnode(vnode).worker.reader.floor(vnode);
         let datacenter = self.schedule.datacenters.as_ref().map(|it| it.of(node));
         for held in self.replica_sets_of(cluster, node, |it| it == vnode) {
