@@ -123,6 +123,11 @@ impl Vnodes {
         self.lost_power = distrusted.filter(|vnode| owns(*vnode)).collect();
     }
 
+    /// Notes that this node lacks more of some virtual nodes than a power failure has taken, because it is no owner of them.
+    pub(super) fn forget_power_failure(&mut self, vnodes: &BTreeSet<VnodeIndex>) {
+        self.lost_power.retain(|vnode| !vnodes.contains(vnode));
+    }
+
     /// Whether a key is distrusted only because of a power failure. Such a key has lost nothing if it belongs to a
     /// `register` table, because states and the lease are always synced.
     pub(super) fn has_only_lost_power(&self, key: &StoredKey) -> bool {
