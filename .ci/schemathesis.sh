@@ -35,7 +35,7 @@ request-timeout = 30
 [checks]
 use_after_free.enabled = false
 not_a_server_error.expected-statuses = ["2xx", "3xx", "4xx", "504"]
-positive_data_acceptance.expected-statuses = ["2xx", "3xx", "401", "403", "404", "409", "412", "422", "428", "504"]
+positive_data_acceptance.expected-statuses = ["2xx", "3xx", "401", "403", "404", "409", "412", "416", "422", "428", "504"]
 
 [[operations]]
 include-operation-id = "batch"
@@ -55,6 +55,7 @@ parameters = document["components"]["parameters"]
 if table:
     parameters["table"]["schema"] = {"enum": [table]}
     document["components"]["schemas"]["Action"]["properties"]["table"] = {"enum": [table]}
+document["paths"]["/v1/buckets/{bucket}/objects/{key}"]["parameters"][0]["schema"] = {"enum": ["photos"]}
 parameters["Quoit-Context"]["schema"] = {"enum": [""]}
 for name in ["If-Match", "If-None-Match"]:
     parameters[name]["schema"] = {"enum": ["*", '"1.AQID"', 'W/"2j.AQID", "other"']}
@@ -77,10 +78,12 @@ curl -sS --fail-with-body -o /dev/null -X PUT --json '{"key": "id:S"}' "$address
 compare --max-time 15 --include-path-regex '/transactions' "$scratch/register.json"
 narrowed items >"$scratch/items.json"
 compare --max-time 15 --include-path-regex '/(keys|batch)' "$scratch/items.json"
+"$program" --client "$scratch/data" buckets create photos
+compare --max-time 10 --include-path-regex '/objects' "$scratch/register.json"
 # Requests for tables are compared with the whole document. Only the coverage phase gets a list of possible tags,
 # because there the tool takes `If-None-Match: 0` for valid, although the document's pattern forbids it.
 # The answer to a watch has no end, so that route is left to `node/tests/http/watch.rs`.
-tables=(--max-time 20 --exclude-path-regex '/(keys|batch|watch|transactions)')
+tables=(--max-time 20 --exclude-path-regex '/(keys|batch|watch|transactions|objects)')
 narrowed "" >"$scratch/tables.json"
 compare "${tables[@]}" --phases examples,fuzzing,stateful "$scratch/openapi.json"
 compare "${tables[@]}" --phases coverage "$scratch/tables.json"

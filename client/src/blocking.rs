@@ -468,4 +468,9 @@ impl Table {
     pub fn scan(&self, partition: impl KeyPart, range: ScanRange) -> Pages {
         Pages { pages: self.table.scan(partition, range), runtime: Arc::clone(&self.runtime) }
     }
+
+    /// Reads the keys of an ordered table in order; see [`crate::Table::range`].
+    pub fn range(&self, range: ScanRange) -> Pages {
+        Pages { pages: self.table.range(range), runtime: Arc::clone(&self.runtime) }
+    }
 }

@@ -299,13 +299,17 @@ impl Table {
         let action = self
             .with_time_to_live(action)
             .map_err(|error| ChangeFailure::Failed { id: repeats, error })?;
-        let request = Request::new(ChangeKey::new(table, key, condition, action, repeats));
-        let Answered { answer, service, took } = self.send_change(request, repeats).await?;
-        let Answer::Changed(mut changed) = answer else {
-            unreachable!("a change is answered with `Changed`, not {answer:?}")
+        let (mut changed, service) = if self.keeps_directory() {
+            self.change_ordered(key, condition, action, repeats).await?
+        } else {
+            let request = Request::new(ChangeKey::new(table, key, condition, action, repeats));
+            let Answered { answer, service, took } = self.send_change(request, repeats).await?;
+            let Answer::Changed(changed) = answer else {
+                unreachable!("a change is answered with `Changed`, not {answer:?}")
+            };
+            (changed, Service::new(service, Level::Quorum, took))
         };
         let (value, is_done) = (changed.value.take().map(Value::from), changed.is_done);
-        let service = Service::new(service, Level::Quorum, took);
         let changed = Changed { value, written: Written::new((*changed).into(), service) };
         if is_done {
             Ok(changed)

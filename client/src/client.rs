@@ -1,9 +1,11 @@
 //! [`Client`]: a handle that submits requests to the driver task, which owns the connections.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quoit_objects::ViewCache;
 use quoit_protocol::activity::AskActivity;
 use quoit_protocol::change::ChangeId;
 use quoit_protocol::facts::Describe;
@@ -13,7 +15,7 @@ use quoit_protocol::{
     AcceptLoss, AskRecord, AskRepair, AskStatus, Body, ChangeTables, ClientRequest, Limits,
     TableChange, status::NodeStatus,
 };
-use quoit_ring::{ClusterRecord, HybridTime, Level, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridTime, Level, NodeId, TableId, VnodeIndex};
 use quoit_session::{Answer, Instant, Operation, OperationError, Request, Service};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -68,10 +70,12 @@ pub struct Client {
 pub(crate) struct DriverHandle {
     commands: mpsc::Sender<Command>,
     known: watch::Receiver<Known>,
-    clock: Clock,
+    pub(crate) clock: Clock,
     pub(crate) in_flight_max: usize,
     pub(crate) profile: Profile,
     dropped_count: DroppedCount,
+    /// The map of each ordered table that this client has used.
+    pub(crate) views: Mutex<BTreeMap<TableId, ViewCache>>,
 }
 
 /// Number of operations that callers have dropped before their answer, since the driver last reset it.
@@ -132,7 +136,15 @@ impl DriverHandle {
         profile: Profile,
         dropped_count: DroppedCount,
     ) -> Self {
-        Self { commands, known, clock, in_flight_max, profile, dropped_count }
+        Self {
+            commands,
+            known,
+            clock,
+            in_flight_max,
+            profile,
+            dropped_count,
+            views: Mutex::default(),
+        }
     }
 
     pub(crate) fn record(&self) -> Arc<ClusterRecord> {

@@ -47,7 +47,8 @@
 //! | connect | [`ClientBuilder`], [`Client`]: QUIC with mutual TLS 1.3; each request goes straight to a primary of its key, the nearest ([`ClientBuilder::zone`]) with the least to do |
 //! | make and change tables | [`Client::create_table`], [`create_table_in_datacenters`](Client::create_table_in_datacenters), [`alter_table`](Client::alter_table), [`drop_table`](Client::drop_table) |
 //! | read and write | [`Table::get`], [`put`](Table::put), [`delete`](Table::delete), [`replace`](Table::replace); many keys at once: [`Table::get_many`], [`put_many`](Table::put_many) |
-//! | read in order | [`Table::scan`] over the sort keys of one partition key, [`Table::export`] over all |
+//! | read in order | [`Table::scan`] over the sort keys of one partition key, [`Table::range`] over the keys of an [ordered table](Client::create_ordered_table), [`Table::export`] over all |
+//! | store files of any size | [`Client::bucket`]; see [`objects`] |
 //! | follow all changes | [`Table::watch`] and the module [`feed`] |
 //! | find items by a field of their values | [`Table::index`]; see [`index`] |
 //! | change a value | [`Table::update`], which sees all siblings; [`Table::put_if_absent`] and [`put_if_context`](Table::put_if_context), whose documentation says what they promise |
@@ -98,6 +99,8 @@ mod loopback;
 mod many;
 mod members;
 mod metrics;
+pub mod objects;
+mod ordered;
 mod pages;
 mod partition;
 mod profile;

@@ -13,6 +13,7 @@ use quoit_session::{Answer, Trail};
 pub(crate) use self::export::Export;
 use self::scan::PartitionScan;
 use crate::client::Submission;
+use crate::ordered::OrderedScan;
 use crate::{Context, ReadError, Table, Value};
 
 /// Default for the number of items that a request asks for.
@@ -20,7 +21,7 @@ pub(crate) const PAGE_ITEMS: u32 = 500;
 /// Greatest number of items that a request asks for. Nodes return no more.
 pub(crate) const PAGE_ITEMS_MAX: u32 = 1_000;
 
-/// Range of a partition key's items. The default is all.
+/// Range of a partition key's items, or of the keys of an ordered table. The default is all.
 ///
 /// ```
 /// # quoit_sandbox::with_table(async |diary| {
@@ -109,6 +110,7 @@ pub struct Pages {
 enum State {
     Scan(PartitionScan),
     Export(Export),
+    Ordered(OrderedScan),
     /// The caller has asked for something impossible, for this reason.
     Invalid(String),
 }
@@ -116,6 +118,17 @@ enum State {
 impl Pages {
     pub(crate) fn scan(table: Table, partition: Bytes, range: ScanRange) -> Self {
         Self::new(table, State::Scan(PartitionScan::new(partition, range)))
+    }
+
+    pub(crate) fn ordered(table: Table, range: ScanRange) -> Self {
+        let state = match (table.keeps_directory(), table.definition.is_bucket()) {
+            (true, _) => State::Ordered(OrderedScan::new(range)),
+            (false, true) => {
+                State::Invalid(format!("{} is a bucket: list its objects instead", table.name()))
+            }
+            (false, false) => State::Invalid(table.not_ordered()),
+        };
+        Self::new(table, state)
     }
 
     fn new(table: Table, state: State) -> Self {
@@ -144,6 +157,7 @@ impl Pages {
     pub fn descending(mut self) -> Self {
         match &mut self.state {
             State::Scan(scan) => scan.is_descending = true,
+            State::Ordered(scan) => scan.cursor.is_descending = true,
             State::Export(_) => {
                 let reason = "an export has no descending order: scan a partition key instead";
                 self.state = State::Invalid(reason.to_owned());
@@ -167,7 +181,7 @@ impl Pages {
     pub fn finished_vnodes(&self) -> Option<VnodeIndex> {
         match &self.state {
             State::Export(export) => export.finished_vnodes(),
-            State::Scan(_) | State::Invalid(_) => None,
+            State::Scan(_) | State::Ordered(_) | State::Invalid(_) => None,
         }
     }
 
@@ -193,6 +207,7 @@ impl Pages {
         loop {
             let page = match &mut self.state {
                 State::Scan(scan) => scan.next(&self.table, self.page_items).await?,
+                State::Ordered(scan) => scan.next(&self.table, self.page_items).await?,
                 State::Export(export) => {
                     export.next(&self.table, self.page_items).await?.map(|it| it.page)
                 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quoit_ring::{ClusterRecord, NodeId, Placement, Table, TableId};
+use quoit_ring::{ClusterRecord, Companion, NodeId, Placement, Table, TableId};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{Client, NodeStatus, StatusError};
@@ -139,6 +139,16 @@ impl TableSizes {
     /// [id of a global index](crate::tracking::Index::id), returns the number and the size of its entries.
     pub fn get(&self, table: TableId) -> Option<TableSize> {
         self.by_table.get(&table).copied()
+    }
+
+    /// Like [`TableSizes::get`], but the bytes of a bucket include its chunks, also those that wait for their deletion.
+    pub fn with_chunks(&self, table: &Table) -> Option<TableSize> {
+        let size = self.get(table.id)?;
+        let chunks = self
+            .get(Companion::Chunks.of(table.id))
+            .filter(|_| table.is_bucket())
+            .unwrap_or_default();
+        Some(TableSize { bytes: size.bytes.saturating_add(chunks.bytes), ..size })
     }
 
     /// Returns the size of a table's feed and global indexes; `None` as in [`TableSizes::get`], or if it has never had any.

@@ -1,18 +1,23 @@
 //! Plain writes of [`Table`]: they are done whatever the key holds.
 
 use bytes::Bytes;
+use quoit_protocol::change::{KeyAction, KeyCondition};
 use quoit_protocol::{Key, Write};
 use quoit_ring::ConflictPolicy;
 use quoit_session::{Answer, Request};
+use tokio::task::JoinSet;
 
+use crate::change::ChangeFailure;
 use crate::client::Submission;
 use crate::{Context, IntoKey, Service, Table, WriteError, Written};
 
-/// A write in progress. With a session, it includes the key.
+/// A write in progress.
 #[derive(Debug)]
-pub(crate) struct BegunWrite {
-    submission: Submission,
-    of_session: Option<Key>,
+pub(crate) enum BegunWrite {
+    /// A single request. With a session, it includes the key.
+    Sent { submission: Submission, of_session: Option<Key> },
+    /// A write to an ordered table takes several requests, so it has a task. Dropping the set cancels the task.
+    Ordered(JoinSet<Result<Written, WriteError>>),
 }
 
 impl Table {
@@ -100,13 +105,29 @@ impl Table {
         value: Option<Bytes>,
         context: &Context,
     ) -> Result<BegunWrite, WriteError> {
+        if self.keeps_directory() {
+            let mut task = JoinSet::new();
+            task.spawn(self.clone().write_ordered(key, value));
+            return Ok(BegunWrite::Ordered(task));
+        }
         let of_session = self.profile.session.is_some().then(|| key.clone());
         let request = self.write_request(key, value, context);
         let submission = self
             .driver
             .submit(request, self.profile.write_level, &self.profile)
             .map_err(|error| WriteError::from_session(error, self.name()))?;
-        Ok(BegunWrite { submission, of_session })
+        Ok(BegunWrite::Sent { submission, of_session })
+    }
+
+    async fn write_ordered(self, key: Key, value: Option<Bytes>) -> Result<Written, WriteError> {
+        let expiry = self.profile.expiry.unwrap_or_default();
+        let action =
+            value.map_or(KeyAction::Delete, |value| KeyAction::put_expiring(value, expiry));
+        match self.change_ordered(key, KeyCondition::Any, action, None).await {
+            Ok((changed, service)) => Ok(Written::new((*changed).into(), service)),
+            Err(ChangeFailure::Failed { error, .. }) => Err(error),
+            Err(ChangeFailure::NotMet(_)) => unreachable!("the change has no condition"),
+        }
     }
 
     fn write_request(&self, key: Key, value: Option<Bytes>, context: &Context) -> Request {
@@ -122,7 +143,17 @@ impl Table {
         &self,
         begun: Result<BegunWrite, WriteError>,
     ) -> Result<Written, WriteError> {
-        let BegunWrite { submission, of_session } = begun?;
+        let (submission, of_session) = match begun? {
+            BegunWrite::Sent { submission, of_session } => (submission, of_session),
+            BegunWrite::Ordered(mut task) => {
+                // The task ends early only with its runtime.
+                return task
+                    .join_next()
+                    .await
+                    .and_then(Result::ok)
+                    .unwrap_or(Err(WriteError::Closed));
+            }
+        };
         let done = submission
             .outcome()
             .await

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use clap::{Command, Subcommand};
 
 /// The headings of `quoit help`, each with its commands. A test requires that each visible command is in one group.
-pub const GROUPS: [(&str, &[&str]); 8] = [
+pub const GROUPS: [(&str, &[&str]); 9] = [
     ("Run nodes", &["up", "serve", "init", "ready", "reload"]),
     (
         "Read and write",
@@ -14,6 +14,7 @@ pub const GROUPS: [(&str, &[&str]); 8] = [
             "watch",
         ],
     ),
+    ("Store files", &["buckets", "cp"]),
     ("Copy and back up data", &["import", "export", "snapshot", "backup", "restore"]),
     ("Watch and measure", &["status", "top", "ring", "bench"]),
     (

@@ -17,6 +17,7 @@ mod members;
 mod memory;
 mod render;
 mod resources;
+mod s3;
 mod source;
 mod storage;
 mod telemetry;
@@ -50,6 +51,7 @@ pub use limits::LimitSettings;
 pub use logs::{LogFormat, LogSettings};
 pub use memory::MemoryBounds;
 pub use resources::Resources;
+pub use s3::S3Settings;
 pub use source::Source;
 pub use storage::{RepairSettings, StorageSettings};
 
@@ -84,6 +86,8 @@ pub struct Config {
     pub node: NodeSettings,
     /// `[http]`: the HTTP server.
     pub http: HttpSettings,
+    /// `[s3]`: the S3 endpoint.
+    pub s3: S3Settings,
     /// `[cluster]`: the cluster's id and its initial members.
     pub cluster: ClusterSettings,
     /// `[tls]`: the source of the node's credentials.
@@ -293,6 +297,7 @@ impl Config {
         let node = node.map(|draft| draft.settings);
         let default = http_listen(node.as_ref());
         let http = document.section("http", |section| http::read(section, directory, default));
+        let s3 = document.section("s3", |section| s3::read(section, &http));
         let access = document.section("access", |section| access::read(section, directory));
         let data = node.as_ref().map(|node| node.data_directory.as_path());
         let data = data.unwrap_or(Path::new(""));
@@ -320,6 +325,7 @@ impl Config {
                 Ok(Self {
                     node,
                     http,
+                    s3,
                     cluster,
                     tls,
                     access,
@@ -392,9 +398,19 @@ impl Config {
         }
     }
 
+    /// The settings of the gateway behind all endpoints.
+    pub(crate) fn gateway(&self) -> quoit_gateway::GatewaySettings {
+        self.http.gateway(self.s3.listen)
+    }
+
     /// Whether the cluster is only for trying: all its addresses are on loopback, so only this host reaches it.
     pub fn is_local(&self) -> bool {
-        let http = self.http.data.then(|| self.http.written_listen());
+        let http = self
+            .http
+            .data
+            .then(|| self.http.written_listen())
+            .into_iter()
+            .chain(self.s3.listen.map(Address::from));
         let own = [self.node.listen.clone(), self.node.advertise.clone()].into_iter().chain(http);
         self.known_addresses().chain(own).all(|at| at.is_loopback())
     }

@@ -17,7 +17,7 @@ use crate::config::{Config, Resources};
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 31] = [
+pub const TARGETS: [(&str, Target); 34] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("cursors", quoit_protocol::decoding::cursors),
@@ -45,6 +45,9 @@ pub const TARGETS: [(&str, Target); 31] = [
     ("dynamodb_requests", quoit_dynamodb::decoding::requests),
     ("dynamodb_iterators", quoit_dynamodb::decoding::iterators),
     ("dynamodb_tokens", quoit_dynamodb::decoding::tokens),
+    ("s3_documents", quoit_s3::decoding::documents),
+    ("s3_chunks", quoit_s3::decoding::chunks),
+    ("objects", quoit_client::objects::decoding::check),
     ("imported_items", imported_items),
     ("transactions", transactions),
     ("signatures", quoit_signature::decoding::signatures),

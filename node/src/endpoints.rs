@@ -15,6 +15,7 @@ use quoit_http::{Api, ApiSettings};
 use quoit_revocation::RevokedSerials;
 use quoit_ring::access::Access;
 use quoit_ring::{Epoch, Member, NodeId, WallTime};
+use quoit_s3::S3;
 use quoit_server::audit::{AuditLog, AuditOutcome, Entry, Via};
 use quoit_server::clock::Clock;
 use quoit_server::event_loop::RecordFollower;
@@ -26,6 +27,7 @@ use quoit_server::telemetry::{self, Served, ServedCall, Telemetry};
 use crate::config::Config;
 use crate::credentials::read_credentials;
 use crate::serve::ServeError;
+use crate::workers::Workers;
 
 /// Opens the server that `[http]` describes, and makes its endpoints. `own` has the node's certificates.
 pub(crate) fn open_http(
@@ -37,10 +39,11 @@ pub(crate) fn open_http(
 ) -> Result<(HttpServer, Endpoints), HttpError> {
     let cluster = cluster_settings(config, advertise);
     let rules = config.access.rules(config.is_local());
-    let server =
-        HttpServer::open(config.http.gateway(), cluster, own, &rules, secret, Arc::new(host))?;
-    let settings = ApiSettings { data: config.http.data, page: config.http.page };
-    Ok((server, Endpoints::new(config.node.id, settings)))
+    let endpoints = Endpoints::of(config, &host.metrics);
+    Ok((
+        HttpServer::open(config.gateway(), cluster, own, &rules, secret, Arc::new(host))?,
+        endpoints,
+    ))
 }
 
 /// Starts the server of a process that runs no node. It knows no access rules, so it serves only health and metrics.
@@ -57,12 +60,11 @@ pub(crate) fn start_idle_http(
         audit: AuditLog::default(),
         telemetry: Telemetry::default(),
     });
-    let gateway = GatewaySettings { connects_at_once: false, ..config.http.gateway() };
+    let gateway = GatewaySettings { connects_at_once: false, ..config.gateway() };
     let cluster = cluster_settings(config, config.node.advertise.unresolved());
     let (own, rules) = (read_credentials(config)?, config.access.rules(config.is_local()));
-    let server = HttpServer::open(gateway, cluster, &own, &rules, None, host)?;
-    let settings = ApiSettings { data: config.http.data, page: config.http.page };
-    Ok(server.start(Idle(Endpoints::new(config.node.id, settings)))?)
+    let endpoints = Idle(Endpoints::of(config, &host.metrics));
+    Ok(HttpServer::open(gateway, cluster, &own, &rules, None, host)?.start(endpoints)?)
 }
 
 fn cluster_settings(config: &Config, advertise: SocketAddr) -> ClusterSettings {
@@ -91,16 +93,33 @@ impl Endpoint for Idle {
     async fn run_in_background(&self, _: &Gateway) {}
 }
 
-/// The APIs on the node's HTTP port.
+/// The APIs on the node's HTTP ports.
 #[derive(Debug)]
 pub(crate) struct Endpoints {
     api: Api,
     dynamodb: DynamoDb,
+    s3: S3,
+    workers: Workers,
 }
 
 impl Endpoints {
-    fn new(node: NodeId, settings: ApiSettings) -> Self {
-        Self { api: Api::new(node, settings), dynamodb: DynamoDb::new(node, settings.data) }
+    fn of(config: &Config, metrics: &Arc<Metrics>) -> Self {
+        let settings = ApiSettings { data: config.http.data, page: config.http.page };
+        Self::new(config.node.id, settings, config.s3.domain.clone(), metrics)
+    }
+
+    fn new(
+        node: NodeId,
+        settings: ApiSettings,
+        domain: Option<String>,
+        metrics: &Arc<Metrics>,
+    ) -> Self {
+        Self {
+            api: Api::new(node, settings),
+            dynamodb: DynamoDb::new(node, settings.data),
+            s3: S3::new(node, domain),
+            workers: Workers::new(node, Arc::clone(metrics)),
+        }
     }
 }
 
@@ -112,13 +131,19 @@ impl Endpoint for Endpoints {
         gateway: &Gateway,
     ) -> HttpResponse {
         match DynamoDb::is_addressed(&request) {
+            // The future is large, and would make those of all other requests as large.
+            _ if caller.is_of_s3() => Box::pin(self.s3.serve(caller, request, gateway)).await,
             true => self.dynamodb.serve(caller, request, gateway).await,
             false => self.api.serve(caller, request, gateway).await,
         }
     }
 
     async fn run_in_background(&self, gateway: &Gateway) {
-        tokio::join!(self.api.run_in_background(gateway), self.dynamodb.run_in_background(gateway));
+        tokio::join!(
+            self.api.run_in_background(gateway),
+            self.dynamodb.run_in_background(gateway),
+            self.workers.run(gateway)
+        );
     }
 }
 
@@ -208,8 +233,8 @@ impl RecordFollower for GatewayFollower {
         self.0.set_members(members);
     }
 
-    fn set_epoch(&self, epoch: Epoch) {
-        self.0.set_epoch(epoch);
+    fn set_epoch(&self, epoch: Epoch, has_ordered_tables: bool) {
+        self.0.set_epoch(epoch, has_ordered_tables);
     }
 
     fn on_revocation(&self) {
@@ -238,6 +263,7 @@ pub(crate) mod tests {
     ) -> Result<(HttpServer, Endpoints), HttpError> {
         let settings = GatewaySettings {
             listen,
+            s3_listen: None,
             tls: None,
             token_file: None,
             require_token: false,
@@ -264,7 +290,15 @@ pub(crate) mod tests {
         };
         let (own, rules) = Default::default();
         let server = HttpServer::open(settings, cluster, &own, &rules, None, Arc::new(host))?;
-        Ok((server, Endpoints::new(NodeId(1), ApiSettings { data: false, page: false })))
+        Ok((
+            server,
+            Endpoints::new(
+                NodeId(1),
+                ApiSettings { data: false, page: false },
+                None,
+                &Metrics::new(),
+            ),
+        ))
     }
 
     async fn get(address: SocketAddr, path: &str) -> (u16, String) {
@@ -312,7 +346,7 @@ pub(crate) mod tests {
     fn a_port_in_use_is_named() {
         let (first, _) = open(([127, 0, 0, 1], 0).into(), NodeHealth::new()).unwrap();
         let error = open(first.address(), NodeHealth::new()).unwrap_err();
-        assert!(matches!(error, HttpError::InUse(address) if address == first.address()));
+        assert!(matches!(error, HttpError::InUse(address, _) if address == first.address()));
         assert!(error.to_string().contains("http.listen"), "{error}");
     }
 }

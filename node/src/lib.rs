@@ -25,3 +25,4 @@ pub mod serve;
 mod shard_folders;
 pub mod stop;
 pub mod up;
+mod workers;

@@ -239,13 +239,19 @@ impl Reloader {
         let material = read_credentials(&new)?;
         // The node still listens on the addresses of the last start. They decide whether other hosts reach it.
         let rules = new.access.rules(self.running.is_local());
-        let listen = self.running.http.listen;
-        if self.running.http.data && !listen.ip().is_loopback() && !new.http.is_guarded() {
+        let mut serving = self
+            .running
+            .http
+            .data
+            .then_some(self.running.http.listen)
+            .into_iter()
+            .chain(self.running.s3.listen);
+        if let Some(listen) = serving.find(|it| !it.ip().is_loopback() && !new.http.is_guarded()) {
             return Err(ReloadError::Unguarded(listen));
         }
         let secret = token_secret(&new)?;
         let authentication =
-            Authentication::open(&new.http.gateway(), &rules, cluster, &material, secret.clone())?;
+            Authentication::open(&new.gateway(), &rules, cluster, &material, secret.clone())?;
         let file_rules = FileRules::new(
             &new.access,
             secret,

@@ -13,6 +13,7 @@ mod exact;
 mod expiry;
 mod folders;
 mod merge;
+mod objects;
 mod report;
 mod search;
 mod tables;
@@ -30,6 +31,7 @@ use quoit_cli::{
     CommandError, ConnectionOptions, Definitions, Output, Progress, Restoration, change_access,
     remove_when_interrupted, run_to_end,
 };
+use quoit_client::objects::Bucket;
 use quoit_client::{Client, HybridTime, Key, with_sources};
 use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::{ClusterRecord, Table, TableId};
@@ -40,6 +42,7 @@ use download::DownloadOptions;
 use expiry::Expiries;
 use folders::Folders;
 use merge::{Merge, MergeCounts, MergeError, Row, Source};
+use objects::Buckets;
 use report::Report;
 use write::{Target, Writer, now};
 
@@ -112,7 +115,7 @@ async fn execute(
     let (mut folders, client) = open(arguments, options, scratch.path()).await?;
     let mut tables = selected_tables(&folders.record, arguments.table.as_deref())?;
     folders.only = tables.first().filter(|_| arguments.table.is_some()).cloned();
-    if tables.iter().any(Table::has_transactions) {
+    if tables.iter().any(|table| table.has_transactions() || table.is_bucket()) {
         folders.keep_one_hold(arguments.allow_missing)?;
         tables = selected_tables(&folders.record, arguments.table.as_deref())?;
     }
@@ -226,7 +229,9 @@ async fn restore(
         true => Some(Beginning { of_nodes: exact::beginning(client).await?, of_host: now() }),
         false => None,
     };
-    let targets = open_targets(client, &report.tables, arguments.into.as_deref(), timeout).await?;
+    let targets =
+        open_targets(client, (contents, &report.tables), arguments.into.as_deref(), timeout)
+            .await?;
     let tables =
         report.tables.iter().map(|was| (was, targets[&was.id].restoration.table().definition()));
     let expiries = Expiries::new(contents.made, tables);
@@ -257,7 +262,9 @@ async fn restore(
     let merged = merging.await;
     written?;
     match merged {
-        Ok(Ok(counts)) => report.counts = counts,
+        Ok(Ok(counts)) => {
+            report.counts = MergeCounts { lost: counts.lost + writer.incomplete, ..counts }
+        }
         Ok(Err(error)) => return Err(merge_failed(error)),
         Err(error) => return Err(CommandError::NotDone(format!("the merge has died: {error}"))),
     }
@@ -292,7 +299,7 @@ async fn complete_definitions(
 /// Opens or creates the table into which each of the old tables is restored.
 async fn open_targets(
     client: &Client,
-    old_tables: &[Table],
+    (contents, old_tables): (&Contents, &[Table]),
     into: Option<&str>,
     timeout: Duration,
 ) -> Result<BTreeMap<TableId, Target>, CommandError> {
@@ -310,7 +317,9 @@ async fn open_targets(
             None => tables::create(client, name, was).await?,
         };
         let restoration = Restoration::new(table.with_timeout(timeout).idempotent(true));
-        targets.insert(was.id, Target { restoration, is_new });
+        let bucket = Bucket::try_from(restoration.table().clone()).ok();
+        let buckets = bucket.map(|bucket| Buckets::new(contents, was, bucket, &client.limits()));
+        targets.insert(was.id, Target { restoration, is_new, buckets });
     }
     Ok(targets)
 }

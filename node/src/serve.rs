@@ -120,7 +120,7 @@ pub fn check_files(config: &Config) -> Result<(), ServeError> {
     let tls = read_credentials(config)?;
     check_material(&tls, config.node.id, config.cluster.id).map_err(TransportError::Tls)?;
     let rules = config.access.rules(config.is_local());
-    Authentication::open(&config.http.gateway(), &rules, config.cluster.id, &tls, None)
+    Authentication::open(&config.gateway(), &rules, config.cluster.id, &tls, None)
         .map_err(HttpError::Authentication)?;
     token_secret(config)?;
     Ok(())

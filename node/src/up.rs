@@ -60,6 +60,8 @@ pub const DATACENTERS_MAX: u16 = 16;
 pub const BASE_PORT: u16 = 7101;
 /// The HTTP port of a node is its UDP port plus this.
 pub const HTTP_PORT_OFFSET: u16 = config::HTTP_PORT_OFFSET;
+/// Distance of a node's port for S3 from its UDP port. With 200, a second cluster could not begin 100 ports higher.
+pub const S3_PORT_OFFSET: u16 = 170;
 /// How long to wait until all nodes serve.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for nodes to stop, before they are killed.
@@ -472,5 +474,5 @@ fn check_ports(node: &PreparedNode) -> Result<(), UpError> {
     let otherwise = "make another cluster with --dir and --base-port";
     // A node with host names reports the problems of its addresses itself.
     let Some(listen) = config.node.listen.as_ip() else { return Ok(()) };
-    ports::check(config.node.id, listen, config.http.listen, otherwise)
+    ports::check(config.node.id, listen, (config.http.listen, config.s3.listen), otherwise)
 }

@@ -33,7 +33,7 @@ pub(crate) struct UpArguments {
     /// N, the number of replicas of each key in each datacenter [default: 3, or the number of nodes if that is less].
     #[arg(long, value_name = "COUNT")]
     rf: Option<u8>,
-    /// The UDP port of the first node; the others follow, and HTTP is 100 above [default: 7101].
+    /// The UDP port of the first node; the others follow; HTTP is 100 above, and S3 170 [default: 7101].
     #[arg(long, visible_alias = "port", value_name = "PORT")]
     base_port: Option<u16>,
     /// Q, the number of virtual nodes: a power of two [default: 1024].
@@ -158,6 +158,11 @@ async fn print_cluster(cluster: &Cluster) {
                 let addresses: Vec<_> = serving.iter().map(|http| http.url("/v1/tables")).collect();
                 say_words(&format!("data by HTTP: {}", addresses.join(", ")));
                 say(&format!("DynamoDB endpoint: {}", first.url("")));
+            }
+            let s3 =
+                |node: &PreparedNode| Some((node.config.http.scheme(), node.config.s3.listen?));
+            if let Some((scheme, address)) = cluster.nodes().iter().filter(is_member).find_map(s3) {
+                say(&format!("S3 endpoint: {scheme}://{address}"));
             }
             if let Some(node) = cluster.nodes().iter().find(|node| node.config.http.page) {
                 say(&format!("web page: {}", node.config.http.url("/")));

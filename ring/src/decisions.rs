@@ -48,7 +48,7 @@ impl ClusterRecord {
         self.tables.iter().filter(|table| self.is_of_decisions(table))
     }
 
-    /// Whether there is a table of decisions, so that a snapshot needs a hold.
+    /// Whether there is a table of decisions.
     pub fn has_decisions(&self) -> bool {
         self.tables_of_decisions().next().is_some()
     }

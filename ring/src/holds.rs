@@ -3,7 +3,8 @@
 //! Replicas serve only the rounds of their own epoch. So once half of a decision's replicas follow a record with a hold, no commit
 //! and no abort can succeed, and no node can learn of one that it did not know of.
 //!
-//! - A **snapshot** holds all tables of decisions while the nodes make their parts.
+//! - A **snapshot** holds all tables of decisions while the nodes make their parts. It holds the manifests of all buckets too, so that
+//!   no part names an object whose chunks were written after another part.
 //! - A retired table of decisions is **sealed** before it is removed.
 //!
 //! Invariant: a step has an effect only on the hold or the version for which it was made. So it may be proposed late, and by
@@ -99,15 +100,25 @@ impl ClusterRecord {
         &mut self.extension.get_or_insert_default().holds
     }
 
-    /// Whether the rounds of a table of decisions must wait for a later record.
-    pub fn is_held(&self, decisions: TableId) -> bool {
-        self.holds().lasting().is_some() || self.holds().sealed.contains(&decisions)
+    /// Whether holds stop the rounds of a table.
+    pub fn obeys_holds(&self, table: &Table) -> bool {
+        table.is_bucket() || self.is_of_decisions(table)
     }
 
-    /// Whether every majority of the replicas of every decision contains one of these nodes.
-    pub fn meets_all_decisions(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        let placements: BTreeSet<Placement> =
-            self.tables_of_decisions().map(Table::placement).collect();
+    /// Whether a snapshot needs a hold.
+    pub fn needs_hold(&self) -> bool {
+        self.tables.iter().any(|table| self.obeys_holds(table))
+    }
+
+    /// Whether the rounds of a table that obeys holds must wait for a later record.
+    pub fn is_held(&self, table: TableId) -> bool {
+        self.holds().lasting().is_some() || self.holds().sealed.contains(&table)
+    }
+
+    /// Whether every majority of the replicas of every decision and every manifest contains one of these nodes.
+    pub fn meets_all_held(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let held = self.tables.iter().filter(|table| self.obeys_holds(table));
+        let placements: BTreeSet<Placement> = held.map(Table::placement).collect();
         placements.into_iter().all(|placement| {
             self.vnodes.all().all(|vnode| {
                 let among = self.primaries(vnode, placement).filter(|it| nodes.contains(it));

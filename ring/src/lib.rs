@@ -27,6 +27,7 @@ mod level;
 mod names;
 mod node;
 mod odd_characters;
+mod ordered;
 mod placement;
 mod quorum;
 mod record;
@@ -55,6 +56,7 @@ pub use node::{
     canonical, source_of,
 };
 pub use odd_characters::odd_character_hint;
+pub use ordered::{Bucket, Companion, OrderError};
 pub use placement::{DatacentersError, Placement};
 pub use quorum::{Quorum, QuorumError, QuorumPart};
 pub use record::{

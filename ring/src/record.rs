@@ -140,6 +140,7 @@ impl ClusterRecord {
             table.is_well_formed()
                 && (table.is_hidden() || table.check(replicas_max).is_ok())
                 && table.check_schema().is_ok()
+                && table.check_order().is_ok()
         })
     }
 

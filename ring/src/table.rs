@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::placement::PLACEMENT_MIN;
 use crate::tracking::Tracking;
-use crate::{Level, LevelError, Placement, Replicas};
+use crate::{Bucket, Level, LevelError, Placement, Replicas};
 
 pub use schema::{SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
 
@@ -236,8 +236,12 @@ pub struct Table {
     pub tracking: Option<Arc<Tracking>>,
     /// The hidden table with the decisions of transactions, if the table has ever had one.
     pub decisions: Option<TableId>,
-    /// For a hidden table: the table whose events, index entries or decisions it keeps. Clients never see such a table.
+    /// For a hidden table: the table for which it keeps data, such as events or index entries. Clients never see such a table.
     pub owner: Option<TableId>,
+    /// Whether the table has a directory, so that its keys can be read in order.
+    pub is_ordered: bool,
+    /// Set if the table is a bucket of objects. A bucket is ordered.
+    pub bucket: Option<Arc<Bucket>>,
 }
 
 impl Table {
@@ -256,6 +260,8 @@ impl Table {
             tracking: None,
             decisions: None,
             owner: None,
+            is_ordered: false,
+            bucket: None,
         }
     }
 

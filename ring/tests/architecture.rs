@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 27] = [
+const ARROWS: [(&str, &str, &[&str]); 29] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -26,6 +26,7 @@ const ARROWS: [(&str, &str, &[&str]); 27] = [
     ("quoit-quic", "client/quic", &[]),
     ("quoit-signature", "client/signature", &[]),
     ("quoit-session", "client/session", &["quoit-ring", "quoit-protocol"]),
+    ("quoit-objects", "client/objects", &["quoit-ring", "quoit-protocol", "quoit-session"]),
     // Only the examples in its documentation need a node: they run in the sandbox.
     (
         "quoit-client",
@@ -37,6 +38,7 @@ const ARROWS: [(&str, &str, &[&str]); 27] = [
             "quoit-quic",
             "quoit-items",
             "quoit-session",
+            "quoit-objects",
             "quoit-sandbox",
         ],
     ),
@@ -95,6 +97,7 @@ const ARROWS: [(&str, &str, &[&str]); 27] = [
     ),
     ("quoit-http", "node/http", &["quoit-client", "quoit-admin", "quoit-gateway"]),
     ("quoit-dynamodb", "node/dynamodb", &["quoit-client", "quoit-items", "quoit-gateway"]),
+    ("quoit-s3", "node/s3", &["quoit-client", "quoit-signature", "quoit-gateway"]),
     (
         "quoit-node",
         "node",
@@ -119,6 +122,7 @@ const ARROWS: [(&str, &str, &[&str]); 27] = [
             "quoit-gateway",
             "quoit-http",
             "quoit-dynamodb",
+            "quoit-s3",
         ],
     ),
     (
@@ -136,6 +140,7 @@ const ARROWS: [(&str, &str, &[&str]); 27] = [
             "quoit-items",
             "quoit-protocol",
             "quoit-session",
+            "quoit-objects",
             "quoit-core",
             "quoit-planted",
             "quoit-simulated-cluster",
@@ -159,7 +164,7 @@ const ARROWS: [(&str, &str, &[&str]); 27] = [
 
 /// The folders of the pure packages, and the packages from crates.io that each may depend on. Dependencies of tests are
 /// not restricted.
-const PURE: [(&str, &[&str]); 6] = [
+const PURE: [(&str, &[&str]); 7] = [
     ("ring", &["serde", "siphasher", "thiserror"]),
     (
         "storage",
@@ -194,6 +199,7 @@ const PURE: [(&str, &[&str]); 6] = [
         ],
     ),
     ("client/session", &["bytes", "thiserror"]),
+    ("client/objects", &["bytes", "futures-util", "md-5", "rmp-serde", "serde", "thiserror"]),
     (
         "node/core",
         &[

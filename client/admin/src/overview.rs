@@ -253,7 +253,7 @@ impl ClusterOverview {
 
     /// Returns the name of the key's table, or the table's number if the record does not contain the table.
     pub fn table_name(&self, key: &ShownKey) -> String {
-        let table = self.record().table_by_id(key.table);
+        let table = self.record().table_or_owner(key.table);
         table.map_or_else(|| format!("table {}", key.table.0), |table| table.name.clone())
     }
 

@@ -24,11 +24,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a command waits for a sweep that cannot go on. That is enough for the restart of a node.
 const HINDRANCE_MAX: Duration = Duration::from_secs(20);
 
-/// The feed and the indexes of a table, without their contents.
+/// The feed and the indexes of a table, without their contents, and whether its keys are ordered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Definitions {
     feed: Option<FeedOptions>,
     indexes: Vec<IndexDefinition>,
+    is_ordered: bool,
 }
 
 impl Definitions {
@@ -41,12 +42,20 @@ impl Definitions {
             options.label.clone_from(&feed.label);
             options
         });
-        Self { feed, indexes: table.indexes().iter().map(|it| it.definition.clone()).collect() }
+        Self {
+            feed,
+            indexes: table.indexes().iter().map(|it| it.definition.clone()).collect(),
+            is_ordered: table.is_ordered && !table.is_bucket(),
+        }
     }
 
-    /// Whether there is neither a feed nor an index.
+    /// Whether there is no feed, no index and no order.
     pub fn is_empty(&self) -> bool {
-        self.feed.is_none() && self.indexes.is_empty()
+        *self == Self::default()
+    }
+
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.is_ordered
     }
 
     /// Whether there is a feed.
@@ -67,7 +76,8 @@ impl Definitions {
             names => Some(format!("the indexes {}", names_text(names))),
         };
         let feed = self.feed.as_ref().map(|_| "a feed".to_owned());
-        names_text(&feed.into_iter().chain(indexes).collect::<Vec<_>>())
+        let order = self.is_ordered.then(|| "ordered keys".to_owned());
+        names_text(&order.into_iter().chain(feed).chain(indexes).collect::<Vec<_>>())
     }
 
     /// What a new table with this policy is created with: its feed, which then has an event for each value. But a feed limits
@@ -102,6 +112,12 @@ impl Definitions {
                 TrackingError::Draining
             ));
         }
+        if self.is_ordered && !table.is_ordered {
+            left_out.push(format!(
+                "the table {} does not get ordered keys: only a new register table can",
+                table.name
+            ));
+        }
         for wanted in &self.indexes {
             let why = match table.index(&wanted.name) {
                 Some(held) if held.definition == *wanted => continue,
@@ -119,7 +135,7 @@ impl Definitions {
                 table.name, wanted.name
             ));
         }
-        (Self { feed, indexes }, left_out)
+        (Self { feed, indexes, is_ordered: false }, left_out)
     }
 
     /// Gives a table that has its data the parts that it lacks. [`Definitions::wait`] waits until they are active.

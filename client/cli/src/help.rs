@@ -1,9 +1,11 @@
 //! Prints the texts of `--help` and of errors in the command line, fitted to the terminal.
 
+use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 
 use clap::Parser;
 
+use crate::buckets::SCHEME;
 use crate::terminal::{self, wrapped};
 
 /// Maximum width of help texts, in columns. Longer lines are hard to read.
@@ -14,7 +16,10 @@ const HELP_WIDTH_DEFAULT: usize = 80;
 /// Parses the arguments of this process. If they ask for help or are invalid, prints the help or the error, and
 /// ends the process.
 pub fn parse_command_line<Program: Parser>() -> Program {
-    Program::try_parse().unwrap_or_else(|error| {
+    let words = Vec::from_iter(std::env::args_os());
+    let parsed = Program::try_parse_from(&words)
+        .or_else(|error| for_objects(&words).map_or(Err(error), Program::try_parse_from));
+    parsed.unwrap_or_else(|error| {
         let text = error.render();
         let styled = |is_styled| if is_styled { text.ansi().to_string() } else { text.to_string() };
         // If the output is closed, the text is lost: there is no other place for it.
@@ -32,6 +37,16 @@ pub fn parse_command_line<Program: Parser>() -> Program {
         };
         std::process::exit(error.exit_code())
     })
+}
+
+/// `ls` and `rm` are other names of `tables` and `delete`. Followed by the name of an object, they are commands of `buckets`.
+fn for_objects(words: &[OsString]) -> Option<Vec<OsString>> {
+    let url =
+        words.iter().position(|word| word.as_encoded_bytes().starts_with(SCHEME.as_bytes()))?;
+    let command = words[..url].iter().position(|word| word == "ls" || word == "rm")?;
+    let (before, rest) = words.split_at(command);
+    (!before.iter().any(|word| word == "buckets"))
+        .then(|| [before, &["buckets".into()], rest].concat())
 }
 
 fn fitted(text: &str, width: usize) -> String {

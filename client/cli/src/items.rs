@@ -14,6 +14,7 @@ use quoit_client::{
 use serde_json::{Map, Value as Json};
 
 use crate::arguments::{KeyArguments, LevelArguments, ReadLevelArguments, to_bytes};
+use crate::buckets::refuse_bucket;
 use crate::change::{self, ConditionArguments};
 use crate::command;
 use crate::duration::TimeToLive;
@@ -106,13 +107,13 @@ pub struct DeleteArguments {
 pub struct ScanArguments {
     /// The table.
     table: String,
-    /// The key whose items are listed.
+    /// The key whose items are listed. Without it, the keys of an ordered table are listed.
     #[arg(allow_negative_numbers = true)]
-    partition_key: OsString,
-    /// List only this sort key and greater ones.
+    partition_key: Option<OsString>,
+    /// List only this key or sort key, and greater ones.
     #[arg(long, allow_negative_numbers = true)]
     from: Option<OsString>,
-    /// List only sort keys less than this one.
+    /// List only keys or sort keys less than this one.
     #[arg(long, allow_negative_numbers = true)]
     to: Option<OsString>,
     /// Begin with the greatest sort key. With --limit 1, this shows the last item without reading the others.
@@ -302,6 +303,7 @@ pub(crate) async fn get(
 ) -> Result<(), CommandError> {
     let trace = arguments.trace.id();
     let table = arguments.level.apply(tables::find(client, &arguments.key.table).await?);
+    refuse_bucket(table.definition())?;
     let notation = Notation::of(table.definition());
     let key = arguments.key.to_key(&notation)?;
     let reading = trace::apply(table, trace).get(&key).await?;
@@ -387,8 +389,15 @@ pub(crate) async fn scan(
         to: arguments.to.clone().map(|to| notation.stored_bound(to_bytes(to))).transpose()?,
         limit: arguments.limit,
     };
-    let partition = notation.stored_partition(to_bytes(arguments.partition_key.clone()))?;
-    let mut pages = table.scan(partition, range);
+    refuse_bucket(table.definition())?;
+    let mut pages = match arguments.partition_key.clone() {
+        Some(key) => table.scan(notation.stored_partition(to_bytes(key))?, range),
+        None if table.definition().is_ordered => table.range(range),
+        None => {
+            let text = "name the key whose items are to be listed; only a table that was created with --ordered has its keys in order";
+            return Err(CommandError::BadInput(text.to_owned()));
+        }
+    };
     let escapes = notation.schema().is_some() && io::stdout().is_terminal();
     if arguments.descending {
         pages = pages.descending();
@@ -405,7 +414,11 @@ pub(crate) async fn scan(
             let key = notation.written_key(&item.key);
             let key = if escapes { keys::escaped(&key) } else { key };
             for value in &item.siblings {
-                text.extend_from_slice(&key.sort);
+                text.extend_from_slice(if arguments.partition_key.is_some() {
+                    &key.sort
+                } else {
+                    &key.partition
+                });
                 text.push(b'\t');
                 text.extend_from_slice(&notation.written_value(&value.bytes));
                 text.push(b'\n');

@@ -21,8 +21,10 @@
 
 mod access;
 mod arguments;
+mod buckets;
 mod change;
 mod clock;
+mod copy;
 pub mod decoding;
 mod definitions;
 mod disks;
@@ -69,7 +71,9 @@ pub use access::{AccessArguments, TokenArguments, change_access};
 pub use arguments::{
     ConnectionOptions, KeyArguments, LevelArguments, ReadLevelArguments, parse_address,
 };
+pub use buckets::BucketsArguments;
 pub use change::AddArguments;
+pub use copy::CopyArguments;
 pub use definitions::Definitions;
 pub use disks::DisksArguments;
 pub use duration::{ParseTimeToLiveError, TimeToLive};
@@ -128,6 +132,9 @@ pub enum DataCommand {
     Tables(TablesArguments),
     #[command(alias = "indexes")]
     Index(IndexArguments),
+    #[command(alias = "bucket")]
+    Buckets(BucketsArguments),
+    Cp(CopyArguments),
     Import(ImportArguments),
     Export(ExportArguments),
 }
@@ -166,6 +173,8 @@ impl DataCommand {
             Self::Watch(arguments) => watch::run(&client, arguments, output).await,
             Self::Tables(arguments) => tables::run(&client, arguments, output).await,
             Self::Index(arguments) => index::run(&client, arguments, output).await,
+            Self::Buckets(arguments) => buckets::run(&client, arguments, output).await,
+            Self::Cp(arguments) => copy::run(&client, arguments, of_change).await,
             Self::Import(arguments) => import::run(&client, arguments, options, of_change).await,
             Self::Export(arguments) => export::run(&client, arguments, options, output).await,
         };

@@ -2,8 +2,9 @@
 
 mod creation;
 mod feeds;
-mod replicas;
+pub(crate) mod replicas;
 mod schemas;
+mod tidying;
 
 use clap::{Args, Subcommand};
 use quoit_admin::{
@@ -58,6 +59,13 @@ enum TablesAction {
     Alter(AlterArguments),
     /// Drop a table and all its data, for good.
     Drop(DropArguments),
+    /// Do at once what the nodes do for an ordered table or a bucket within a week.
+    ///
+    /// Lists the keys again that the cluster has lost from the order, and deletes what nothing needs. Run it after `quoit recover`.
+    Tidy {
+        /// The name of the table or the bucket.
+        name: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -149,6 +157,7 @@ pub(crate) async fn run(
             create(client, arguments, output.of_change()).await
         }
         Some(TablesAction::Alter(arguments)) => alter(client, arguments, output.of_change()).await,
+        Some(TablesAction::Tidy { name }) => tidying::tidy(client, name, output).await,
         Some(TablesAction::Drop(arguments)) => {
             drop_table(client, arguments, output.of_change()).await
         }
@@ -178,11 +187,12 @@ pub(crate) fn parse_stored_name(name: &str) -> Result<String, std::convert::Infa
 pub(crate) fn options_text(table: &Table) -> String {
     let TableOptions { read_level, write_level, policy, .. } = &table.options;
     let sloppy = if table.options.sloppy { ", sloppy" } else { "" };
+    let ordered = if table.is_ordered { ", ordered" } else { "" };
     let replicas = table.replicas_text();
     let schema = table.schema.as_deref().map(|it| format!("; {}", schemas::schema_text(it)));
     let feed = feeds::feed_text(table).map(|text| format!("; {text}")).unwrap_or_default();
     format!(
-        "N={replicas}, R={read_level}, W={write_level}, {policy}{sloppy}{}{feed}",
+        "N={replicas}, R={read_level}, W={write_level}, {policy}{sloppy}{ordered}{}{feed}",
         schema.unwrap_or_default()
     )
 }
@@ -291,7 +301,7 @@ fn render(view: &ClusterView) -> String {
     let mut grid = Grid::new(&headings, &[1, 6, 7, 8]).expendable(&[7, 5, 4]);
     let sizes = TableSizes::of(&view.record, &view.answers);
     for table in &view.record.tables {
-        let [live_keys, tombstones, bytes] = match sizes.get(table.id) {
+        let [live_keys, tombstones, bytes] = match sizes.with_chunks(table) {
             Some(it) => [count_text(it.live_keys), count_text(it.tombstones), bytes_text(it.bytes)],
             None => ["-"; 3].map(str::to_owned),
         };
@@ -300,7 +310,11 @@ fn render(view: &ClusterView) -> String {
             table.replicas_text(),
             table.options.read_level.to_string(),
             table.options.write_level.to_string(),
-            table.options.policy.to_string(),
+            match table.is_ordered {
+                true if table.is_bucket() => "bucket".to_owned(),
+                true => "ordered".to_owned(),
+                false => table.options.policy.to_string(),
+            },
             table.options.ttl_ms.map_or_else(|| "-".to_owned(), compact),
             live_keys,
             tombstones,
@@ -315,7 +329,7 @@ fn list_json(view: &ClusterView) -> Value {
     let sizes = TableSizes::of(&view.record, &view.answers);
     let tables = view.record.tables.iter().map(|table| {
         let mut object = table_json(table);
-        put_size(&mut object, sizes.get(table.id).unwrap_or_default());
+        put_size(&mut object, sizes.with_chunks(table).unwrap_or_default());
         if table.is_tracked() {
             object["tracking_bytes_estimate"] =
                 sizes.of_tracking(table).map(|size| size.bytes()).into();
@@ -339,6 +353,11 @@ fn table_json(table: &Table) -> Value {
         "policy": table.options.policy.to_string(),
         "ttl_ms": table.options.ttl_ms,
     });
+    for (name, _) in
+        [("ordered", table.is_ordered), ("bucket", table.is_bucket())].into_iter().filter(|it| it.1)
+    {
+        object[name] = true.into();
+    }
     if let Some(datacenters) = datacenters_json(table) {
         object["datacenters"] = datacenters;
     }

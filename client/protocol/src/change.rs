@@ -21,6 +21,8 @@ use crate::{Head, Key, Sibling, WriteId, Written};
 pub const CHANGES_SINCE: u16 = 6;
 /// The oldest client protocol with [`KeyAction::PutExpiring`], [`KeyAction::AddExpiring`] and [`AskTime`].
 pub const EXACT_CHANGES_SINCE: u16 = 7;
+/// The oldest client protocol with ordered tables and buckets.
+pub const ORDERED_SINCE: u16 = 7;
 
 /// Asks a node for its hybrid time, so that a change does not [begin](ChangeId::begun) long before it is sent. Answered
 /// by a [`RecordAnswer`](crate::RecordAnswer) without the record.
@@ -62,6 +64,16 @@ pub struct ChangeKey {
     /// - `false`: [`FailureCode::Conflict`](crate::FailureCode). Nothing was done, and the client may begin the change
     ///   again with a new id.
     pub is_repeated: bool,
+    /// Whether the client has taken the steps that an ordered table or a bucket needs before this change. Otherwise nodes refuse a
+    /// change that [may create](may_create) a key there. Since [`ORDERED_SINCE`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_listed: bool,
+}
+
+/// Whether a change can give a value to a key that has none.
+pub fn may_create(condition: &KeyCondition, action: &KeyAction) -> bool {
+    !matches!(action, KeyAction::Delete | KeyAction::Keep)
+        && !matches!(condition, KeyCondition::Present | KeyCondition::Value(_))
 }
 
 impl ChangeKey {
@@ -82,6 +94,7 @@ impl ChangeKey {
             action,
             id,
             is_repeated: repeats.is_some(),
+            is_listed: false,
         })
     }
 }
@@ -99,7 +112,7 @@ impl Describe for ChangeKey {
             KeyAction::Keep => Label::Get,
         };
         Facts {
-            version_min: self.action.version_min(),
+            version_min: if self.is_listed { ORDERED_SINCE } else { self.action.version_min() },
             target: Target::Partition(&self.head, &self.key.partition),
             needs: Needs::Write(self.head.table),
             // Nodes recognise the change by its id.

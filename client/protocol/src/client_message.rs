@@ -20,8 +20,8 @@ use crate::table_change::ChangeTables;
 use crate::trace::{TraceId, Traced};
 use crate::transaction::{Transact, Transacted};
 use crate::{
-    AcceptLoss, AskRepair, AskStatus, Body, Export, ExportSpan, Failure, Get, Got, Head, Page,
-    Scan, ScanDescending, SpanPage, Write, Written,
+    AcceptLoss, AskRepair, AskStatus, Body, Export, ExportKeys, ExportSpan, Failure, Get, Got,
+    Head, KeyPage, Page, Scan, ScanDescending, SpanPage, Write, Written,
 };
 
 requests! {
@@ -55,6 +55,7 @@ requests! {
         Transact(Box<Transact>) = 47,
         ExportSpan(Box<ExportSpan>) = 48,
         AskDisks(AskDisks) = 49,
+        ExportKeys(ExportKeys) = 50,
     }
 }
 
@@ -96,6 +97,7 @@ crate::messages! {
         Transacted(Box<Transacted>) = 102,
         SpanPage(Box<SpanPage>) = 103,
         Disks(Box<Disks>) = 104,
+        KeyPage(KeyPage) = 105,
     }
 }
 
@@ -116,6 +118,7 @@ impl ClientResponse {
             | Self::Lane(_)
             | Self::IndexPage(_)
             | Self::SpanPage(_)
+            | Self::KeyPage(_)
             | Self::Record(_)
             | Self::Failure(_)
             | Self::Traced(_)

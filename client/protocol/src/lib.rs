@@ -40,7 +40,9 @@ pub use frame::{Frame, FrameError};
 pub use get::{Get, Got, Sibling};
 pub use hello::{Hello, Limits, Welcome};
 pub use message::*;
-pub use page::{Export, ExportSpan, Item, Page, Scan, ScanDescending, SpanPage};
+pub use page::{
+    Export, ExportKeys, ExportSpan, Item, KeyPage, Page, Scan, ScanDescending, SpanPage,
+};
 pub use record::{AskRecord, RecordAnswer, SharedRecord};
 pub use repair::{AcceptLoss, AskRepair};
 pub use seen::Seen;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quoit_ring::{HybridTime, TableId};
 use serde::{Deserialize, Serialize};
 
+use crate::change::ORDERED_SINCE;
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::version::PROTOCOL_VERSION_MIN;
 use crate::{Head, Key, Sibling};
@@ -108,6 +109,39 @@ impl Describe for Export {
     fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
         report(Part::Other, self.after.as_ref().map_or(0, Key::size_bytes));
     }
+}
+
+/// Like an [`Export`], but reads only keys, and repairs no replica. So a key may be listed although its write is undecided, or has
+/// reached too few replicas. Since protocol 7.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ExportKeys(pub Export);
+
+impl Describe for ExportKeys {
+    type Answer = KeyPage;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { version_min: ORDERED_SINCE, ..self.0.facts() }
+    }
+
+    fn blank(&mut self) -> Blank<'_> {
+        self.0.blank()
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        self.0.measure(report);
+    }
+}
+
+/// The answer to [`ExportKeys`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyPage {
+    /// The node's hybrid time.
+    pub time: HybridTime,
+    /// The keys that have a value, in the order of the store.
+    pub keys: Vec<Key>,
+    /// Last key of this page, to continue after; `None` on the last page.
+    pub after: Option<Key>,
 }
 
 /// Reads a page of a run of virtual nodes, for the export of a table or a global index with few items. The answer goes on past

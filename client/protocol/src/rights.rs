@@ -128,7 +128,7 @@ impl Rights {
         record: Option<&ClusterRecord>,
     ) -> Option<String> {
         let name_of = |table: TableId| {
-            record.and_then(|record| record.table_by_id(table)).map(|table| table.name.as_str())
+            record.and_then(|record| record.table_or_owner(table)).map(|table| table.name.as_str())
         };
         let refuse = |needs| {
             self.refuse(match needs {

@@ -4,7 +4,7 @@ use quoit_ring::tracking::TrackingChange;
 use quoit_ring::{ConflictPolicy, Epoch, TableAlteration, TableId, TableOptions, TableSchema};
 use serde::{Deserialize, Serialize};
 
-use crate::change::CHANGES_SINCE;
+use crate::change::{CHANGES_SINCE, ORDERED_SINCE};
 use crate::edit::EDITS_SINCE;
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::feed::TRACKING_SINCE;
@@ -95,6 +95,41 @@ pub enum TableChange {
         /// As in [`TableChange::CreateWithSchema`].
         since: Epoch,
     },
+    /// The same as `CreateTracked`, for an ordered table or a bucket. A table that exists must be of the same kind.
+    CreateOrdered {
+        /// Name of the table.
+        name: String,
+        /// Options of the table. Its policy is `register`.
+        options: TableOptions,
+        /// Number of replicas in each datacenter; empty if `options` have it.
+        datacenters: Vec<(String, u8)>,
+        /// The feed and the indexes.
+        tracking: Vec<TrackingChange>,
+        /// The grace period in milliseconds, if the table is a bucket.
+        grace_ms: Option<u64>,
+        /// As in [`TableChange::CreateWithSchema`].
+        since: Epoch,
+    },
+    /// Set or remove one setting of a bucket.
+    ConfigureBucket {
+        /// Name of the bucket.
+        name: String,
+        /// The bucket. Another one may have had its name before.
+        table: TableId,
+        /// Name of the setting.
+        setting: String,
+        /// Its text; `None` removes it.
+        text: Option<String>,
+        /// As in [`TableChange::CreateWithSchema`].
+        since: Epoch,
+    },
+    /// The same as `Drop`, but never for a later table with the same name. If the table is gone, nothing changes.
+    DropExactly {
+        /// Name of the table.
+        name: String,
+        /// The table.
+        table: TableId,
+    },
 }
 
 impl TableChange {
@@ -108,7 +143,10 @@ impl TableChange {
             | Self::CreateWithSchema { name, .. }
             | Self::SetSchema { name, .. }
             | Self::CreateTracked { name, .. }
-            | Self::Track { name, .. } => name,
+            | Self::Track { name, .. }
+            | Self::CreateOrdered { name, .. }
+            | Self::ConfigureBucket { name, .. }
+            | Self::DropExactly { name, .. } => name,
         }
     }
 
@@ -118,11 +156,14 @@ impl TableChange {
             Self::Create { .. }
             | Self::Drop { .. }
             | Self::Alter { .. }
-            | Self::CreatePlaced { .. } => &[],
+            | Self::CreatePlaced { .. }
+            | Self::ConfigureBucket { .. }
+            | Self::DropExactly { .. } => &[],
             Self::CreateWithSchema { tracking, .. }
             | Self::SetSchema { tracking, .. }
             | Self::CreateTracked { tracking, .. }
-            | Self::Track { tracking, .. } => tracking,
+            | Self::Track { tracking, .. }
+            | Self::CreateOrdered { tracking, .. } => tracking,
         }
     }
 
@@ -137,6 +178,9 @@ impl TableChange {
             Self::Alter { .. } | Self::CreatePlaced { .. } => 6,
             Self::CreateWithSchema { .. } | Self::SetSchema { .. } => EDITS_SINCE,
             Self::CreateTracked { .. } | Self::Track { .. } => TRACKING_SINCE,
+            Self::CreateOrdered { .. }
+            | Self::ConfigureBucket { .. }
+            | Self::DropExactly { .. } => ORDERED_SINCE,
         }
     }
 }
@@ -158,11 +202,15 @@ impl Describe for ChangeTables {
             TableChange::Create { .. }
             | TableChange::CreatePlaced { .. }
             | TableChange::CreateTracked { .. }
+            | TableChange::CreateOrdered { .. }
             | TableChange::CreateWithSchema { .. } => ("create_table", Repeat::InSequence),
             TableChange::SetSchema { .. } => ("alter_table", Repeat::InSequence),
+            TableChange::DropExactly { .. } => ("drop_table", Repeat::InSequence),
             // A repetition could hit a newer table of the same name, or undo another client's change.
             TableChange::Drop { .. } => ("drop_table", Repeat::Never),
-            TableChange::Alter { .. } | TableChange::Track { .. } => ("alter_table", Repeat::Never),
+            TableChange::Alter { .. }
+            | TableChange::Track { .. }
+            | TableChange::ConfigureBucket { .. } => ("alter_table", Repeat::Never),
         };
         Facts {
             version_min: self.change.version_min(),

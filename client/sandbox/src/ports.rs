@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
-use quoit_node::up::HTTP_PORT_OFFSET;
+use quoit_node::up::{HTTP_PORT_OFFSET, S3_PORT_OFFSET};
 
 /// First port that is used. All are below the range from which systems take the ports of outgoing connections
 /// (32,768 and above on Linux). A port of that range could be taken between the check and its use.
@@ -35,6 +35,7 @@ impl Ports {
                 let claim = UdpSocket::bind((Ipv4Addr::LOCALHOST, base + CLAIM_OFFSET)).ok()?;
                 UdpSocket::bind((Ipv4Addr::LOCALHOST, base)).ok()?;
                 TcpListener::bind((Ipv4Addr::LOCALHOST, base + HTTP_PORT_OFFSET)).ok()?;
+                TcpListener::bind((Ipv4Addr::LOCALHOST, base + S3_PORT_OFFSET)).ok()?;
                 Some(Self { base, _claim: claim })
             })
             .expect("some ports are free")

@@ -176,6 +176,9 @@ impl Session {
                 let record = self.record.as_ref().expect("the operation was sent");
                 check::verify_span(&answer, asked, record).map(|()| Answer::Other(answer.into()))
             }
+            ClientResponse::KeyPage(page) => {
+                check::verify_keys(&page, asked).map(|()| Answer::Other(page.into()))
+            }
             ClientResponse::Members(members) => self.checked_members(node, members, effects),
             ClientResponse::Status(status) => {
                 self.on_epoch(node, status.epoch, effects);

@@ -6,8 +6,8 @@ use quoit_protocol::facts::Part;
 use quoit_protocol::feed::{LanePage, LanePosition};
 use quoit_protocol::frame::BODY_BYTES_MAX;
 use quoit_protocol::{
-    ClientRequest, ClientResponse, Got, Item, Key, Limits, Page, Scan, ScanDescending, Sibling,
-    SpanPage, value_checksum,
+    ClientRequest, ClientResponse, Got, Item, Key, KeyPage, Limits, Page, Scan, ScanDescending,
+    Sibling, SpanPage, value_checksum,
 };
 use quoit_ring::{ClusterRecord, HybridTime, Token};
 
@@ -158,6 +158,13 @@ pub(crate) fn verify_span(
         .ok_or(AnswerFault::Wrong("a page is not in order"))
 }
 
+/// Checks that the caller makes progress if it continues after a page of keys.
+pub(crate) fn verify_keys(page: &KeyPage, request: &ClientRequest) -> Result<(), AnswerFault> {
+    let ClientRequest::ExportKeys(asked) = request else { unreachable!("the kind was checked") };
+    let advances = page.after.is_none() || page.after != asked.0.after;
+    if advances { Ok(()) } else { Err(AnswerFault::Wrong("a page does not advance")) }
+}
+
 /// The scan or export whose rules hold for the page of a request for an index.
 pub(crate) fn plain_request(request: &ClientRequest) -> ClientRequest {
     match request {
@@ -231,6 +238,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         ClientResponse::Edited(edited) => edited.time,
         ClientResponse::Transacted(answer) => answer.time,
         ClientResponse::Page(page) => page.time,
+        ClientResponse::KeyPage(page) => page.time,
         ClientResponse::Lane(page) => page.time,
         ClientResponse::IndexPage(answer) => answer.page.time,
         ClientResponse::SpanPage(answer) => answer.page.time,

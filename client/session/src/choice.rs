@@ -125,7 +125,7 @@ impl Session {
     /// What determines the primaries of an operation: the cluster record, the routing and the table's N.
     fn placement(&self, pending: &Pending) -> Option<(&ClusterRecord, Routing, Placement)> {
         let record = self.record.as_deref()?;
-        let table = record.table_by_id(pending.operation.request.table()?)?;
+        let table = record.table_or_owner(pending.operation.request.table()?)?;
         Some((record, pending.routing?, table.placement()))
     }
 

@@ -164,7 +164,7 @@ impl Session {
         }
         let request = &pending.operation.request;
         let table = match request.table() {
-            Some(id) => Some(record.table_by_id(id).ok_or(OperationError::UnknownTable(id))?),
+            Some(id) => Some(record.table_or_owner(id).ok_or(OperationError::UnknownTable(id))?),
             None => None,
         };
         let is_separate = record.is_separate();

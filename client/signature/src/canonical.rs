@@ -4,6 +4,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use http::request::Parts;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
+use crate::s3::SIGNATURE_PARAMETER;
 use crate::{ALGORITHM, StringToSign};
 
 /// The bytes that are written with `%`: all but the unreserved characters of RFC 3986.
@@ -18,11 +19,18 @@ pub(crate) struct Covered<'a> {
     pub(crate) time: &'a str,
     pub(crate) scope: &'a str,
     pub(crate) service: &'a str,
+    /// Whether the signature is a parameter of the query.
+    pub(crate) is_presigned: bool,
 }
 
 impl Covered<'_> {
     pub(crate) fn string_to_sign(&self, body: &[u8]) -> StringToSign {
-        let mut text = self.request(body);
+        self.string_to_sign_of(&hexadecimal(digest(&SHA256, body).as_ref()))
+    }
+
+    /// `payload` is the hash of the body in hexadecimal digits, or a word in its place.
+    pub(crate) fn string_to_sign_of(&self, payload: &[u8]) -> StringToSign {
+        let mut text = self.request(payload);
         let hash = hexadecimal(digest(&SHA256, &text).as_ref());
         text.clear();
         for line in [ALGORITHM, self.time, self.scope] {
@@ -33,7 +41,7 @@ impl Covered<'_> {
         StringToSign(text)
     }
 
-    fn request(&self, body: &[u8]) -> Vec<u8> {
+    fn request(&self, payload: &[u8]) -> Vec<u8> {
         let mut text = Vec::with_capacity(USUAL_BYTES);
         text.extend_from_slice(self.head.method.as_str().as_bytes());
         text.push(b'\n');
@@ -42,7 +50,12 @@ impl Covered<'_> {
             _ => write_path(&mut text, self.head.uri.path()),
         }
         text.push(b'\n');
-        write_query(&mut text, self.head.uri.query().unwrap_or_default());
+        let query = self.head.uri.query().unwrap_or_default();
+        match self.service {
+            // S3 reads a plus sign as a space.
+            "s3" => write_query(&mut text, &query.replace('+', " "), self.is_presigned),
+            _ => write_query(&mut text, query, false),
+        }
         text.push(b'\n');
         for name in self.signed_headers.split(';') {
             text.extend_from_slice(name.as_bytes());
@@ -56,7 +69,7 @@ impl Covered<'_> {
         text.push(b'\n');
         text.extend_from_slice(self.signed_headers.as_bytes());
         text.push(b'\n');
-        text.extend_from_slice(&hexadecimal(digest(&SHA256, body).as_ref()));
+        text.extend_from_slice(payload);
         text
     }
 }
@@ -84,11 +97,12 @@ fn write_object_path(text: &mut Vec<u8>, path: &str) {
     text.extend_from_slice(segments.join("/").as_bytes());
 }
 
-fn write_query(text: &mut Vec<u8>, query: &str) {
+fn write_query(text: &mut Vec<u8>, query: &str, is_presigned: bool) {
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     let mut pairs: Vec<_> =
         pairs.map(|(name, value)| [escaped_once(name), escaped_once(value)]).collect();
+    pairs.retain(|[name, _]| !is_presigned || name != SIGNATURE_PARAMETER);
     pairs.sort_unstable();
     for (at, pair) in pairs.iter().enumerate() {
         text.extend((at > 0).then_some(b'&'));
@@ -109,7 +123,7 @@ fn write_header_value(text: &mut Vec<u8>, value: &[u8]) {
     }
 }
 
-/// The digits of a hash of 32 bytes, in lower case.
+/// The digits of a hash of up to 32 bytes, in lower case.
 pub(crate) fn hexadecimal(hash: &[u8]) -> [u8; 64] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut text = [0; 64];

@@ -67,7 +67,10 @@ impl<'a> Claim<'a> {
             [HOST.as_str(), time_header].into_iter().chain(target),
         )?;
         check_time(signed_at, now)?;
-        Ok(Self { covered: Covered { head, signed_headers, time, scope, service }, signature })
+        Ok(Self {
+            covered: Covered { head, signed_headers, time, scope, service, is_presigned: false },
+            signature,
+        })
     }
 
     /// The day, region and service for which [`SigningKey::derive`](crate::SigningKey::derive) makes the key.
@@ -87,7 +90,7 @@ impl<'a> Claim<'a> {
 }
 
 /// Returns the part of the credential behind the id. `time` is a valid timestamp.
-fn read_scope<'a>(
+pub(crate) fn read_scope<'a>(
     credential: &'a str,
     service: &str,
     time: &str,
@@ -121,7 +124,7 @@ fn read_scope<'a>(
     Err(SignatureError::Invalid(mistake))
 }
 
-fn check_signed_headers<'a>(
+pub(crate) fn check_signed_headers<'a>(
     signed: &str,
     mut required: impl Iterator<Item = &'a str>,
 ) -> Result<(), SignatureError> {
@@ -134,14 +137,14 @@ fn check_signed_headers<'a>(
     let name = match required.find(|name| !signed.split(';').any(|one| one == *name)) {
         None => return Ok(()),
         Some("host") => "'Host' or ':authority'".to_owned(),
-        Some(name) => format!("'{name}'"),
+        Some(name) => format!("'{}'", shown(name)),
     };
     Err(SignatureError::Invalid(format!(
         "{name} must be a 'SignedHeader' in the AWS Authorization."
     )))
 }
 
-fn check_time(signed_at: Timestamp, now: Timestamp) -> Result<(), SignatureError> {
+pub(crate) fn check_time(signed_at: Timestamp, now: Timestamp) -> Result<(), SignatureError> {
     let earliest = now.plus_seconds(-60 * SKEW_MINUTES_MAX);
     let latest = now.plus_seconds(60 * SKEW_MINUTES_MAX);
     let mistake = if signed_at < earliest {

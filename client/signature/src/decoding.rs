@@ -4,6 +4,7 @@
 use http::header::{HeaderName, HeaderValue};
 use http::{Request, Uri};
 
+use crate::s3::{self, Mistake};
 use crate::{Authorization, Claim, Credentials, SignatureError, Signer, SigningKey, Timestamp};
 
 /// Maximum length of an error's text, in bytes.
@@ -27,6 +28,21 @@ pub fn signatures(bytes: &[u8]) {
         }
     }
     let now = Timestamp::of_unix_ms(1_440_938_160_000);
+    let proof = s3::Signature::read(&head, now)
+        .and_then(|it| it.map(|it| it.proof(&head, None, now)).transpose());
+    match proof {
+        Ok(proof) => assert!(proof.is_none_or(|it| {
+            !SigningKey::derive("secret", &it.scope).has_signed(&it.text, &it.signature)
+        })),
+        Err(
+            Mistake::Header(text)
+            | Mistake::Query(text)
+            | Mistake::Skewed(text)
+            | Mistake::Denied(text),
+        ) => {
+            assert!(text.len() <= ERROR_BYTES_MAX, "an error repeats little of the request");
+        }
+    }
     for service in ["dynamodb", "s3"] {
         let verify = |head: &http::request::Parts, body: &[u8]| {
             let Some(authorization) = Authorization::read(&head.headers)? else { return Ok(false) };

@@ -4,6 +4,8 @@
 //! A signature is an HMAC of the request in a canonical form. Its key is derived from the secret and from a scope: day,
 //! region and service. So both sides can keep a key for a day.
 //!
+//! Requests to S3 have further forms, which [`s3`] reads.
+//!
 //! AWS's own library only signs, and derives the key again for each request.
 //!
 //! **Absent by design:** clocks, I/O, and the knowledge of who has which secret.
@@ -13,6 +15,7 @@ mod canonical;
 mod claim;
 pub mod decoding;
 mod key;
+pub mod s3;
 mod signer;
 #[cfg(test)]
 mod tests;

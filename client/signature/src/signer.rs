@@ -2,10 +2,12 @@
 
 use std::fmt;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use http::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use http::request::Parts;
 
-use crate::canonical::Covered;
+use crate::canonical::{Covered, hexadecimal};
+use crate::s3::CONTENT_SHA256;
 use crate::{ALGORITHM, DATE, SigningKey, TERMINATOR, Timestamp};
 
 const SESSION_TOKEN: HeaderName = HeaderName::from_static("x-amz-security-token");
@@ -66,7 +68,7 @@ impl Signer {
         })
     }
 
-    /// Adds the time and the signature to a request. The signature covers all headers, among which must be `Host`.
+    /// Adds the time and the signature to a request, and for S3 the hash of the body. The signature covers all headers, among which must be `Host`.
     pub fn sign(&mut self, head: &mut Parts, body: &[u8], now: Timestamp) {
         let value =
             |text: &[u8]| HeaderValue::from_bytes(text).expect("`new` has checked all texts");
@@ -76,6 +78,10 @@ impl Signer {
         head.headers.insert(DATE, value(time.as_bytes()));
         if let Some(token) = &credentials.session_token {
             head.headers.insert(SESSION_TOKEN, value(token.as_bytes()));
+        }
+        if service == "s3" {
+            head.headers
+                .insert(CONTENT_SHA256, value(&hexadecimal(digest(&SHA256, body).as_ref())));
         }
         let day = &time[..8];
         latest.take_if(|(scope, _)| !scope.starts_with(day));
@@ -87,7 +93,8 @@ impl Signer {
         let mut names: Vec<_> = head.headers.keys().map(HeaderName::as_str).collect();
         names.sort_unstable();
         let signed_headers = &names.join(";");
-        let covered = Covered { head, signed_headers, time: &time, scope, service };
+        let covered =
+            Covered { head, signed_headers, time: &time, scope, service, is_presigned: false };
         let signature = key.sign(&covered.string_to_sign(body));
         let id = &credentials.id;
         let parts = [

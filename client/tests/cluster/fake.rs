@@ -508,6 +508,11 @@ impl State {
                     TableChange::CreateTracked { .. } | TableChange::Track { .. } => {
                         return failure(FailureCode::Invalid, false, "it has no feeds").into();
                     }
+                    TableChange::CreateOrdered { .. }
+                    | TableChange::ConfigureBucket { .. }
+                    | TableChange::DropExactly { .. } => {
+                        return failure(FailureCode::Invalid, false, "it has no buckets").into();
+                    }
                     TableChange::Drop { name } => record.tables.retain(|table| table.name != name),
                     TableChange::Alter { name, alteration } => {
                         let mut tables = record.tables.iter_mut();

@@ -1,10 +1,11 @@
 //! The checks of clients' requests, before an operation begins. `values` has those of a written value and its context,
 //! `registers` those that only `register` tables need, `items` those of tables with a schema, `tasks` those of background jobs.
-//! `indexes` has the queries of indexes, and `transactions` the requests for several keys. `replicas` finds the replicas that a request may ask, and how many
+//! `ordered` has those of ordered tables and buckets, `indexes` the queries of indexes, and `transactions` the requests for several keys. `replicas` finds the replicas that a request may ask, and how many
 //! of them its level needs.
 
 mod indexes;
 mod items;
+mod ordered;
 mod registers;
 mod replicas;
 mod tasks;
@@ -60,6 +61,7 @@ pub(crate) struct RoutedWrite {
     pub(crate) level: Level,
     options: TableOptions,
     schema: Option<Arc<TableSchema>>,
+    is_ordered: bool,
     pub(crate) routing: Routing,
     pub(crate) stored_key: StoredKey,
 }
@@ -148,7 +150,7 @@ fn stored_key_of(routing: Routing, key: &Key, cluster: &Cluster) -> Result<Store
     if key.partition.is_empty() {
         return Err(not_done(FailureCode::Invalid, "the partition key is empty"));
     }
-    if length > limit && !is_hidden(routing.table, cluster) {
+    if length > limit && !is_only_for_nodes(routing.table, cluster) {
         return Err(not_done(
             FailureCode::Invalid,
             format!(
@@ -173,9 +175,15 @@ fn held_key_of(routing: Routing, key: &Key, cluster: &Cluster) -> Result<StoredK
         .map_err(|error| not_done(FailureCode::Invalid, error.to_string()))
 }
 
-/// Whether only nodes use a table. Its keys and values obey the limits of the store, and not those for clients.
+/// Whether a table keeps data for another one.
 pub(crate) fn is_hidden(table: TableId, cluster: &Cluster) -> bool {
     let table = cluster.consensus.current().and_then(|record| record.table_by_id(table));
+    table.is_some_and(Table::is_hidden)
+}
+
+/// Whether only nodes use a table. Its keys and values obey the limits of the store, and not those for clients.
+pub(crate) fn is_only_for_nodes(table: TableId, cluster: &Cluster) -> bool {
+    let table = cluster.consensus.current().and_then(|record| record.table_or_owner(table));
     table.is_some_and(Table::is_hidden)
 }
 
@@ -265,7 +273,8 @@ fn route(
     };
     let table = turn.cluster.record()?.table_by_id(routing.table);
     let schema = table.and_then(|table| table.schema.clone());
-    Ok(RoutedWrite { deadline, level, options, schema, routing, stored_key })
+    let is_ordered = table.is_some_and(|table| table.is_ordered);
+    Ok(RoutedWrite { deadline, level, options, schema, is_ordered, routing, stored_key })
 }
 
 /// The replicas of a write. A round of a `register` table determines them itself, for each attempt.
@@ -322,7 +331,7 @@ pub(crate) fn admit_scan(
     let longest = scan.from.len().max(scan.to.as_ref().map_or(0, |to| to.len()));
     // One byte more than a sort key may have: "after this key" is the key and a zero byte.
     if longest > turn.cluster.limits().key_bytes_max as usize + 1
-        && !is_hidden(routing.table, turn.cluster)
+        && !is_only_for_nodes(routing.table, turn.cluster)
     {
         return Err(not_done(
             FailureCode::Invalid,
@@ -347,6 +356,7 @@ pub(crate) fn admit_scan(
         direction,
         limit: rows(scan.limit),
         index_lag_ms: None,
+        has_only_keys: false,
         level,
         tally,
     })
@@ -381,6 +391,7 @@ pub(crate) fn admit_export(
         direction: Direction::Ascending,
         limit: rows(export.limit),
         index_lag_ms: None,
+        has_only_keys: false,
         level,
         tally,
     })

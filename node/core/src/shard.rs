@@ -29,6 +29,7 @@ pub(crate) mod register_keys;
 pub(crate) mod reserved_keys;
 pub(crate) mod share;
 pub(crate) mod states_in_transit;
+pub(crate) mod synced_tables;
 pub(crate) mod two_step_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,6 +108,7 @@ pub(crate) struct Shard {
     pub(crate) publishers: Publishers,
     pub(crate) watches: Watches,
     pub(crate) due: DueJob,
+    pub(crate) synced_tables: synced_tables::SyncedTables,
     pub(crate) sweeps: Sweeps,
     pub(crate) sweep_questions: SweepQuestions,
     /// The accepted losses that wait until the record has interrupted their tracked tables. `None` stands for all virtual nodes.
@@ -160,6 +162,7 @@ impl Shard {
             pending: Pending::default(),
             watches: Watches::default(),
             due: DueJob::default(),
+            synced_tables: Default::default(),
             state_tasks: StateTasks::default(),
             register_keys: RegisterKeys::default(),
             hedge_delays: HedgeDelays::new(config),

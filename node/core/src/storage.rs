@@ -326,6 +326,8 @@ pub enum StorageRequest {
     Due(Vec<DueSearch>),
     /// Flag the changes of these tables from now on, each up to a time. Answered by [`StorageAnswer::Saved`].
     FlagTables(BTreeMap<TableId, HybridTime>),
+    /// Sync the changes of these tables from now on, whatever the durability. Answered by [`StorageAnswer::Saved`].
+    SyncTables(BTreeSet<TableId>),
     /// Read the flag of a key, with the placement of its table. Answered by [`StorageAnswer::FlagRead`].
     ReadFlag(StoredKey, Placement),
     /// Clear, move or set the flag of a key. Answered by [`StorageAnswer::FlagChanged`].
@@ -517,6 +519,7 @@ impl StorageRequest {
             | Self::Rederive(_)
             | Self::Due(_)
             | Self::FlagTables(_)
+            | Self::SyncTables(_)
             | Self::ChangeFlag { .. }
             | Self::Save { .. } => None,
         }

@@ -163,6 +163,7 @@ impl Turn<'_> {
             ClientResponse::Page(page) => page.time = time,
             ClientResponse::Lane(page) => page.time = time,
             ClientResponse::IndexPage(answer) => answer.page.time = time,
+            ClientResponse::KeyPage(page) => page.time = time,
             ClientResponse::SpanPage(answer) => answer.page.time = time,
             // The coordinator of a forwarded request has named the time that it accepts.
             ClientResponse::Failure(Failure {

@@ -21,7 +21,6 @@ use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use hyper::header::HOST;
-use hyper::http::request::Parts;
 use hyper::{HeaderMap, Uri};
 use quoit_certificates::authority::{Parsed, token_hash};
 use quoit_certificates::bearer::bearer;
@@ -149,13 +148,13 @@ impl Access {
         Err(Refusal::Unauthenticated(detail))
     }
 
-    /// The client of a request that is signed with the access key `id`.
+    /// The client of a request that is signed with the access key `id`. `check_local` must refuse web pages of other sites.
     pub(crate) fn signatory<'a>(
         &'a self,
         recorded: &'a Recorded,
         remote: &Remote,
         id: &str,
-        head: &Parts,
+        check_local: impl FnOnce() -> Result<(), Refusal>,
     ) -> Result<Signatory<'a>, Refusal> {
         if let Some(certificate) = remote.certificates.first().filter(|_| self.by_certificate) {
             return Ok(Signatory::Known(self.rights_of(recorded, certificate)));
@@ -168,7 +167,7 @@ impl Access {
             recorded.tokens.iter().filter(|token| token.name == id).chain(of_file).collect();
         // SDKs cannot leave out the signature. So the id `local` stands for a caller without a token.
         if tokens.is_empty() && self.admits_as_local(recorded, id != LOCAL) {
-            check_local_host(&head.headers, &head.uri)?;
+            check_local()?;
             return Ok(Signatory::Known(self.rules.rights_by_name(recorded, LOCAL, None)));
         }
         Ok(Signatory::OneOf(tokens))
@@ -374,7 +373,10 @@ mod tests {
         id: &str,
     ) -> Result<String, usize> {
         let head = hyper::Request::new(()).into_parts().0;
-        match access.signatory(recorded, remote, id, &head).unwrap() {
+        match access
+            .signatory(recorded, remote, id, || check_local_host(&head.headers, &head.uri))
+            .unwrap()
+        {
             Signatory::Known(rights) => Ok(rights.name().to_owned()),
             Signatory::OneOf(tokens) => Err(tokens.len()),
         }
@@ -403,7 +405,10 @@ mod tests {
             .into_parts()
             .0;
         assert!(matches!(
-            open.signatory(Recorded::NONE, &plain, "a", &foreign),
+            open.signatory(Recorded::NONE, &plain, "a", || check_local_host(
+                &foreign.headers,
+                &foreign.uri
+            )),
             Err(Refusal::ForeignHost)
         ));
 

@@ -47,6 +47,14 @@ pub struct Authentication {
 pub struct Caller {
     pub(crate) remote: Remote,
     pub(crate) generation: u64,
+    pub(crate) is_of_s3: bool,
+}
+
+impl Caller {
+    /// Whether the client has connected to the port of the S3 endpoint.
+    pub fn is_of_s3(&self) -> bool {
+        self.is_of_s3
+    }
 }
 
 /// Number of [`Authentication`]s that this process has opened; numbers their generations.

@@ -35,6 +35,8 @@ struct ClusterAccess {
     recorded: Vec<Member>,
     /// The version of that record.
     epoch: Epoch,
+    /// Whether that record has ordered tables or buckets.
+    has_ordered_tables: bool,
     /// The certificates that the cluster record revokes.
     revoked: RevokedSerials,
     /// How often the certificates or the revocations have changed.
@@ -130,15 +132,25 @@ impl ClusterClient {
         }
     }
 
-    /// Finds a table, for a request that must end within `timeout`.
-    pub(crate) async fn table(&self, name: &str, timeout: Duration) -> Result<Target, Refusal> {
-        let deadline = Instant::now() + timeout;
-        let client = self.client(deadline).await?;
+    /// The client, with a record that is not older than the node's, for a request that must end within `timeout`.
+    pub(crate) async fn current_client(&self, timeout: Duration) -> Result<Client, Refusal> {
+        let client = self.client(Instant::now() + timeout).await?;
         if client.record().epoch < self.access.borrow().epoch {
-            // The table may have been dropped and created again, so the client needs the newer record. If no node
+            // A table may have been dropped and created again, so the client needs the newer record. If no node
             // answers in time, the request goes on with the old record.
             let _ = tokio::time::timeout(timeout / REFRESH_SHARE, client.refresh_record()).await;
         }
+        Ok(client)
+    }
+
+    pub(crate) fn has_ordered_tables(&self) -> bool {
+        self.access.borrow().has_ordered_tables
+    }
+
+    /// Finds a table, for a request that must end within `timeout`.
+    pub(crate) async fn table(&self, name: &str, timeout: Duration) -> Result<Target, Refusal> {
+        let deadline = Instant::now() + timeout;
+        let client = self.current_client(timeout).await?;
         let found = tokio::time::timeout_at(deadline, client.table_now(name)).await;
         let table = found.map_err(|_| Refusal::TablesTimedOut)??;
         Ok(Target { table, limits: client.limits(), deadline })
@@ -175,10 +187,11 @@ impl GatewayIdentity {
         self.0.send_if_modified(|access| access.set_recorded(members));
     }
 
-    /// Sets the version of the node's cluster record. An idle client does not notice a new one by itself.
-    pub fn set_epoch(&self, epoch: Epoch) {
+    /// Sets the version of the node's cluster record, and whether that has ordered tables. An idle client does not notice a new
+    /// record by itself.
+    pub fn set_epoch(&self, epoch: Epoch, has_ordered_tables: bool) {
         self.0.send_if_modified(|access| {
-            access.epoch = epoch;
+            (access.epoch, access.has_ordered_tables) = (epoch, has_ordered_tables);
             false
         });
     }
@@ -187,7 +200,15 @@ impl GatewayIdentity {
 impl ClusterAccess {
     fn new(settings: ClusterSettings, tls: &TlsMaterial, revoked: RevokedSerials) -> Self {
         let builder = client_builder(settings.id, tls);
-        Self { builder, settings, recorded: Vec::new(), epoch: Epoch(0), revoked, reloads: 0 }
+        Self {
+            builder,
+            settings,
+            recorded: Vec::new(),
+            epoch: Epoch(0),
+            has_ordered_tables: false,
+            revoked,
+            reloads: 0,
+        }
     }
 
     fn set_certificates(&mut self, tls: &TlsMaterial) {

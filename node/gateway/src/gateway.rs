@@ -1,6 +1,7 @@
 //! The gateway as endpoints see it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::HeaderMap;
 use quoit_client::Client;
@@ -131,5 +132,15 @@ impl Gateway {
     /// connection until `deadline`. For a request, use [`Requester::client`].
     pub async fn unchecked_client(&self, deadline: Instant) -> Result<Client, Refusal> {
         self.cluster.client(deadline).await
+    }
+
+    /// Like [`Gateway::unchecked_client`], with a record that is not older than the node's.
+    pub async fn unchecked_current_client(&self, timeout: Duration) -> Result<Client, Refusal> {
+        self.cluster.current_client(timeout).await
+    }
+
+    /// Whether the node's record has ordered tables or buckets. This does not start the connection.
+    pub fn has_ordered_tables(&self) -> bool {
+        self.cluster.has_ordered_tables()
     }
 }

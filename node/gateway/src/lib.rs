@@ -4,7 +4,8 @@
 //!
 //! 1. [`HttpServer`] accepts the connection and decrypts it.
 //! 2. An [`Endpoint`] reads the request and its credentials.
-//! 3. [`Gateway::authenticate`] or [`Gateway::read_signed`] maps the credentials to a [`Requester`] with rights.
+//! 3. [`Gateway::authenticate`], [`Gateway::read_signed`] or [`Gateway::authenticate_head`] maps the credentials to a
+//!    [`Requester`] with rights.
 //! 4. The requester gets a table only if its rights allow that. The table sends operations to the cluster, as any client
 //!    of the cluster does.
 //!
@@ -24,12 +25,14 @@ mod event_memory;
 mod gateway;
 mod host;
 mod log_target;
+pub mod objects;
 mod refusal;
 mod requester;
 mod response;
 mod server;
 mod settings;
 mod signed;
+mod signed_head;
 mod signing_keys;
 mod sizes;
 mod target;
@@ -55,6 +58,7 @@ pub use response::{Body, HttpResponse, holding};
 pub use server::{HttpError, HttpServer, HttpThread};
 pub use settings::{ClusterSettings, GatewaySettings, HttpTlsSettings};
 pub use signed::{SignatureRefusal, SignedRequest, signed_at};
+pub use signed_head::{HeadRefusal, Hosted, SignedHead};
 pub use target::Target;
 pub use tls::HttpsError;
 pub use trace_parent::TraceParent;

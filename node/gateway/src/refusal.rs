@@ -13,6 +13,11 @@ pub enum Refusal {
         "without tokens or certificates, this node accepts only localhost and IP addresses as host names"
     )]
     ForeignHost,
+    /// The request has no credentials, and comes from the script of a web page.
+    #[error(
+        "without tokens or certificates, this node accepts no requests of web pages: create a token with `quoit access`"
+    )]
+    ForeignOrigin,
     /// The request has no valid token, and its connection no valid certificate.
     #[error("{0}")]
     Unauthenticated(&'static str),

@@ -11,6 +11,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -37,6 +38,8 @@ use crate::{
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may read nothing of an answer before it is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same on the port of the S3 endpoint, whose clients often pass a download on to a slower program.
+const S3_WRITE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum size of the head of a request, and of one read from a connection, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of headers of a request.
@@ -52,13 +55,15 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// Another program uses the port. Stop that program, or choose another port.
-    #[error("TCP port {0} is in use by another program: stop that one, or change http.listen")]
-    InUse(SocketAddr),
+    #[error("TCP port {0} is in use by another program: stop that one, or change {1}")]
+    InUse(SocketAddr, &'static str),
     /// The address does not belong to this host, or this user may not use the port.
-    #[error("cannot listen on {address} (http.listen)")]
+    #[error("cannot listen on {address} ({setting})")]
     Listen {
-        /// The address of `http.listen`.
+        /// The address.
         address: SocketAddr,
+        /// The setting that has the address.
+        setting: &'static str,
         /// The system's error.
         source: io::Error,
     },
@@ -74,6 +79,7 @@ pub enum HttpError {
 #[derive(Debug)]
 pub struct HttpServer {
     listener: TcpListener,
+    s3_listener: Option<TcpListener>,
     address: SocketAddr,
     settings: GatewaySettings,
     host: Arc<dyn Host>,
@@ -111,15 +117,13 @@ impl HttpServer {
         let authentication = Authentication::open(&settings, rules, cluster.id, own, secret)?;
         let authentication = watch::Sender::new(Arc::new(authentication));
         let identity = GatewayIdentity::new(cluster, own, host.revoked().clone());
-        let address = settings.listen;
-        let failed = |source: io::Error| match source.kind() {
-            io::ErrorKind::AddrInUse => HttpError::InUse(address),
-            _ => HttpError::Listen { address, source },
-        };
-        let listener = TcpListener::bind(address).map_err(failed)?;
-        listener.set_nonblocking(true).map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
-        Ok(Self { listener, address, settings, host, authentication, identity })
+        let (listener, address) = listen(settings.listen, "http.listen")?;
+        let s3_listener = settings
+            .s3_listen
+            .map(|it| listen(it, "s3.listen"))
+            .transpose()?
+            .map(|(listener, _)| listener);
+        Ok(Self { listener, s3_listener, address, settings, host, authentication, identity })
     }
 
     /// Changes how the gateway connects to the cluster while the server runs.
@@ -174,6 +178,7 @@ impl HttpServer {
         mut stop: watch::Receiver<bool>,
     ) -> io::Result<()> {
         let listener = tokio::net::TcpListener::from_std(self.listener)?;
+        let s3_listener = self.s3_listener.map(tokio::net::TcpListener::from_std).transpose()?;
         let authentication = self.authentication.subscribe();
         let settings = self.settings;
         // The client must outlast `stop`, because the requests in progress need it.
@@ -190,9 +195,10 @@ impl HttpServer {
             Connections::new(settings.connections_max, settings.connections_per_source_max);
         let graceful = GracefulShutdown::new();
         loop {
-            let accepted = tokio::select! {
+            let (accepted, is_of_s3) = tokio::select! {
                 _ = stop.wait_for(|stopping| *stopping) => break,
-                accepted = listener.accept() => accepted,
+                accepted = listener.accept() => (accepted, false),
+                Some(accepted) = OptionFuture::from(s3_listener.as_ref().map(|it| it.accept())) => (accepted, true),
             };
             match accepted {
                 Ok((stream, address)) => {
@@ -203,7 +209,7 @@ impl HttpServer {
                     let (handler, watcher) = (handler.clone(), graceful.watcher());
                     let authentication = Arc::clone(&authentication.borrow());
                     tokio::spawn(async move {
-                        let connection = (stream, address);
+                        let connection = (stream, address, is_of_s3);
                         let served =
                             serve_connection(connection, authentication, handler, &place, watcher);
                         tokio::select! {
@@ -221,7 +227,7 @@ impl HttpServer {
                 }
             }
         }
-        drop(listener);
+        drop((listener, s3_listener));
         background.abort();
         // After the timeout, the remaining connections are cut off when the runtime ends.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, graceful.shutdown()).await;
@@ -240,9 +246,24 @@ impl HttpThread {
     }
 }
 
+/// Takes a port. Also returns its address, with the port that the system has chosen if that was 0.
+fn listen(
+    address: SocketAddr,
+    setting: &'static str,
+) -> Result<(TcpListener, SocketAddr), HttpError> {
+    let failed = |source: io::Error| match source.kind() {
+        io::ErrorKind::AddrInUse => HttpError::InUse(address, setting),
+        _ => HttpError::Listen { address, setting, source },
+    };
+    let listener = TcpListener::bind(address).map_err(failed)?;
+    listener.set_nonblocking(true).map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    Ok((listener, address))
+}
+
 /// Serves one connection until it ends: with TLS if HTTPS is configured and the client begins a handshake.
 async fn serve_connection(
-    (stream, address): (TcpStream, SocketAddr),
+    (stream, address, is_of_s3): (TcpStream, SocketAddr, bool),
     authentication: Arc<Authentication>,
     handler: Arc<Handler<impl Endpoint>>,
     place: &Arc<OpenConnection>,
@@ -261,7 +282,7 @@ async fn serve_connection(
         },
     };
     let mut stream = TimeoutStream::new(stream);
-    stream.set_write_timeout(Some(WRITE_TIMEOUT));
+    stream.set_write_timeout(Some(if is_of_s3 { S3_WRITE_TIMEOUT } else { WRITE_TIMEOUT }));
     let stream = Box::pin(stream);
     match acceptor {
         Some(acceptor) if is_tls => {
@@ -269,11 +290,25 @@ async fn serve_connection(
             let Ok(Ok(stream)) = handshake else { return };
             let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().into();
             let remote = Remote { address: Some(address), encrypted: true, certificates };
-            serve_requests(stream, Caller { remote, generation }, handler, place, watcher).await;
+            serve_requests(
+                stream,
+                Caller { remote, generation, is_of_s3 },
+                handler,
+                place,
+                watcher,
+            )
+            .await;
         }
         _ => {
             let remote = Remote { address: Some(address), ..Remote::default() };
-            serve_requests(stream, Caller { remote, generation }, handler, place, watcher).await;
+            serve_requests(
+                stream,
+                Caller { remote, generation, is_of_s3 },
+                handler,
+                place,
+                watcher,
+            )
+            .await;
         }
     }
 }

@@ -10,6 +10,8 @@ use quoit_ring::{Address, ClusterId, Member, NodeId};
 pub struct GatewaySettings {
     /// The TCP address. Port 0 means any free port.
     pub listen: SocketAddr,
+    /// The TCP address of the S3 endpoint, which has the same credentials and limits.
+    pub s3_listen: Option<SocketAddr>,
     /// The credentials for HTTPS. If they are set, only encrypted requests are authenticated.
     pub tls: Option<HttpTlsSettings>,
     /// A file with one token per line.

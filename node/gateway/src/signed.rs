@@ -15,7 +15,7 @@ use quoit_signature::{Authorization, Claim, SignatureError, Timestamp};
 use crate::access::Signatory;
 use crate::body::Sender;
 use crate::body::discard_body;
-use crate::{Caller, Gateway, HttpRequest, Refusal, Requester, WholeBody};
+use crate::{Caller, Gateway, HttpRequest, Refusal, Requester, WholeBody, check_local_host};
 
 /// A request whose client is authenticated.
 #[derive(Debug)]
@@ -96,15 +96,17 @@ impl Gateway {
         let recorded = authentication.check_connection(caller, self.host())?;
         let authorization = Authorization::read(&head.headers)?.ok_or(SignatureRefusal::Missing)?;
         let access = &authentication.access;
-        let tokens = match access.signatory(&recorded, &caller.remote, authorization.id(), head)? {
-            Signatory::Known(rights) => {
-                return Ok((
-                    rights,
-                    self.body_memory.read_from(body, body_bytes_max, Sender::Known).await?,
-                ));
-            }
-            Signatory::OneOf(tokens) => tokens,
-        };
+        let check_local = || check_local_host(&head.headers, &head.uri);
+        let tokens =
+            match access.signatory(&recorded, &caller.remote, authorization.id(), check_local)? {
+                Signatory::Known(rights) => {
+                    return Ok((
+                        rights,
+                        self.body_memory.read_from(body, body_bytes_max, Sender::Known).await?,
+                    ));
+                }
+                Signatory::OneOf(tokens) => tokens,
+            };
         let now = Timestamp::of_unix_ms(self.host().corrected_clock().0);
         let claim = Claim::new(&authorization, head, service, now)?;
         if tokens.is_empty() {

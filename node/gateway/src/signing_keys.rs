@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quoit_certificates::authority::ClusterSecret;
 use quoit_protocol::access::TokenText;
 use quoit_ring::access::AccessToken;
-use quoit_signature::{Claim, MISMATCH, SigningKey};
+use quoit_signature::{Claim, MISMATCH, SigningKey, StringToSign};
 
 use crate::{Refusal, SignatureRefusal};
 
@@ -51,12 +51,24 @@ impl SigningKeys {
         claim: &Claim<'_>,
         body: &[u8],
     ) -> Result<&'a AccessToken, SignatureRefusal> {
-        let (text, scope) = (claim.string_to_sign(body), claim.scope());
+        Ok(self.signer_of(tokens, claim.scope(), &claim.string_to_sign(body), claim.signature())?.0)
+    }
+
+    /// The one of `tokens` that has signed a text, with its key for this scope.
+    pub(crate) fn signer_of<'a>(
+        &self,
+        tokens: &[&'a AccessToken],
+        scope: &str,
+        text: &StringToSign,
+        signature: &str,
+    ) -> Result<(&'a AccessToken, Arc<SigningKey>), SignatureRefusal> {
         // Cached keys come first, so that a client's unused tokens cost nothing.
         let mut uncached = Vec::new();
         for token in tokens {
             match self.cache().get(&(token.hash, scope.to_owned())) {
-                Some(key) if key.has_signed(&text, claim.signature()) => return Ok(token),
+                Some(key) if key.has_signed(text, signature) => {
+                    return Ok((token, Arc::clone(key)));
+                }
                 Some(_) => {}
                 None => uncached.push(*token),
             }
@@ -67,11 +79,11 @@ impl SigningKeys {
                 unknown.push(token);
                 continue;
             };
-            let key = SigningKey::derive(&secret.0, scope);
-            if key.has_signed(&text, claim.signature()) {
+            let key = Arc::new(SigningKey::derive(&secret.0, scope));
+            if key.has_signed(text, signature) {
                 // Only a right signature adds a key. Otherwise anybody could empty the cache with made-up regions.
-                self.remember(token, scope, key);
-                return Ok(token);
+                self.remember(token, scope, Arc::clone(&key));
+                return Ok((token, key));
             }
         }
         Err(if unknown.iter().any(|token| token.salt.is_some()) {
@@ -87,7 +99,7 @@ impl SigningKeys {
         self.of_file.get(&token.hash).cloned().or_else(|| self.secret.as_ref()?.recover(token))
     }
 
-    fn remember(&self, token: &AccessToken, scope: &str, key: SigningKey) {
+    fn remember(&self, token: &AccessToken, scope: &str, key: Arc<SigningKey>) {
         if scope.len() > SCOPE_BYTES_MAX {
             return;
         }
@@ -95,7 +107,7 @@ impl SigningKeys {
         if cache.len() >= KEYS_MAX {
             cache.clear();
         }
-        cache.insert((token.hash, scope.to_owned()), Arc::new(key));
+        cache.insert((token.hash, scope.to_owned()), key);
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {

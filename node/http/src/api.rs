@@ -17,8 +17,8 @@ use crate::rights::{self, bearer_token};
 use crate::route::{DataRoute, Route};
 use crate::tag::{self, Preconditions, Unmet};
 use crate::{
-    addition, batch, edit, health, indexes, items, keys, listing, owners, partition, tables,
-    transactions, watch,
+    addition, batch, edit, health, indexes, items, keys, listing, objects, owners, partition,
+    tables, transactions, watch,
 };
 
 /// Deadline for the beginning of an answer, whatever the request. Each route has a shorter deadline of its own; this
@@ -66,9 +66,15 @@ impl Endpoint for Api {
     ) -> Response {
         let is_write = !matches!(*request.method(), Method::GET | Method::HEAD);
         let repetition = Repetition::of_headers(request.headers()).filter(|_| is_write);
+        // An upload may take any time, as long as its bytes keep coming.
+        let timeout = if is_write && request.uri().path().starts_with("/v1/buckets/") {
+            Duration::MAX
+        } else {
+            ANSWER_TIMEOUT
+        };
         let mut received = Received(Some(request));
         let answering = self.route(gateway, caller, &mut received);
-        let answered = match tokio::time::timeout(ANSWER_TIMEOUT, answering).await {
+        let answered = match tokio::time::timeout(timeout, answering).await {
             Ok(answered) => answered,
             Err(_) if is_write => {
                 let detail = "the request was not answered in time; it may be done, now or later";
@@ -204,11 +210,12 @@ async fn dispatch(
     let mut permit = Some(gateway.admit()?);
     let request = received.request();
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    // Only single keys have entity tags, and writes check their preconditions before they change anything.
-    let preconditions = match is_read && !matches!(route, DataRoute::Key { .. }) {
-        true => Preconditions::of_headers(request.headers())?,
-        false => Preconditions::default(),
-    };
+    // Only single keys and objects have entity tags, and writes check their preconditions before they change anything.
+    let preconditions =
+        match is_read && !matches!(route, DataRoute::Key { .. } | DataRoute::Object { .. }) {
+            true => Preconditions::of_headers(request.headers())?,
+            false => Preconditions::default(),
+        };
     let action = rights::action(&route, request.method());
     let response = match route {
         DataRoute::Tables => tables::list(&requester, received.take()).await?,
@@ -252,6 +259,9 @@ async fn dispatch(
                 rights::note_change(&requester, action, &table, &answered);
             }
             answered?
+        }
+        DataRoute::Object { table, key } => {
+            Box::pin(objects::serve(gateway, &requester, (&table, &key), received.take())).await?
         }
         DataRoute::Transactions => transactions::serve(&requester, received.take()).await?,
         DataRoute::Batch { table } => {

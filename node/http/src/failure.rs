@@ -45,7 +45,7 @@ impl From<Refusal> for Problem {
         let problem = |kind| Self::new(kind, detail);
         match refusal {
             Refusal::HttpsRequired => problem(Kind::HttpsRequired).closing(),
-            Refusal::ForeignHost => problem(Kind::ForeignHost).closing(),
+            Refusal::ForeignHost | Refusal::ForeignOrigin => problem(Kind::ForeignHost).closing(),
             Refusal::Unauthenticated(_) => problem(Kind::Unauthorized).closing(),
             Refusal::RulesUnknown(_) => problem(Kind::Unavailable).closing(),
             Refusal::Forbidden { is_write: false, .. } => problem(Kind::Forbidden).closing(),

@@ -48,6 +48,12 @@ async fn get(
     let level = query.level("r")?;
     let preconditions = Preconditions::of_headers(request.headers())?;
     let target = requester.readable_table(table, query.timeout()?).await?;
+    if target.table.definition().is_bucket() {
+        return Err(Problem::new(
+            Kind::CannotBeHad,
+            format!("{table} is a bucket: its objects are at /v1/buckets/{table}/objects"),
+        ));
+    }
     let key = key(partition, &query, &target)?;
     let reading = target.read(&key, level).await?;
     // Preconditions count only if the request would succeed without them (RFC 9110, section 13.2.1).

@@ -18,14 +18,15 @@
 //! GET    /v1/tables/{table}/indexes/{index}        PUT creates one, and DELETE drops it
 //! GET    /v1/tables/{table}/indexes/{index}/keys/{key}/items    a query, as JSON lines
 //! POST   /v1/transactions                          actions on several keys, which take effect together
+//! GET    /v1/buckets/{bucket}/objects/{key}        PUT and DELETE write an object
 //! ```
 //!
 //! The API is an endpoint of [`quoit_gateway`], which has the connections, the limits and the cluster's client. A request
 //! passes these modules:
 //!
 //! 1. `api` finds the route (`route`), and has the gateway authenticate the client and check its rights (`rights`).
-//! 2. `keys`, `addition`, `edit`, `listing`, `items`, `owners`, `batch`, `watch`, `indexes`, `transactions` or `tables`
-//!    serves the route.
+//! 2. `keys`, `addition`, `edit`, `listing`, `items`, `owners`, `batch`, `watch`, `indexes`, `transactions`, `objects` or
+//!    `tables` serves the route.
 //! 3. If that fails, `failure` converts the error into a problem document (`problem`).
 //!
 //! `node/examples/http.lua` measures the throughput of reads.
@@ -46,6 +47,7 @@ mod items;
 mod keys;
 mod lines;
 mod listing;
+mod objects;
 mod owners;
 mod page;
 mod partition;

@@ -1,4 +1,4 @@
-//! `GET .../keys`: the keys of a table, as JSON lines, in the order of the ring.
+//! `GET .../keys`: the keys of a table, as JSON lines, in the order of the ring. Those of an ordered table ascend.
 //!
 //! The table is read page by page while the keys are sent, so only a few pages are in memory. If there may be more keys,
 //! the last line has a cursor with which another request continues. The cursor has no line of its own, because programs
@@ -14,7 +14,7 @@ use futures_util::stream::{self, Stream};
 use hyper::Request;
 use hyper::body::{Frame, Incoming};
 use quoit_admin::Notation;
-use quoit_client::{Key, Pages};
+use quoit_client::{Key, Pages, ScanRange};
 use quoit_gateway::Requester;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -64,7 +64,10 @@ pub(crate) async fn serve(
     }
     let until = Instant::now() + LIFETIME;
     let mut listing = Listing {
-        pages: table.export_after(last.clone()),
+        pages: match table.definition().is_ordered && !table.definition().is_bucket() {
+            true => table.range(range_of(&prefix, last.as_ref(), left)),
+            false => table.export_after(last.clone()),
+        },
         notation: Notation::of(table.definition()),
         prefix,
         left,
@@ -74,6 +77,16 @@ pub(crate) async fn serve(
     // Read the first page before the answer begins, so that an error still determines the status.
     let first = listing.next().await?.unwrap_or_default();
     Ok(response::json_lines(lines(listing, first)))
+}
+
+/// The keys of an ordered table that begin with a prefix, and follow the key `last`.
+fn range_of(prefix: &Bytes, last: Option<&Key>, limit: u64) -> ScanRange {
+    let after = last.map(|key| Bytes::from([&key.partition[..], &[0]].concat()));
+    let to = prefix
+        .iter()
+        .rposition(|byte| *byte < u8::MAX)
+        .map(|at| [&prefix[..at], &[prefix[at] + 1]].concat().into());
+    ScanRange { from: after.unwrap_or_default().max(prefix.clone()), to, limit: Some(limit) }
 }
 
 impl Listing {

@@ -69,6 +69,8 @@ pub(crate) enum Kind {
     TooLarge,
     /// The key exceeds its limit.
     KeyTooLong,
+    /// The range of a read begins after the end of the object.
+    BeyondEnd,
     /// The media type or the encoding of the request body is not supported.
     UnsupportedMediaType,
     /// The request is well-formed, but this table or cluster, or any, cannot satisfy it. An example is a level that
@@ -138,6 +140,11 @@ impl Kind {
             ),
             Self::TooLarge => (S::PAYLOAD_TOO_LARGE, "too-large", "Request body too large"),
             Self::KeyTooLong => (S::URI_TOO_LONG, "key-too-long", "Key too long"),
+            Self::BeyondEnd => (
+                S::RANGE_NOT_SATISFIABLE,
+                "beyond-end",
+                "The range is beyond the end of the object",
+            ),
             Self::UnsupportedMediaType => {
                 (S::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", "Unsupported media type")
             }

@@ -50,7 +50,11 @@ fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
         DataRoute::Table { table, .. } | DataRoute::Indexes { table, .. } if !is_read => {
             Need::Change(table)
         }
-        DataRoute::Key { table, .. } | DataRoute::Items { table, .. } if !is_read => {
+        DataRoute::Key { table, .. }
+        | DataRoute::Items { table, .. }
+        | DataRoute::Object { table, .. }
+            if !is_read =>
+        {
             Need::Write(table)
         }
         DataRoute::Add { table, .. } => Need::Write(table),
@@ -61,6 +65,7 @@ fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
         | DataRoute::Owners { table, .. }
         | DataRoute::Watch { table }
         | DataRoute::Indexes { table, .. }
+        | DataRoute::Object { table, .. }
         | DataRoute::Batch { table } => Need::Read(table),
     }
 }

@@ -84,6 +84,13 @@ pub(crate) enum DataRoute {
         /// The rest of the path.
         route: IndexRoute,
     },
+    /// `/v1/buckets/{bucket}/objects/{key}`
+    Object {
+        /// The bucket's name.
+        table: String,
+        /// The key, which may have slashes.
+        key: String,
+    },
     /// `/v1/transactions`
     Transactions,
     /// `/v1/tables/{table}/batch`
@@ -112,6 +119,7 @@ impl DataRoute {
                 IndexRoute::Items(..) => "/v1/tables/{table}/indexes/{index}/keys/{key}/items",
             },
             Self::Batch { .. } => "/v1/tables/{table}/batch",
+            Self::Object { .. } => "/v1/buckets/{bucket}/objects/{key}",
         }
     }
 
@@ -128,6 +136,7 @@ impl DataRoute {
             | Self::Items { .. }
             | Self::Watch { .. }
             | Self::Indexes { .. }
+            | Self::Object { .. }
             | Self::Batch { .. } => true,
         }
     }
@@ -144,6 +153,7 @@ impl DataRoute {
             | Self::Indexes { table, .. }
             | Self::Owners { table, .. }
             | Self::Watch { table }
+            | Self::Object { table, .. }
             | Self::Batch { table } => Some(table),
         }
     }
@@ -172,6 +182,12 @@ impl Route {
                 None => return Err(no_such_path()),
             },
             ["v1", "transactions"] => Self::Data(DataRoute::Transactions),
+            ["v1", "buckets", name, "objects", key @ ..] if !matches!(key, [] | [""]) => {
+                let key = String::from_utf8(decode(&key.join("/"), false)?.into());
+                let key = key
+                    .map_err(|_| Problem::invalid("the key of an object must be text in UTF-8"))?;
+                Self::Data(DataRoute::Object { table: table(name)?, key })
+            }
             ["v1", "tables"] => Self::Data(DataRoute::Tables),
             ["v1", "tables", name] if !name.is_empty() => {
                 Self::Data(DataRoute::Table { table: table(name)?, full_name: full_name(name)? })
@@ -218,7 +234,7 @@ impl Route {
                     &[Method::POST]
                 }
                 DataRoute::Owners { .. } | DataRoute::Watch { .. } => GET,
-                DataRoute::Indexes { route: IndexRoute::One(_), .. } => {
+                DataRoute::Indexes { route: IndexRoute::One(_), .. } | DataRoute::Object { .. } => {
                     &[Method::GET, Method::HEAD, Method::PUT, Method::DELETE]
                 }
                 DataRoute::Indexes { .. } => GET,

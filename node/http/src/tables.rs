@@ -48,7 +48,7 @@ enum LevelJson {
 }
 
 /// The options of a table that cannot be altered.
-const FIXED_OPTIONS: [&str; 2] = ["policy", "sloppy"];
+const FIXED_OPTIONS: [&str; 3] = ["policy", "sloppy", "ordered"];
 /// Why an alteration cannot change N.
 const N_NEEDS_PLAN: &str = "another N moves data, so an operator must plan it: run `quoit tables alter TABLE --n N`, \
     `quoit plan` and `quoit apply`";
@@ -65,6 +65,8 @@ struct OptionsJson {
     ttl_ms: Option<u64>,
     #[serde(default)]
     sloppy: bool,
+    #[serde(default)]
+    ordered: bool,
 }
 
 /// A table that is to be created.
@@ -74,6 +76,7 @@ struct NewTable {
     replicas: BTreeMap<String, u8>,
     with_schema: Option<NewItemTable>,
     tracking: Vec<TrackingChange>,
+    is_ordered: bool,
 }
 
 /// A table in an answer.
@@ -87,6 +90,10 @@ struct TableJson<'a> {
     policy: String,
     ttl_ms: Option<u64>,
     sloppy: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    ordered: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    bucket: bool,
     /// The number of replicas in each datacenter. Absent unless datacenters count separately.
     #[serde(skip_serializing_if = "Option::is_none")]
     datacenters: Option<Json>,
@@ -115,6 +122,8 @@ impl<'a> TableJson<'a> {
             policy: policy.to_string(),
             ttl_ms,
             sloppy,
+            ordered: table.is_ordered,
+            bucket: table.is_bucket(),
             datacenters: datacenters_json(table),
             schema: schema_json(table),
             feed: feed_json(table),
@@ -189,7 +198,7 @@ async fn create(
     let client = requester.client(Need::Change(name), Instant::now() + TIMEOUT).await?;
     let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let known = client.refresh_record().await?;
-    let NewTable { options, replicas, with_schema, tracking } =
+    let NewTable { options, replicas, with_schema, tracking, is_ordered } =
         new_table(&held.bytes, full_name, &known)?;
     // Only a table with a schema may have a longer name.
     options
@@ -202,6 +211,9 @@ async fn create(
     let differs = existed || is_plain;
     let record = match with_schema {
         Some(table) => NewItemTable { tracking, ..table }.create(&client).await,
+        None if is_ordered => {
+            client.create_ordered_table(name, options, &Vec::from_iter(replicas), tracking).await
+        }
         None => {
             create_plain_table(&client, name, options, Vec::from_iter(replicas), tracking).await
         }
@@ -317,10 +329,14 @@ fn new_table(bytes: &[u8], full_name: &str, record: &ClusterRecord) -> Result<Ne
         }
     };
     let policy = match given.policy {
-        None if schema.has_key() => ConflictPolicy::Register,
+        None if schema.has_key() || given.ordered => ConflictPolicy::Register,
         None => ConflictPolicy::Latest,
         Some(word) => word.parse().map_err(|error| invalid(format!("policy: {error}")))?,
     };
+    if given.ordered && (policy != ConflictPolicy::Register || schema.has_key()) {
+        let detail = "only a register table without a schema can be ordered";
+        return Err(Problem::new(Kind::CannotBeHad, detail).with_outcome(WriteOutcome::NotDone));
+    }
     let usual = u8::try_from(record.members.len().clamp(1, REPLICATION)).expect("at most three");
     let options = TableOptions {
         replication: given.n.unwrap_or(usual),
@@ -334,7 +350,13 @@ fn new_table(bytes: &[u8], full_name: &str, record: &ClusterRecord) -> Result<Ne
     let with_schema = schema.table(full_name, &options)?;
     let with_schema =
         with_schema.map(|table| NewItemTable { replication: given.n, datacenters, ..table });
-    Ok(NewTable { options, replicas, with_schema, tracking: Vec::from_iter(feed) })
+    Ok(NewTable {
+        options,
+        replicas,
+        with_schema,
+        tracking: Vec::from_iter(feed),
+        is_ordered: given.ordered,
+    })
 }
 
 /// Removes `n` from the options if it is an object, which has a number of replicas for each datacenter. Otherwise the

@@ -378,7 +378,9 @@ impl EventLoop {
     fn share_record(&mut self) {
         self.enforce_record();
         if self.shard.is_first() {
-            self.follower.set_epoch(self.core.epoch());
+            let has_ordered_tables =
+                self.core.record().is_some_and(|it| it.tables.iter().any(|table| table.is_ordered));
+            self.follower.set_epoch(self.core.epoch(), has_ordered_tables);
         }
         self.share_hello();
         let names = (&self.initial_names, self.shard);

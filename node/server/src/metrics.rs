@@ -261,6 +261,11 @@ impl Metrics {
         );
     }
 
+    /// Sets how often the workers of ordered tables and buckets have done a chore since the start of the node.
+    pub fn set_chores(&self, chore: &'static str, total: u64) {
+        self.apis.set_chores(chore, total);
+    }
+
     /// Adds the number of siblings that a read of one key has found.
     pub fn read(&self, siblings: usize) {
         self.read_siblings.observe(siblings as f64);

@@ -41,15 +41,19 @@ pub struct HttpSettings {
     pub connections_per_source_max: usize,
     /// `in_flight_max`: maximum number of concurrent data requests.
     pub in_flight_max: usize,
-    /// `threads`: number of threads that serve HTTP and the DynamoDB endpoint. 0: half of the cores.
+    /// `threads`: number of threads that serve HTTP and the endpoints for DynamoDB and S3. 0: half of the cores.
     pub threads: usize,
 }
 
 impl HttpSettings {
     /// The URL of data or of the page on this node, which are served by HTTPS only if it is configured.
     pub fn url(&self, path: &str) -> String {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        format!("{scheme}://{}{path}", self.written_listen())
+        format!("{}://{}{path}", self.scheme(), self.written_listen())
+    }
+
+    /// The beginning of the URLs of data.
+    pub fn scheme(&self) -> &'static str {
+        if self.tls.is_some() { "https" } else { "http" }
     }
 
     /// `listen` as the configuration has it.
@@ -58,9 +62,10 @@ impl HttpSettings {
     }
 
     /// The settings of the gateway behind the API.
-    pub(crate) fn gateway(&self) -> GatewaySettings {
+    pub(super) fn gateway(&self, s3_listen: Option<SocketAddr>) -> GatewaySettings {
         GatewaySettings {
             listen: self.listen,
+            s3_listen,
             tls: self.tls.clone(),
             token_file: self.token_file.clone(),
             require_token: self.require_token,

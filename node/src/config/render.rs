@@ -68,6 +68,16 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "connections_per_source_max = {}", http.connections_per_source_max)?;
     writeln!(text, "in_flight_max = {}", http.in_flight_max)?;
     writeln!(text, "threads = {}", http.threads)?;
+
+    writeln!(text, "\n[s3]")?;
+    for (key, value) in [
+        ("listen", config.s3.listen.map(|it| it.to_string())),
+        ("domain", config.s3.domain.clone()),
+    ] {
+        if let Some(value) = value {
+            writeln!(text, "{key} = \"{value}\"")?;
+        }
+    }
     writeln!(text, "\n[tls]")?;
     match tls {
         CredentialSource::Files(files) => {

@@ -6,6 +6,7 @@
 
 use futures_util::future::join_all;
 use quoit_cli::CommandError;
+use quoit_client::objects::{Bucket, Condition};
 use quoit_client::{Client, ConflictPolicy, HybridTime, Key, Table};
 
 /// The greatest hybrid time of the nodes. No write that was acknowledged before is later, unless only nodes have it that
@@ -33,7 +34,8 @@ pub(super) async fn delete_others(
 ) -> Result<u64, CommandError> {
     // The client's cluster record may be older than the table.
     let _ = client.refresh_record().await;
-    let (mut pages, mut deleted) = (table.export(), 0);
+    let (mut pages, mut deleted, bucket) =
+        (table.export(), 0, Bucket::try_from(table.clone()).ok());
     let incomplete = |error: CommandError| {
         error.prefixed(table.name()).advised("some keys that are not in the snapshot may remain")
     };
@@ -43,8 +45,22 @@ pub(super) async fn delete_others(
             if (is_newer && !is_cleared_first(table)) || is_wanted(&item.key)? {
                 continue;
             }
-            let gone = table.delete(&item.key, &item.context).await;
-            gone.map_err(|error| incomplete(error.into()))?;
+            let gone = match &bucket {
+                Some(bucket) => {
+                    let key = String::from_utf8_lossy(&item.key.partition);
+                    bucket
+                        .delete(&key, &Condition::default())
+                        .await
+                        .map(drop)
+                        .map_err(CommandError::from)
+                }
+                None => table
+                    .delete(&item.key, &item.context)
+                    .await
+                    .map(drop)
+                    .map_err(CommandError::from),
+            };
+            gone.map_err(incomplete)?;
             deleted += 1;
         }
     }

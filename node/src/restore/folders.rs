@@ -96,17 +96,18 @@ impl Folders {
         if outside.is_empty() {
             return Ok(());
         }
+        let split = if self.record.has_decisions() { "transactions" } else { "objects" };
         let Some(kept) = groups.iter().find(|group| self.are_enough(group)) else {
             let cause = format!(
                 "the parts of {} were made outside of the snapshot's hold",
                 list_text(&outside)
             );
             if allow_missing {
-                note(&format!("transactions may be restored in part: {cause}"));
+                note(&format!("{split} may be restored in part: {cause}"));
                 return Ok(());
             }
             return Err(CommandError::BadInput(format!(
-                "the folders may split transactions, and nothing was restored: {cause}; name the folders of further nodes, take \
+                "the folders may split {split}, and nothing was restored: {cause}; name the folders of further nodes, take \
                  another snapshot, or restore what there is with --allow-missing"
             )));
         };

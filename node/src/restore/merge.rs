@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quoit_cli::StoredValue;
+use quoit_client::objects::ObjectInfo;
 use quoit_client::{Key, NodeId};
 use quoit_core::transaction::decision::{Decision, committed_pair, key_of};
 use quoit_ring::{ClusterRecord, HybridTime, TableId};
@@ -42,6 +43,8 @@ pub(super) struct Row {
     pub(super) table: TableId,
     pub(super) key: Key,
     pub(super) values: Vec<StoredValue>,
+    /// In a bucket: the size of the object, whose manifest is the value.
+    pub(super) object_bytes: Option<u64>,
 }
 
 /// Counts of what the merge has found and does not restore.
@@ -141,7 +144,15 @@ impl<'a> Merge<'a> {
                 continue;
             }
             let (partition, sort) = (gathered.key.partition(), gathered.key.sort());
-            return Ok(Some(Row { table: table.id, key: Key { partition, sort }, values }));
+            let object_bytes = table
+                .is_bucket()
+                .then(|| ObjectInfo::of_manifest(&values[0].bytes).map_or(0, |it| it.size));
+            return Ok(Some(Row {
+                table: table.id,
+                key: Key { partition, sort },
+                values,
+                object_bytes,
+            }));
         }
         Ok(None)
     }
@@ -300,6 +311,23 @@ fn bytes_of(
         }
     }
     Ok(None)
+}
+
+/// The value of a key in a table whose values never expire, and have no siblings.
+pub(super) fn value_of(
+    sources: &[Source],
+    record: &ClusterRecord,
+    table: TableId,
+    key: &Key,
+) -> Result<Option<Bytes>, MergeError> {
+    let Some((table, gathered)) =
+        record.table_by_id(table).zip(look_up(sources, record, table, key)?)
+    else {
+        return Ok(None);
+    };
+    let state = known(sources, record, table, &gathered).set;
+    let version = state.versions().iter().rfind(|it| it.content != Content::Tombstone);
+    version.map_or(Ok(None), |version| bytes_of(sources, &gathered, version))
 }
 
 /// Whether the snapshot has a live value for a key.

@@ -71,7 +71,9 @@ impl Report {
 
     /// Whether a `register` table is restored, whose counters may go back.
     fn has_registers(&self) -> bool {
-        self.tables.iter().any(|table| table.options.policy == ConflictPolicy::Register)
+        self.tables
+            .iter()
+            .any(|table| table.options.policy == ConflictPolicy::Register && !table.is_bucket())
     }
 
     /// Prints the results. Returns the error of the restore, or an error if values were lost.

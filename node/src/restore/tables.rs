@@ -1,7 +1,10 @@
 //! The tables into which a restore writes: checks those that exist, and creates the others like the old ones.
 
+use std::time::Duration;
+
 use quoit_admin::{NewItemTable, keys_text, stored_name};
 use quoit_cli::{CommandError, Definitions, note};
+use quoit_client::objects::{BucketOptions, DELETION_SETTING};
 use quoit_client::{Client, ConflictPolicy, Level, TableError};
 use quoit_ring::{ClusterRecord, Table, TableOptions, TableSchema};
 
@@ -20,6 +23,9 @@ pub(super) async fn find(
         return Err(CommandError::BadInput(format!(
             "{why}; restore into another table with --table and --into"
         )));
+    }
+    if was.is_ordered && !table.definition().is_ordered {
+        note(&format!("the table {name} is not ordered, and {} was", was.name));
     }
     let policy = table.definition().options.policy;
     if policy != was.options.policy {
@@ -49,6 +55,10 @@ pub(super) async fn find(
 /// Why a table cannot take the rows of the old one; `None` if it can.
 fn mismatch(table: &Table, was: &Table) -> Option<String> {
     let (name, old_name) = (&table.name, &was.name);
+    if table.is_bucket() != was.is_bucket() {
+        let kind = |table: &Table| if table.is_bucket() { "bucket" } else { "table" };
+        return Some(format!("{name} is a {}, and {old_name} was a {}", kind(table), kind(was)));
+    }
     let keys = |table: &Table| table.schema.as_ref().map(|schema| schema.keys.clone());
     if keys(table) != keys(was) {
         let text = |table| {
@@ -91,6 +101,18 @@ pub(super) async fn create(
             was.replicas_text()
         ));
     }
+    if let Some(former) = &was.bucket {
+        let mut options = BucketOptions::default();
+        (options.replication, options.datacenters, options.grace) =
+            (Some(replication), datacenters, Some(Duration::from_millis(former.grace_ms)));
+        let bucket = client.create_bucket(name, options).await?;
+        for (setting, text) in
+            former.settings.iter().filter(|(setting, _)| *setting != DELETION_SETTING)
+        {
+            bucket.configure(setting, Some(text.clone())).await?;
+        }
+        return Ok(client.table(name).await?);
+    }
     let tracking = Definitions::of(was).at_creation(client, options.policy);
     let has_feed = !tracking.is_empty();
     let created = match (was.schema.as_deref(), has_feed, datacenters.is_empty()) {
@@ -100,6 +122,9 @@ pub(super) async fn create(
             (schema.full_name, schema.created_by) = (name.to_owned(), (0, 0));
             let replication = datacenters.is_empty().then_some(replication);
             NewItemTable { schema, replication, datacenters, tracking }.create(client).await
+        }
+        _ if was.is_ordered => {
+            client.create_ordered_table(name, options, &datacenters, tracking).await
         }
         // Nodes of earlier releases know only these two requests.
         (None, false, true) => client.create_table(name, options).await,

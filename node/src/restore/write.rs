@@ -11,15 +11,19 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quoit_admin::Notation;
-use quoit_cli::{CommandError, Progress, Restoration};
+use quoit_cli::{CommandError, Progress, Restoration, note};
+use quoit_client::objects::ObjectError;
 use quoit_client::{FailureCode, HybridTime, WriteError};
 use quoit_ring::{TableId, WallTime};
 use tokio::sync::mpsc;
 
 use super::merge::Row;
+use super::objects::Buckets;
 
 /// Maximum size of the rows in flight, in bytes. One row is always allowed.
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
+/// Size of the buffers for one large object, in bytes.
+const TRANSFER_BYTES_MAX: u64 = 12 << 20;
 
 /// The table into which the rows of a table are written.
 #[derive(Clone)]
@@ -27,6 +31,8 @@ pub(super) struct Target {
     pub(super) restoration: Restoration,
     /// Whether the restore has just created the table, so that it is empty.
     pub(super) is_new: bool,
+    /// Set if the table is a bucket.
+    pub(super) buckets: Option<Buckets>,
 }
 
 /// Counts of a table's restored rows.
@@ -51,7 +57,7 @@ impl Tally {
     pub(super) fn take(&mut self, row: &Row) {
         self.keys += 1;
         self.values += row.values.len() as u64;
-        self.bytes += row.bytes() as u64;
+        self.bytes += row.object_bytes.unwrap_or(row.bytes() as u64);
     }
 }
 
@@ -60,12 +66,22 @@ impl Row {
         let key = self.key.partition.len() + self.key.sort.len();
         key + self.values.iter().map(|value| value.bytes.len()).sum::<usize>()
     }
+
+    /// The memory that the row takes while it is written.
+    fn weight(&self) -> usize {
+        self.bytes() + self.object_bytes.unwrap_or(0).min(TRANSFER_BYTES_MAX) as usize
+    }
 }
 
 struct Done {
     row: Row,
     /// Whether the key was written, or skipped.
-    result: Result<bool, WriteError>,
+    result: Result<bool, Failure>,
+}
+
+enum Failure {
+    Key(WriteError),
+    Object(ObjectError),
 }
 
 type Write = Pin<Box<dyn Future<Output = Done> + Send>>;
@@ -78,6 +94,8 @@ pub(super) struct Writer<'a> {
     bytes_in_flight: usize,
     pub(super) tallies: BTreeMap<TableId, Tally>,
     pub(super) refusals: Refusals,
+    /// Number of objects of which the folders lack a chunk.
+    pub(super) incomplete: u64,
 }
 
 impl<'a> Writer<'a> {
@@ -90,6 +108,7 @@ impl<'a> Writer<'a> {
             bytes_in_flight: 0,
             tallies,
             refusals: Refusals::default(),
+            incomplete: 0,
         }
     }
 
@@ -117,7 +136,7 @@ impl<'a> Writer<'a> {
 
     async fn take(&mut self, row: Row, progress: &mut Progress) -> Result<(), CommandError> {
         let Some(target) = self.targets.get(&row.table).cloned() else { return Ok(()) };
-        let bytes = row.bytes();
+        let bytes = row.weight();
         while !self.in_flight.is_empty()
             && (self.in_flight.len() >= self.in_flight_max
                 || self.bytes_in_flight + bytes > IN_FLIGHT_BYTES_MAX)
@@ -126,16 +145,23 @@ impl<'a> Writer<'a> {
         }
         self.bytes_in_flight += bytes;
         self.in_flight.push(Box::pin(async move {
-            // A table that was just created is empty. Any other is read first, so that equal values are skipped.
-            let replaced = target.restoration.replace(&row.key, &row.values, !target.is_new).await;
-            Done { row, result: replaced }
+            let result = match &target.buckets {
+                Some(buckets) => buckets.restore(&row).await.map_err(Failure::Object),
+                // A table that was just created is empty. Any other is read first, so that equal values are skipped.
+                None => target
+                    .restoration
+                    .replace(&row.key, &row.values, !target.is_new)
+                    .await
+                    .map_err(Failure::Key),
+            };
+            Done { row, result }
         }));
         Ok(())
     }
 
     async fn reap(&mut self, progress: &mut Progress) -> Result<(), CommandError> {
         let Some(Done { row, result }) = self.in_flight.next().await else { return Ok(()) };
-        self.bytes_in_flight -= row.bytes();
+        self.bytes_in_flight -= row.weight();
         let table = self.targets[&row.table].restoration.table().definition();
         let named = || {
             let key = Notation::of(table).written_key(&row.key);
@@ -144,16 +170,26 @@ impl<'a> Writer<'a> {
         };
         let is_written = match result {
             Ok(is_written) => is_written,
-            Err(WriteError::Refused { code: FailureCode::Invalid, message, .. })
-                if table.is_tracked() =>
-            {
+            Err(Failure::Key(WriteError::Refused {
+                code: FailureCode::Invalid, message, ..
+            })) if table.is_tracked() => {
                 self.refusals.count += 1;
                 self.refusals
                     .first
                     .get_or_insert_with(|| format!("{} of {}: {message}", named(), table.name));
                 return Ok(());
             }
-            Err(error) => return Err(CommandError::from(error).prefixed(&named())),
+            Err(Failure::Object(ObjectError::Missing(_) | ObjectError::Unreadable(_))) => {
+                note(&format!(
+                    "{} of {} is not restored: the folders lack a part of its object",
+                    named(),
+                    table.name
+                ));
+                self.incomplete += 1;
+                return Ok(());
+            }
+            Err(Failure::Object(error)) => return Err(CommandError::from(error).prefixed(&named())),
+            Err(Failure::Key(error)) => return Err(CommandError::from(error).prefixed(&named())),
         };
         let tally = self.tallies.entry(row.table).or_default();
         tally.take(&row);

@@ -9,7 +9,7 @@ use quoit_ring::{NodeId, VnodeCount};
 use serde::{Deserialize, Serialize};
 
 use super::prepare::write_whole;
-use super::{DATACENTERS_MAX, HTTP_PORT_OFFSET, NODES_MAX, UpError};
+use super::{DATACENTERS_MAX, HTTP_PORT_OFFSET, NODES_MAX, S3_PORT_OFFSET, UpError};
 
 /// The name of the file.
 pub(super) const MANIFEST: &str = "up.toml";
@@ -175,6 +175,11 @@ impl Manifest {
     /// The HTTP address of a node.
     pub(super) fn http_address(&self, number: u16) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.base_port + number - 1 + HTTP_PORT_OFFSET).into()
+    }
+
+    /// The address of a node's S3 endpoint; `None` if there is no such port.
+    pub(super) fn s3_address(&self, number: u16) -> Option<SocketAddr> {
+        Some((Ipv4Addr::LOCALHOST, self.address(number).port().checked_add(S3_PORT_OFFSET)?).into())
     }
 }
 

@@ -7,16 +7,18 @@ use quoit_ring::NodeId;
 
 use super::UpError;
 
-/// Fails if one of the two addresses cannot be used. `otherwise` says what people can do instead of stopping the
+/// Fails if one of the addresses cannot be used. `otherwise` says what people can do instead of stopping the
 /// program that uses the port.
 pub(super) fn check(
     node: NodeId,
     udp: SocketAddr,
-    tcp: SocketAddr,
+    (http, s3): (SocketAddr, Option<SocketAddr>),
     otherwise: &str,
 ) -> Result<(), UpError> {
     check_port(node, "UDP", udp, UdpSocket::bind(udp).map(drop), otherwise)?;
-    check_port(node, "TCP", tcp, TcpListener::bind(tcp).map(drop), otherwise)
+    [http].into_iter().chain(s3).try_for_each(|tcp| {
+        check_port(node, "TCP", tcp, TcpListener::bind(tcp).map(drop), otherwise)
+    })
 }
 
 fn check_port(

@@ -39,8 +39,8 @@ const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(10);
 const CONTACTS: usize = 3;
 /// Prefixes of environment variables whose settings differ between nodes. These variables are not passed on to the
 /// nodes, because they would make all nodes the same.
-const ONE_NODES_SECTIONS: [&str; 4] =
-    ["QUOIT_NODE_", "QUOIT_HTTP_", "QUOIT_TLS_", "QUOIT_CLUSTER_"];
+const ONE_NODES_SECTIONS: [&str; 5] =
+    ["QUOIT_NODE_", "QUOIT_HTTP_", "QUOIT_S3_LISTEN", "QUOIT_TLS_", "QUOIT_CLUSTER_"];
 
 /// A cluster's directory, locked for this process.
 #[derive(Debug)]
@@ -206,7 +206,10 @@ fn check_ports(
     otherwise: &str,
 ) -> Result<(), UpError> {
     for number in numbers {
-        let (udp, tcp) = (manifest.address(number), manifest.http_address(number));
+        let (udp, tcp) = (
+            manifest.address(number),
+            (manifest.http_address(number), manifest.s3_address(number)),
+        );
         ports::check(NodeId(number.into()), udp, tcp, otherwise)?;
     }
     Ok(())
@@ -355,6 +358,9 @@ fn prepare_credentials(
 fn config_text(cluster: ClusterId, manifest: &Manifest, number: u16) -> String {
     let is_added = manifest.added.contains(&number);
     let own_place = if is_added { place(manifest, number) } else { String::new() };
+    let s3 = manifest
+        .s3_address(number)
+        .map_or_else(String::new, |it| format!("\n[s3]\nlisten = \"{it}\"\n"));
     let mut text = format!(
         r#"# Made by `quoit up`. `quoit serve --config FILE --check` shows all settings.
 
@@ -366,7 +372,7 @@ listen = "{}"
 [http]
 listen = "{}"
 data = true
-
+{s3}
 [tls]
 authority = "{AUTHORITY_CERTIFICATE}"
 certificate = "node.pem"

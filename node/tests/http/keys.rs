@@ -351,8 +351,12 @@ async fn nodes_that_serve_no_data_show_the_owners_of_a_key_too() {
     let nodes = Nodes::start_with(|_, config| {
         if config.parent().is_some_and(|directory| directory.ends_with("n2")) {
             let text = std::fs::read_to_string(config).expect("it was made");
-            std::fs::write(config, text.replace("data = true", "data = false"))
-                .expect("the directory belongs to the test");
+            let (before, s3) = text.split_once("data = true\n").expect("`quoit up` serves data");
+            std::fs::write(
+                config,
+                [before, &s3[s3.find("[tls]").expect("it follows [s3]")..]].concat(),
+            )
+            .expect("the directory belongs to the test");
         }
     })
     .await;

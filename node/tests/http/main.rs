@@ -16,6 +16,7 @@ mod dynamodb;
 mod examples;
 mod indexes;
 mod keys;
+mod objects;
 mod page;
 mod schemas;
 mod spans;

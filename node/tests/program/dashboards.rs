@@ -152,6 +152,10 @@ fn text() -> String {
     metrics.set_directories(&directories("/"));
     for outcome in ["done", "condition_false", "refused", "overloaded", "unavailable", "unknown"] {
         metrics.api_request("dynamodb", "PutItem", outcome, Duration::ZERO);
+        metrics.api_request("s3", "PutObject", outcome, Duration::ZERO);
+    }
+    for (_, name) in quoit_client::objects::Chore::ALL {
+        metrics.set_chores(name, 1);
     }
     metrics
         .set_certificates(["node", "authority", "https"].map(|name| (name, UNIX_EPOCH)).to_vec());

@@ -20,6 +20,7 @@ mod library;
 mod members;
 mod modes;
 mod named;
+mod objects;
 mod ports;
 mod registers;
 mod reload;

@@ -1,4 +1,4 @@
-//! Finds free ports for test clusters: three in a row for QUIC, and three for HTTP, 100 above.
+//! Finds free ports for test clusters: three in a row for QUIC, three for HTTP 100 above, and three for S3 170 above.
 
 use std::net::{TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -22,7 +22,9 @@ pub(crate) fn free_base_port() -> u16 {
         .find(|base| {
             (0..3).all(|at| {
                 UdpSocket::bind(("127.0.0.1", base + at)).is_ok()
-                    && TcpListener::bind(("127.0.0.1", base + 100 + at)).is_ok()
+                    && [100, 170]
+                        .iter()
+                        .all(|offset| TcpListener::bind(("127.0.0.1", base + offset + at)).is_ok())
             })
         })
         .expect("some ports are free")

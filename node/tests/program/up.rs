@@ -59,6 +59,7 @@ fn the_addresses_that_up_prints_begin_with_https_if_it_is_configured() {
     let expected = [
         format!("data by HTTP: {address}/v1/tables"),
         format!("DynamoDB endpoint: {address}"),
+        format!("S3 endpoint: https://127.0.0.1:{}", base_port + 170),
         format!("web page: {address}/"),
     ];
     assert_eq!(up.addresses, expected);

@@ -11,7 +11,7 @@
 //! accept. The name of its placement is an additional field.
 //!
 //! A schema is an additional field too. Older clients skip it, and see a `register` table. So are the marks of a rescaling,
-//! feeds, indexes and the table of decisions.
+//! feeds, indexes, the table of decisions, and the marks of ordered tables and buckets.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ use serde::ser::{SerializeMap, SerializeStruct};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{ConflictPolicy, Table, TableId, TableOptions, TableSchema};
-use crate::Placement;
 use crate::tracking::Tracking;
+use crate::{Bucket, Placement};
 
 /// A table as it is decoded.
 #[derive(Deserialize)]
@@ -49,6 +49,10 @@ pub(super) struct EncodedTable {
     owner: Option<TableId>,
     #[serde(default)]
     decisions: Option<TableId>,
+    #[serde(default)]
+    is_ordered: bool,
+    #[serde(default)]
+    bucket: Option<Bucket>,
 }
 
 impl From<EncodedTable> for Table {
@@ -67,6 +71,8 @@ impl From<EncodedTable> for Table {
             tracking,
             decisions,
             owner,
+            is_ordered,
+            bucket,
         } = table;
         if is_register {
             options.policy = ConflictPolicy::Register;
@@ -87,6 +93,8 @@ impl From<EncodedTable> for Table {
             tracking: tracking.map(Arc::new),
             decisions,
             owner,
+            is_ordered,
+            bucket: bucket.map(Arc::new),
         }
     }
 }
@@ -105,10 +113,13 @@ impl Serialize for Table {
             tracking,
             decisions,
             owner,
+            is_ordered,
+            bucket,
         } = self;
         let is_register = options.policy == ConflictPolicy::Register;
         let has_datacenters = !datacenters.is_empty();
-        let has_later_parts = schema.is_some() || *is_rescaled || tracking.is_some();
+        let has_later_parts =
+            schema.is_some() || *is_rescaled || tracking.is_some() || owner.is_some();
         if !is_altered && !is_register && !has_datacenters && !has_later_parts {
             let mut fields = serializer.serialize_struct("Table", 3)?;
             fields.serialize_field("id", id)?;
@@ -129,6 +140,8 @@ impl Serialize for Table {
             tracking.is_some(),
             owner.is_some(),
             decisions.is_some(),
+            *is_ordered,
+            bucket.is_some(),
         ];
         let further = further.into_iter().filter(|is_present| *is_present).count();
         let mut fields = serializer.serialize_map(Some(4 + further))?;
@@ -162,6 +175,12 @@ impl Serialize for Table {
         }
         if let Some(owner) = owner {
             fields.serialize_entry("owner", owner)?;
+        }
+        if *is_ordered {
+            fields.serialize_entry("is_ordered", &true)?;
+        }
+        if let Some(bucket) = bucket {
+            fields.serialize_entry("bucket", &**bucket)?;
         }
         fields.end()
     }

@@ -130,6 +130,7 @@ impl ClusterRecord {
         let indexes = self.tables.iter().flat_map(Table::indexes);
         let size_bytes: usize = indexes.map(|index| index.definition.size_bytes()).sum();
         let hidden = self.tables.iter().filter(|it| it.is_hidden() && !self.is_of_decisions(it));
+        let hidden = hidden.filter(|it| self.companion(it.id).is_none());
         match (hidden.count(), size_bytes) {
             (0..=HIDDEN_TABLES_MAX, 0..=DEFINITIONS_BYTES_MAX) => Ok(()),
             _ => Err(TrackingError::Full),

@@ -18,6 +18,10 @@ impl ClusterRecord {
             if table.decisions.is_some_and(|id| id >= self.table_id_next || !ids.insert(id)) {
                 return wrong("a table of decisions has an id that is not its own");
             }
+            let mut companions = table.companions().iter().map(|it| it.of(table.id));
+            if !companions.all(|id| id < self.table_id_next && ids.insert(id)) {
+                return wrong("a companion of an ordered table has an id that is not its own");
+            }
             let Some(tracking) = &table.tracking else { continue };
             let mut drawn = tracking.indexes.iter().map(|index| index.id).chain([tracking.log]);
             if !drawn.all(|id| id < self.table_id_next && ids.insert(id)) {

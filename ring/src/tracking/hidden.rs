@@ -1,16 +1,17 @@
-//! Hidden tables: the log of a tracked table, its global indexes, and the decisions of its transactions.
+//! Hidden tables: the log of a tracked table, its global indexes, the decisions of its transactions, and the companions of an
+//! ordered table.
 //!
-//! They are `register` tables of the cluster record like any other, so repair and moves need not know of them. Only nodes read
-//! and write them, and the record that clients get lacks them.
+//! They are tables of the cluster record like any other, so repair and moves need not know of them. The record that clients get lacks
+//! them. Only nodes read and write them, except for companions.
 //!
 //! Invariant: a hidden table has the placement of its **owner**, and exists exactly as long as the owner names it. Only a
 //! table of decisions outlives its owner (see `decisions`).
 
 use super::Index;
-use crate::{ClusterRecord, ConflictPolicy, RecordError, Table, TableId, TableOptions};
+use crate::{ClusterRecord, Companion, ConflictPolicy, RecordError, Table, TableId, TableOptions};
 
 impl Table {
-    /// Whether only nodes use this table, for the feed, an index or the transactions of another one.
+    /// Whether this table keeps data for another one, such as its feed or its directory.
     pub fn is_hidden(&self) -> bool {
         self.owner.is_some()
     }
@@ -20,7 +21,8 @@ impl Table {
         let is_global = |index: &&Index| !index.definition.is_local();
         let log = self.tracking.as_ref().map(|tracking| tracking.log);
         let indexes = self.indexes().iter().filter(is_global).map(|index| index.id);
-        log.into_iter().chain(indexes).chain(self.decisions)
+        let companions = self.companions().iter().map(|companion| companion.of(self.id));
+        log.into_iter().chain(indexes).chain(self.decisions).chain(companions)
     }
 
     /// The id of this table, and those of its hidden tables. All of them have the same replicas.
@@ -31,13 +33,17 @@ impl Table {
     /// The hidden table of this one with an id. No user's table can have its name, which contains a slash.
     fn hidden_table(&self, id: TableId) -> Self {
         let index = self.indexes().iter().find(|index| index.id == id);
+        let companion = self.companion(id);
         let name = match index {
             Some(index) => format!("{}/index/{}", self.name, index.definition.name),
             // The table may outlive the name of its owner.
             None if self.decisions == Some(id) => format!("decisions/{}/", id.0),
-            None => format!("{}/log", self.name),
+            None => format!("{}/{}", self.name, companion.map_or("log", Companion::name)),
         };
-        let (replication, policy) = (self.options.replication, ConflictPolicy::Register);
+        let (replication, policy) = (
+            self.options.replication,
+            companion.map_or(ConflictPolicy::Register, Companion::policy),
+        );
         Self {
             owner: Some(self.id),
             datacenters: self.datacenters.clone(),

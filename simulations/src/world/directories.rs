@@ -60,6 +60,7 @@ impl World {
                 StorageRequest::Figures
                     | StorageRequest::Due { .. }
                     | StorageRequest::FlagTables(_)
+                    | StorageRequest::SyncTables(_)
             );
             self.checks
                 .stopped

@@ -101,6 +101,7 @@ pub fn open(
         promises: Promises::recovered(checkpoint.lease, found.is_lease_lost),
         due_fronts: Fronts::default(),
         flagged_tables: BTreeMap::new(),
+        synced_tables: Default::default(),
         has_unconfirmed_loss: false,
         is_losing: false,
         poisoned: None,

@@ -70,6 +70,9 @@ impl Writer {
         if let Err(reason) = self.check_writable() {
             return MutationOutcome::Refused(reason);
         }
+        if self.synced_tables.contains(&mutation.key.table()) {
+            self.sync_next();
+        }
         match mutation.change {
             Change::KeepValues => return self.keep_values(mutation),
             Change::DropValue(dot) => return self.drop_value(&mutation, dot),

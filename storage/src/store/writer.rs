@@ -104,6 +104,8 @@ pub struct Writer {
     pub(super) due_fronts: Fronts,
     /// See [`Writer::flag_tables`].
     pub(super) flagged_tables: BTreeMap<TableId, HybridTime>,
+    /// See [`Writer::sync_tables`].
+    pub(super) synced_tables: BTreeSet<TableId>,
     /// See [`Writer::has_unconfirmed_loss`].
     pub(super) has_unconfirmed_loss: bool,
     /// A loss has begun ([`Writer::distrust_ranges`]), and is not reported yet.
@@ -250,6 +252,12 @@ impl Writer {
     /// Syncs the log with the next commit, whatever the durability.
     pub fn sync_next(&mut self) {
         self.batch.is_sync_requested = true;
+    }
+
+    /// Names the tables whose changes are synced from now on, whatever the durability. The store does not save this: call it after
+    /// each start, before the first mutation.
+    pub fn sync_tables(&mut self, tables: BTreeSet<TableId>) {
+        self.synced_tables = tables;
     }
 
     /// The durable lease: this node makes hybrid times below it only. After a restart it continues above.

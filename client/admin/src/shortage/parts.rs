@@ -55,8 +55,7 @@ pub fn parts_by_hold<'a>(
     parts: impl Iterator<Item = (NodeId, &'a ClusterRecord, Option<Epoch>)>,
 ) -> Vec<Vec<NodeId>> {
     let mut groups = BTreeMap::<Option<Epoch>, Vec<NodeId>>::new();
-    for (node, _, hold) in
-        parts.filter(|(_, record, hold)| hold.is_some() || !record.has_decisions())
+    for (node, _, hold) in parts.filter(|(_, record, hold)| hold.is_some() || !record.needs_hold())
     {
         groups.entry(hold).or_default().push(node);
     }

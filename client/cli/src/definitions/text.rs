@@ -31,6 +31,8 @@ struct Written {
     feed: Option<Feed>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     indexes: Vec<Index>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    ordered: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -96,7 +98,11 @@ impl Definitions {
             lanes,
             label,
         });
-        Written { feed, indexes: self.indexes.iter().map(Index::of).collect() }
+        Written {
+            feed,
+            indexes: self.indexes.iter().map(Index::of).collect(),
+            ordered: self.is_ordered,
+        }
     }
 }
 
@@ -124,7 +130,7 @@ impl FromStr for Definitions {
             options
         });
         let indexes = written.indexes.into_iter().map(Index::read).collect::<Result<_, _>>()?;
-        Ok(Self { feed, indexes })
+        Ok(Self { feed, indexes, is_ordered: written.ordered })
     }
 }
 

@@ -6,6 +6,7 @@ use quoit_ring::TableId;
 
 use super::arguments::ImportArguments;
 use super::form::refused;
+use crate::buckets::refuse_bucket;
 use crate::definitions::Definitions;
 use crate::failure::CommandError;
 use crate::output::note;
@@ -21,7 +22,8 @@ pub(super) async fn find(
         Err(error @ TableError::Unknown { .. }) => {
             Err(CommandError::from(error).advised("or let the import make it with --create"))
         }
-        other => Ok(Some(other?)),
+        Ok(table) => refuse_bucket(table.definition()).map(|()| Some(table)),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -67,7 +69,8 @@ fn new_policy(
     definitions: &Definitions,
     schema: Option<&TableSchema>,
 ) -> ConflictPolicy {
-    let needs_register = schema.is_some() || !definitions.index_names().is_empty();
+    let needs_register =
+        schema.is_some() || definitions.is_ordered() || !definitions.index_names().is_empty();
     let usual =
         if needs_register { ConflictPolicy::Register } else { TableOptions::default().policy };
     arguments.policy.unwrap_or(usual)
@@ -88,6 +91,9 @@ pub(super) async fn create(
             NewItemTable { schema, replication: None, datacenters: Vec::new(), tracking }
                 .create(client)
                 .await
+        }
+        None if definitions.is_ordered() && policy == ConflictPolicy::Register => {
+            client.create_ordered_table(name, options, &[], tracking).await
         }
         None if is_tracked => client.create_tracked_table(name, options, tracking).await,
         None => client.create_table(name, options).await,

@@ -8,7 +8,7 @@ use quoit_client::tracking::TrackingChange;
 use quoit_client::{
     Client, ClusterRecord, ConflictPolicy, Level, SchemaKey, SchemaKeys, TableOptions,
 };
-use quoit_ring::Table;
+use quoit_ring::{OrderError, Table};
 
 use super::feeds::FeedArguments;
 use super::replicas::{Replicas, ReplicasParser};
@@ -43,6 +43,10 @@ pub(super) struct CreateArguments {
     /// be stale, even if R + W > N.
     #[arg(long)]
     sloppy: bool,
+    /// Keep all keys in order, for `quoit scan TABLE --from A --to B`. The policy is `register`, and the creation of a key takes
+    /// four requests.
+    #[arg(long, conflicts_with_all = ["key", "sloppy"])]
+    ordered: bool,
     /// Give the table a schema, as in DynamoDB: its values are items with typed attributes, and this attribute is their
     /// key. The type is S (string), N (number) or B (binary), as in id:S.
     #[arg(long, value_name = "NAME:TYPE", value_parser = parse_key_attribute)]
@@ -59,8 +63,11 @@ pub(super) struct CreateArguments {
 
 impl CreateArguments {
     fn options(&self, members: usize) -> TableOptions {
-        let usual =
-            if self.key.is_some() { ConflictPolicy::Register } else { ConflictPolicy::Latest };
+        let usual = if self.key.is_some() || self.ordered {
+            ConflictPolicy::Register
+        } else {
+            ConflictPolicy::Latest
+        };
         TableOptions {
             replication: self.replication().unwrap_or(default_table_options(members).replication),
             read_level: self.read,
@@ -125,6 +132,11 @@ async fn send(
         NewItemTable { replication: arguments.replication(), datacenters, tracking, ..table }
             .create(client)
             .await
+    } else if arguments.ordered {
+        if options.policy != ConflictPolicy::Register {
+            return Err(CommandError::BadInput(OrderError::Policy.to_string()));
+        }
+        client.create_ordered_table(name, options, &datacenters, tracking).await
     } else {
         create_plain_table(client, name, options, datacenters, tracking).await
     };

@@ -12,7 +12,7 @@ use super::items::{check_task, edit_task};
 use super::replicas::present_routing;
 use super::tasks::admit_task;
 use super::values::{adopt_context_time, content_of, open_context};
-use super::{RoutedWrite, adopt_client_time, rebuild_head, route_write};
+use super::{RoutedWrite, adopt_client_time, ordered, rebuild_head, route_write};
 use crate::cluster::Cluster;
 use crate::coordinator::expiry::{ValueExpiry, corrected_time};
 use crate::coordinator::operation::{Origin, Routing, not_done};
@@ -85,7 +85,9 @@ impl KeyMessage {
                 action: KeyAction::PutExpiring { .. } | KeyAction::AddExpiring { .. },
                 ..
             }) => EXPIRING_SINCE,
-            Self::Edit(_) | Self::Task(_) => EXTENSION_SINCE,
+            Self::Change(ChangeKey { is_listed: true, .. }) | Self::Edit(_) | Self::Task(_) => {
+                EXTENSION_SINCE
+            }
             Self::Write(_) | Self::Change(_) => LAYOUT_SINCE,
         }
     }
@@ -190,6 +192,11 @@ pub(crate) fn admit_register(
     routed: &RoutedWrite,
     turn: &mut Turn<'_>,
 ) -> Result<RegisterRequest, Failure> {
+    if routed.is_ordered
+        && let Some(table) = turn.cluster.record()?.table_by_id(routed.routing.table)
+    {
+        ordered::check_message(&message, table)?;
+    }
     let name = message.name();
     let schema = routed.schema.as_deref().map(|schema| (schema, message.key().clone()));
     let (tried_since, may_be_done, task) = match message {

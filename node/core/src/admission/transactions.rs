@@ -84,6 +84,9 @@ fn check_step(step: &Step, record: &ClusterRecord, turn: &Turn<'_>) -> Result<()
         );
         return Err(not_done(FailureCode::Invalid, reason));
     }
+    if table.is_ordered {
+        super::ordered::check_work(&step.work, &step.key, table)?;
+    }
     let vnode = record.vnodes.vnode_of(record.token(&step.key.partition));
     stored_key_of(Routing::new(record, table, vnode), &step.key, turn.cluster).map(drop)
 }

@@ -116,6 +116,8 @@ pub(crate) struct ScanParts {
     pub(crate) limit: u32,
     /// For a scan of a global index: the lag that its answer shows.
     pub(crate) index_lag_ms: Option<u64>,
+    /// Whether the client wants no values. Then no replica is repaired.
+    pub(crate) has_only_keys: bool,
     pub(crate) level: Level,
     pub(crate) tally: Tally,
 }
@@ -186,7 +188,8 @@ impl ScanOperation {
             rows_max: self.stretch_rows,
             // Out-of-line values are large, so one replica sends them: the first one, or one that is asked when no
             // other answer is outstanding.
-            with_values: self.wants_all_values || !tally.has_waiting(),
+            with_values: !self.parts.has_only_keys
+                && (self.wants_all_values || !tally.has_waiting()),
             takes_floor: understands_floors(node, turn.cluster),
         };
         self.parts.tally.ask(node);
@@ -330,7 +333,9 @@ impl ScanOperation {
             items_max: usize::try_from(self.parts.limit).unwrap_or(usize::MAX),
             at: expiry::judging_time(self.parts.policy, turn),
             message_bytes_max: turn.cluster.config.message_bytes_max,
+            needs_values: !self.parts.has_only_keys,
         };
+        let at = merging.at;
         let (merged, after) = match merging.merge(pages) {
             Ok(merged) => merged,
             Err(Unmerged::Lacks) if !self.wants_all_values => return self.ask_for_all_values(turn),
@@ -339,6 +344,10 @@ impl ScanOperation {
                 return self.give_up(turn);
             }
         };
+        if self.parts.has_only_keys {
+            turn.reply(self.parts.origin, merging::key_page(&merged, after, at).into());
+            return Progress::Done;
+        }
         (self.writing_back, self.after) = (true, after);
         if self.parts.policy == ConflictPolicy::Register {
             self.merged = merged.into_iter().map(|(row, _)| row).collect();

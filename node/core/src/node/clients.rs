@@ -144,6 +144,9 @@ impl NodeCore {
                 self.on_export_index(origin, *export, now, effects)
             }
             ClientRequest::Export(export) => self.on_export(origin, export, now, effects),
+            ClientRequest::ExportKeys(export) => {
+                self.on_export_keys(origin, export.0, now, effects)
+            }
             ClientRequest::ExportSpan(span) => self.on_export_span(origin, *span, now, effects),
         }
     }
@@ -158,6 +161,13 @@ impl NodeCore {
         let id = self.new_id(origin);
         let mut turn = turn!(self, now, effects);
         let parts = admission::admit_export(id, origin, export, &mut turn);
+        self.begin_scan(origin, parts, now, effects);
+    }
+
+    fn on_export_keys(&mut self, origin: Origin, export: Export, now: Now, effects: &mut Effects) {
+        let id = self.new_id(origin);
+        let parts = admission::admit_export(id, origin, export, &mut turn!(self, now, effects));
+        let parts = parts.map(|parts| ScanParts { has_only_keys: true, ..parts });
         self.begin_scan(origin, parts, now, effects);
     }
 
@@ -230,9 +240,9 @@ impl NodeCore {
         })
     }
 
-    /// The failure for a client that names a hidden table. To clients, such a table does not exist.
+    /// The failure for a client that names a table that only nodes use. To clients, such a table does not exist.
     pub(super) fn table_refusal(&self, table: TableId) -> Option<Failure> {
-        admission::is_hidden(table, &self.cluster).then(|| {
+        admission::is_only_for_nodes(table, &self.cluster).then(|| {
             not_done(
                 FailureCode::UnknownTable,
                 format!("there is no table with the id {}", table.0),

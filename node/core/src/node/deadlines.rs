@@ -34,6 +34,7 @@ impl NodeCore {
         self.shard.publishers.on_deadline(&mut turn);
         self.shard.watches.on_deadline(&mut turn);
         self.shard.due.on_deadline(&mut turn);
+        self.shard.synced_tables.follow(&mut turn);
         self.shard.state_tasks.on_deadline(&mut turn);
         self.shard.register_keys.intents.on_deadline(&mut turn);
         self.shard.transactions.on_deadline(&mut self.shard.dots, &mut turn);

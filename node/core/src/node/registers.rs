@@ -126,6 +126,7 @@ impl NodeCore {
             condition: KeyCondition::Any,
             action: KeyAction::Keep,
             is_repeated: false,
+            is_listed: false,
         };
         let forward = ForwardOperation { origin, to, deadline, is_read: true };
         let message = Box::new(ForwardChange { change }).into();

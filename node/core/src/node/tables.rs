@@ -54,6 +54,9 @@ impl NodeCore {
             TableChange::CreateTracked { .. } | TableChange::Track { .. } => {
                 self.extension_refusal("feeds and indexes", "feed or index")
             }
+            TableChange::CreateOrdered { .. } => {
+                self.extension_refusal("ordered tables and buckets", "ordered table or bucket")
+            }
             _ => None,
         }
     }
@@ -78,6 +81,7 @@ impl NodeCore {
     ) {
         if events.contains(&RecordEvent::NewRecord) {
             self.shard.due.follow(&mut turn!(self, now, effects));
+            self.shard.synced_tables.follow(&mut turn!(self, now, effects));
             self.on_new_record(now, effects);
             self.on_configurations(now, effects);
             self.follow_dropped_tables(now.instant);

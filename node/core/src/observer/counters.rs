@@ -146,6 +146,7 @@ impl Counters {
             ClientResponse::Lane(page) => self.watched_events += page.events.len() as u64,
             ClientResponse::Page(_)
             | ClientResponse::IndexPage(_)
+            | ClientResponse::KeyPage(_)
             | ClientResponse::SpanPage(_) => self.pages += 1,
             ClientResponse::Failure(failure) if failure.code == FailureCode::Overloaded => {
                 self.overloaded += 1;

@@ -162,6 +162,7 @@ impl StorageRequest {
             | Self::Rederive(_)
             | Self::Due(_)
             | Self::FlagTables(_)
+            | Self::SyncTables(_)
             | Self::ChangeFlag { .. }
             | Self::Save { .. }) => {
                 unreachable!("no read was handed to a reader: {other:?}")
@@ -310,6 +311,10 @@ impl StorageRequest {
             Self::Due(searches) => (None, StorageAnswer::Due(writer.due(&searches))),
             Self::FlagTables(tables) => {
                 writer.flag_tables(tables);
+                (None, StorageAnswer::Saved(Ok(())))
+            }
+            Self::SyncTables(tables) => {
+                writer.sync_tables(tables);
                 (None, StorageAnswer::Saved(Ok(())))
             }
             Self::ChangeFlag { key, placement, policy, change } => {

@@ -90,12 +90,12 @@ impl Parts {
         let Some(part) = self.own.get_mut(&snapshot).filter(|_| event != PartEvent::Wanted) else {
             return self.own.extend((event == PartEvent::Wanted).then_some((snapshot, wanted)));
         };
-        let has_decisions = turn.cluster.record().is_ok_and(ClusterRecord::has_decisions);
+        let needs_hold = turn.cluster.record().is_ok_and(ClusterRecord::needs_hold);
         match (event, part.step) {
             (PartEvent::Failed, _) => part.step = Step::Done(None),
             (_, Step::Freezing(since)) => part.step = Step::Frozen(since),
             // The first transaction of the cluster has begun meanwhile.
-            (_, Step::FreezingAlone { needs_hold: false }) if has_decisions => *part = wanted,
+            (_, Step::FreezingAlone { needs_hold: false }) if needs_hold => *part = wanted,
             (_, Step::FreezingAlone { .. }) => part.step = store(&snapshot, None, turn),
             _ => {}
         }
@@ -166,15 +166,15 @@ impl Part {
         let hold = record.holds().of_snapshot(snapshot, self.after);
         let lasts = hold.is_some_and(|hold| hold.parts.is_none());
         let waited_ms = turn.instant().ms_since(self.began);
-        let is_possible = || record.meets_all_decisions(&self.fellows(snapshot, reports, turn));
-        let alone = Step::FreezingAlone { needs_hold: record.has_decisions() };
+        let is_possible = || record.meets_all_held(&self.fellows(snapshot, reports, turn));
+        let alone = Step::FreezingAlone { needs_hold: record.needs_hold() };
         let next = match (self.step, hold) {
             // A shard that is behind would still give promises for its decisions.
             (Step::Waiting, Some(hold)) if followed >= hold.since => {
                 return Step::Following(hold.since);
             }
             (Step::Waiting, Some(_)) if !lasts || waited_ms >= PART_MS_MAX => alone,
-            (Step::Waiting, None) if !record.has_decisions() || waited_ms >= WAIT_MS_MAX => alone,
+            (Step::Waiting, None) if !record.needs_hold() || waited_ms >= WAIT_MS_MAX => alone,
             (Step::Waiting, None) if waited_ms >= GATHER_MS && !is_possible() => alone,
             (Step::Following(_), _) if !lasts || !is_possible() || waited_ms >= PART_MS_MAX => {
                 alone
@@ -182,7 +182,7 @@ impl Part {
             (Step::Following(since), _) => {
                 let follows =
                     |it| it == PartStage::Following(since) || it == PartStage::Frozen(since);
-                if !record.meets_all_decisions(&reports.nodes(snapshot, follows, turn)) {
+                if !record.meets_all_held(&reports.nodes(snapshot, follows, turn)) {
                     return self.step;
                 }
                 Step::Freezing(since)
@@ -190,8 +190,8 @@ impl Part {
             (Step::Frozen(since), _) if !lasts || waited_ms >= PART_MS_MAX => {
                 // This node may still follow a hold that the others have ended. So only the record can tell that its part was in time.
                 let parts = hold.filter(|it| it.since == since).and_then(|it| it.parts.as_ref());
-                let counts = parts
-                    .is_some_and(|it| it.contains(&turn.own()) && record.meets_all_decisions(it));
+                let counts =
+                    parts.is_some_and(|it| it.contains(&turn.own()) && record.meets_all_held(it));
                 return store(snapshot, counts.then_some(since), turn);
             }
             _ => return self.step,
@@ -227,7 +227,7 @@ impl Part {
             true => GATHER_MS,
             false => GATHER_MS + TAKE_OVER_MS,
         };
-        turn.instant().ms_since(self.began) >= wait_ms && record.meets_all_decisions(&fellows)
+        turn.instant().ms_since(self.began) >= wait_ms && record.meets_all_held(&fellows)
     }
 
     /// Tells all members the stage, if it is new or the last report may be lost.
@@ -238,8 +238,8 @@ impl Part {
         record: &ClusterRecord,
         turn: &mut Turn<'_>,
     ) {
-        // In a cluster without transactions, members of an older version would not know the message.
-        if self.reported.is_none() && !record.has_decisions() {
+        // In a cluster without transactions and buckets, members of an older version would not know the message.
+        if self.reported.is_none() && !record.needs_hold() {
             return;
         }
         let stage = match self.step {

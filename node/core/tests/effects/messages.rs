@@ -104,6 +104,7 @@ fn samples() -> Vec<PeerMessage> {
         action: KeyAction::Add(-1),
         id: ChangeId { write: WriteId(1, 2), begun: time },
         is_repeated: true,
+        is_listed: false,
     };
     let changed = Changed {
         time,

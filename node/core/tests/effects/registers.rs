@@ -65,6 +65,7 @@ fn change_of(bench: &Bench, key: Key) -> Box<ChangeKey> {
         action: KeyAction::Delete,
         id: ChangeId { write: WriteId(1, 2), begun: HybridTime::ZERO },
         is_repeated: false,
+        is_listed: false,
     })
 }
 

@@ -57,9 +57,10 @@ impl From<Refusal> for Error {
     fn from(cause: Refusal) -> Self {
         let kind = match cause {
             Refusal::Table(TableError::Unknown { .. }) => return Self::not_found(),
-            Refusal::HttpsRequired | Refusal::ForeignHost | Refusal::Forbidden { .. } => {
-                Kind::AccessDenied
-            }
+            Refusal::HttpsRequired
+            | Refusal::ForeignHost
+            | Refusal::ForeignOrigin
+            | Refusal::Forbidden { .. } => Kind::AccessDenied,
             Refusal::Unauthenticated(_) => Kind::UnrecognizedClient,
             Refusal::TooManyRequests | Refusal::TooManyBodies => Kind::Throttling,
             Refusal::BodyTooLarge(_) => Kind::RequestTooLarge,

@@ -1,4 +1,4 @@
-//! The operations of endpoints such as the DynamoDB API, by their names.
+//! The operations of endpoints such as the DynamoDB API, and the chores of the workers beside them, by their names.
 //!
 //! The server does not know the endpoints, so a series is created by its first request. The labels are texts of the program,
 //! never of a client, which bounds their number.
@@ -14,11 +14,12 @@ use super::latency_histogram;
 
 type Labels<const COUNT: usize> = [(&'static str, &'static str); COUNT];
 
-/// The series `api_requests` and `api_request_seconds`.
+/// The series `api_requests`, `api_request_seconds` and `worker_chores`.
 #[derive(Debug)]
 pub(super) struct ApiSeries {
     requests: Family<Labels<3>, Counter>,
     seconds: Family<Labels<2>, Histogram>,
+    chores: Family<Labels<1>, Counter>,
 }
 
 impl ApiSeries {
@@ -26,18 +27,29 @@ impl ApiSeries {
         let series = Self {
             requests: Family::default(),
             seconds: Family::new_with_constructor(latency_histogram),
+            chores: Family::default(),
         };
         registry.register(
             "api_requests",
-            "Requests to the DynamoDB API, by operation and outcome",
+            "Requests to the APIs of DynamoDB and S3, by operation and outcome",
             series.requests.clone(),
         );
         registry.register(
             "api_request_seconds",
-            "Time from the arrival of a request to the DynamoDB API to its answer",
+            "Time from the arrival of a request to the APIs of DynamoDB and S3 to its answer",
             series.seconds.clone(),
         );
+        registry.register(
+            "worker_chores",
+            "Background work for ordered tables and buckets, by kind",
+            series.chores.clone(),
+        );
         series
+    }
+
+    pub(super) fn set_chores(&self, chore: &'static str, total: u64) {
+        let counter = self.chores.get_or_create(&[("chore", chore)]);
+        counter.inc_by(total.saturating_sub(counter.get()));
     }
 
     pub(super) fn request(

@@ -136,8 +136,8 @@ fn a_recovery_ends_a_hold_without_parts_and_keeps_retired_tables() {
 fn half_of_the_replicas_of_each_virtual_node_meet_all_decisions() {
     let mut record = with_transactions();
     record.owners = vec![vec![0, 1, 2], vec![0, 1, 2], vec![0, 1, 2], vec![2, 3, 4]];
-    assert!(record.meets_all_decisions(&nodes(&[1, 3, 5])));
-    assert!(!record.meets_all_decisions(&nodes(&[1, 2, 3])));
+    assert!(record.meets_all_held(&nodes(&[1, 3, 5])));
+    assert!(!record.meets_all_held(&nodes(&[1, 2, 3])));
     record.tables.iter_mut().for_each(|table| table.options.replication = 2);
-    assert!(record.meets_all_decisions(&nodes(&[1, 4])));
+    assert!(record.meets_all_held(&nodes(&[1, 4])));
 }

@@ -38,6 +38,7 @@ fn creation(world: &mut World, table: TableId, number: u64) -> ChangeKey {
         action: KeyAction::Put { checksum, value, ttl_ms: None },
         id: ChangeId { write: WriteId(number, 7), begun },
         is_repeated: false,
+        is_listed: false,
     }
 }
 

@@ -82,6 +82,7 @@ impl Client {
             action,
             id: ChangeId { write: WriteId(self.changes, 7), begun: self.seen },
             is_repeated: false,
+            is_listed: false,
         }
     }
 

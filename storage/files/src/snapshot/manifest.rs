@@ -212,7 +212,7 @@ impl Manifest {
 
     /// Whether the part needed a hold, and was made outside of it.
     pub fn lacks_hold(&self) -> bool {
-        self.hold.is_none() && self.record.has_decisions()
+        self.hold.is_none() && self.record.needs_hold()
     }
 
     /// The id of the node; `None` if the manifest has no valid one.

@@ -18,16 +18,19 @@
 //! takes over a record from an older node's vote, this field is lost. Programs that create the table with its
 //! original options are then refused until the table is altered again.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use quoit_protocol::TableChange;
 use quoit_ring::layout::Change;
 use quoit_ring::{
-    ClusterRecord, DatacentersError, Epoch, TableAlteration, TableId, TableSchema, WallTime,
+    Bucket, ClusterRecord, DatacentersError, Epoch, TableAlteration, TableId, TableSchema, WallTime,
 };
 
 use super::change_result::ChangeResult;
 use super::members::{OperatorChange, RecordId};
 use super::schemas;
-use super::tables::{NewTable, altered, check_schema};
+use super::tables::{NewTable, altered, check_schema, configured};
 use super::tracking::TrackingRequest;
 use super::{RecordConsensus, RecordEvent};
 use crate::event::Effects;
@@ -58,6 +61,14 @@ enum Meaning {
     Drop {
         table: TableId,
         name: String,
+        /// Whether the client has named the table's id. Then it does not matter who has dropped the table.
+        is_exact: bool,
+    },
+    Configure {
+        table: TableId,
+        name: String,
+        setting: String,
+        text: Option<String>,
     },
     Alter {
         table: TableId,
@@ -99,6 +110,7 @@ impl<O> PendingChange<O> {
             Meaning::Create { .. }
             | Meaning::Drop { .. }
             | Meaning::Alter { .. }
+            | Meaning::Configure { .. }
             | Meaning::SetSchema { .. }
             | Meaning::Track { .. } => RecordEvent::Change(self.origin, result),
             Meaning::Operator(change) => change.end(self.origin, result),
@@ -229,32 +241,20 @@ impl<O: Clone> RecordConsensus<O> {
         let epoch = record.map_or(Epoch(0), |record| record.epoch);
         let request = |changes| TrackingRequest { changes, time, epoch, table_id_next };
         match change {
-            TableChange::Create { name, options } => create(NewTable {
-                name,
-                options,
-                datacenters: Vec::new(),
-                schema: None,
-                tracking: request(Vec::new()),
-            }),
-            TableChange::CreatePlaced { name, options, datacenters } => create(NewTable {
-                name,
-                options,
-                datacenters,
-                schema: None,
-                tracking: request(Vec::new()),
-            }),
+            TableChange::Create { name, options } => {
+                create(NewTable::plain(name, options, Vec::new(), request(Vec::new())))
+            }
+            TableChange::CreatePlaced { name, options, datacenters } => {
+                create(NewTable::plain(name, options, datacenters, request(Vec::new())))
+            }
             TableChange::CreateTracked { name, options, datacenters, tracking } => {
-                create(NewTable {
-                    name,
-                    options,
-                    datacenters,
-                    schema: None,
-                    tracking: request(tracking),
-                })
+                create(NewTable::plain(name, options, datacenters, request(tracking)))
             }
             TableChange::CreateWithSchema { since, .. }
             | TableChange::SetSchema { since, .. }
             | TableChange::Track { since, .. }
+            | TableChange::CreateOrdered { since, .. }
+            | TableChange::ConfigureBucket { since, .. }
                 if record.is_none_or(|record| record.epoch < since) =>
             {
                 Err(ChangeResult::NoRecord)
@@ -263,7 +263,39 @@ impl<O: Clone> RecordConsensus<O> {
                 name, options, datacenters, schema, tracking, ..
             } => {
                 let schema = Some(schemas::first_version(*schema));
-                create(NewTable { name, options, datacenters, schema, tracking: request(tracking) })
+                create(NewTable {
+                    schema,
+                    ..NewTable::plain(name, options, datacenters, request(tracking))
+                })
+            }
+            TableChange::CreateOrdered {
+                name, options, datacenters, tracking, grace_ms, ..
+            } => {
+                let bucket =
+                    |grace_ms| Bucket { created: time, grace_ms, settings: BTreeMap::new() };
+                let plain = NewTable::plain(name, options, datacenters, request(tracking));
+                create(NewTable {
+                    is_ordered: true,
+                    bucket: grace_ms.map(bucket).map(Arc::new),
+                    ..plain
+                })
+            }
+            TableChange::ConfigureBucket { name, table, setting, text, .. } => {
+                match id_of(&name)? == table {
+                    true => Ok(Meaning::Configure { table, name, setting, text }),
+                    false => Err(ChangeResult::Replaced { may_be_done: false }),
+                }
+            }
+            TableChange::DropExactly { name, table } => {
+                let record =
+                    record.filter(|it| table < it.table_id_next).ok_or(ChangeResult::NoRecord)?;
+                match record.table_by_id(table) {
+                    // The client's right was checked for the name.
+                    Some(it) if it.name != name || it.is_hidden() => {
+                        Err(ChangeResult::UnknownTable)
+                    }
+                    Some(_) | None => Ok(Meaning::Drop { table, name, is_exact: true }),
+                }
             }
             TableChange::SetSchema { name, table, schema, tracking, .. } => match id_of(&name)?
                 == table
@@ -275,7 +307,9 @@ impl<O: Clone> RecordConsensus<O> {
             TableChange::Track { name, tracking, .. } => {
                 Ok(Meaning::Track { table: id_of(&name)?, name, tracking: request(tracking) })
             }
-            TableChange::Drop { name } => Ok(Meaning::Drop { table: id_of(&name)?, name }),
+            TableChange::Drop { name } => {
+                Ok(Meaning::Drop { table: id_of(&name)?, name, is_exact: false })
+            }
             TableChange::Alter { name, alteration } => {
                 Ok(Meaning::Alter { table: id_of(&name)?, name, alteration })
             }
@@ -349,6 +383,7 @@ impl<O> PendingChange<O> {
             // `next_record` compares these with the tables of the record.
             Meaning::Drop { .. }
             | Meaning::Alter { .. }
+            | Meaning::Configure { .. }
             | Meaning::SetSchema { .. }
             | Meaning::Track { .. } => {
                 return None;
@@ -381,6 +416,7 @@ impl<O> PendingChange<O> {
     fn is_table_changed(&self, record: &ClusterRecord, newest: Option<&ClusterRecord>) -> bool {
         let (Meaning::Create { table: NewTable { name, .. }, .. }
         | Meaning::Alter { name, .. }
+        | Meaning::Configure { name, .. }
         | Meaning::Track { name, .. }
         | Meaning::SetSchema { name, .. }) = &self.meaning
         else {
@@ -398,6 +434,7 @@ impl<O> PendingChange<O> {
             Meaning::Create { table, .. } => next = table.add_to(next)?,
             Meaning::Drop { table, .. }
             | Meaning::Alter { table, .. }
+            | Meaning::Configure { table, .. }
             | Meaning::SetSchema { table, .. }
             | Meaning::Track { table, .. }
                 if *table >= record.table_id_next =>
@@ -426,10 +463,15 @@ impl<O> PendingChange<O> {
                     return Err(ChangeResult::Done);
                 }
             }
-            Meaning::Drop { table, name } => {
+            Meaning::Configure { table, name, setting, text } => {
+                let at = self.position_of(*table, name, record)?;
+                next.tables[at] = configured(&record.tables[at], setting, text.as_ref())?;
+            }
+            Meaning::Drop { table, name, is_exact } => {
                 let Some(doomed) = record.table_by_id(*table) else {
                     let may_be_done = self.is_proposed;
                     return Err(match record.table(name) {
+                        _ if *is_exact => ChangeResult::Done,
                         Some(_) => ChangeResult::Replaced { may_be_done },
                         None if may_be_done => ChangeResult::Done,
                         None => ChangeResult::UnknownTable,
@@ -444,6 +486,7 @@ impl<O> PendingChange<O> {
             }
             Meaning::Recover(_) => return Ok(None),
         }
+        next.check_orders().map_err(|error| ChangeResult::Invalid(error.to_string()))?;
         if let Some(layout) = &mut next.layout {
             layout.roster = next.epoch;
         }

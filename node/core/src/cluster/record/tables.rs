@@ -5,8 +5,8 @@ use std::sync::Arc;
 use quoit_protocol::schema::SchemaRefusal;
 use quoit_ring::layout::widen;
 use quoit_ring::{
-    ClusterRecord, ConflictPolicy, Level, REPLICAS_MAX, Table, TableAlteration, TableOptions,
-    TableSchema,
+    Bucket, ClusterRecord, ConflictPolicy, Level, REPLICAS_MAX, Table, TableAlteration, TableId,
+    TableOptions, TableSchema,
 };
 
 use super::change_result::ChangeResult;
@@ -32,16 +32,29 @@ pub(super) struct NewTable {
     pub(super) datacenters: Vec<(String, u8)>,
     pub(super) schema: Option<Arc<TableSchema>>,
     pub(super) tracking: TrackingRequest,
+    pub(super) is_ordered: bool,
+    pub(super) bucket: Option<Arc<Bucket>>,
 }
 
 impl NewTable {
+    /// A table that has no schema, and is not ordered.
+    pub(super) fn plain(
+        name: String,
+        options: TableOptions,
+        datacenters: Vec<(String, u8)>,
+        tracking: TrackingRequest,
+    ) -> Self {
+        Self { name, options, datacenters, schema: None, tracking, is_ordered: false, bucket: None }
+    }
+
     /// Returns the record with this table, or the result if no new record is needed.
     pub(super) fn add_to(&self, mut record: ClusterRecord) -> Result<ClusterRecord, ChangeResult> {
         if let Some(table) = record.table(&self.name) {
             return Err(self.result_beside(table));
         }
         let table = new_table(&record, &self.name, &self.options, &self.datacenters)?;
-        let table = Table { schema: self.schema.clone(), ..table };
+        let (schema, bucket) = (self.schema.clone(), self.bucket.clone());
+        let table = Table { schema, is_ordered: self.is_ordered, bucket, ..table };
         check_table(&table, staying_count(&record), record.is_separate())?;
         check_levels(&self.options, record.is_separate())?;
         // Retired tables count, so that they cannot let the record grow without a bound while their replicas are away.
@@ -54,8 +67,12 @@ impl NewTable {
             });
         }
         let (id, placement) = (table.id, table.placement());
-        record.table_id_next.0 += 1;
+        record.table_id_next = TableId(table.with_hidden_tables().max().unwrap_or(id).0 + 1);
         record.tables.push(table);
+        if self.is_ordered {
+            // Older nodes would drop the mark from the records that they pass on.
+            record.extension.get_or_insert_default();
+        }
         if self.schema.is_some() {
             schemas::admit(&mut record)?;
         }
@@ -71,6 +88,19 @@ impl NewTable {
     pub(super) fn result_beside(&self, table: &Table) -> ChangeResult {
         match &self.schema {
             Some(schema) => schemas::result_of_creation(table, schema),
+            None if (table.is_ordered, table.is_bucket())
+                != (self.is_ordered, self.bucket.is_some()) =>
+            {
+                let kind = match (table.is_bucket(), table.is_ordered) {
+                    (true, _) => "a bucket",
+                    (false, true) => "an ordered table",
+                    (false, false) => "a table that is not ordered",
+                };
+                let name = &table.name;
+                ChangeResult::Invalid(format!(
+                    "{name:?} exists as {kind}: drop it first, or choose another name"
+                ))
+            }
             None if !self.tracking.is_met_by(table) => ChangeResult::Invalid(format!(
                 "a table {:?} exists without this feed or these indexes: add them with `quoit tables alter` and `quoit index create`",
                 table.name
@@ -131,6 +161,24 @@ pub(super) fn altered(
         rescaled.map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;
     }
     Ok(altered)
+}
+
+/// Returns a bucket with the new text of a setting, or the result if no new record is needed.
+pub(super) fn configured(
+    table: &Table,
+    setting: &str,
+    text: Option<&String>,
+) -> Result<Table, ChangeResult> {
+    let no_bucket = || ChangeResult::Invalid(format!("{} is no bucket", table.name));
+    let mut bucket = table.bucket.as_deref().ok_or_else(no_bucket)?.clone();
+    let before = match text {
+        Some(text) => bucket.settings.insert(setting.to_owned(), text.clone()),
+        None => bucket.settings.remove(setting),
+    };
+    match before.as_ref() == text {
+        true => Err(ChangeResult::Done),
+        false => Ok(Table { bucket: Some(Arc::new(bucket)), ..table.clone() }),
+    }
 }
 
 /// Checks the name and the options that a table is to have in a cluster of `members`.
@@ -257,7 +305,7 @@ mod tests {
         let datacenters: Vec<(String, u8)> =
             numbers.iter().map(|(name, replicas)| ((*name).to_owned(), *replicas)).collect();
         let (name, options) = (name.to_owned(), TableOptions::default());
-        NewTable { name, options, datacenters, schema: None, tracking: TrackingRequest::default() }
+        NewTable::plain(name, options, datacenters, TrackingRequest::default())
     }
 
     #[test]

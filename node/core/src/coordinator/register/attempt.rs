@@ -47,10 +47,13 @@ impl RegisterOperation {
         let tables = turn.cluster.consensus.current().zip(self.table(turn));
         self.is_tracked = tables.is_some_and(|(_, table)| table.is_tracked());
         (self.wake_at, self.patience_ends, self.is_patient) = (None, None, true);
-        let decisions = tables.filter(|(record, table)| record.is_of_decisions(table));
-        if decisions.is_some_and(|(record, table)| record.is_held(table.id)) {
-            self.trouble =
-                Some("transactions wait for a snapshot, or for the drop of a table".to_owned());
+        let obeying = tables.filter(|(record, table)| record.obeys_holds(table));
+        if let Some((_, table)) = obeying.filter(|(record, table)| record.is_held(table.id)) {
+            let trouble = match table.is_bucket() {
+                true => "writes of objects wait for a snapshot",
+                false => "transactions wait for a snapshot, or for the drop of a table",
+            };
+            self.trouble = Some(trouble.to_owned());
             self.step = Step::Hold;
             return Progress::Continue;
         }
@@ -85,8 +88,8 @@ impl RegisterOperation {
         (self.is_other_record, self.has_lost_peer) = (false, false);
         (self.may_meet_intent, self.has_met_intent) = (false, false);
         self.reserving = None;
-        // Without promises, a coordinator that has not learnt of a hold could store a commit in its own replica.
-        if decisions.is_some() {
+        // Without promises, a coordinator that has not learnt of a hold could store a commit or a manifest in its own replica.
+        if obeying.is_some() {
             return self.ask_for_promises(turn, lent);
         }
         if let Some(latest) = self.take_reserved(lent.register_keys) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quoit_protocol::Got;
+use quoit_protocol::{Got, Key, KeyPage};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
 use quoit_storage::engine::Direction;
@@ -63,6 +63,8 @@ pub(super) struct Merging<'a> {
     pub(super) at: HybridTime,
     /// Maximum size of a key's siblings in the answer. If they are larger, the answer contains the oldest ones.
     pub(super) message_bytes_max: usize,
+    /// Whether the answer has the values of its rows.
+    pub(super) needs_values: bool,
 }
 
 impl Merging<'_> {
@@ -134,7 +136,9 @@ impl Merging<'_> {
             version.is_out_of_line() && (!is_too_large || version.is_live(self.at))
         };
         let mut wanted = portion::siblings_until(&set, last_returned).iter().filter(is_wanted);
-        if wanted.any(|version| values.iter().all(|value| value.dot != version.dot)) {
+        if self.needs_values
+            && wanted.any(|version| values.iter().all(|value| value.dot != version.dot))
+        {
             return Err(Unmerged::Lacks);
         }
         let (mut tried, mut behind) = (Vec::new(), Vec::new());
@@ -157,6 +161,18 @@ impl Merging<'_> {
             reading: None,
         };
         Ok((row, behind))
+    }
+}
+
+/// The keys of the merged rows that are live at the time `at`. The range goes on after the key with the bytes `after`.
+pub(super) fn key_page(rows: &[Compared], after: Option<Bytes>, at: HybridTime) -> KeyPage {
+    let key_of = |key: &StoredKey| Key { partition: key.partition(), sort: key.sort() };
+    let live = rows.iter().filter(|(row, _)| row.set.is_live(at));
+    let after = after.and_then(|after| StoredKey::from_bytes(after).ok());
+    KeyPage {
+        time: HybridTime::ZERO,
+        keys: live.map(|(row, _)| key_of(&row.key)).collect(),
+        after: after.as_ref().map(key_of),
     }
 }
 

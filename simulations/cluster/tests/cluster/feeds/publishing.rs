@@ -120,6 +120,7 @@ fn a_context_stays_valid_while_its_event_is_trimmed() {
             action: KeyAction::Delete,
             id: ChangeId { write: WriteId(7, is_first.into()), begun: written.time },
             is_repeated: false,
+            is_listed: false,
         };
         let request = it.world.send(node(2), Box::new(change));
         let ClientResponse::Changed(changed) = it.world.wait(request) else { panic!("no answer") };

@@ -1,0 +1,180 @@
+//! `quoit buckets`: create, list and delete buckets, and list and delete their objects.
+
+mod objects;
+mod url;
+
+use clap::{Args, Subcommand};
+use quoit_admin::{ClusterView, bytes_text, count_text};
+use quoit_client::objects::{BucketError, BucketOptions, ObjectError};
+use quoit_client::{Client, FailureCode, TableError, TableSizes};
+use quoit_ring::Table;
+use serde_json::{Value, json};
+
+use self::objects::{ListArguments, RemoveArguments};
+pub(crate) use self::url::{SCHEME, Url};
+use crate::command;
+use crate::duration::{TimeToLive, compact};
+use crate::failure::{CommandError, one_line};
+use crate::output::{Output, note};
+use crate::render::Grid;
+use crate::tables::replicas::{Replicas, ReplicasParser};
+
+/// List, create and delete buckets, which hold objects of any size.
+#[derive(Debug, Args)]
+pub struct BucketsArguments {
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List the buckets and their approximate sizes.
+    List,
+    /// Create a bucket. It is no error if the bucket exists with the same options.
+    Create {
+        /// The bucket's name. Programs for S3 accept 3 to 63 small letters, digits, '-' and '.'.
+        name: String,
+        /// N: how many replicas each object has [default: 3, or the number of nodes if that is less]. Or name a number for each
+        /// datacenter, such as dc1=3,dc2=2.
+        #[arg(long = "n", value_name = "N", value_parser = ReplicasParser)]
+        replicas: Option<Replicas>,
+        /// How long the bytes of a replaced object stay for its readers, and how long an upload may be silent [default: 1h].
+        #[arg(long, value_name = "TIME")]
+        grace: Option<TimeToLive>,
+    },
+    /// Delete an empty bucket. `quoit tables drop` deletes one with its objects.
+    Delete {
+        /// The bucket's name.
+        name: String,
+    },
+    /// List objects. `quoit ls quoit://…` does the same.
+    Ls(ListArguments),
+    /// Delete objects. `quoit rm quoit://…` does the same.
+    Rm(RemoveArguments),
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    arguments: &BucketsArguments,
+    output: Output,
+) -> Result<(), CommandError> {
+    match &arguments.action {
+        None | Some(Action::List) => list(client, output).await,
+        Some(Action::Create { name, replicas, grace }) => {
+            let mut options = BucketOptions::default();
+            options.grace = grace.map(Into::into);
+            match replicas.clone() {
+                Some(Replicas::Same(count)) => options.replication = Some(count),
+                Some(Replicas::Each(counts)) => options.datacenters = counts,
+                None => {}
+            }
+            let bucket = client.create_bucket(name, options).await?;
+            if output.is_json() {
+                return output.of_change().json(&bucket_json(bucket.definition()));
+            }
+            note(&format!("the bucket {name} is there: N={}", bucket.definition().replicas_text()));
+            Ok(())
+        }
+        Some(Action::Delete { name }) => {
+            client.bucket(name).await?.delete_bucket().await?;
+            if output.is_json() {
+                return output.of_change().json(&json!({ "deleted": name }));
+            }
+            note(&format!("the bucket {name} is deleted"));
+            Ok(())
+        }
+        Some(Action::Ls(arguments)) if arguments.is_of_all_buckets() => list(client, output).await,
+        Some(Action::Ls(arguments)) => objects::list(client, arguments, output).await,
+        Some(Action::Rm(arguments)) => objects::remove(client, arguments, output.of_change()).await,
+    }
+}
+
+async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
+    let (view, _) = ClusterView::ask_reachable(client).await;
+    let sizes = TableSizes::of(&view.record, &view.answers);
+    if output.is_json() {
+        let describe = |table: &Table| {
+            let (mut object, size) = (bucket_json(table), sizes.with_chunks(table));
+            object["objects_estimate"] = size.map(|it| it.live_keys).into();
+            object["bytes_estimate"] = size.map(|it| it.bytes).into();
+            object
+        };
+        return output
+            .json(&json!({ "buckets": Vec::from_iter(view.record.buckets().map(describe)) }));
+    }
+    if view.record.buckets().next().is_none() {
+        note(&format!(
+            "there are no buckets; make one with `{} buckets create NAME`",
+            command::client()
+        ));
+        return Ok(());
+    }
+    let mut grid = Grid::new(&["BUCKET", "N", "GRACE", "OBJECTS", "BYTES"], &[1, 3, 4]);
+    for table in view.record.buckets() {
+        let (objects, bytes) = sizes
+            .with_chunks(table)
+            .map(|it| (count_text(it.live_keys), bytes_text(it.bytes)))
+            .unzip();
+        let figures = [table.bucket.as_ref().map(|it| compact(it.grace_ms)), objects, bytes];
+        grid.row(
+            [table.name.clone(), table.replicas_text()]
+                .into_iter()
+                .chain(figures.map(|it| it.unwrap_or_else(|| "-".to_owned()))),
+        );
+    }
+    output.text(&grid.render())?;
+    note(
+        "OBJECTS and BYTES are estimates; BYTES includes open uploads, and deleted objects until their grace period ends",
+    );
+    Ok(())
+}
+
+fn bucket_json(table: &Table) -> Value {
+    let (created_ms, grace_ms) =
+        table.bucket.as_ref().map(|it| (it.created.0, it.grace_ms)).unzip();
+    json!({ "bucket": table.name, "n": table.replicas_max(), "created_ms": created_ms, "grace_ms": grace_ms })
+}
+
+/// Refuses a bucket for a command that works on keys and values.
+pub(crate) fn refuse_bucket(table: &Table) -> Result<(), CommandError> {
+    let name = &table.name;
+    match table.is_bucket() {
+        true => Err(CommandError::BadInput(format!(
+            "{name} is a bucket: copy its objects with `quoit cp --recursive` and {SCHEME}{name}/"
+        ))),
+        false => Ok(()),
+    }
+}
+
+impl From<BucketError> for CommandError {
+    fn from(error: BucketError) -> Self {
+        match error {
+            BucketError::Table(TableError::Unknown { name, .. }) => Self::BadInput(format!(
+                "the cluster has no bucket {name:?}: make one with `{} buckets create NAME`",
+                command::client()
+            )),
+            BucketError::Table(error) => error.into(),
+            BucketError::Read(error) => error.into(),
+            BucketError::Change(error) => error.into(),
+            BucketError::Objects(error) => error.into(),
+            error => Self::BadInput(one_line(&error)),
+        }
+    }
+}
+
+impl From<ObjectError> for CommandError {
+    fn from(error: ObjectError) -> Self {
+        let text = one_line(&error);
+        match error {
+            ObjectError::NoObject => Self::NotFound(text),
+            ObjectError::ConditionFalse | ObjectError::NotEmpty => Self::ConditionFalse(text),
+            ObjectError::NoUpload | ObjectError::Missing(_) => Self::NotDone(text),
+            error if error.is_unknown() => Self::Unknown(text),
+            error if error.is_transient() => Self::NotDone(text),
+            error if error.refusal().is_some_and(|it| it.code == FailureCode::Forbidden) => {
+                Self::Forbidden(text)
+            }
+            _ => Self::BadInput(text),
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! `quoit ls` and `quoit rm` for objects.
+
+use std::fmt::Write;
+
+use clap::Args;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use quoit_admin::{bytes_text, count_of, safe_json, safe_text};
+use quoit_client::Client;
+use quoit_client::objects::{Condition, ListingRange, Object};
+use serde_json::json;
+
+use super::Url;
+use crate::clock::utc_text;
+use crate::failure::CommandError;
+use crate::output::{Output, note};
+use crate::progress::Lines;
+
+/// Number of objects that are deleted at the same time.
+const DELETED_AT_ONCE: usize = 32;
+
+#[derive(Debug, Args)]
+pub(super) struct ListArguments {
+    /// quoit://BUCKET/PREFIX. A prefix that ends with a slash shows the contents of that folder.
+    url: Url,
+    /// Also list the objects in the folders below.
+    #[arg(long, short)]
+    recursive: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RemoveArguments {
+    /// quoit://BUCKET/KEY.
+    url: Url,
+    /// Delete all objects in the folder with this name, and below it.
+    #[arg(long, short)]
+    recursive: bool,
+}
+
+impl ListArguments {
+    pub(super) fn is_of_all_buckets(&self) -> bool {
+        self.url.bucket.is_empty() && self.url.key.is_empty()
+    }
+}
+
+pub(super) async fn list(
+    client: &Client,
+    arguments: &ListArguments,
+    output: Output,
+) -> Result<(), CommandError> {
+    let (bucket, mut range) =
+        (client.bucket(&arguments.url.bucket).await?, ListingRange::of(&arguments.url.key));
+    range.delimiter = if arguments.recursive { "" } else { "/" }.to_owned();
+    loop {
+        let listing = bucket.list(&range).await?;
+        let objects = listing.objects.iter().map(|Object { key, info, .. }| (key, Some(info)));
+        let mut rows =
+            Vec::from_iter(objects.chain(listing.prefixes.iter().map(|prefix| (prefix, None))));
+        rows.sort_unstable_by_key(|(key, _)| *key);
+        if rows.is_empty() && range.after.is_empty() {
+            note(&format!("no object begins with {}", arguments.url));
+        }
+        let mut text = String::new();
+        for (key, info) in rows {
+            let _ = match (info, output.is_json()) {
+                (Some(info), true) => {
+                    let line = json!({ "key": key, "bytes": info.size, "etag": info.etag.to_string(), "modified_ms": info.modified.0 });
+                    writeln!(text, "{}", safe_json(line.to_string()))
+                }
+                (None, true) => {
+                    writeln!(text, "{}", safe_json(json!({ "prefix": key }).to_string()))
+                }
+                (Some(info), false) => writeln!(
+                    text,
+                    "{}  {:>10}  {}",
+                    utc_text(info.modified.0),
+                    bytes_text(info.size),
+                    safe_text(key)
+                ),
+                (None, false) => writeln!(text, "{:>32}  {}", "folder", safe_text(key)),
+            };
+        }
+        output.bytes(text.as_bytes())?;
+        let Some(next) = listing.next else { return Ok(()) };
+        range.after = next;
+    }
+}
+
+pub(super) async fn remove(
+    client: &Client,
+    arguments: &RemoveArguments,
+    output: Output,
+) -> Result<(), CommandError> {
+    let (url, any) = (&arguments.url, Condition::default());
+    let (bucket, mut deleted) = (client.bucket(&url.bucket).await?, 0);
+    if arguments.recursive {
+        let (mut range, mut lines) = (ListingRange::of(url.folder()), Lines::delayed());
+        loop {
+            let listing = bucket.list(&range).await?;
+            let deletions = Vec::from_iter(
+                listing.objects.iter().map(|object| bucket.delete(&object.key, &any)),
+            );
+            let outcomes = stream::iter(deletions)
+                .buffer_unordered(DELETED_AT_ONCE)
+                .try_collect::<Vec<bool>>()
+                .await;
+            let outcomes = outcomes.map_err(|error| {
+                CommandError::from(error).advised("some objects are deleted: run the command again")
+            })?;
+            deleted += outcomes.into_iter().map(u64::from).sum::<u64>();
+            lines.set(&format!("deleted {}", count_of(deleted, "object")));
+            let Some(next) = listing.next else { break };
+            range.after = next;
+        }
+    } else if !url.key.is_empty() && bucket.delete(&url.key, &any).await? {
+        deleted = 1;
+    } else {
+        return Err(CommandError::NotFound(format!(
+            "{url} is no object; --recursive deletes a folder"
+        )));
+    }
+    if output.is_json() {
+        return output.json(&json!({ "deleted": deleted }));
+    }
+    note(&format!("deleted {}", count_of(deleted, "object")));
+    Ok(())
+}

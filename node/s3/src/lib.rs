@@ -1,0 +1,36 @@
+//! The API of Amazon S3, over the buckets of the client library. `node/docs/objects.md` says what works and what is refused.
+//!
+//! A request passes these steps:
+//!
+//! | file | job |
+//! |---|---|
+//! | `address`, `operation` | find the bucket, the key and the operation |
+//! | `endpoint` | has the client authenticated, runs the operation, and counts it |
+//! | `unsupported` | refuses headers that ask for what Quoit lacks |
+//! | `call` | gives the operation its parameters and its bucket |
+//! | `payload`, `checksum`, `xml` | read and verify the body |
+//! | `buckets`, `objects`, `listing`, `multipart`, `cors`, `lifecycle` | the operations |
+//! | `reply`, `error` | write the answer |
+//!
+//! **Absent by design:** any state. Each node answers each request, also the next one of a listing or of a multipart upload.
+
+mod address;
+mod buckets;
+mod call;
+mod checksum;
+mod cors;
+mod date;
+pub mod decoding;
+mod endpoint;
+mod error;
+pub mod lifecycle;
+mod listing;
+mod multipart;
+mod objects;
+mod operation;
+mod payload;
+mod reply;
+mod unsupported;
+mod xml;
+
+pub use endpoint::S3;

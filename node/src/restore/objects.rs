@@ -1,0 +1,138 @@
+//! Restores the objects of buckets. The merge delivers their manifests; this module finds their chunks in the folders, and writes each
+//! object as a new upload, with its old ETag and time. Open uploads are not restored.
+
+use std::fmt;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, ready};
+use quoit_client::objects::{
+    Answered, Bucket, Cluster, Condition, Directory, Failed, Object, ObjectError, Objects, Tuning,
+};
+use quoit_client::{Limits, OperationError, Trail};
+use quoit_protocol::{ClientRequest, Got, Sibling};
+use quoit_ring::{Level, Table};
+use quoit_session::{Answer, Request, Service};
+
+use super::Contents;
+use super::merge::{Row, value_of};
+use super::write::now;
+
+/// Maximum number of attempts to restore an object.
+const ATTEMPTS_MAX: u32 = 4;
+
+/// A bucket of the snapshot, and the one into which it is restored.
+#[derive(Clone)]
+pub(super) struct Buckets {
+    source: Objects,
+    pub(super) target: Bucket,
+}
+
+/// The folders, as a cluster that answers only gets.
+struct Frozen(Contents);
+
+impl Buckets {
+    pub(super) fn new(contents: &Contents, was: &Table, target: Bucket, limits: &Limits) -> Self {
+        let directory = Directory::new(
+            Arc::new(Frozen(contents.clone())),
+            was.id,
+            Tuning::of(was, limits),
+            Default::default(),
+        );
+        Self { source: Objects::new(directory), target }
+    }
+
+    /// Returns whether the object was written; `false` if the target has it already.
+    pub(super) async fn restore(&self, row: &Row) -> Result<bool, ObjectError> {
+        let key = String::from_utf8_lossy(&row.key.partition);
+        let object = self
+            .source
+            .head(&key)
+            .await?
+            .ok_or(ObjectError::Missing("the manifest of the object"))?;
+        let mut attempts = 1;
+        loop {
+            match self.restore_once(&object).await {
+                Err(error) if error.is_transient() && attempts < ATTEMPTS_MAX => attempts += 1,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn restore_once(&self, object: &Object) -> Result<bool, ObjectError> {
+        if let Some(present) =
+            self.target.head(&object.key).await?.filter(|it| it.info == object.info)
+            && self.is_readable(&present).await?
+        {
+            return Ok(false);
+        }
+        self.target
+            .restore(&self.source, object, &object.key, now().wall(), &Condition::default())
+            .await
+            .map(|()| true)
+    }
+
+    /// An operator restores a bucket also after the cluster has lost chunks.
+    async fn is_readable(&self, object: &Object) -> Result<bool, ObjectError> {
+        let read = async {
+            let mut reader = self.target.read(object, 0..object.info.size).await?;
+            while reader.next().await?.is_some() {}
+            Ok(true)
+        };
+        read.await.or_else(|error| {
+            if matches!(error, ObjectError::Missing(_)) { Ok(false) } else { Err(error) }
+        })
+    }
+}
+
+impl fmt::Debug for Frozen {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Frozen").finish_non_exhaustive()
+    }
+}
+
+impl Cluster for Frozen {
+    fn perform(
+        &self,
+        request: Request,
+        _: Option<Level>,
+    ) -> BoxFuture<'static, Result<Answered, Failed>> {
+        let ClientRequest::Get(get) = request.message() else {
+            unreachable!("a reader whose clock stands still only gets")
+        };
+        let Contents { sources, record, made: time, .. } = &self.0;
+        let answered = value_of(sources, record, get.head.table, &get.key).map(|value| {
+            let siblings = Vec::from_iter(value.map(|value| Sibling {
+                value,
+                checksum: 0,
+                expires: None,
+                written: *time,
+            }));
+            let got = Got {
+                time: *time,
+                siblings,
+                context: Default::default(),
+                answered: 1,
+                repaired: false,
+            };
+            Answered { answer: Answer::Got(got), service: Service::default() }
+        });
+        ready(answered.map_err(|_| Failed {
+            error: OperationError::Damaged { trail: Trail::default() },
+            change: None,
+        }))
+        .boxed()
+    }
+
+    fn sleep(&self, _: u64) -> BoxFuture<'static, ()> {
+        ready(()).boxed()
+    }
+
+    fn elapsed_ms(&self) -> u64 {
+        0
+    }
+
+    fn random(&self) -> u128 {
+        unreachable!("a reader draws no ids")
+    }
+}

@@ -1,0 +1,166 @@
+//! Ordered tables and buckets (sections 24 and 25 of the design), and the hidden tables that they need.
+//!
+//! An **ordered table** is a `register` table whose keys can be read in order. A **bucket** is an ordered table whose values are the
+//! manifests of objects. Clients run the protocols of both, in hidden tables that they may use: the **companions**.
+//!
+//! Invariant: the companions of a table have the ids that follow its own. So a client knows them from its record, which has no
+//! hidden tables.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{ClusterRecord, ConflictPolicy, Table, TableId, WallTime};
+
+/// A hidden table that clients use with the rights of its owner. The number is the distance from the owner's id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Companion {
+    /// The keys of the owner, in order.
+    Directory = 1,
+    /// The records of a bucket's uploads.
+    Uploads = 2,
+    /// The bytes of a bucket's objects.
+    Chunks = 3,
+}
+
+/// What the record says about a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bucket {
+    /// When the bucket was created, by the corrected clock.
+    pub created: WallTime,
+    /// How long the chunks of a replaced object stay for its readers, in milliseconds. All other periods of the bucket follow from it.
+    pub grace_ms: u64,
+    /// Texts that only endpoints read, by name, such as the rules for CORS.
+    pub settings: BTreeMap<String, String>,
+}
+
+/// Why a table cannot be ordered or a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum OrderError {
+    /// The table has another policy, or a schema.
+    #[error(
+        "only register tables without a schema can be ordered, because their directory needs exact conditions"
+    )]
+    Policy,
+    /// The bucket has a feed, an index or a time to live.
+    #[error(
+        "a bucket has no feed, no index and no time to live: let objects expire by a lifecycle rule instead"
+    )]
+    BucketOption,
+    /// The grace period is out of range.
+    #[error("the grace period of a bucket is from 1 s to 7 days")]
+    Grace,
+    /// The settings are too large.
+    #[error(
+        "the settings of a bucket may have 64 KiB, and those of all buckets 2 MiB: use fewer rules"
+    )]
+    Settings,
+}
+
+impl Companion {
+    /// The id of this companion of a table.
+    pub fn of(self, owner: TableId) -> TableId {
+        TableId(owner.0.saturating_add(self as u32))
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Directory => "directory",
+            Self::Uploads => "uploads",
+            Self::Chunks => "chunks",
+        }
+    }
+
+    pub(crate) fn policy(self) -> ConflictPolicy {
+        match self {
+            Self::Directory | Self::Uploads => ConflictPolicy::Register,
+            // A chunk never changes, so its writes need no order.
+            Self::Chunks => ConflictPolicy::Latest,
+        }
+    }
+}
+
+impl Bucket {
+    /// The default grace period: an hour.
+    pub const GRACE_MS: u64 = 3_600_000;
+    const GRACE_RANGE_MS: RangeInclusive<u64> = 1_000..=7 * 86_400_000;
+    const SETTINGS_BYTES_MAX: usize = 64 << 10;
+    const ALL_SETTINGS_BYTES_MAX: usize = 2 << 20;
+
+    fn settings_bytes(&self) -> usize {
+        self.settings.iter().map(|(name, text)| name.len() + text.len() + 8).sum()
+    }
+}
+
+impl Table {
+    /// Whether the table is a bucket of objects.
+    pub fn is_bucket(&self) -> bool {
+        self.bucket.is_some()
+    }
+
+    /// The companions of this table.
+    pub fn companions(&self) -> &'static [Companion] {
+        match (self.is_ordered, self.is_bucket()) {
+            (false, _) => &[],
+            (true, false) => &[Companion::Directory],
+            (true, true) => &[Companion::Directory, Companion::Uploads, Companion::Chunks],
+        }
+    }
+
+    /// Which companion of this table has an id.
+    pub fn companion(&self, id: TableId) -> Option<Companion> {
+        self.companions().iter().copied().find(|companion| companion.of(self.id) == id)
+    }
+
+    /// Checks that the other properties of an ordered table or a bucket fit it.
+    pub fn check_order(&self) -> Result<(), OrderError> {
+        let is_plain_register =
+            self.options.policy == ConflictPolicy::Register && self.schema.is_none();
+        if (self.is_ordered && !is_plain_register) || (self.is_bucket() && !self.is_ordered) {
+            return Err(OrderError::Policy);
+        }
+        match &self.bucket {
+            Some(_) if self.tracking.is_some() || self.options.ttl_ms.is_some() => {
+                Err(OrderError::BucketOption)
+            }
+            Some(it) if !Bucket::GRACE_RANGE_MS.contains(&it.grace_ms) => Err(OrderError::Grace),
+            Some(it) if it.settings_bytes() > Bucket::SETTINGS_BYTES_MAX => {
+                Err(OrderError::Settings)
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+impl ClusterRecord {
+    /// The owner of the companion with this id, and which companion that is. This also works in a client's record.
+    pub fn companion(&self, id: TableId) -> Option<(&Table, Companion)> {
+        let before = &self.tables[..self.tables.partition_point(|table| table.id < id)];
+        let mut candidates = before.iter().rev().take(Companion::Chunks as usize);
+        candidates.find_map(|owner| Some((owner, owner.companion(id)?)))
+    }
+
+    /// The table with this id, or its owner if it is a companion. The owner has the replicas and the rights of its companions.
+    pub fn table_or_owner(&self, id: TableId) -> Option<&Table> {
+        match self.table_by_id(id) {
+            Some(table) if !table.is_hidden() => Some(table),
+            hidden => self.companion(id).map(|(owner, _)| owner).or(hidden),
+        }
+    }
+
+    /// The buckets, ascending by id.
+    pub fn buckets(&self) -> impl Iterator<Item = &Table> {
+        self.tables.iter().filter(|table| table.is_bucket())
+    }
+
+    /// Checks all ordered tables and buckets.
+    pub fn check_orders(&self) -> Result<(), OrderError> {
+        self.tables.iter().try_for_each(Table::check_order)?;
+        let buckets = self.tables.iter().filter_map(|table| table.bucket.as_deref());
+        match buckets.map(Bucket::settings_bytes).sum() {
+            0..=Bucket::ALL_SETTINGS_BYTES_MAX => Ok(()),
+            _ => Err(OrderError::Settings),
+        }
+    }
+}
