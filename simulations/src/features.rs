@@ -139,6 +139,8 @@ Transactions = 20,
     Shards = 15,
     /// The shards are split during the load.
     Splits = 12,
+    /// Clients use a bucket and an ordered table.
+    Objects = 10,
 }
 
 impl Feature {
@@ -201,6 +203,7 @@ impl Feature {
             Self::Shards => schedule.extras.shards.is_some_and(|it| it.first.get() > 1),
             Self::Splits => schedule.extras.shards.is_some_and(|it| it.split.is_some()),
             Self::Revocations => !schedule.extras.revocations_ms.is_empty(),
+            Self::Objects => schedule.extras.objects.is_some(),
             Self::Items => schedule.extras.items.is_some(),
             Self::Transactions => schedule.extras.transactions.is_some(),
             Self::Feeds => switches.any(|(_, it)| it == Switch::EnableFeed),

@@ -33,6 +33,7 @@ pub(crate) mod merges;
 pub(crate) mod monotonic;
 pub(crate) mod moves;
 pub(crate) mod numbers;
+pub(crate) mod objects;
 pub(crate) mod outboxes;
 pub(crate) mod owners;
 pub(crate) mod progress;
@@ -148,6 +149,7 @@ pub(crate) struct Checks {
     pub(crate) snapshots: Verdict,
     pub(crate) shards: Verdict,
     pub(crate) stopped: Verdict,
+    pub(crate) objects: objects::ObjectChecks,
 }
 
 impl Checks {
@@ -198,11 +200,12 @@ impl Checks {
             snapshots: Verdict::default(),
             shards: Verdict::default(),
             stopped: Verdict::default(),
+            objects: objects::ObjectChecks::default(),
         }
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 46] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 54] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -254,6 +257,22 @@ impl Checks {
             (45, "a restored snapshot has each transaction wholly or not at all", &self.snapshots),
             (46, "each shard works on its own keys, and keeps no others", &self.shards),
             (47, "a shard without its directory uses no store", &self.stopped),
+            (48, "each live key of an ordered table has its entry", &self.objects.entries),
+            (
+                49,
+                "a scan returns each key that is live throughout it, in order",
+                &self.objects.scans,
+            ),
+            (50, "after the faults, no surplus entry is left", &self.objects.surplus),
+            (51, "objects and ordered keys are linearizable, and whole", &self.objects.lines),
+            (52, "every chunk that a manifest names is readable", &self.objects.chunks),
+            (
+                53,
+                "a listing has each object that exists throughout it, in order",
+                &self.objects.listings,
+            ),
+            (54, "a reader that extends the grace period loses no chunk", &self.objects.readers),
+            (55, "after the faults, no dead chunk is left", &self.objects.space),
         ]
     }
 

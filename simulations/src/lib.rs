@@ -47,7 +47,7 @@
 //! - gossip, and how it counts the starts of a node (reports about liveness replace it, and `gossip` has
 //!   tests of its own);
 //! - the kernel, races between threads of a process, and clocks of clients;
-//! - HTTP, and the asynchronous loops of the client library around calls and the expiry pass (`world/items` has copies);
+//! - HTTP and S3, and the asynchronous loops of the client library around calls and the expiry pass (`world/items` has copies);
 //! - a new host before it is a member: the simulated operator stages its join.
 
 pub mod experiments;

@@ -18,6 +18,7 @@ mod load;
 mod member_mix;
 mod members;
 mod moments;
+pub(crate) mod objects;
 mod profile;
 mod swarm;
 mod tracking;
@@ -33,6 +34,7 @@ pub use kinds::Kind;
 pub use levels::{Datacenters, Levels, Place};
 pub use members::{Command, Membership, PlannedCommand, Rescaled};
 pub use moments::{Moment, MoveFault, Role, Strike};
+pub use objects::{Delays, Guard, ObjectAction, ObjectOperation, Objects};
 pub use profile::Profile;
 pub use quoit_simulated_cluster::stream;
 pub use swarm::draw;
@@ -123,6 +125,9 @@ pub struct Extras {
     /// Several shards in each node.
     #[serde(default)]
     pub shards: Option<Shards>,
+    /// A bucket and an ordered table, with their own operations.
+    #[serde(default)]
+    pub objects: Option<Objects>,
 }
 
 /// The numbers of shards in a run.

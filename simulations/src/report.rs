@@ -24,6 +24,8 @@ pub struct Tally {
     pub tracking: BTreeMap<&'static str, u64>,
     /// Number of requests for transactions, by outcome, and number of commits.
     pub transactions: BTreeMap<&'static str, u64>,
+    /// Number of operations on the bucket and the ordered table, by outcome, and of the chores of their workers.
+    pub objects: BTreeMap<&'static str, u64>,
     /// Number of faults, by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// Number of commands that the operator has begun, by kind.
@@ -141,6 +143,9 @@ impl fmt::Display for Report {
         }
         if schedule.extras.transactions.is_some() {
             write_counts(f, "transacted", &self.tally.transactions)?;
+        }
+        if schedule.extras.objects.is_some() {
+            write_counts(f, "objects", &self.tally.objects)?;
         }
         if let (all, exposed @ 1..) = self.tally.tables {
             writeln!(

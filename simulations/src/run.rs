@@ -46,6 +46,7 @@ fn play(world: &mut World, cluster: &mut SimulatedCluster) {
     world.check_lines();
     world.check_items();
     world.check_transactions();
+    world.check_objects();
 }
 
 impl World {

@@ -43,6 +43,7 @@ pub fn shrink(schedule: &Schedule, runs_max: u32) -> Option<Shrunk> {
         shrinker.cut_item_operations();
         shrinker.cut_tracking();
         shrinker.cut_transactions();
+        shrinker.cut_objects();
         shrinker.cut_machines();
         if shrinker.size() == before || shrinker.runs >= runs_max {
             return Some(Shrunk { report: shrinker.best, runs: shrinker.runs });
@@ -69,6 +70,7 @@ impl Shrinker {
                 .transactions
                 .as_ref()
                 .map_or(0, |it| it.calls.len() + it.operations.len())
+            + schedule.extras.objects.as_ref().map_or(0, |it| it.operations.len())
             + schedule.machines.len()
     }
 
@@ -172,6 +174,13 @@ impl Shrinker {
             |it, left| {
                 it.extras.transactions.iter_mut().for_each(|it| it.operations.clone_from(&left))
             },
+        );
+    }
+
+    fn cut_objects(&mut self) {
+        self.cut(
+            |it| it.extras.objects.as_ref().map_or(Vec::new(), |it| it.operations.clone()),
+            |it, left| it.extras.objects.iter_mut().for_each(|it| it.operations.clone_from(&left)),
         );
     }
 

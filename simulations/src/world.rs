@@ -17,6 +17,7 @@
 //! - `items`: the table with a schema, its SDKs and gateways;
 //! - `tracking`: feeds and indexes, their watchers and queries;
 //! - `transactions`: calls, their steps, and the states of intents and decisions;
+//! - `objects`: the bucket and the ordered table, their clients and workers;
 //! - `access`, `bursts`: changes of the access rules, and requests that only keep nodes busy;
 //! - `directories`: data directories that fail;
 //! - `shards`: splits, and whether each shard keeps only its own keys;
@@ -54,6 +55,7 @@ mod load;
 mod members;
 mod moments;
 mod moves;
+mod objects;
 mod operator;
 mod processes;
 mod quiet;
@@ -114,6 +116,7 @@ pub(crate) struct World {
     items: items::ItemUsers,
     tracking: tracking::TrackingUsers,
     transactions: transactions::TransactionUsers,
+    objects: objects::ObjectUsers,
     /// The decided states of `register` tables. Only runs with feeds, indexes or transactions follow them.
     decisions: Decisions,
     /// Conditional puts in progress, by operation number.
@@ -165,6 +168,7 @@ impl World {
             items: items::ItemUsers::default(),
             tracking: tracking::TrackingUsers::default(),
             transactions: transactions::TransactionUsers::default(),
+            objects: objects::ObjectUsers::default(),
             decisions: Decisions::default(),
             conditions: BTreeMap::new(),
             key_changes: BTreeMap::new(),

@@ -14,6 +14,7 @@ mod feeds;
 mod items;
 mod long_values;
 mod members;
+mod objects;
 mod power;
 mod recovery;
 mod registers;
@@ -61,11 +62,13 @@ pub enum Kind {
     Feeds,
     /// Transactions compete for a few keys of several tables, with each other and with blind writes.
     Transactions,
+    /// Clients that pause and die compete for a few objects and ordered keys, beside the workers.
+    Objects,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Conditions,
         Self::Expiry,
         Self::Tables,
@@ -80,6 +83,7 @@ impl Kind {
         Self::Items,
         Self::Feeds,
         Self::Transactions,
+        Self::Objects,
     ];
 
     /// The kinds that the swarm draws. Each has the seeds that leave the second number as the remainder
@@ -143,6 +147,7 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
         Kind::Datacenters => datacenters::plan_run(&mut schedule),
         Kind::Items => items::plan_run(&mut schedule),
         Kind::Feeds => feeds::plan_run(&mut schedule),
+        Kind::Objects => objects::plan_run(&mut schedule),
         Kind::Transactions => transactions::plan_run(&mut schedule),
     }
     schedule.put_in_order();

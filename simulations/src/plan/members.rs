@@ -89,6 +89,8 @@ pub enum Rescaled {
     Table(u32),
     /// The table with a schema.
     Items,
+    /// The bucket.
+    Bucket,
 }
 
 impl Command {

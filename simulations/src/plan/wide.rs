@@ -18,6 +18,7 @@ use quoit_ring::{ConflictPolicy, ShardCount};
 use super::cluster::{draw_hints, draw_machine, draw_network, draw_rarities};
 use super::items::{Items, Load};
 use super::kinds::synchronise_clocks;
+use super::objects::{Emphasis, Objects};
 use super::tracking::Wanted;
 use super::transactions::{self, Transactions};
 use super::{
@@ -112,6 +113,11 @@ pub(super) fn draw(seed: u64) -> Schedule {
     draw_extras(&mut run);
     draw_shards(&mut run);
     faults::fail_directories(&mut run);
+    if run.has(Feature::Objects) {
+        let replicas = draw_replicas(&run.schedule, &mut run.random("tables of objects"));
+        run.schedule.extras.objects =
+            Some(Objects::draw(&run.schedule, replicas, (run.length_ms, 400), Emphasis::Both));
+    }
     run.schedule.put_in_order();
     run.schedule
 }
@@ -220,6 +226,7 @@ fn draw_extras(run: &mut Run) {
         tracking: None,
         transactions: None,
         shards: None,
+        objects: None,
     };
     if run.has(Feature::Feeds) || run.has(Feature::Indexes) {
         run.schedule.extras.tracking = Some(draw_tracking(run));
@@ -244,17 +251,21 @@ fn draw_tracking(run: &Run) -> Tracking {
     Tracking::draw(schedule.seed, &Wanted { length_ms: run.length_ms, feeds, has_indexes })
 }
 
-/// Draws a table with a schema. It has the replicas of another table that exists from the start, so the planned changes of
-/// members suit it. If several fit, the one with N = 1 is avoided: most losses would leave nothing to judge.
-fn draw_items(run: &Run) -> Items {
-    let (schedule, mut random) = (&run.schedule, run.random("table of items"));
+/// Draws N and the numbers in each datacenter for a further table. It has the replicas of another table that exists from the start, so
+/// the planned changes of members suit it. If several fit, the one with N = 1 is avoided: most losses would leave nothing to judge.
+fn draw_replicas(schedule: &Schedule, random: &mut Random) -> (u8, Vec<u8>) {
     let numbers = |at: usize| schedule.datacenters.as_ref().map(|it| it.numbers[at].clone());
     let early = (0..schedule.tables.len()).filter(|at| !schedule.is_late(*at));
-    let model = early.max_by_key(|at| (schedule.tables[*at].replication > 1, random.draw()));
-    let replicas = match model {
+    match early.max_by_key(|at| (schedule.tables[*at].replication > 1, random.draw())) {
         Some(at) => (schedule.tables[at].replication, numbers(at).unwrap_or_default()),
         None => (schedule.initial_members().min(3) as u8, Vec::new()),
-    };
+    }
+}
+
+/// Draws a table with a schema.
+fn draw_items(run: &Run) -> Items {
+    let (schedule, mut random) = (&run.schedule, run.random("table of items"));
+    let replicas = draw_replicas(schedule, &mut random);
     let load = Load {
         length_ms: run.length_ms,
         every_ms: 80 + random.below(120),

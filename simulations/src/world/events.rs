@@ -5,6 +5,7 @@ use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
 use super::items::ItemEvent;
+use super::objects::ObjectEvent;
 use super::tracking::TrackingEvent;
 use super::transactions::TransactionEvent;
 
@@ -43,6 +44,8 @@ pub(super) enum Event {
     Tracking(TrackingEvent),
     /// A client begins a transaction, or an operation beside one.
     Transactions(TransactionEvent),
+    /// A user of the bucket or the ordered table acts.
+    Objects(ObjectEvent),
     FaultBegins(usize),
     FaultEnds(usize),
 }
@@ -114,6 +117,7 @@ impl World {
             Event::Items(event) => self.on_item_event(cluster, event),
             Event::Tracking(event) => self.on_tracking_event(cluster, event),
             Event::Transactions(event) => self.on_transaction_event(cluster, event),
+            Event::Objects(event) => self.on_object_event(cluster, event),
             Event::FaultBegins(at) => self.begin_fault(cluster, at),
             Event::FaultEnds(at) => self.end_fault(cluster, at),
         }

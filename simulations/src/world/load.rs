@@ -69,7 +69,7 @@ impl World {
                 return false;
             }
         }
-        if !self.create_item_table(cluster) {
+        if !self.create_item_table(cluster) || !self.create_object_tables(cluster) {
             return false;
         }
         self.refresh_clients_and_wait(cluster);
@@ -77,6 +77,7 @@ impl World {
         self.plan_items(cluster);
         self.plan_tracking(cluster);
         self.plan_transactions(cluster);
+        self.plan_objects(cluster);
         self.plan_split(cluster);
         for at in 0..self.schedule.operations.len() {
             let at_us = self.begun_us + self.schedule.operations[at].at_ms * 1_000;
@@ -139,11 +140,19 @@ impl World {
         let operations = self.schedule.operations.last().map_or(0, |it| it.at_ms);
         let items = self.schedule.item_operations().last().map_or(0, |it| it.at_ms);
         let calls = self.schedule.extras.transactions.as_ref().map_or(0, |it| it.last_ms());
+        let objects = self
+            .schedule
+            .extras
+            .objects
+            .as_ref()
+            .and_then(|it| it.operations.last())
+            .map_or(0, |it| it.at_ms);
         let faults = self.schedule.faults.last().map_or(0, |it| it.at_ms);
         let changes = self.schedule.changes.last().map_or(0, |it| it.at_ms);
         let commands = self.schedule.membership.commands.last().map_or(0, |it| it.at_ms);
         self.begun_us
-            + operations.max(items).max(calls).max(faults).max(changes).max(commands) * 1_000
+            + operations.max(items).max(calls).max(objects).max(faults).max(changes).max(commands)
+                * 1_000
             + 1_000
     }
 

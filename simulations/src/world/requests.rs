@@ -13,7 +13,7 @@ use super::World;
 pub(super) const PATIENCE_US: u64 = 4_000_000;
 /// First id of each range: creation of the tables, fetches of the cluster record, planned changes
 /// of tables, reads of the final phase, requests for the table with a schema, those for feeds and indexes,
-/// and transactions.
+/// transactions, and those for the bucket and the ordered table.
 pub(super) const TABLES_FROM: u64 = 1 << 40;
 pub(super) const RECORDS_FROM: u64 = 1 << 41;
 pub(super) const CHANGES_FROM: u64 = 1 << 42;
@@ -21,6 +21,7 @@ pub(super) const FINAL_FROM: u64 = 1 << 43;
 pub(super) const ITEMS_FROM: u64 = 1 << 44;
 pub(super) const TRACKING_FROM: u64 = 1 << 45;
 pub(super) const CALLS_FROM: u64 = 1 << 46;
+pub(super) const OBJECTS_FROM: u64 = 1 << 47;
 
 /// The stages of an operation that reads, then writes, and possibly reads again.
 pub(super) const READ: u64 = 0;

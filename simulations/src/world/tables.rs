@@ -8,14 +8,15 @@ use bytes::Bytes;
 use quoit_core::record::RecordState;
 use quoit_protocol::{ChangeTables, TableChange};
 use quoit_ring::{
-    ClusterRecord, ConflictPolicy, Epoch, Level, Placement, TableAlteration, TableId, TableOptions,
+    ClusterRecord, Companion, ConflictPolicy, Epoch, Level, Placement, TableAlteration, TableId,
+    TableOptions,
 };
 use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::{At, SimulatedCluster, node_id};
 
 use super::World;
-use super::recovery;
 use super::requests::{CHANGES_FROM, PATIENCE_US, RECORDS_FROM};
+use super::{objects, recovery};
 use crate::features::Feature;
 use crate::invariants::settling;
 use crate::plan::{Datacenters, Levels, Rescaled, Table, TableAction, Tracked};
@@ -45,6 +46,8 @@ pub(super) struct Tables {
     dropped: BTreeSet<TableId>,
     /// The owner of each hidden table that has ever existed, and whether the newest record still has the hidden table.
     hidden: BTreeMap<TableId, (TableId, bool)>,
+    /// The hidden tables with the chunks of a bucket. All others are `register` tables.
+    of_chunks: BTreeSet<TableId>,
 }
 
 impl Tables {
@@ -80,6 +83,7 @@ impl Tables {
         }
         self.hidden.values_mut().for_each(|(_, exists)| *exists = false);
         self.hidden.extend(record.tables.iter().filter_map(|it| Some((it.id, (it.owner?, true)))));
+        self.of_chunks.extend(record.buckets().map(|it| Companion::Chunks.of(it.id)));
     }
 
     /// Whether the N of a table may change.
@@ -98,9 +102,13 @@ impl Tables {
     /// The policy of a table, also of a hidden one, unless its drop was requested.
     pub(super) fn policy_of(&self, id: TableId) -> Option<ConflictPolicy> {
         match self.hidden.get(&id) {
-            Some((owner, exists)) => {
-                self.plan_of(*owner).filter(|_| *exists).map(|_| ConflictPolicy::Register)
-            }
+            Some((owner, exists)) => self.plan_of(*owner).filter(|_| *exists).map(|_| {
+                if self.of_chunks.contains(&id) {
+                    ConflictPolicy::Latest
+                } else {
+                    ConflictPolicy::Register
+                }
+            }),
             None => self.plan_of(id).map(|plan| plan.policy),
         }
     }
@@ -206,20 +214,42 @@ impl World {
             });
             self.expose_to_earlier_losses(cluster, self.tables.len() as u32 - 1);
         }
-        self.note_item_table(cluster);
+        if let Some(plan) =
+            self.schedule.extras.items.as_ref().filter(|_| self.items.table.is_none())
+        {
+            let is_rescaled = self.schedule.membership.rescales(Rescaled::Items);
+            self.items.table =
+                self.note_further_table(cluster, (items::TABLE, plan.replication), is_rescaled);
+        }
+        for (at, name) in objects::NAMES.into_iter().enumerate() {
+            if let Some(plan) =
+                self.schedule.extras.objects.as_ref().filter(|_| self.objects.tables[at].is_none())
+            {
+                let is_rescaled = at == 0 && self.schedule.membership.rescales(Rescaled::Bucket);
+                self.objects.tables[at] =
+                    self.note_further_table(cluster, (name, plan.replication), is_rescaled);
+            }
+        }
     }
 
-    /// Gives a number to the table with a schema. It has no position in the schedule, so the other clients leave it alone.
-    fn note_item_table(&mut self, cluster: &mut SimulatedCluster) {
-        let table = self.record.as_ref().and_then(|record| record.table(items::TABLE));
-        let (Some(table), Some(items), None) =
-            (table, &self.schedule.extras.items, self.items.table)
-        else {
-            return;
+    /// Gives a number to a `register` table with this name and N, if it exists. It has no position in the schedule, so the other clients
+    /// leave it alone.
+    fn note_further_table(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        (name, replication): (&str, u8),
+        is_rescaled: bool,
+    ) -> Option<u32> {
+        let table = self.record.as_ref()?.table(name)?;
+        let (policy, majority) = (ConflictPolicy::Register, replication / 2 + 1);
+        let plan = Table {
+            policy,
+            replication,
+            read: majority,
+            write: majority,
+            ttl_ms: None,
+            sloppy: false,
         };
-        let (policy, replication) = (ConflictPolicy::Register, items.replication);
-        let (read, write) = (replication / 2 + 1, replication / 2 + 1);
-        let plan = Table { policy, replication, read, write, ttl_ms: None, sloppy: false };
         let quorum = Levels { read: Level::Quorum, write: Level::Quorum };
         let levels = self.schedule.datacenters.as_ref().map(|_| quorum);
         let number = self.tables.len() as u32;
@@ -229,10 +259,10 @@ impl World {
             id: table.id,
             placement: table.placement(),
             levels,
-            is_rescaled: self.schedule.membership.rescales(Rescaled::Items),
+            is_rescaled,
         });
-        self.items.table = Some(number);
         self.expose_to_earlier_losses(cluster, number);
+        Some(number)
     }
 
     /// Lets the clients use a table, after it was created or found. Returns whether it is new to them.

@@ -218,7 +218,7 @@ impl World {
         self.schedule.extras.tracking.as_ref().expect("the run has feeds or indexes")
     }
 
-    fn newest_record(&self) -> &ClusterRecord {
+    pub(super) fn newest_record(&self) -> &ClusterRecord {
         self.record.as_deref().expect("the cluster has a record before it has tables")
     }
 }

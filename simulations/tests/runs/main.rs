@@ -7,6 +7,7 @@ mod feeds;
 mod items;
 mod members;
 mod moves;
+mod objects;
 mod plans;
 mod registers;
 mod scenarios;

@@ -21,6 +21,7 @@ pub(super) fn plan(run: &mut Run) {
     let fit = (0..).zip(&run.schedule.tables).filter(|(_, table)| is_fit(table));
     let mut tables: Vec<Rescaled> = fit.map(|(position, _)| Rescaled::Table(position)).collect();
     tables.extend(run.has(Feature::Items).then_some(Rescaled::Items));
+    tables.extend(run.has(Feature::Objects).then_some(Rescaled::Bucket));
     if tables.is_empty() {
         return;
     }

@@ -1,0 +1,246 @@
+//! The bucket and the ordered table of a run ([`crate::plan::Objects`]). Their clients and workers run the protocols of `quoit-objects`,
+//! as the library does.
+//!
+//! | file | job |
+//! |---|---|
+//! | `tasks` | runs async functions in virtual time, with their requests and pauses |
+//! | `user` | what a client has, and how it records what it is told |
+//! | `bucket`, `ordered` | the operations on each table |
+//! | `ending` | the last listing, and the wait until the space has returned |
+
+mod bucket;
+mod ending;
+mod ordered;
+mod tasks;
+mod user;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quoit_objects::{Chore, Counts, Directory, Tuning, ViewCache, Worker};
+use quoit_protocol::{ChangeTables, TableChange};
+use quoit_ring::{ClusterRecord, ConflictPolicy, TableOptions};
+use quoit_session::Request;
+use quoit_simulated_cluster::SimulatedCluster;
+
+use self::tasks::Tasks;
+pub(super) use self::tasks::Wake;
+use self::user::{Observations, User};
+use super::load::CREATIONS_MAX;
+use super::requests::{PATIENCE_US, RECORDS_FROM};
+use super::{Event, World};
+use crate::plan::objects::CHUNK_BYTES;
+use crate::plan::{Datacenters, Delays, ObjectAction, ObjectOperation, Objects};
+
+/// The names of the bucket and of the ordered table. Their positions are used wherever something exists for both.
+pub(super) const NAMES: [&str; 2] = ["bucket", "ordered"];
+const BUCKET: usize = 0;
+const ORDERED: usize = 1;
+
+/// The state of the clients and workers of both tables.
+#[derive(Default)]
+pub(super) struct ObjectUsers {
+    /// The number of each table, once it exists.
+    pub(super) tables: [Option<u32>; 2],
+    observations: [Rc<Observations>; 2],
+    /// What each client knows of each directory.
+    views: BTreeMap<(usize, u32), ViewCache>,
+    counts: Arc<Counts>,
+    tasks: Tasks,
+}
+
+/// What is planned for these clients.
+pub(super) enum ObjectEvent {
+    /// The planned operation with this index begins.
+    Begin(usize),
+    /// A pause of a task ends.
+    Wake(Wake),
+}
+
+impl World {
+    /// Creates both tables before the load. Returns whether that has succeeded.
+    pub(super) fn create_object_tables(&mut self, cluster: &mut SimulatedCluster) -> bool {
+        let Some(plan) = self.schedule.extras.objects.clone() else { return true };
+        for _ in 0..CREATIONS_MAX {
+            let Some(at) = self.objects.tables.iter().position(Option::is_none) else {
+                return true;
+            };
+            let record = self.record.as_ref().expect("the cluster has a record");
+            let numbers = (0..).map(Datacenters::name).zip(plan.numbers.iter().copied());
+            let change = TableChange::CreateOrdered {
+                name: NAMES[at].to_owned(),
+                options: TableOptions {
+                    replication: plan.replication,
+                    policy: ConflictPolicy::Register,
+                    ..Default::default()
+                },
+                datacenters: numbers.filter(|it| record.datacenters().contains(&&*it.0)).collect(),
+                tracking: Vec::new(),
+                grace_ms: (at == BUCKET).then_some(plan.grace_ms),
+                since: record.epoch,
+            };
+            let id = RECORDS_FROM + cluster.new_id();
+            self.ask(cluster, 0, id, Request::new(ChangeTables::new(change)), None, PATIENCE_US);
+            self.wait_for_clients(cluster, 2 * PATIENCE_US);
+            self.run_for(cluster, 1_000_000);
+        }
+        false
+    }
+
+    /// Schedules the planned operations, and starts the workers.
+    pub(super) fn plan_objects(&mut self, cluster: &mut SimulatedCluster) {
+        let Some(plan) = self.schedule.extras.objects.clone() else { return };
+        for (at, operation) in plan.operations.iter().enumerate() {
+            self.plan(
+                cluster,
+                self.begun_us + operation.at_ms * 1_000,
+                Event::Objects(ObjectEvent::Begin(at)),
+            );
+        }
+        let (record, load_ends_us) = (self.newest_record().clone(), self.load_ends_us());
+        for table in [BUCKET, ORDERED]
+            .into_iter()
+            .filter(|table| plan.operations.iter().any(|it| table_of(it) == *table))
+        {
+            for (client, delays) in (1..).zip(&plan.workers) {
+                let (record, counts) = (record.clone(), Arc::clone(&self.objects.counts));
+                self.begin_task(cluster, (table, client), *delays, async move |user| {
+                    work(&user, table, &record, counts, load_ends_us).await
+                });
+            }
+        }
+    }
+
+    pub(super) fn on_object_event(&mut self, cluster: &mut SimulatedCluster, event: ObjectEvent) {
+        let operation = match event {
+            ObjectEvent::Wake(wake) => return self.wake(cluster, wake),
+            ObjectEvent::Begin(at) => self.objects_plan().operations[at],
+        };
+        cluster.log(|| format!("OBJECTS {operation:?}"));
+        self.tally.submitted += 1;
+        self.begin_task(
+            cluster,
+            (table_of(&operation), operation.client),
+            operation.delays,
+            async move |user| {
+                let ObjectOperation { id, key, .. } = operation;
+                let outcome = match operation.action {
+                    ObjectAction::Put(bytes, guard) => user.put(key, id, bytes, guard).await,
+                    ObjectAction::PutInParts => user.put_in_parts(key, id).await,
+                    ObjectAction::Delete(guard) => user.delete(key, id, guard).await,
+                    ObjectAction::Get(is_slow) => user.get(key, id, is_slow).await.map(drop),
+                    ObjectAction::List(is_of_top) => user.list(id, is_of_top, false).await,
+                    ObjectAction::Close => user.close(id).await,
+                    ObjectAction::Set(guard) => user.set(key, id, guard).await,
+                    ObjectAction::Unset => user.unset(key, id).await,
+                    ObjectAction::Scan(is_descending) => user.scan(id, is_descending, false).await,
+                };
+                user.log(format!("OBJECTS {id} ends: {outcome:?}"));
+                user.count(outcome.map_or_else(
+                    |error| if error.is_unknown() { "unknown" } else { "not done" },
+                    |()| "done",
+                ));
+            },
+        );
+    }
+
+    /// Judges the histories of the tables that no loss may have harmed.
+    pub(crate) fn check_objects(&mut self) {
+        for table in
+            [BUCKET, ORDERED].into_iter().filter(|_| self.schedule.extras.objects.is_some())
+        {
+            let observations = &self.objects.observations[table];
+            for (what, count) in observations.counts.take() {
+                *self.tally.objects.entry(what).or_default() += count;
+            }
+            if self.is_object_table_judged(table) {
+                self.checks.objects.judge(observations.history.take(), table == BUCKET);
+            }
+        }
+        self.tally.objects.extend(
+            Chore::ALL
+                .map(|(chore, name)| (name, self.objects.counts.get(chore)))
+                .into_iter()
+                .filter(|it| it.1 > 0),
+        );
+    }
+
+    fn is_object_table_judged(&self, table: usize) -> bool {
+        self.objects.tables[table].is_some_and(|number| {
+            !self.ledger.may_have_lost(number) && !self.tables.is_dropped(number)
+        })
+    }
+
+    fn objects_plan(&self) -> &Objects {
+        self.schedule.extras.objects.as_ref().expect("the run has objects")
+    }
+
+    /// Runs a function as a client of one of the tables.
+    fn begin_task(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        (table, client): (usize, u32),
+        delays: Delays,
+        run: impl AsyncFnOnce(User) + 'static,
+    ) {
+        let Objects { grace_ms, pass_ms, split_entries, is_time_steady, .. } = *self.objects_plan();
+        let tuning = Tuning {
+            split_entries,
+            hot_entries: 3,
+            merge_entries: split_entries,
+            note_every: 1,
+            chunk_bytes: CHUNK_BYTES,
+            inline_bytes: CHUNK_BYTES as usize / 2,
+            part_bytes_min: 1,
+            grace_ms,
+            multipart_ms: 3 * grace_ms,
+            pass_ms,
+        };
+        let id = self.objects.tables[table]
+            .and_then(|number| self.tables.get(number))
+            .expect("the table was created before the load");
+        let link = self.objects.tasks.link(
+            self.schedule.seed,
+            client as usize % cluster.client_count(),
+            delays,
+        );
+        let directory = Directory::new(
+            link.clone(),
+            id,
+            tuning,
+            self.objects.views.entry((table, client)).or_default().clone(),
+        );
+        let user = User {
+            link: link.clone(),
+            directory,
+            tuning,
+            is_time_steady,
+            observations: Rc::clone(&self.objects.observations[table]),
+        };
+        self.spawn(cluster, link, Box::pin(run(user)));
+    }
+}
+
+fn table_of(operation: &ObjectOperation) -> usize {
+    match operation.action {
+        ObjectAction::Set(_) | ObjectAction::Unset | ObjectAction::Scan(_) => ORDERED,
+        _ => BUCKET,
+    }
+}
+
+/// What a node does for a table, until a time.
+async fn work(
+    user: &User,
+    table: usize,
+    record: &ClusterRecord,
+    counts: Arc<Counts>,
+    until_us: u64,
+) {
+    let mut worker = Worker::new(user.directory.clone(), table == BUCKET, counts);
+    while user.now_us() < until_us {
+        user.sleep(worker.tick_ms()).await;
+        // The next tick goes on.
+        let _ = worker.tick(record).await;
+    }
+}

@@ -1,0 +1,187 @@
+//! After the faults: reads all keys, lists them, and lets a worker run until nothing is left that no object and no key needs.
+
+use std::sync::Arc;
+
+use quoit_objects::{Answered, Cluster, Counts, Error, Worker};
+use quoit_protocol::{ClientResponse, Export, ExportKeys, Head, Key};
+use quoit_ring::{ClusterRecord, Companion, Level, TableId};
+use quoit_session::{Answer, Request};
+use quoit_simulated_cluster::SimulatedCluster;
+
+use super::user::User;
+use super::{BUCKET, ORDERED};
+use crate::invariants::lines::Held;
+use crate::plan::Delays;
+use crate::plan::objects::{CHUNK_BYTES, KEYS};
+use crate::world::World;
+
+/// Maximum time until all tasks have ended.
+const TASKS_END_US: u64 = 900_000_000;
+/// Maximum number of attempts to read everything, and of passes of the worker. A grace period passes between two.
+const ROUNDS_MAX: u32 = 40;
+/// The number of the operations in this file.
+const ID: u32 = 1 << 24;
+
+/// Numbers of keys: entries of the directory, records of uploads, and chunks.
+type Stock = [usize; 3];
+
+impl World {
+    /// Waits until the clients and workers have ended.
+    pub(in crate::world) fn wait_for_object_users(&mut self, cluster: &mut SimulatedCluster) {
+        let have_ended =
+            self.run_while(cluster, TASKS_END_US, |world, _| world.objects.tasks.are_running());
+        self.checks.convergence.expect(have_ended, || {
+            "a client of the bucket or the ordered table does not end".to_owned()
+        });
+    }
+
+    pub(in crate::world) fn end_objects(&mut self, cluster: &mut SimulatedCluster) {
+        let Some(does_time_pass) =
+            self.schedule.extras.objects.as_ref().map(|it| it.does_time_pass)
+        else {
+            return;
+        };
+        for table in [BUCKET, ORDERED] {
+            let (record, counts) = (self.newest_record().clone(), Arc::clone(&self.objects.counts));
+            let Some(id) = self.objects.tables[table]
+                .and_then(|it| self.tables.get(it))
+                .filter(|_| self.is_object_table_judged(table))
+            else {
+                continue;
+            };
+            self.begin_task(cluster, (table, 0), Delays::default(), async move |user| {
+                let is_bucket = table == BUCKET;
+                let Some(needed) = user.read_all_patiently(is_bucket, true).await else { return };
+                // The nodes drop a closed bucket with all that is left in it.
+                if does_time_pass && user.directory.is_closed().await == Ok(false) {
+                    user.wait_for_space((&record, id), is_bucket, needed, counts).await;
+                    // The worker must not have taken too much.
+                    user.read_all_patiently(is_bucket, false).await;
+                }
+            });
+        }
+        self.wait_for_object_users(cluster);
+    }
+}
+
+impl User {
+    async fn read_all_patiently(&self, is_bucket: bool, is_first: bool) -> Option<Stock> {
+        let mut outcome = self.read_all(is_bucket, is_first).await;
+        for _ in 0..ROUNDS_MAX {
+            if outcome.as_ref().is_err_and(Error::is_transient) {
+                self.sleep(1_000).await;
+                outcome = self.read_all(is_bucket, is_first).await;
+            }
+        }
+        self.checks().chunks.expect(outcome.is_ok(), || {
+            format!("after the faults, not all can be read: {outcome:?}")
+        });
+        outcome.ok()
+    }
+
+    /// Reads and lists all keys. Returns what they need.
+    async fn read_all(&self, is_bucket: bool, is_first: bool) -> Result<Stock, Error> {
+        let [mut entries, mut records, mut chunks] = Stock::default();
+        for key in 0..KEYS.len() {
+            if !is_bucket {
+                entries += usize::from(self.read_value(key, ID).await?.0 != Held::Nothing);
+            } else if let Some(object) = self.get(key, ID, false).await? {
+                let (size, parts) = (object.info.size, self.bucket().parts_of(&object).await?);
+                let own = match &parts[..] {
+                    [] if size as usize <= self.tuning.inline_bytes => 0,
+                    [] => size.div_ceil(CHUNK_BYTES.into()),
+                    // The list of the parts is a chunk too.
+                    parts => {
+                        1 + parts.iter().map(|it| it.size.div_ceil(CHUNK_BYTES.into())).sum::<u64>()
+                    }
+                };
+                (entries, records, chunks) =
+                    (entries + 1, records + usize::from(own > 0), chunks + own as usize);
+            }
+        }
+        if is_bucket {
+            self.list(ID, false, is_first).await
+        } else {
+            self.scan(ID, false, is_first).await
+        }
+        .map(|()| [entries, records, chunks])
+    }
+
+    async fn wait_for_space(
+        &self,
+        (record, table): (&ClusterRecord, TableId),
+        is_bucket: bool,
+        needed: Stock,
+        counts: Arc<Counts>,
+    ) {
+        let (mut worker, mut found) =
+            (Worker::new(self.directory.clone(), is_bucket, counts), Err(Error::Contended));
+        for _ in 0..ROUNDS_MAX {
+            let pass = async {
+                worker.tick(record).await?;
+                for vnode in record.vnodes.all() {
+                    worker.examine(vnode, record).await?;
+                }
+                let mut stock = Stock::default();
+                for (count, companion) in stock
+                    .iter_mut()
+                    .zip(record.table_by_id(table).map_or(&[][..], |it| it.companions()))
+                {
+                    *count = self
+                        .keys_of(record, companion.of(table))
+                        .await?
+                        .iter()
+                        .filter(|key| is_counted(*companion, key))
+                        .count();
+                }
+                Ok(stock)
+            };
+            found = pass.await;
+            if found == Ok(needed) {
+                break;
+            }
+            self.sleep(self.tuning.grace_ms).await;
+        }
+        let text = || {
+            format!(
+                "[entries, uploads, chunks]: {needed:?} are needed, and the worker leaves {found:?}"
+            )
+        };
+        self.checks().surplus.expect(found.as_ref().is_ok_and(|it| it[0] == needed[0]), text);
+        self.checks().space.expect(found.as_ref().is_ok_and(|it| it[1..] == needed[1..]), text);
+    }
+
+    async fn keys_of(&self, record: &ClusterRecord, table: TableId) -> Result<Vec<Key>, Error> {
+        let mut keys = Vec::new();
+        for vnode in record.vnodes.all() {
+            let mut after = None;
+            loop {
+                let export =
+                    Export { head: Head { vnode, ..Head::of(table) }, after, limit: 1_000 };
+                let page = match self
+                    .link
+                    .perform(Request::new(ExportKeys(export)), Some(Level::Quorum))
+                    .await?
+                {
+                    Answered { answer: Answer::Other(ClientResponse::KeyPage(page)), .. } => page,
+                    other => panic!("a page of keys is answered with {other:?}"),
+                };
+                keys.extend(page.keys);
+                after = page.after;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(keys)
+    }
+}
+
+/// Whether a key of a companion is an entry, the record of an upload, or a chunk.
+fn is_counted(companion: Companion, key: &Key) -> bool {
+    match companion {
+        Companion::Directory => KEYS.iter().any(|it| key.sort == it.as_bytes()),
+        Companion::Uploads => key.sort.is_empty(),
+        Companion::Chunks => true,
+    }
+}
