@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use directory::new_directory;
 pub(crate) use disk::{CutReport, DIRECTORIES, Disk, DiskFaults, DiskKind, Keep};
-pub(crate) use endpoint::{Endpoint, HttpsCertificate, SERVER_NAME};
+pub(crate) use endpoint::{Api, Endpoint, HttpsCertificate, SERVER_NAME};
 pub(crate) use error::{ClusterError, file};
 pub(crate) use membership::{MEMBERS_MIN, Standing};
 pub(crate) use network::{LOSS_PERCENT_MAX, Network, NetworkKind, PLACES};
@@ -74,7 +74,7 @@ pub(crate) struct ClusterOptions {
     /// Whether a fault will change the addresses of nodes, which needs host names.
     pub(crate) has_host_names: bool,
     /// Whether the nodes serve data on their HTTP ports.
-    pub(crate) serves_dynamodb: bool,
+    pub(crate) serves_data: bool,
     /// Seed of the relay's and the disks' random choices.
     pub(crate) seed: u64,
 }
@@ -120,7 +120,7 @@ impl Cluster {
         program.ca_issue_client(&authority, &client_directory, &addresses).await?;
         let cluster_id = cluster_id(&client_directory.join("client.toml"))?;
         let (mut http_lines, mut https) = ("", None);
-        if options.serves_dynamodb {
+        if options.serves_data {
             let certificate = HttpsCertificate::new()?;
             (http_lines, https) = (certificate.install(directory)?, Some(certificate.trusted()?));
         }
@@ -354,8 +354,14 @@ fn cluster_id(path: &Path) -> Result<String, ClusterError> {
 /// segments and intervals are small, so that flushes, compactions and anti-entropy happen within a short
 /// test.
 fn settings(network: &Network, at: usize, http_lines: &str, repair_seconds: u8) -> String {
+    // Nodes of earlier releases know no such section, and need none without data.
+    let s3 = if !http_lines.is_empty() {
+        format!("[s3]\nlisten = \"{}\"\n\n", network.s3_address(at))
+    } else {
+        String::new()
+    };
     format!(
-        "[http]\nlisten = \"{}\"\n{http_lines}\n\
+        "[http]\nlisten = \"{}\"\n{http_lines}\n{s3}\
          [storage]\nmemtable_mib = 1\nblock_cache_mib = 8\nsegment_mib = 2\n\n\
          [repair]\ninterval_seconds = {repair_seconds}\n",
         network.http_address(at),

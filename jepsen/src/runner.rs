@@ -17,7 +17,7 @@ use tokio::time::{Instant, interval, sleep};
 
 use self::final_reads::read_everything;
 use crate::checker::{self, AVAILABLE};
-use crate::cluster::{Cluster, ClusterError, ClusterOptions, NetworkKind, Program};
+use crate::cluster::{Api, Cluster, ClusterError, ClusterOptions, NetworkKind, Program};
 use crate::datacenters::Datacenters;
 use crate::history::{Kind, Operation, Process, REFUSED, not_met};
 use crate::nemesis::{self, Nemesis};
@@ -25,7 +25,7 @@ use crate::observers::{Observers, Setting, initial_tracking};
 use crate::recorder::{Details, Recorder};
 use crate::sdk::Sdk;
 use crate::workload::{
-    Completion, Connection, Items, Memory, Plan, Request, Workload, create_tables,
+    Completion, Connection, Items, Memory, Objects, Plan, Request, Workload, create_tables,
 };
 
 /// Number of clients that the processes share. Each has connections of its own.
@@ -90,7 +90,7 @@ impl TestOptions {
             plant: self.plant.clone(),
             is_network_disturbed: self.nemesis.disturbs_packets(),
             has_host_names: self.nemesis.changes_addresses(),
-            serves_dynamodb: self.workload.uses_dynamodb(),
+            serves_data: self.workload.uses_endpoint(),
         }
     }
 
@@ -215,9 +215,16 @@ async fn make_plan(
     let mut plan = Plan::new(options.workload, shares);
     plan.moves_clocks = options.nemesis.moves_clocks();
     if options.workload.uses_dynamodb() {
-        let sdk = Sdk::new(cluster.endpoint().await?, options.sends_invocation_ids, options.seed);
+        let sdk = Sdk::new(
+            cluster.endpoint(Api::DynamoDb).await?,
+            options.sends_invocation_ids,
+            options.seed,
+        );
         let items = Items::create(sdk, options.workload).await;
         plan.items = Some(items.map_err(ClusterError::Program)?);
+    } else if options.workload == Workload::S3Object {
+        let sdk = Sdk::new(cluster.endpoint(Api::S3).await?, false, options.seed);
+        plan.objects = Some(Objects::create(client, sdk).await.map_err(ClusterError::Program)?);
     } else {
         make_table(client, options).await?;
     }

@@ -4,6 +4,8 @@
 //!
 //! Faults alone would rarely hit a call between its effect and its answer. So the client also spoils some attempts on
 //! purpose ([`Mishap`]).
+//!
+//! Requests to the S3 endpoint are sent once ([`Sdk::send`]), and are spoiled in the same ways.
 
 mod answer;
 mod connection;
@@ -22,9 +24,10 @@ use serde_json::Value as Json;
 use tokio::time::{sleep, timeout};
 
 use self::answer::Answer;
+pub(crate) use self::connection::Response;
 use self::connection::{Connection, Mishap};
 pub(crate) use self::counts::Counts;
-use crate::cluster::Endpoint;
+use crate::cluster::{Api, Endpoint};
 
 /// The choices for the maximum number of attempts of a call. Even the longest call ends well within the 55 s for which the
 /// endpoint promises to make it once.
@@ -53,6 +56,13 @@ pub(crate) enum Outcome {
     Refused(String),
     /// An attempt may have an effect. A refusal of a later attempt does not change that, because the earlier one may still
     /// wait at another node.
+    Unknown(String),
+}
+
+/// Why a single request has got no answer.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    NotDone(String),
     Unknown(String),
 }
 
@@ -91,9 +101,10 @@ struct Call<'a> {
 
 impl Sdk {
     pub(crate) fn new(endpoint: Endpoint, sends_ids: bool, seed: u64) -> Self {
-        let Endpoint { addresses, tls, credentials } = endpoint;
-        let signer = Signer::new(credentials, "local", "dynamodb")
-            .expect("the suite's name for its client has no control character");
+        let Endpoint { api, addresses, tls, credentials } = endpoint;
+        let signer =
+            Signer::new(credentials, "local", if api == Api::S3 { "s3" } else { "dynamodb" })
+                .expect("the suite's name for its client has no control character");
         let idle = addresses.iter().map(|_| Vec::new()).collect();
         let (random, counts) = (Rng::with_seed(seed), Counts::default());
         let shared = Mutex::new(Shared { random, signer, idle, counts });
@@ -155,31 +166,77 @@ impl Sdk {
         std::mem::take(&mut self.shared().counts)
     }
 
-    async fn attempt(&self, call: &mut Call<'_>, mishap: Option<Mishap>) -> Answer {
-        let mut connection = match timeout(TIMEOUT, self.connect(&mut call.host)).await {
-            Ok(Ok(connection)) => connection,
-            Ok(Err(error)) => return Answer::not_sent(&error.to_string()),
-            Err(_) => return Answer::not_sent("no connection in time"),
+    /// Sends one request to any host.
+    pub(crate) async fn send(
+        &self,
+        method: &str,
+        target: &str,
+        header: Option<(&'static str, String)>,
+        body: &str,
+    ) -> Result<Response, Failure> {
+        let mut random = self.shared().random.fork();
+        let head = |host: usize| {
+            let request = http::Request::builder()
+                .method(method)
+                .uri(target)
+                .header("content-length", body.len());
+            self.signed(
+                header.iter().fold(request, |it, (name, value)| it.header(*name, value)),
+                host,
+                body,
+                None,
+            )
         };
-        let head = self.head(call);
+        // A request without a body cannot be cut off in it.
+        let mishap =
+            Mishap::draw(&mut random).filter(|it| *it != Mishap::CutRequest || !body.is_empty());
+        self.exchange(&mut random.usize(..self.addresses.len()), head, body, mishap).await
+    }
+
+    async fn attempt(&self, call: &mut Call<'_>, mishap: Option<Mishap>) -> Answer {
+        let mut host = call.host;
+        let exchanged =
+            self.exchange(&mut host, |host| self.head(call, host), &call.body, mishap).await;
+        call.host = host;
+        match exchanged {
+            Ok(response) => Answer::of(response.status, &response.body),
+            Err(Failure::NotDone(reason)) => Answer::not_sent(&reason),
+            Err(Failure::Unknown(reason)) => Answer::Unknown(reason),
+        }
+    }
+
+    /// `head` makes the head for a host. `host` names the one that has got the request afterwards.
+    async fn exchange(
+        &self,
+        host: &mut usize,
+        head: impl Fn(usize) -> http::request::Parts,
+        body: &str,
+        mishap: Option<Mishap>,
+    ) -> Result<Response, Failure> {
+        let mut connection = match timeout(TIMEOUT, self.connect(host)).await {
+            Ok(Ok(connection)) => connection,
+            Ok(Err(error)) => return Err(Failure::NotDone(error.to_string())),
+            Err(_) => return Err(Failure::NotDone("no connection in time".to_owned())),
+        };
+        let head = head(*host);
         if let Some(mishap) = mishap {
             // The client learns nothing in any case, so errors do not matter.
-            let _ = timeout(TIMEOUT, connection.spoil(&head, &call.body, mishap)).await;
-            return mishap.answer();
+            let _ = timeout(TIMEOUT, connection.spoil(&head, body, mishap)).await;
+            return Err(mishap.failure());
         }
-        let reason = match timeout(TIMEOUT, connection.exchange(&head, &call.body)).await {
+        let reason = match timeout(TIMEOUT, connection.exchange(&head, body)).await {
             Ok(Ok(response)) => {
                 if !response.closes {
-                    self.shared().idle[call.host].push(connection);
+                    self.shared().idle[*host].push(connection);
                 }
-                return Answer::of(response.status, &response.body);
+                return Ok(response);
             }
             Ok(Err(error)) => format!("the connection is lost: {error}"),
             Err(_) => "no answer in time".to_owned(),
         };
         // The other connections to this host are probably broken too.
-        self.shared().idle[call.host].clear();
-        Answer::Unknown(reason)
+        self.shared().idle[*host].clear();
+        Err(Failure::Unknown(reason))
     }
 
     /// A connection to the host, or else to the next host on which a node listens. `host` names that host afterwards.
@@ -198,10 +255,9 @@ impl Sdk {
     }
 
     /// The signed head of the call's present attempt.
-    fn head(&self, call: &Call<'_>) -> http::request::Parts {
+    fn head(&self, call: &Call<'_>, host: usize) -> http::request::Parts {
         let Call { operation, body, id, attempt, attempts_max, .. } = call;
         let mut request = http::Request::post("/")
-            .header("host", self.addresses[call.host].to_string())
             .header("content-type", "application/x-amz-json-1.0")
             .header("content-length", body.len())
             .header("x-amz-target", format!("DynamoDB_20120810.{operation}"))
@@ -209,8 +265,20 @@ impl Sdk {
         if self.sends_ids {
             request = request.header("amz-sdk-invocation-id", format!("{id:032x}"));
         }
+        self.signed(request, host, body, call.node_time)
+    }
+
+    /// Signs a request to a host, at the time of a node or else at the client's own.
+    fn signed(
+        &self,
+        request: http::request::Builder,
+        host: usize,
+        body: &str,
+        node_time: Option<Timestamp>,
+    ) -> http::request::Parts {
+        let request = request.header("host", self.addresses[host].to_string());
         let (mut head, ()) = request.body(()).expect("all headers are ASCII").into_parts();
-        let now = call.node_time.unwrap_or_else(|| {
+        let now = node_time.unwrap_or_else(|| {
             let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             Timestamp::of_unix_ms(since_1970.as_secs() * 1_000)
         });

@@ -189,7 +189,7 @@ async fn start(
         disks: DiskKind::Plain,
         repair_interval_seconds: 5,
         plant: None,
-        serves_dynamodb: false,
+        serves_data: false,
         is_network_disturbed: false,
         has_host_names: false,
         seed: 1,

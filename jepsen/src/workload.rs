@@ -16,6 +16,7 @@ mod latest;
 mod list_append;
 mod lock;
 mod memory;
+mod objects;
 mod register;
 mod request;
 mod session;
@@ -39,6 +40,7 @@ pub(crate) use self::documents::{held, key_number, value_number};
 pub(crate) use self::dynamodb::Items;
 pub(crate) use self::encoding::name;
 pub(crate) use self::memory::Memory;
+pub(crate) use self::objects::Objects;
 use self::request::actor_name;
 pub(crate) use self::request::{Completion, Request};
 pub(crate) use self::transactions::create_tables;
@@ -97,6 +99,8 @@ pub(crate) enum Workload {
     ListAppend,
     /// Transfers between accounts, which are repeated under their idempotency ids: the total stays, and each transfer counts once.
     Bank,
+    /// Like `cas`, with objects through the S3 endpoint: conditions are exact, gets return whole objects, and listings are current.
+    S3Object,
 }
 
 impl Workload {
@@ -125,6 +129,7 @@ impl Workload {
             Self::Index => "index",
             Self::ListAppend => "list-append",
             Self::Bank => "bank",
+            Self::S3Object => objects::BUCKET,
         }
     }
 
@@ -136,7 +141,9 @@ impl Workload {
             Self::Counter | Self::Add | Self::DynamodbAdd => Model::Counter,
             Self::Sloppy => Model::Sloppy,
             Self::Session => Model::Session,
-            Self::Cas | Self::Lock | Self::DynamodbClaim | Self::DynamodbItem => Model::Register,
+            Self::Cas | Self::Lock | Self::DynamodbClaim | Self::DynamodbItem | Self::S3Object => {
+                Model::Register
+            }
             Self::Append => Model::Append,
             Self::Watch => Model::Feed,
             Self::WatchLatest => Model::LatestFeed,
@@ -173,6 +180,7 @@ impl Workload {
             | Self::Watch
             | Self::Index
             | Self::ListAppend
+            | Self::S3Object
             | Self::Bank => ConflictPolicy::Register,
         };
         TableOptions { policy, sloppy: self == Self::Sloppy, ..TableOptions::default() }
@@ -187,6 +195,11 @@ impl Workload {
     /// Whether the operations go through the DynamoDB endpoint.
     pub(crate) fn uses_dynamodb(self) -> bool {
         matches!(self, Self::DynamodbAdd | Self::DynamodbClaim | Self::DynamodbItem)
+    }
+
+    /// Whether the operations go through an endpoint, by a client that spoils some of its requests.
+    pub(crate) fn uses_endpoint(self) -> bool {
+        self.uses_dynamodb() || self == Self::S3Object
     }
 
     /// Whether the table has a feed, and so [observers](crate::observers).
@@ -243,6 +256,7 @@ impl Workload {
             | Self::Sloppy
             | Self::Cas
             | Self::Lock
+            | Self::S3Object
             | Self::DynamodbItem => 150,
             Self::DynamodbClaim => 6,
             // A later write of a key would hide a stuck event or a missing entry. With few operations for each key,
@@ -308,6 +322,8 @@ pub(crate) struct Plan {
     last_values: LastValues,
     /// The table of a workload that [uses the DynamoDB endpoint](Workload::uses_dynamodb).
     pub(crate) items: Option<Items>,
+    /// The bucket of [`Workload::S3Object`].
+    pub(crate) objects: Option<Objects>,
     /// Whether the nemesis moves the clocks of the nodes.
     pub(crate) moves_clocks: bool,
 }
@@ -324,6 +340,7 @@ impl Plan {
             allocations,
             last_values: LastValues::default(),
             items: None,
+            objects: None,
             moves_clocks: false,
         }
     }
@@ -379,6 +396,7 @@ impl Plan {
             Workload::DynamodbClaim => dynamodb::next_claim(allocation, random),
             Workload::DynamodbItem => dynamodb::next_of_item(allocation, &self.last_values, random),
             Workload::ListAppend => list_append::next(allocation, random),
+            Workload::S3Object => objects::next(allocation, &self.last_values, random),
             Workload::Bank => bank::next(allocation, random),
         }
     }
@@ -411,6 +429,16 @@ impl Plan {
             Workload::Lock => lock::perform(request, table, memory).await,
             Workload::ListAppend => list_append::perform(request, connection).await,
             Workload::Bank => bank::perform(request, connection, self.moves_clocks).await,
+            Workload::S3Object => {
+                let completion = self
+                    .objects
+                    .as_ref()
+                    .expect("the runner has created the bucket")
+                    .perform(request, self.moves_clocks)
+                    .await;
+                self.last_values.note(request, &completion);
+                completion
+            }
             Workload::DynamodbAdd | Workload::DynamodbClaim | Workload::DynamodbItem => {
                 let items = self.items.as_ref().expect("the runner has created the table");
                 let completion = items.perform(request, table).await;

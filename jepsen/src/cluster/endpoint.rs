@@ -1,5 +1,5 @@
-//! Access to the DynamoDB endpoint. Beyond loopback, a node serves data only by HTTPS and only to known clients. So the
-//! nodes get a certificate, and the client gets an access token.
+//! Access to the endpoints for DynamoDB and S3. Beyond loopback, a node serves data only by HTTPS and only to known clients.
+//! So the nodes get a certificate, and the client gets an access token.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -17,9 +17,17 @@ pub(crate) const SERVER_NAME: &str = "quoit.test";
 /// The name of the client, which is its access key id.
 const CLIENT: &str = "jepsen";
 
+/// The API of an endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Api {
+    DynamoDb,
+    S3,
+}
+
 /// Where the endpoint is, and how to authenticate there.
 #[derive(Debug)]
 pub(crate) struct Endpoint {
+    pub(crate) api: Api,
     /// The HTTP addresses of all hosts, also of those without a node.
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) tls: Arc<ClientConfig>,
@@ -61,14 +69,18 @@ impl Cluster {
     /// Creates an access token. The cluster record has it, so it must also sign at nodes that join later.
     ///
     /// # Panics
-    /// If the cluster was prepared without [`ClusterOptions::serves_dynamodb`](super::ClusterOptions::serves_dynamodb).
-    pub(crate) async fn endpoint(&self) -> Result<Endpoint, ClusterError> {
+    /// If the cluster was prepared without [`ClusterOptions::serves_data`](super::ClusterOptions::serves_data).
+    pub(crate) async fn endpoint(&self, api: Api) -> Result<Endpoint, ClusterError> {
         let tls = self.https.clone().expect("the workload has asked for the endpoint");
         let arguments = ["token", "create", CLIENT, "--role", "admin"];
         let token = self.program.output(&self.client_directory, &arguments, READY_TIMEOUT).await?;
         let (id, secret) = (CLIENT.to_owned(), token.trim().to_owned());
-        let addresses = (0..self.nodes.len()).map(|at| self.network.http_address(at)).collect();
+        let address = |at| {
+            if api == Api::S3 { self.network.s3_address(at) } else { self.network.http_address(at) }
+        };
+        let addresses = (0..self.nodes.len()).map(address).collect();
         Ok(Endpoint {
+            api,
             addresses,
             tls,
             credentials: Credentials { id, secret, session_token: None },

@@ -27,6 +27,8 @@ const HTTP_PORT: u16 = 7201;
 const FRONT_OFFSET: u16 = 50;
 /// Distance of the HTTP ports from the nodes' ports, on loopback.
 const HTTP_OFFSET: u16 = 100;
+/// Distance of the ports for S3 from those for HTTP.
+const S3_OFFSET: u16 = 70;
 /// Number of random port ranges that are tried.
 const PORT_TRIES: usize = 200;
 /// The networks inside the namespaces, of the nodes and of the relay. They are not visible outside.
@@ -241,6 +243,12 @@ impl Network {
         }
     }
 
+    /// The address of a host's S3 endpoint.
+    pub(crate) fn s3_address(&self, at: usize) -> SocketAddr {
+        let http = self.http_address(at);
+        (http.ip(), http.port() + S3_OFFSET).into()
+    }
+
     /// [`Network::address`] as configurations have it: with the host name, if there is one.
     pub(super) fn written_address(&self, at: usize) -> String {
         match self.has_names() {
@@ -361,6 +369,8 @@ fn free_ports(nodes: u16) -> Option<u16> {
             UdpSocket::bind((Ipv4Addr::LOCALHOST, base + at)).is_ok()
                 && UdpSocket::bind((Ipv4Addr::LOCALHOST, base + FRONT_OFFSET + at)).is_ok()
                 && TcpListener::bind((Ipv4Addr::LOCALHOST, base + HTTP_OFFSET + at)).is_ok()
+                && TcpListener::bind((Ipv4Addr::LOCALHOST, base + HTTP_OFFSET + S3_OFFSET + at))
+                    .is_ok()
         })
     };
     (0..PORT_TRIES).map(|_| fastrand::u16(10_000..60_000)).find(|base| is_free(*base))

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::answer::Answer;
+use super::Failure;
 use crate::cluster::SERVER_NAME;
 
 /// Percentage of the attempts that have each kind of [`Mishap`].
@@ -47,21 +47,21 @@ impl Mishap {
     }
 
     /// What the client knows about the spoiled attempt.
-    pub(super) fn answer(self) -> Answer {
+    pub(super) fn failure(self) -> Failure {
         match self {
-            Self::CutRequest => Answer::not_sent("the client has cut the request off"),
-            Self::HangUp(_) => Answer::Unknown("the client has hung up".to_owned()),
+            Self::CutRequest => Failure::NotDone("the client has cut the request off".to_owned()),
+            Self::HangUp(_) => Failure::Unknown("the client has hung up".to_owned()),
             Self::DiscardAnswer => {
-                Answer::Unknown("the client has discarded the answer".to_owned())
+                Failure::Unknown("the client has discarded the answer".to_owned())
             }
         }
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Response {
-    pub(super) status: u16,
-    pub(super) body: Vec<u8>,
+pub(crate) struct Response {
+    pub(crate) status: u16,
+    pub(crate) body: Vec<u8>,
     /// Whether the node closes the connection after this response.
     pub(super) closes: bool,
 }

@@ -60,7 +60,12 @@ async fn run(script: Script, sends_ids: bool) -> (Vec<Outcome>, Counts, Received
         });
     }
     let credentials = Credentials { id: "a".into(), secret: "b".into(), session_token: None };
-    let endpoint = Endpoint { addresses, tls: certificate.trusted().unwrap(), credentials };
+    let endpoint = Endpoint {
+        api: crate::cluster::Api::DynamoDb,
+        addresses,
+        tls: certificate.trusted().unwrap(),
+        credentials,
+    };
     let sdk = Arc::new(Sdk::new(endpoint, sends_ids, 1));
     let mut calls = JoinSet::new();
     for number in 0..CALLS {
