@@ -19,7 +19,7 @@ use quoit_core::event::ConnectionId;
 use quoit_core::peer::PeerMessage;
 use quoit_protocol::ClientRequest;
 use quoit_ring::NodeId;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::closing::Fault;
 use super::limits::{CLIENT_INBOUND_BYTES_MAX, MESSAGE_COST_BYTES};
@@ -111,7 +111,9 @@ struct Queues {
 /// The waiting requests of one client.
 #[derive(Debug)]
 struct ClientQueue {
-    waiting: VecDeque<Charged>,
+    /// Each request holds its part of `room`. An empty queue is removed, also while readers wait for its room, so the
+    /// part must return to the semaphore that it came from.
+    waiting: VecDeque<(Charged, Option<OwnedSemaphorePermit>)>,
     /// Whether the client is in `new_flows` or `old_flows`.
     is_listed: bool,
     room: Arc<Semaphore>,
@@ -178,7 +180,7 @@ impl Drop for InboundQueue {
         self.waiting.clients_room.close();
         let mut queues = self.waiting.queues();
         queues.closed = true;
-        queues.clients.values().for_each(|queue| queue.room.close());
+        queues.clients.clear();
     }
 }
 
@@ -204,12 +206,12 @@ impl Queues {
         })
     }
 
-    fn push(&mut self, arrived: Arrived, bytes: u32) {
+    fn push(&mut self, arrived: Arrived, bytes: u32, own_room: Option<OwnedSemaphorePermit>) {
         match arrived.inbound {
             Inbound::Client { connection, .. } | Inbound::ClientClosed { connection } => {
                 // The end of a connection waits here too, so it is delivered after the client's last requests.
                 let queue = self.client_queue(connection);
-                queue.waiting.push_back((arrived, bytes));
+                queue.waiting.push_back(((arrived, bytes), own_room));
                 if !std::mem::replace(&mut queue.is_listed, true) {
                     self.new_flows.push_back(connection);
                 }
@@ -238,7 +240,7 @@ impl Queues {
                 list.pop_front();
                 continue;
             };
-            let Some((_, bytes)) = queue.waiting.front() else {
+            let Some(((_, bytes), _)) = queue.waiting.front() else {
                 list.pop_front();
                 if is_new {
                     // The client has had its turn as a new flow. If it stayed one, its next request would
@@ -259,8 +261,7 @@ impl Queues {
                 continue;
             }
             queue.credit -= bytes;
-            queue.room.add_permits(bytes.min(CLIENT_INBOUND_BYTES_MAX));
-            return queue.waiting.pop_front();
+            return queue.waiting.pop_front().map(|(charged, _own_room)| charged);
         }
     }
 }
@@ -295,15 +296,20 @@ impl Inbox {
         let bytes = u32::try_from(bytes + MESSAGE_COST_BYTES).expect("frames are bounded");
         // First the client's own space, then the space of all clients: a client whose own queue is full must
         // not hold shared space while it waits.
-        if let Inbound::Client { connection, .. } = arrived.inbound {
+        let own_room = if let Inbound::Client { connection, .. } = arrived.inbound {
             let own = bytes.min(u32::try_from(CLIENT_INBOUND_BYTES_MAX).unwrap_or(u32::MAX));
             let room = self.waiting.queues().room(connection);
-            acquire(&room, own).await?;
+            let own_room = match Arc::clone(&room).try_acquire_many_owned(own) {
+                Ok(permit) => permit,
+                Err(_) => room.acquire_many_owned(own).await.map_err(|_| Fault::Lost)?,
+            };
             acquire(&self.waiting.clients_room, bytes).await?;
+            Some(own_room)
         } else {
             acquire(&self.waiting.peers_room, bytes).await?;
-        }
-        self.put(arrived, bytes)
+            None
+        };
+        self.put(arrived, bytes, own_room)
     }
 
     /// Removes the queue of a client that has disconnected. If requests are waiting, the queue stays until
@@ -319,15 +325,20 @@ impl Inbox {
     /// be lost.
     pub(super) fn send_event(&self, inbound: Inbound) {
         // Fails only if the receiving end is gone, and then nothing needs the event.
-        let _ = self.put(Arrived { inbound, at: Instant::now() }, 0);
+        let _ = self.put(Arrived { inbound, at: Instant::now() }, 0, None);
     }
 
-    fn put(&self, arrived: Arrived, bytes: u32) -> Result<(), Fault> {
+    fn put(
+        &self,
+        arrived: Arrived,
+        bytes: u32,
+        own_room: Option<OwnedSemaphorePermit>,
+    ) -> Result<(), Fault> {
         let mut queues = self.waiting.queues();
         if queues.closed {
             return Err(Fault::Lost);
         }
-        queues.push(arrived, bytes);
+        queues.push(arrived, bytes, own_room);
         drop(queues);
         self.waiting.ready.notify_one();
         Ok(())
@@ -352,6 +363,8 @@ async fn acquire(room: &Semaphore, bytes: u32) -> Result<(), Fault> {
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Waker};
+
     use quoit_protocol::AskRecord;
 
     use super::*;
@@ -415,6 +428,18 @@ mod tests {
         queue.take_ready(&mut inbound, 300);
         let place = inbound.iter().position(|one| one.inbound == asks(9, 2)).unwrap();
         assert!((46..200).contains(&place), "{place}");
+    }
+
+    #[tokio::test]
+    async fn all_waiting_readers_of_a_client_go_on_although_its_queue_was_empty_in_between() {
+        let (inbox, mut queue) = Inbox::new(64 << 20);
+        let send = |request| Box::pin(inbox.send(asks(1, request), CLIENT_INBOUND_BYTES_MAX));
+        let mut readers: Vec<_> = (0..4).map(send).collect();
+        let mut context = Context::from_waker(Waker::noop());
+        for request in 0..4 {
+            readers.retain_mut(|reader| reader.as_mut().poll(&mut context).is_pending());
+            assert_eq!(taken(&mut queue), [(1, request)]);
+        }
     }
 
     #[tokio::test]
