@@ -418,7 +418,9 @@ fn pure_packages_use_no_clocks_files_threads_or_randomly_ordered_maps() {
     for (folder, _) in PURE {
         for path in rust_files(&top().join(folder).join("src")) {
             files += 1;
-            let found = source::impurities(&read(&path));
+            let mut found = source::impurities(&read(&path));
+            // Its futures wait only for the store that is handed in, so the simulator polls them without a runtime.
+            found.retain(|what| folder != "client/objects" || !what.ends_with(": async"));
             let folder_name = path.strip_prefix(top()).unwrap_or(&path).display();
             assert!(
                 found.is_empty(),

@@ -119,20 +119,19 @@ impl Directory {
         repeats: Option<ChangeId>,
     ) -> Result<Outcome, Error> {
         let is_unconditional = *condition == KeyCondition::Any;
-        if repeats.is_some() && !is_unconditional {
-            // The nodes recognise the earlier change by its id. With this false condition, they only say whether it was made.
-            let never = KeyCondition::Value(Id::draw(&*self.keys.cluster).tagged(0));
-            let earlier = self.send(key, never, action.clone(), repeats).await?;
-            if earlier.answer.is_done {
-                return Ok(earlier);
-            }
-        }
         for race in 0..RACES_MAX {
-            // A key that has a value has its entry too, so an overwrite takes a single request.
-            let found = match is_unconditional {
-                true => self.send(key, KeyCondition::Present, action.clone(), repeats).await?,
+            // A key that has a value has its entry too, so an overwrite takes a single request. A repetition reads first:
+            // once the nodes have refused its id, they never make the change.
+            let mut found = match is_unconditional && repeats.is_none() {
+                true => self.send(key, KeyCondition::Present, action.clone(), None).await?,
                 false => self.read(key).await?,
             };
+            if repeats.is_some() && found.answer.value.is_some() {
+                // The nodes recognise the earlier change by its id. With a false condition, they only say whether it was made.
+                let never = || KeyCondition::Value(Id::draw(&*self.keys.cluster).tagged(0));
+                let condition = if is_unconditional { KeyCondition::Present } else { never() };
+                found = self.send(key, condition, action.clone(), repeats).await?;
+            }
             if found.answer.is_done || found.answer.value.is_some() {
                 return Ok(found);
             }

@@ -72,8 +72,11 @@ fn a_copy_of_a_cluster_does_not_start_beside_the_original_and_stays_apart_from_a
             text.replace(&format!(":{}\"", from + offset), &format!(":{}\"", to + offset))
         };
         let text = fs::read_to_string(copy.join(file)).expect("copied");
-        fs::write(copy.join(file), [0, 1, 2, 100, 101, 102].into_iter().fold(text, moved))
-            .expect("ours");
+        fs::write(
+            copy.join(file),
+            [0, 1, 2, 100, 101, 102, 170, 171, 172].into_iter().fold(text, moved),
+        )
+        .expect("ours");
     }
     let start = |node: &str| serve(&copy.join(node).join("quoit.toml"));
     let up = Up::start(&original, from);

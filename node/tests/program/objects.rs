@@ -160,7 +160,7 @@ fn a_snapshot_brings_deleted_objects_back(up: &Up, top: &Path) {
     up.run(&["cp", &text(top.join("source/large")), "quoit://photos/later"]);
     let report = restore(&["--table", "photos", "--exact"]);
     assert_eq!(
-        (&report["tables"][0]["keys"], &report["deleted"]),
+        (&report["tables"][0]["keys"], &report["keys_deleted"]),
         (&json!(FILES.len()), &json!(1)),
         "{report}"
     );

@@ -82,6 +82,7 @@ fn all_requests_have_the_listed_facts() {
             "7 read Hedged - Export -",
         ),
         (Box::new(query).into(), "7 read Hedged - Scan -"),
+        (crate::ExportKeys(export.clone()).into(), "7 read Hedged - Export -"),
         (Box::new(ExportIndex { export, index: TableId(2) }).into(), "7 read Hedged - Export -"),
         (ChangeTables::new(create).into(), "5 change InSequence unknown Table create_table t"),
         (
