@@ -13,7 +13,7 @@ use crate::scenario::TestProgram;
 /// Paths from the top of the workspace.
 const BUGS: &str = "simulations/planted/bugs";
 const SHARED: &str = "simulations/planted/shared.toml";
-const SWITCHES: &str = "storage/src/planted.rs";
+const SWITCHES: &str = "ring/src/planted.rs";
 
 /// The module of switches, without the names of the bugs.
 const SWITCHES_TEMPLATE: &str = include_str!("../switches.rs.in");

@@ -100,9 +100,9 @@ impl Edit {
             Place::After => end..end,
             Place::Instead => start..end,
         };
-        let storage = if file.starts_with("storage/src/") { "crate" } else { "quoit_storage" };
+        let ring = if file.starts_with("ring/src/") { "crate" } else { "quoit_ring" };
         let switch =
-            |bug| format!("{storage}::planted::is_planted({storage}::planted::PlantedBug::{bug})");
+            |bug| format!("{ring}::planted::is_planted({ring}::planted::PlantedBug::{bug})");
         let text = match bug {
             Some(bug) => self.text.replace(PLACEHOLDER, &switch(bug)),
             None if self.has_switch() => {

@@ -1,6 +1,8 @@
 //! The part of a schedule that uses a bucket and an ordered table. It has a random stream of its own, so the rest of a schedule is the
 //! same with and without it.
 
+mod stories;
+
 use quoit_core::random::Random;
 use serde::{Deserialize, Serialize};
 
@@ -96,6 +98,8 @@ pub struct Delays {
     pub most_ms: u64,
     /// The process ends after this number of requests.
     pub dies_after: Option<u64>,
+    /// The request with this index has the longest delay.
+    pub stalls_at: Option<u64>,
 }
 
 /// Which table the operations use.
@@ -118,10 +122,10 @@ impl Objects {
     ) -> Self {
         let mut random = stream(schedule.seed, "objects", 0);
         let grace_ms = 1_000 + random.below(1_500);
-        let keys = if emphasis == Emphasis::Deletion {
-            1
-        } else {
-            3 + random.below(KEYS.len() as u64 - 2)
+        let keys = match emphasis {
+            Emphasis::Deletion => 1,
+            Emphasis::Bucket => 3 + random.below(stories::FIRST_KEY as u64 - 2),
+            Emphasis::Both | Emphasis::OrderedTable => 3 + random.below(KEYS.len() as u64 - 2),
         };
         let (mut operations, mut at_ms) = (Vec::new(), 0);
         while at_ms < length_ms {
@@ -153,6 +157,7 @@ impl Objects {
             }
             at_ms += random.below(2 * every_ms);
         }
+        stories::add(&mut operations, emphasis, (length_ms, grace_ms), &mut random);
         operations.sort_by_key(|it| it.at_ms);
         let is_calm = schedule.faults.is_empty()
             && !schedule.membership.is_planned()
@@ -167,7 +172,7 @@ impl Objects {
                 .map(|_| Delays {
                     one_in: 6 * random.below(4),
                     most_ms: 20 << random.below(6),
-                    dies_after: None,
+                    ..Delays::default()
                 })
                 .collect(),
             does_time_pass: clock_error_ms(schedule) <= CLOCK_ERROR_MS_MAX,
@@ -199,8 +204,8 @@ fn draw_delays(grace_ms: u64, random: &mut Random) -> Delays {
     match random.below(12) {
         0 => Delays { dies_after: Some(random.below(16)), ..Delays::default() },
         // Such a writer outlasts the grace period, and perhaps the traces of deletions.
-        1 | 2 => Delays { one_in: 6, most_ms: 4 * grace_ms, dies_after: None },
-        3..=6 => Delays { one_in: 3, most_ms: 30 << random.below(5), dies_after: None },
+        1 | 2 => Delays { one_in: 6, most_ms: 4 * grace_ms, ..Delays::default() },
+        3..=6 => Delays { one_in: 3, most_ms: 30 << random.below(5), ..Delays::default() },
         _ => Delays::default(),
     }
 }

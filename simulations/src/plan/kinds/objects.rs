@@ -5,6 +5,8 @@
 //! used most: seeds that differ by 64 have the same focus and emphasis.
 
 use super::registers::{self, LENGTH_MS};
+use super::synchronise_clocks;
+use crate::plan::cluster::draw_machine;
 use crate::plan::objects::{Emphasis, Objects};
 use crate::plan::{Fault, Schedule, narrow, stream};
 
@@ -17,8 +19,13 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
         3 | 7 => (schedule.faults, schedule.network.loss_ppm) = (Vec::new(), 0),
         // Chunks must be synced, also if the writes of other tables are not.
         4 => {
+            // The sync of a manifest would cover the chunks on the same machine.
+            while schedule.machines.len() < 7 {
+                schedule.machines.push(draw_machine(false, &mut random));
+            }
+            synchronise_clocks(schedule, &mut random);
             (schedule.periodic_ms, schedule.faults) = (500 + random.below(2_000), Vec::new());
-            for at_ms in [LENGTH_MS / 3, 2 * LENGTH_MS / 3].map(|it| it + random.below(3_000)) {
+            for at_ms in [1, 2, 3, 4].map(|it| it * LENGTH_MS / 5 + random.below(2_000)) {
                 for node in 0..narrow(schedule.machines.len() as u64) {
                     schedule.plan_fault(at_ms, Fault::Crash { node, power: true, for_ms: 200 });
                 }

@@ -40,44 +40,57 @@ impl User {
         outcome
     }
 
-    /// The second part is sent twice, with other bytes. The completion names one of them.
+    /// The second part is sent twice, with other bytes. The completion names one of them, and may choose it before the other is sent.
     pub(super) async fn put_in_parts(&self, key: usize, id: u32) -> Result<(), Error> {
         let upload = self
             .bucket()
             .begin_multipart(KEYS[key], Multipart::new(WallTime(0), Attributes::default()))
             .await?;
-        let parts = [(1, bytes_of(id, 20)), (2, bytes_of(id + 1, 40)), (2, bytes_of(id + 2, 40))];
-        for (number, bytes) in &parts {
-            let (mut part, _) = self.bucket().upload_part(KEYS[key], upload, *number, None).await?;
-            part.write(bytes).await?;
-            part.finish_part(Etag::of(bytes), None, WallTime(0)).await?;
-        }
+        let parts = [(1, bytes_of(id, 100)), (2, bytes_of(id + 1, 40)), (2, bytes_of(id + 2, 40))];
+        let (early, late) = parts.split_at(if id.is_multiple_of(16) { 2 } else { 3 });
+        self.send_parts(key, upload, early).await?;
         let chosen = [&parts[0], &parts[1 + id as usize / 4 % 2]];
         let (wanted, whole) = (
             chosen.map(|(number, bytes)| (*number, Etag::of(bytes))),
             Bytes::from(chosen.map(|it| &it.1[..]).concat()),
         );
         self.observations.contents.borrow_mut().extend([(id, whole.clone()), (id + 1, whole)]);
-        let first = self.complete(key, (upload, &wanted), id).await;
+        let first = self.complete(key, (upload, &wanted), late, id).await;
         self.sleep(u64::from(id * 7 % 500)).await;
-        let is_written_again = self.complete(key, (upload, &wanted), id + 1).await == Ok(true);
+        let is_written_again = self.complete(key, (upload, &wanted), &[], id + 1).await == Ok(true);
         self.checks().lines.expect(!(first.is_ok() && is_written_again), || {
             format!("the completion {id} is done twice")
         });
         first.map(drop)
     }
 
-    /// Returns whether this call has written the object.
+    async fn send_parts(
+        &self,
+        key: usize,
+        upload: Id,
+        parts: &[(u16, Bytes)],
+    ) -> Result<(), Error> {
+        for (number, bytes) in parts {
+            let (mut part, _) = self.bucket().upload_part(KEYS[key], upload, *number, None).await?;
+            part.write(bytes).await?;
+            part.finish_part(Etag::of(bytes), None, WallTime(0)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether this call has written the object. The `late` parts are sent after the choice.
     async fn complete(
         &self,
         key: usize,
         (upload, wanted): (Id, &[(u16, Etag)]),
+        late: &[(u16, Bytes)],
         id: u32,
     ) -> Result<bool, Error> {
         let (began_us, writing) = (self.now_us(), self.begin_write(key, id, None, Held::Value(id)));
         let complete = async {
             match self.bucket().choose_parts(KEYS[key], upload, wanted).await? {
                 Completion::Ready(chosen) => {
+                    self.send_parts(key, upload, late).await?;
                     self.bucket()
                         .complete(*chosen, None, WallTime(id.into()), &Condition::default())
                         .await

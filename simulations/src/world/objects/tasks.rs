@@ -217,7 +217,11 @@ impl Cluster for Link {
         let is_delayed = self.delays.one_in > 0
             && state.delays < DELAYS_MAX
             && state.random.below(self.delays.one_in) == 0;
-        let delay_ms = if is_delayed { state.random.below(self.delays.most_ms) } else { 0 };
+        let delay_ms = match is_delayed {
+            true => state.random.below(self.delays.most_ms),
+            false if self.delays.stalls_at == Some(state.requests) => self.delays.most_ms,
+            false => 0,
+        };
         (state.requests, state.delays) = (state.requests + 1, state.delays + u64::from(is_delayed));
         state.wishes.push((delay_ms, Wish::Send(Box::new(request), level, reply)));
         Box::pin(async { answer.await.expect("each request ends") })
