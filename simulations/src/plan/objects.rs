@@ -16,6 +16,8 @@ pub(crate) const KEYS: [&str; 12] =
 pub(crate) const CHUNK_BYTES: u32 = 16;
 /// With clocks that are wrong by less, in milliseconds, hybrid time stands still only for a short while.
 const CLOCK_ERROR_MS_MAX: u64 = 20_000;
+/// Hybrid time leaps by up to a lease when a node takes over a reserved key. Such a lease is short beside each grace period.
+pub(super) const STEADY_LEASE_MS: u64 = 100;
 
 /// A bucket, an ordered table, and what clients do with them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,6 +162,7 @@ impl Objects {
         stories::add(&mut operations, emphasis, (length_ms, grace_ms), &mut random);
         operations.sort_by_key(|it| it.at_ms);
         let is_calm = schedule.faults.is_empty()
+            && (1..=STEADY_LEASE_MS).contains(&schedule.rarities.lease_ms)
             && !schedule.membership.is_planned()
             && schedule.extras.shards.is_none();
         Self {

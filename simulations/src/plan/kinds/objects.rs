@@ -7,7 +7,7 @@
 use super::registers::{self, LENGTH_MS};
 use super::synchronise_clocks;
 use crate::plan::cluster::draw_machine;
-use crate::plan::objects::{Emphasis, Objects};
+use crate::plan::objects::{Emphasis, Objects, STEADY_LEASE_MS};
 use crate::plan::{Fault, Schedule, narrow, stream};
 
 pub(super) fn plan_run(schedule: &mut Schedule) {
@@ -39,6 +39,9 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
         4 => Emphasis::Both,
         _ => Emphasis::Bucket,
     };
+    if emphasis == Emphasis::Bucket && schedule.faults.is_empty() {
+        schedule.rarities.lease_ms = STEADY_LEASE_MS;
+    }
     let (replicas, load) =
         ((schedule.tables[0].replication, Vec::new()), (LENGTH_MS, 100 + random.below(200)));
     schedule.extras.objects = Some(Objects::draw(schedule, replicas, load, emphasis));

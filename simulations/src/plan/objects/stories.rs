@@ -9,7 +9,7 @@ use crate::plan::narrow;
 /// The index of the first key of the stories in a bucket.
 pub(super) const FIRST_KEY: usize = 6;
 /// A put that meets no rival sends fewer requests than this.
-const PUT_REQUESTS_MAX: u64 = 12;
+const PUT_REQUESTS_MAX: u64 = 10;
 
 /// Operations on one key, each with its milliseconds after the beginning.
 type Story = Vec<(u64, ObjectAction, Delays)>;
@@ -30,16 +30,17 @@ pub(super) fn add(
         Emphasis::Bucket => {
             for key in FIRST_KEY..KEYS.len() {
                 let mut begin_ms = random.below(grace_ms);
-                while begin_ms + 4 * grace_ms < length_ms {
+                while begin_ms + 5 * grace_ms < length_ms {
                     let story = match random.below(4) {
                         0 => slow_reader(ObjectAction::Put(400, Guard::Any), grace_ms / 2),
                         1 => {
                             slow_reader(ObjectAction::PutInParts, grace_ms + random.below(grace_ms))
                         }
-                        _ => stalled_put(40, 2 * grace_ms, ObjectAction::Get(false), random),
+                        // The put outlasts its permitted silence, a pass of the worker, and the grace period.
+                        _ => stalled_put(16, 5 * grace_ms, ObjectAction::Get(false), random),
                     };
                     tell(operations, key, begin_ms, story);
-                    begin_ms += 4 * grace_ms;
+                    begin_ms += 6 * grace_ms;
                 }
             }
         }
@@ -65,7 +66,7 @@ fn stalled_put(bytes: u32, most_ms: u64, meanwhile: ObjectAction, random: &mut R
             Delays { most_ms, stalls_at, ..Delays::default() },
         ),
         (most_ms / 2, meanwhile, Delays::default()),
-        (most_ms * 7 / 4, ObjectAction::Get(false), Delays::default()),
+        (most_ms + 400, ObjectAction::Get(false), Delays::default()),
     ]
 }
 
