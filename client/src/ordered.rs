@@ -8,10 +8,10 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quoit_objects::{Answered, Cluster, Counts, Cursor, Directory, Error, Failed, Tuning, Worker};
 use quoit_protocol::change::{ChangeId, Changed, KeyAction, KeyCondition};
-use quoit_protocol::{ClientRequest, Failure, FailureCode, Item, Key, Page, TableChange};
+use quoit_protocol::{ClientRequest, FailureCode, Item, Key, Page, TableChange};
 use quoit_ring::tracking::TrackingChange;
 use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, Level, TableOptions};
-use quoit_session::{OperationError, Request, Trail};
+use quoit_session::{OperationError, Request, Trail, own_refusal};
 
 use crate::change::ChangeFailure;
 use crate::client::DriverHandle;
@@ -236,16 +236,7 @@ fn of_session(error: Error, table: &Table) -> OperationError {
         Error::Contended => FailureCode::Conflict,
         _ => FailureCode::Invalid,
     };
-    let (message, time) = (error.to_string(), HybridTime::ZERO);
-    let failure = Failure {
-        code,
-        unknown: false,
-        answered: 0,
-        required: 0,
-        retry_after_ms: 0,
-        message,
-        time,
-    };
+    let failure = own_refusal(code, error.to_string());
     OperationError::Refused { failure, trail: Trail::default() }
 }
 

@@ -153,7 +153,8 @@ impl Directory {
         repeats: Option<ChangeId>,
     ) -> Result<Outcome, Error> {
         if repeats.is_some() {
-            // The deletion may be older than any reading of the entry now. So the entry is left to the worker.
+            // The entry must be read before the key is deleted, but the earlier call may have deleted it already. So the worker removes
+            // the entry.
             return self.send(key, condition, KeyAction::Delete, repeats).await;
         }
         let entry = self.entry(key).await?;

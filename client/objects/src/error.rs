@@ -51,7 +51,7 @@ pub enum Error {
     /// A request has failed. The operation may be repeated.
     #[error("{0}")]
     NotDone(OperationError),
-    /// The last step may be done, now or later. Read the key to find out.
+    /// It is unknown whether the write has taken effect, and it may still do so. Read the key to find out.
     #[error("{error}")]
     Unknown {
         /// The failure of this step.
@@ -64,7 +64,7 @@ pub enum Error {
 quoit_ring::debug_as_sentence!(Error);
 
 impl Error {
-    /// Whether the operation may be done nonetheless, now or later.
+    /// Whether the operation may have taken effect despite this error, or may still do so.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::Unknown { .. })
     }

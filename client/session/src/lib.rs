@@ -42,6 +42,7 @@ mod window;
 pub use datacenter::DatacenterError;
 pub use operation::{Answer, Operation, OperationError, OperationId, Request, Retry, Service};
 pub use random::Seed;
+pub use retry::own_refusal;
 pub use session::{Configuration, Effect, Event, LinkFailure, LinkId, Session};
 pub use trail::{Trail, TrailEntry};
 

@@ -448,8 +448,8 @@ impl Session {
     }
 }
 
-/// A refusal that the session itself issues, in the form of a node's.
-pub(crate) fn own_refusal(code: FailureCode, message: String) -> Failure {
+/// A refusal that the client itself issues, in the form of a node's.
+pub fn own_refusal(code: FailureCode, message: String) -> Failure {
     Failure {
         code,
         unknown: false,

@@ -238,7 +238,8 @@ impl Bucket {
 
     async fn remove_if_late(&self, chunk: ChunkId, counts: &Counts) -> Result<(), Error> {
         let ChunkId { upload, attempt, number } = chunk;
-        // Record and row were written before the chunk. So if one is absent now, it was deleted after a fence and a grace period.
+        // The upload's record and the attempt's row are written before any of their chunks. So if one of them is absent, a worker has
+        // deleted it, after it had fenced the key and waited for the grace period.
         let key = match self.uploads.get(record_key(upload)).await?.decode::<Record>()? {
             Some(record) if record.multipart.is_none() || record.state == State::Open => {
                 return Ok(());

@@ -243,7 +243,7 @@ impl Bucket {
         Upload::new(self, key, (first, Some(number)), chunk_bytes, expected_size)
     }
 
-    /// For each number, the part that was finished last among those that are wanted.
+    /// The parts that `is_wanted` accepts, by their numbers. If it accepts several with one number, the one that was finished last counts.
     async fn latest_parts(
         &self,
         upload: Id,
