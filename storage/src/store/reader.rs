@@ -433,7 +433,7 @@ fn open(key: &StoredKey, sealed: &Bytes, trust: &Trust) -> Found {
 }
 
 /// Size of an encoded set and its out-of-line values.
-fn whole_bytes(set: &Bytes) -> usize {
+pub(super) fn whole_bytes(set: &Bytes) -> usize {
     if codec::has_out_of_line(set) {
         codec::decode(set).map_or(0, |set| codec::whole_bytes(&set))
     } else {

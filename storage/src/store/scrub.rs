@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quoit_ring::{Placement, TableId, VnodeIndex};
 
 use super::derived::{lacks_entries, seems_surplus};
+use super::reader::whole_bytes;
 use super::scan::{first_readable_leaf, scan_range};
 use super::{Reader, Unwanted, Writer, compare::Unknown};
 use crate::codec;
@@ -63,14 +64,16 @@ impl Reader {
         let mut found = Scrubbed { total_bytes, ..Scrubbed::default() };
         let (mut last, mut failed) = (step.from.clone(), false);
         let (mut sets, mut values, mut derived) = (Vec::new(), Vec::new(), Vec::new());
+        // The scan does not see the size of values in blob files, which are read after it.
+        let mut announced = 0;
         let vnodes = self.vnodes.get().count();
         self.engine.scan(&step.from, None, &mut |entry| {
             let Ok((bytes, sealed)) = entry.map_err(|error| self.note_damage(&error)) else {
                 failed = true;
                 return false;
             };
-            if found.entries as usize >= step.entries_max || found.bytes as usize >= step.bytes_max
-            {
+            let step_bytes = (found.bytes as usize).max(announced);
+            if found.entries as usize >= step.entries_max || step_bytes >= step.bytes_max {
                 found.until = Some(bytes);
                 return false;
             }
@@ -88,7 +91,10 @@ impl Reader {
                 values.push(key);
             } else {
                 match Stored::open(key.bytes(), &sealed) {
-                    Ok(stored) if !stored.standing.incomplete => sets.push((key, stored)),
+                    Ok(stored) if !stored.standing.incomplete => {
+                        announced += whole_bytes(&stored.set);
+                        sets.push((key, stored));
+                    }
                     Ok(_) | Err(_) => found.damaged.push(key),
                 }
             }
