@@ -7,6 +7,7 @@
 //!    Cassandra's unified strategy. Groups follow from ages and not from sizes, so that all stacks agree on them. Otherwise
 //!    the wide files of the newest runs would be merged in thousands of tiny parts.
 //! 2. **The base.** When the newer runs reach a third of the base, they are merged into it. Only this merge drops removals.
+//!    Sizes are compared with and without the values in blob files: small removals may hide large values in the base.
 //! 3. **Masked files.** The same is due when a file of the base no longer counts for a quarter of its keys.
 //! 4. **A reclaim** does the same regardless of sizes, when nothing else is due.
 //!
@@ -14,6 +15,7 @@
 //! [`Limits::job_bytes`]. Jobs on different keys or ages may run at the same time.
 
 mod cut;
+mod evacuation;
 mod families;
 pub mod model;
 mod space;
@@ -25,6 +27,7 @@ use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 
 pub use self::cut::cut_between;
+pub use self::evacuation::{EvacuationOutlook, blobs_to_evacuate, evacuation};
 pub use self::families::{Backlogs, Chosen, Outlook, choose_among, separation};
 pub use self::space::space_to_finish;
 use self::stacks::{Stack, Stacks};

@@ -7,10 +7,13 @@ use bytes::{Buf, Bytes, BytesMut};
 use quoit_ring::ConflictPolicy;
 
 use crate::codec;
-use crate::compaction::{Backlogs, Limits, Outlook, choose_among, separation};
+use crate::compaction::{
+    Backlogs, EvacuationOutlook, Limits, Outlook, blobs_to_evacuate, choose_among, evacuation,
+    separation,
+};
 use crate::disk::Disk;
 use crate::engine::Sequence;
-use crate::file_list::{FamilyId, FileList};
+use crate::file_list::{FamilyId, FileList, Pointer};
 use crate::layout::{StoredKey, rows_prefix};
 use crate::log::{Log, LogError, LogOptions, RecoveredEntry};
 use crate::small_file::{self, SmallFile, SmallFileError};
@@ -84,10 +87,26 @@ fn check_plain(key: &StoredKey) {
 }
 
 /// Checks the decoding of a file list, after a checksum was added. Compactions of what decodes must make progress.
+/// Also checks the decoding of a pointer into a blob file.
 pub fn file_lists(bytes: &[u8]) {
+    assert!(Pointer::decode(bytes).is_none_or(|it| it.encode() == bytes), "a pointer is canonical");
     let sealed = [bytes, &xxhash_rust::xxh3::xxh3_64(bytes).to_le_bytes()].concat();
     let Ok(mut list) = FileList::decode(&sealed) else { return };
     assert_eq!(list.encode(), sealed, "the encoding is canonical");
+    let none = &std::collections::BTreeSet::new();
+    let outlook = EvacuationOutlook {
+        job_bytes: 1_000,
+        room_bytes: 1 << 30,
+        is_space_scarce: true,
+        damaged: none,
+        postponed: none,
+    };
+    let blobs = blobs_to_evacuate(&list, &outlook);
+    assert_eq!(
+        evacuation(&list, &blobs, &[]).is_none(),
+        blobs.is_empty(),
+        "an evacuation has jobs"
+    );
     let limits = Limits { job_bytes: 1_000, slack_bytes: 0, memory_bytes: 10_000 };
     let reclaim = Some((FamilyId::Shared, list.shared().newest_age()));
     let outlook = Outlook { job_bytes: 1_000, running: &[], reclaim, is_short_of_space: false };

@@ -133,6 +133,8 @@ pub trait Engine: Send + Sync {
     /// Calls `visit` for the keys from `from` (included) to `to` (excluded; `None`: the end), in `direction`, until it
     /// returns `false`. The whole scan sees the state of one moment at its start. If an entry cannot be read, `visit` gets an
     /// error, and the scan ends.
+    ///
+    /// A scan reads no blob file. So it may give empty bytes for an out-of-line value: read such values with [`Engine::get`].
     fn scan_in(
         &self,
         scope: Scope<'_>,
@@ -208,7 +210,7 @@ pub enum Pressure {
 /// The size of the tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EngineSize {
-    /// Size of the table files.
+    /// Size of the table files and blob files.
     pub disk_bytes: u64,
     /// Approximate number of entries. Replaced ones may count until they are compacted.
     pub keys_estimate: u64,

@@ -7,17 +7,19 @@
 //! both. Compactions then move its older entries, in the order of their keys ([`Family::shared_from`]). Afterwards the table
 //! is **separate**.
 
+mod blobs;
 mod border;
 mod encoding;
 mod family;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quoit_ring::TableId;
 
+pub use self::blobs::{BLOB_VALUE_BYTES_MAX, BlobShares, ListedBlob, Pointer};
 pub use self::border::{Border, KeyRange, RING, overlap};
 pub use self::encoding::ListError;
 pub use self::family::{BASE, Family, ListedFile, Piece, Run, outside};
@@ -35,6 +37,8 @@ pub struct FileList {
     pub masked: Sequence,
     /// Always has the shared family.
     families: BTreeMap<FamilyId, Family>,
+    /// Blob files belong to no family, because a separation moves only their pointers.
+    blobs: Arc<BTreeMap<u64, ListedBlob>>,
 }
 
 /// The name of a family.
@@ -56,7 +60,13 @@ impl FileList {
     /// A list in which all tables share their files.
     pub fn of_shared(shared: Family) -> Self {
         let families = BTreeMap::from([(FamilyId::Shared, shared)]);
-        Self { generation: 0, sequence: Sequence(0), masked: Sequence(0), families }
+        Self {
+            generation: 0,
+            sequence: Sequence(0),
+            masked: Sequence(0),
+            families,
+            blobs: Arc::default(),
+        }
     }
 
     /// All families.
@@ -96,10 +106,31 @@ impl FileList {
         self.families.get(&FamilyId::Table(table)).is_some_and(Family::is_separate)
     }
 
-    /// All files, by their numbers.
+    /// All table files, by their numbers.
     pub fn files(&self) -> BTreeMap<u64, &Arc<ListedFile>> {
         let pieces = self.families.values().flat_map(Family::pieces);
         pieces.map(|piece| (piece.file.number, &piece.file)).collect()
+    }
+
+    /// All blob files, by their numbers.
+    pub fn blobs(&self) -> &BTreeMap<u64, ListedBlob> {
+        &self.blobs
+    }
+
+    /// The checksums of all table files and blob files, by their numbers.
+    pub fn checksums(&self) -> BTreeMap<u64, u128> {
+        let tables = self.files().into_values().map(|file| (file.number, file.checksum));
+        tables.chain(self.blobs.iter().map(|(number, blob)| (*number, blob.checksum))).collect()
+    }
+
+    /// Adds blob files, and then removes all blob files into which no table file points.
+    pub fn update_blobs(&mut self, added: impl IntoIterator<Item = (u64, ListedBlob)>) {
+        Arc::make_mut(&mut self.blobs).extend(added);
+        if !self.blobs.is_empty() {
+            let used = self.files().into_values().flat_map(|file| file.blobs.by_number().keys());
+            let used: BTreeSet<u64> = used.copied().collect();
+            Arc::make_mut(&mut self.blobs).retain(|number, _| used.contains(number));
+        }
     }
 
     /// Gives a table a family, unless it has one. No flush may be under way, because it would add to the shared family.

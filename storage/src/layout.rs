@@ -314,6 +314,12 @@ pub fn table_of(key: &[u8]) -> Option<TableId> {
     }
 }
 
+/// Whether these are the bytes of the stored key of an out-of-line value.
+pub fn is_value_key(key: &[u8]) -> bool {
+    let table = key.get(8..).and_then(<[u8]>::first_chunk);
+    table.is_some_and(|table| (OUT_OF_LINE..DERIVED).contains(&u32::from_be_bytes(*table)))
+}
+
 /// The token at the beginning of a stored key. Missing bytes count as zeros, so keys with different tokens have the order of
 /// their tokens.
 #[inline]

@@ -1,4 +1,4 @@
-//! The file operations of snapshots and of the file list, as a trait, so that tests can interrupt them at each step.
+//! The file operations of snapshots, of blob files and of the file list, as a trait, so that tests can interrupt them at each step.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -16,6 +16,16 @@ pub(crate) trait FileOperations: Send + Sync {
 
     /// Writes and syncs a file. Its name is not durable yet.
     fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<()>;
+
+    /// Creates a file that must not exist, for writing. Neither its name nor its content is durable yet.
+    fn create(&self, path: &Path) -> io::Result<File> {
+        File::create_new(path)
+    }
+
+    /// Makes the content of a file durable that was created at this path.
+    fn sync_file(&self, _path: &Path, file: &File) -> io::Result<()> {
+        file.sync_all()
+    }
 
     /// Renames a file or directory.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;

@@ -10,6 +10,7 @@
 //! | `view`, `memtable`, `files` | what a read sees: unflushed changes, and the open files of a list |
 //! | `row_cache`, `key_filter`, `pinned` | rows, filters and indexes in memory, so that a get reads few blocks or none |
 //! | `merge`, `output` | reading several runs as one, and writing new files |
+//! | `blobs`, `evacuation` | out-of-line values in files of their own, and the return of their space |
 //! | `commit`, `list_copies` | changing the list durably, and deleting files |
 //! | `open`, `guard`, `marker` | opening: verify the files, and rebuild the tables if they cannot be trusted |
 //! | `migration` | the tables of earlier releases |
@@ -51,10 +52,12 @@
 //! A failed write is no damage. So a failed flush is never reported as damage, and a failed compaction only if the data
 //! that it reads is found to be damaged.
 
+mod blobs;
 mod blocks;
 mod commit;
 mod compaction;
 mod engine;
+mod evacuation;
 mod excision;
 mod failure;
 mod families;
@@ -96,8 +99,10 @@ use quoit_ring::TableId;
 use quoit_storage::engine::Sequence;
 
 use self::{
+    blobs::{BlobFile, BlobFiles},
     commit::Commits,
     compaction::Compactions,
+    evacuation::Evacuations,
     files::Files,
     masks::Masks,
     open::{Contents, Opened, TablesPaths},
@@ -145,6 +150,7 @@ pub struct Tables {
     flushing: Mutex<bool>,
     flushed_bytes: AtomicU64,
     compactions: Compactions,
+    evacuations: Evacuations,
     /// Locked throughout a commit.
     commits: Mutex<Commits>,
     /// The number of the next new file.
@@ -180,8 +186,13 @@ impl Tables {
         options: TablesOptions,
         operations: Arc<dyn FileOperations>,
     ) -> Tables {
-        let next_number = tables.iter().map(|it| it.id() + 1).max().unwrap_or(0);
-        let (sequence, files) = (list.sequence, Arc::new(Files::new(list, tables, &options)));
+        let next_number = list.checksums().last_key_value().map_or(0, |(number, _)| number + 1);
+        let blobs = list.blobs().iter().map(|(number, listed)| {
+            (*number, Arc::new(BlobFile::new(paths.table(*number), *listed)))
+        });
+        let blobs: BlobFiles = blobs.collect();
+        let (sequence, files) =
+            (list.sequence, Arc::new(Files::new(list, tables, blobs, &options)));
         Tables {
             paths,
             operations,
@@ -195,6 +206,7 @@ impl Tables {
             flushing: Mutex::default(),
             flushed_bytes: AtomicU64::new(0),
             compactions: Compactions::default(),
+            evacuations: Evacuations::of(&files.blobs),
             masks: Masks::default(),
             wanted: Mutex::default(),
             commits: Mutex::new(Commits::after(files.clone())),

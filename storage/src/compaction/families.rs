@@ -29,7 +29,7 @@ pub type Chosen = BTreeMap<FamilyId, Job>;
 impl Backlogs {
     /// Measures all families. They divide the slack by their sizes, so many tables leave no more garbage than one.
     pub fn of(list: &FileList, limits: Limits) -> Self {
-        let bytes_of = |family: &Family| family.files().values().map(|it| it.bytes as f64).sum();
+        let bytes_of = |family: &Family| family.files().values().map(|it| it.weight() as f64).sum();
         let sizes: Vec<f64> = list.families().values().map(bytes_of).collect();
         let all_bytes = sizes.iter().sum::<f64>().max(1.0);
         let measured = list.families().iter().zip(sizes).map(|((id, family), bytes)| {

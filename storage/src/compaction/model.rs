@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::{Job, Limits, Situation, backlog, choose, cut_between};
-use crate::file_list::{BASE, Border, Family, KeyRange, ListedFile, Piece, RING};
+use crate::file_list::{BASE, BlobShares, Border, Family, KeyRange, ListedFile, Piece, RING};
 
 /// Number of parts in which the range of a job is merged, at least.
 const STEPS: u128 = 32;
@@ -118,6 +118,7 @@ impl Model {
                     block_bytes: 4_096,
                     first: start.clone(),
                     last: Border::before(&keys[1]),
+                    blobs: BlobShares::default(),
                 };
                 (self.next_number, self.written_bytes) =
                     (self.next_number + 1, self.written_bytes + file.bytes);

@@ -31,6 +31,8 @@ pub(super) struct Layer<'a> {
     from: &'a Border,
     /// An estimate.
     bytes: f64,
+    /// `bytes` together with the values in blob files.
+    weight: f64,
     block_bytes: u64,
 }
 
@@ -68,12 +70,19 @@ impl<'a> Stacks<'a> {
             let Some(first) = rest.first().filter(|piece| piece.range.start < *to) else {
                 continue;
             };
-            let mut layer =
-                Layer { age: *age, from: from.max(&first.range.start), bytes: 0.0, block_bytes: 0 };
+            let mut layer = Layer {
+                age: *age,
+                from: from.max(&first.range.start),
+                bytes: 0.0,
+                weight: 0.0,
+                block_bytes: 0,
+            };
             while let [Piece { file, range }, others @ ..] = *rest
                 && range.start < *to
             {
-                layer.bytes += file.bytes_between(from.max(&range.start), to.min(&range.end));
+                let bytes = file.bytes_between(from.max(&range.start), to.min(&range.end));
+                layer.bytes += bytes;
+                layer.weight += bytes * file.weight_per_byte();
                 layer.block_bytes = layer.block_bytes.max(file.block_bytes);
                 if range.end > *to {
                     break;
@@ -101,6 +110,10 @@ impl<'a> Stack<'a> {
         self.layers.first().filter(|layer| layer.age == BASE).map_or(0.0, |layer| layer.bytes)
     }
 
+    fn base_weight(&self) -> f64 {
+        self.layers.first().filter(|layer| layer.age == BASE).map_or(0.0, |layer| layer.weight)
+    }
+
     pub(super) fn bytes_in(&self, ages: &RangeInclusive<u64>) -> f64 {
         self.layers_in(ages).map(|layer| layer.bytes).sum()
     }
@@ -108,8 +121,12 @@ impl<'a> Stack<'a> {
     /// Whether the newer runs exceed the base divided by `divisor`, and the stack's share of the slack.
     pub(super) fn outweighs_base(&self, divisor: f64, limits: Limits) -> bool {
         let bytes: f64 = self.newer().iter().map(|layer| layer.bytes).sum();
+        let weight: f64 = self.newer().iter().map(|layer| layer.weight).sum();
         let share = || self.range.start.tokens_until(self.range.end) as f64 / RING as f64;
-        bytes > self.base_bytes() / divisor && bytes > limits.slack_bytes as f64 * share()
+        let exceeds = |newer: f64, base: f64| {
+            newer > base / divisor && newer > limits.slack_bytes as f64 * share()
+        };
+        exceeds(bytes, self.base_bytes()) || exceeds(weight, self.base_weight())
     }
 
     /// Whether a reclaim of the runs up to this age has work here.
@@ -121,9 +138,11 @@ impl<'a> Stack<'a> {
     /// The age of the newest run that a merge into the base should take.
     pub(super) fn last_notable_age(&self) -> u64 {
         let (negligible, mut bytes) = (self.base_bytes() / NEGLIGIBLE_DIVISOR, 0.0);
+        let (negligible_weight, mut weight) = (self.base_weight() / NEGLIGIBLE_DIVISOR, 0.0);
         let notable = self.newer().iter().rev().find(|layer| {
             bytes += layer.bytes;
-            bytes >= negligible
+            weight += layer.weight;
+            bytes >= negligible || weight >= negligible_weight
         });
         notable.map_or(BASE, |layer| layer.age)
     }

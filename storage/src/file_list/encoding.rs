@@ -2,14 +2,19 @@
 //!
 //! ```text
 //! list:   "QTFILES" | u8 format | u64 generation | u64 sequence | u64 sequence of the last mask
-//!         | the shared family | u32 count, tables | u64 xxh3
+//!         | the shared family | u32 count, tables | [u32 count, blob files] | u64 xxh3
 //! table:  u32 id | the border from which on the shared family has entries of it | family
 //! family: u64 newest age | u32 count, files | u32 count, runs
 //! file:   u64 number | u128 checksum | u64 bytes | u64 bytes of a block | first border | last border
+//!         | [u32 count, shares]
+//! share:  u64 number of a blob file | u64 bytes
+//! blob file: u64 number | u128 checksum | u64 bytes
 //! run:    u64 age | u32 count, pieces
 //! piece:  u64 number of its file | two borders
 //! border: u32 length | key; or 2^32 - 1 for the end
 //! ```
+//!
+//! Only format 2 has the parts in brackets. A list in which they would all be empty has format 1.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +23,12 @@ use bytes::{Buf, BufMut};
 use quoit_ring::TableId;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Border, Family, FamilyId, FileList, ListedFile, Piece, Run};
+use super::{BlobShares, Border, Family, FamilyId, FileList, ListedBlob, ListedFile, Piece, Run};
 use crate::engine::Sequence;
 
 const MAGIC: &[u8; 7] = b"QTFILES";
-const FORMAT: u8 = 1;
+const FORMAT_WITHOUT_BLOBS: u8 = 1;
+const FORMAT: u8 = 2;
 const END: u32 = u32::MAX;
 /// No counter of a real list reaches this. Below it, no computation with a counter overflows.
 const COUNTER_LIMIT: u64 = 1 << 60;
@@ -43,17 +49,26 @@ pub enum ListError {
 impl FileList {
     /// Encodes the list, with a checksum.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = [&MAGIC[..], &[FORMAT]].concat();
+        let format = self.format();
+        let mut out = [&MAGIC[..], &[format]].concat();
         for counter in [self.generation, self.sequence.0, self.masked.0] {
             out.put_u64_le(counter);
         }
-        put_family(self.shared(), &mut out);
+        put_family(self.shared(), format, &mut out);
         out.put_u32_le(self.families.len() as u32 - 1);
         for (id, family) in &self.families {
             if let FamilyId::Table(table) = id {
                 out.put_u32_le(table.0);
                 put_borders([&family.shared_from], &mut out);
-                put_family(family, &mut out);
+                put_family(family, format, &mut out);
+            }
+        }
+        if format == FORMAT {
+            out.put_u32_le(self.blobs.len() as u32);
+            for (number, blob) in self.blobs() {
+                out.put_u64_le(*number);
+                out.put_u128_le(blob.checksum);
+                out.put_u64_le(blob.bytes);
             }
         }
         out.put_u64_le(xxh3_64(&out));
@@ -68,14 +83,22 @@ impl FileList {
         let (content, checksum) = bytes.split_last_chunk().ok_or(ListError::Damaged)?;
         let is_intact = xxh3_64(content) == u64::from_le_bytes(*checksum);
         match content.strip_prefix(MAGIC).filter(|_| is_intact) {
-            Some([FORMAT, input @ ..]) => take_list(input).ok_or(ListError::Damaged),
+            Some([format @ (FORMAT_WITHOUT_BLOBS | FORMAT), input @ ..]) => {
+                take_list(input, *format).ok_or(ListError::Damaged)
+            }
             Some([format, ..]) if *format > FORMAT => Err(ListError::Newer(*format)),
             Some(_) | None => Err(ListError::Damaged),
         }
     }
+
+    fn format(&self) -> u8 {
+        let mut pieces = self.families.values().flat_map(Family::pieces);
+        let has_shares = pieces.any(|piece| !piece.file.blobs.by_number().is_empty());
+        if has_shares || !self.blobs.is_empty() { FORMAT } else { FORMAT_WITHOUT_BLOBS }
+    }
 }
 
-fn put_family(family: &Family, out: &mut Vec<u8>) {
+fn put_family(family: &Family, format: u8, out: &mut Vec<u8>) {
     out.put_u64_le(family.newest_age);
     let files = family.files();
     out.put_u32_le(files.len() as u32);
@@ -85,6 +108,13 @@ fn put_family(family: &Family, out: &mut Vec<u8>) {
         out.put_u64_le(file.bytes);
         out.put_u64_le(file.block_bytes);
         put_borders([&file.first, &file.last], out);
+        if format == FORMAT {
+            out.put_u32_le(file.blobs.by_number().len() as u32);
+            for (number, bytes) in file.blobs.by_number() {
+                out.put_u64_le(*number);
+                out.put_u64_le(*bytes);
+            }
+        }
     }
     out.put_u32_le(family.runs.len() as u32);
     for run in &family.runs {
@@ -104,25 +134,32 @@ fn put_borders<const N: usize>(borders: [&Border; N], out: &mut Vec<u8>) {
     }
 }
 
-fn take_list(mut input: &[u8]) -> Option<FileList> {
+fn take_list(mut input: &[u8], format: u8) -> Option<FileList> {
     let input = &mut input;
     let generation = take_below(input, COUNTER_LIMIT)?;
     let sequence = Sequence(take_below(input, COUNTER_LIMIT)?);
     let masked = Sequence(take_below(input, COUNTER_LIMIT)?);
-    let mut families = vec![(FamilyId::Shared, take_family(input, Border::END)?)];
+    let mut families = vec![(FamilyId::Shared, take_family(input, Border::END, format)?)];
     families.extend(take_many(input, |input| {
         let (table, shared_from) = (TableId(input.try_get_u32_le().ok()?), take_border(input)?);
-        Some((FamilyId::Table(table), take_family(input, shared_from)?))
+        Some((FamilyId::Table(table), take_family(input, shared_from, format)?))
     })?);
     let is_ascending = families.is_sorted_by(|one, next| one.0 < next.0);
     let file_count: usize = families.iter().map(|(_, family)| family.files().len()).sum();
-    let list = FileList { generation, sequence, masked, families: families.into_iter().collect() };
-    (input.is_empty() && is_ascending && list.files().len() == file_count).then_some(list)
+    let blobs = Arc::new(take_by_blob(input, format, |input| {
+        let checksum = input.try_get_u128_le().ok()?;
+        Some(ListedBlob { checksum, bytes: take_below(input, BYTES_LIMIT)? })
+    })?);
+    let list =
+        FileList { generation, sequence, masked, families: families.into_iter().collect(), blobs };
+    let are_numbers_unique = list.checksums().len() == file_count + list.blobs.len();
+    (input.is_empty() && is_ascending && are_numbers_unique && list.format() == format)
+        .then_some(list)
 }
 
-fn take_family(input: &mut &[u8], shared_from: Border) -> Option<Family> {
+fn take_family(input: &mut &[u8], shared_from: Border, format: u8) -> Option<Family> {
     let newest_age = take_below(input, COUNTER_LIMIT)?;
-    let files = take_many(input, take_file)?;
+    let files = take_many(input, |input| take_file(input, format))?;
     files.is_sorted_by(|one, next| one.number < next.number).then_some(())?;
     let files: BTreeMap<_, _> = files.into_iter().map(|it| (it.number, Arc::new(it))).collect();
     let runs = take_many(input, |input| take_run(input, &files).map(Arc::new))?;
@@ -133,16 +170,33 @@ fn take_family(input: &mut &[u8], shared_from: Border) -> Option<Family> {
     is_sound.then_some(family)
 }
 
-fn take_file(input: &mut &[u8]) -> Option<ListedFile> {
-    let file = ListedFile {
+fn take_file(input: &mut &[u8], format: u8) -> Option<ListedFile> {
+    let mut file = ListedFile {
         number: take_below(input, COUNTER_LIMIT)?,
         checksum: input.try_get_u128_le().ok()?,
         bytes: take_below(input, BYTES_LIMIT)?,
         block_bytes: take_below(input, BYTES_LIMIT)?,
         first: take_border(input)?,
         last: take_border(input)?,
+        blobs: BlobShares::default(),
     };
+    for (number, bytes) in take_by_blob(input, format, |input| take_below(input, BYTES_LIMIT))? {
+        file.blobs.add(number, bytes);
+    }
     (file.first <= file.last && file.last < Border::END).then_some(file)
+}
+
+/// Takes ascending numbers of blob files, each with an item.
+fn take_by_blob<T>(
+    input: &mut &[u8],
+    format: u8,
+    take: impl Fn(&mut &[u8]) -> Option<T>,
+) -> Option<BTreeMap<u64, T>> {
+    if format == FORMAT_WITHOUT_BLOBS {
+        return Some(BTreeMap::new());
+    }
+    let items = take_many(input, |input| Some((take_below(input, COUNTER_LIMIT)?, take(input)?)))?;
+    items.is_sorted_by(|one, next| one.0 < next.0).then(|| items.into_iter().collect())
 }
 
 fn take_run(input: &mut &[u8], files: &BTreeMap<u64, Arc<ListedFile>>) -> Option<Run> {

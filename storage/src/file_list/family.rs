@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::{Border, KeyRange, overlap};
+use super::{BlobShares, Border, KeyRange, overlap};
 
 /// The age of the **base**: the run that is older than all others, and so needs no removals.
 pub const BASE: u64 = 0;
@@ -59,6 +59,8 @@ pub struct ListedFile {
     pub first: Border,
     /// The border before the file's greatest key.
     pub last: Border,
+    /// The values in blob files to which the file points.
+    pub blobs: BlobShares,
 }
 
 impl Default for Family {
@@ -184,6 +186,16 @@ impl Piece {
 }
 
 impl ListedFile {
+    /// The size of the file together with its values in blob files.
+    pub fn weight(&self) -> u64 {
+        self.bytes + self.blobs.bytes()
+    }
+
+    /// The [weight](Self::weight) for each byte of the file.
+    pub fn weight_per_byte(&self) -> f64 {
+        1.0 + self.blobs.bytes() as f64 / self.bytes.max(1) as f64
+    }
+
     /// Estimates the bytes of the file between two borders, as if its keys were spread evenly. The estimates of ranges that
     /// cover the file add up to its size.
     pub fn bytes_between(&self, from: &Border, to: &Border) -> f64 {

@@ -6,8 +6,26 @@ use super::*;
 pub(crate) fn piece(number: u64, range: KeyRange, bytes: u64) -> Piece {
     let end = Border::START.tokens_until(&range.end);
     let (first, last) = (range.start.clone(), Border::of_token((end - 1) as u64));
-    let file = ListedFile { number, checksum: 7, bytes, block_bytes: 4_096, first, last };
+    let file = ListedFile {
+        number,
+        checksum: 7,
+        bytes,
+        block_bytes: 4_096,
+        first,
+        last,
+        blobs: BlobShares::default(),
+    };
     Piece { file: Arc::new(file), range }
+}
+
+/// A list with one table file, which points to these bytes of the blob files from number 100 on. Each blob file has 1,000 bytes.
+pub(crate) fn list_with_blobs(table_bytes: u64, live: &[u64]) -> FileList {
+    let mut piece = piece(0, sixteenths(0, 16), table_bytes);
+    let shares = &mut Arc::make_mut(&mut piece.file).blobs;
+    (100..).zip(live).for_each(|(number, bytes)| shares.add(number, *bytes));
+    let mut list = FileList::of_shared(Family::of_runs(vec![vec![piece]]));
+    list.update_blobs((100..110).map(|number| (number, ListedBlob { checksum: 8, bytes: 1_000 })));
+    list
 }
 
 /// The range between two sixteenths of the ring.
@@ -92,6 +110,23 @@ proptest! {
     }
 
     #[test]
+    fn a_list_keeps_the_blob_files_in_use_and_reads_back(
+        live in prop::collection::vec(1..1_000_u64, 0..13),
+        place: usize,
+        noise: u8,
+    ) {
+        let list = list_with_blobs(10, &live);
+        prop_assert_eq!(list.blobs().len(), live.len().min(10));
+        let mut bytes = list.encode();
+        prop_assert_eq!(FileList::decode(&bytes), Ok(list));
+        bytes.truncate(bytes.len() - 8);
+        let place = place % bytes.len();
+        crate::decoding::file_lists(&bytes[..place]);
+        bytes[place] ^= noise;
+        crate::decoding::file_lists(&bytes);
+    }
+
+    #[test]
     fn borders_have_the_order_of_their_keys(one: Vec<u8>, other: Vec<u8>, token: u64, zeros in 0..64) {
         prop_assert_eq!(Border::before(&one).cmp(&Border::before(&other)), one.cmp(&other));
         prop_assert_eq!(Border::before(&one).is_after(&other), other < one);
@@ -107,7 +142,8 @@ proptest! {
     ) {
         keys.sort();
         let [first, one, other, last] = [0, 1, 2, 3].map(|at| Border::before(&keys[at]));
-        let file = ListedFile { number: 0, checksum: 0, bytes: 100, block_bytes: 1, first, last };
+        let blobs = BlobShares::default();
+        let file = ListedFile { number: 0, checksum: 0, bytes: 100, block_bytes: 1, first, last, blobs };
         let borders = [Border::START, one, other, Border::END];
         let parts = [0, 1, 2].map(|at| file.bytes_between(&borders[at], &borders[at + 1]));
         prop_assert!(parts.iter().all(|part| *part >= 0.0), "{parts:?}");
@@ -118,7 +154,15 @@ proptest! {
 #[test]
 fn a_list_has_not_changed_its_bytes() {
     let (first, last) = (Border::before(b"a"), Border::before(b"bc"));
-    let file = ListedFile { number: 9, checksum: 7, bytes: 300, block_bytes: 20, first, last };
+    let file = ListedFile {
+        number: 9,
+        checksum: 7,
+        bytes: 300,
+        block_bytes: 20,
+        first,
+        last,
+        blobs: BlobShares::default(),
+    };
     let mut list = FileList { generation: 2, sequence: Sequence(5), ..FileList::default() };
     let piece = Piece { file: Arc::new(file), range: Border::START..Border::END };
     list.family_mut(FamilyId::Shared).unwrap().add_flush(vec![piece]);
@@ -136,5 +180,19 @@ fn a_list_has_not_changed_its_bytes() {
         bytes
     };
     assert_eq!(list.encode(), sealed([head, files, runs, tables].concat()));
-    assert_eq!(FileList::decode(&sealed(b"QTFILES\x02".to_vec())), Err(ListError::Newer(2)));
+    assert_eq!(FileList::decode(&sealed(b"QTFILES\x03".to_vec())), Err(ListError::Newer(3)));
+}
+
+#[test]
+fn a_list_with_blob_files_has_not_changed_its_bytes() {
+    let words = |all: &[u64]| Vec::from_iter(all.iter().flat_map(|word| word.to_le_bytes()));
+    let one = &[1, 0, 0, 0][..];
+    let head = [&b"QTFILES\x02"[..], &words(&[0, 0, 0, 1 << 21])].concat();
+    let files =
+        [one, &words(&[0, 7, 0, 10, 4_096, 8 << 32, u64::MAX]), one, &words(&[100, 500])].concat();
+    let runs = [one, &words(&[0]), one, &words(&[0]), &[0; 4], &[0xff; 4]].concat();
+    let blobs = [one, &words(&[100, 8, 0, 1_000])].concat();
+    let bytes = [head, files, runs, vec![0; 4], blobs].concat();
+    let encoded = list_with_blobs(10, &[500]).encode();
+    assert_eq!(encoded[..encoded.len() - 8], bytes[..]);
 }

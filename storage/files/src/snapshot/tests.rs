@@ -16,6 +16,7 @@ use super::*;
 use crate::disk::FileDisk;
 use crate::tables::{Tables, TablesOptions};
 
+mod blobs;
 mod shards;
 
 const KEYS: u64 = 50;

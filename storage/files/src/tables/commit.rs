@@ -12,7 +12,7 @@ use quoit_storage::file_list::FileList;
 
 use super::Tables;
 use super::failure::Failure;
-use super::files::{Files, TableFile};
+use super::files::{Files, NewFiles};
 use super::list_copies::{self, SaveError};
 
 /// What commits remember of each other.
@@ -22,7 +22,7 @@ pub(super) struct Commits {
     /// The files of the last list that is known to be durable. Readers see them without what unsaved masks remove.
     durable: Arc<Files>,
     /// The new files of commits whose outcome is unknown. A restart may need them, until a later commit succeeds.
-    doubtful: Vec<Table>,
+    doubtful: Vec<NewFiles>,
 }
 
 /// What a commit does to the memtables.
@@ -44,7 +44,7 @@ impl Tables {
     /// adds the files `added` unless they are masked. After an error, readers see what they saw before.
     pub(super) fn commit(
         &self,
-        mut added: Vec<TableFile>,
+        mut added: NewFiles,
         memtables: Memtables,
         edit: impl FnOnce(&mut FileList),
     ) -> Result<(), Failure> {
@@ -52,23 +52,27 @@ impl Tables {
         let before = commits.durable.clone();
         let mut list = before.list.clone();
         let saved_masks = self.masks.edit(&mut list, edit);
+        list.update_blobs(added.blobs.iter().map(|(number, blob)| (*number, blob.listed)));
         commits.generation += 1;
         list.generation = commits.generation;
-        let listed = list.files();
+        let listed = list.checksums();
         // The others are deleted here.
-        added.retain(|file| listed.contains_key(&file.table.id()));
+        added.blobs.retain(|number, _| listed.contains_key(number));
+        added.tables.retain(|file| listed.contains_key(&file.table.id()));
         match list_copies::save(&*self.operations, &self.paths.directory, &list) {
-            Ok(()) => added.iter().for_each(|file| set_deleted(&file.table, false)),
+            Ok(()) => added.set_deleted(false),
             Err(SaveError::Unchanged(error)) => return Err(error.into()),
             Err(SaveError::Unknown(error)) => {
-                added.iter().for_each(|file| set_deleted(&file.table, false));
-                commits.doubtful.extend(added.into_iter().map(|file| file.table));
+                added.set_deleted(false);
+                commits.doubtful.extend(Some(added).filter(|it| !it.tables.is_empty()));
                 return Err(error.into());
             }
         }
-        commits.doubtful.drain(..).for_each(|table| set_deleted(&table, true));
+        commits.doubtful.drain(..).for_each(|files| files.set_deleted(true));
         let replaced = before.tables().into_iter().filter(|(it, _)| !listed.contains_key(it));
         replaced.for_each(|(_, table)| set_deleted(table, true));
+        let unused = before.blobs.iter().filter(|(it, _)| !listed.contains_key(it));
+        unused.for_each(|(_, blob)| blob.set_deleted(true));
         commits.durable = Arc::new(before.followed_by(list, added));
         let outdated = self.show_commit(commits.durable.clone(), saved_masks, memtables);
         drop(commits);
@@ -83,7 +87,14 @@ impl Tables {
         let commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
         let is_certain = commits.doubtful.is_empty();
         drop(commits);
-        if is_certain { Ok(()) } else { self.commit(Vec::new(), Memtables::Stay, |_| {}) }
+        if is_certain { Ok(()) } else { self.commit(NewFiles::default(), Memtables::Stay, |_| {}) }
+    }
+}
+
+impl NewFiles {
+    fn set_deleted(&self, is_deleted: bool) {
+        self.tables.iter().for_each(|file| set_deleted(&file.table, is_deleted));
+        self.blobs.values().for_each(|blob| blob.set_deleted(is_deleted));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Running compactions. [`quoit_storage::compaction`] chooses them.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use lsm_tree::{CompressionType, Table};
 use quoit_storage::compaction::{
-    Chosen, Outlook, choose_among, has_reclaimable, separation, space_to_finish,
+    Chosen, Outlook, choose_among, evacuation, has_reclaimable, separation, space_to_finish,
 };
 use quoit_storage::engine::EngineError;
 use quoit_storage::file_list::{FamilyId, FileList};
 
+use super::blobs::{BlobFiles, BlobWriter};
 use super::commit::Memtables;
 use super::failure::{Failure, caught};
 use super::files::Files;
@@ -23,7 +25,7 @@ use super::{Compression, Tables, excision};
 use crate::disk::free_bytes;
 
 /// The disk counts as nearly full if it has room for fewer jobs than this.
-const ROOMY_JOBS: u64 = 4;
+pub(super) const ROOMY_JOBS: u64 = 4;
 /// Compactions compress once the files have the size of this many memtables. A smaller store is rewritten often, and gains little.
 const COMPRESSED_MEMTABLES: u64 = 16;
 /// Pause of the separation of tables after a failure. Nothing waits for it, and each attempt may read a GiB.
@@ -51,8 +53,8 @@ struct State {
     reclaim: Reclaim,
     /// When the last separation has failed.
     separation_failed: Option<Instant>,
-    /// Whether the last merge that has begun is a separation.
-    has_separated: bool,
+    /// Whether the last merge that has begun is a separation or an evacuation.
+    was_optional: bool,
 }
 
 /// A merge that has begun.
@@ -62,6 +64,8 @@ struct Merge {
     list: FileList,
     /// A merge keeps only its inputs, so that others can delete theirs meanwhile.
     inputs: Inputs,
+    /// The blob files whose values the merge copies. Only the jobs of an evacuation have any.
+    evacuated: BlobFiles,
     watch: Watch,
     compression: CompressionType,
     /// Size of the output after which a job ends.
@@ -112,6 +116,10 @@ impl Tables {
         let Some(failure) = done.err().filter(|_| !self.compactions.is_stopped()) else {
             return Ok(());
         };
+        if merge.is_evacuation() {
+            self.evacuations.give_up();
+            return Err(failure.of_write());
+        }
         self.compactions.give_up_reclaim();
         if merge.is_separation() {
             self.compactions.state().separation_failed = Some(Instant::now());
@@ -127,6 +135,15 @@ impl Tables {
         Err(failure.of_read())
     }
 
+    /// Chooses a job, calls `between`, and then runs the job.
+    #[cfg(test)]
+    pub(super) fn compact_after(&self, between: impl FnOnce()) {
+        let merge = self.begin_merge().expect("a job is due");
+        between();
+        assert!(self.merge(&merge).is_ok());
+        self.compactions.state().running.clear();
+    }
+
     /// The inputs of the last job that has met damage.
     pub(super) fn damaged_inputs(&self) -> Vec<Table> {
         let job = self.compactions.state().damaged.clone();
@@ -138,30 +155,32 @@ impl Tables {
         // The files are read under the lock. So a job that is not running any more is in their list, or has failed.
         let mut state = self.compactions.state();
         let (files, watch) = self.masks.watch(|| self.views.files());
-        let (chosen, bytes_max) = self.choose(&mut state, &files)?;
-        state.has_separated = chosen.len() > 1;
+        let (chosen, bytes_max, evacuated) = self.choose(&mut state, &files)?;
+        state.was_optional = chosen.len() > 1 || !evacuated.is_empty();
         state.running.push(chosen.clone());
         let (list, inputs) = (files.list.clone(), files.inputs_of(&chosen));
         Some(Merge {
             chosen,
             list,
             inputs,
+            evacuated: evacuated.into_iter().map(|it| (it, files.blobs[&it].clone())).collect(),
             watch,
             compression: self.compression_for(&files),
             bytes_max,
         })
     }
 
-    /// Chooses a merge. Also returns the size of the output after which it ends.
-    fn choose(&self, state: &mut State, files: &Files) -> Option<(Chosen, u64)> {
+    /// Chooses a merge. Also returns the size of the output after which it ends, and the blob files that it evacuates.
+    fn choose(&self, state: &mut State, files: &Files) -> Option<(Chosen, u64, BTreeSet<u64>)> {
         let reclaim = match state.follow_reclaim(&files.list) {
             Reclaim::Running(id, age) => Some((id, age)),
             Reclaim::Done | Reclaim::GivenUp => None,
         };
         let may_separate = state.separation_failed.is_none_or(|at| at.elapsed() > SEPARATION_PAUSE)
             && files.list.families().values().any(|family| !family.is_separate());
+        let evacuated = self.continue_evacuation(files);
         let is_idle = files.backlog.bytes == 0 && reclaim.is_none() && !may_separate;
-        if self.compactions.is_stopped() || is_idle {
+        if self.compactions.is_stopped() || (is_idle && evacuated.is_empty()) {
             return None;
         }
         let bytes_of = |chosen: &Chosen| chosen.values().map(|job| job.bytes).sum::<u64>();
@@ -176,23 +195,39 @@ impl Tables {
         let outlook = Outlook { job_bytes, running: &state.running, reclaim, is_short_of_space };
         let has_room = |it: &Chosen| free / 2 >= bytes_of(it) + self.options.flush_bytes();
         let separation = may_separate.then(|| separation(&files.list, &outlook)).flatten();
-        let separation = separation.filter(has_room).map(|it| (it, u64::MAX));
-        let other = || Some((choose_among(&files.list, &files.backlogs, &outlook)?, job_bytes));
+        let separation = separation.filter(has_room).map(|it| (it, u64::MAX, BTreeSet::new()));
+        let optional = separation.or_else(|| {
+            let blobs = Some(evacuated).filter(|blobs| !blobs.is_empty())?;
+            let chosen = evacuation(&files.list, &blobs, &state.running)?;
+            if free < bytes_of(&chosen) + self.options.flush_bytes() {
+                self.evacuations.give_up();
+                return None;
+            }
+            Some((chosen, u64::MAX, blobs))
+        });
+        let other = || {
+            Some((
+                choose_among(&files.list, &files.backlogs, &outlook)?,
+                job_bytes,
+                BTreeSet::new(),
+            ))
+        };
         // They take turns, unless writers wait for compactions.
-        match state.has_separated || files.backlog.lag > 0 {
-            true => other().or(separation),
-            false => separation.or_else(other),
+        match state.was_optional || files.backlog.lag > 0 {
+            true => other().or(optional),
+            false => optional.or_else(other),
         }
     }
 
-    fn free_bytes(&self) -> u64 {
+    pub(super) fn free_bytes(&self) -> u64 {
         File::open(&self.paths.directory).ok().and_then(|it| free_bytes(&it)).unwrap_or(u64::MAX)
     }
 
     /// Fails if the result of a job would keep the space that flushes need, or that the rest of its inputs needs.
     fn check_space(&self, merge: &Merge, written: &Written) -> io::Result<()> {
         let (free, files) = (self.free_bytes(), self.views.files());
-        if free >= ROOMY_JOBS * self.options.limits().job_bytes {
+        // An evacuation has checked its room before.
+        if free >= ROOMY_JOBS * self.options.limits().job_bytes || merge.is_evacuation() {
             return Ok(());
         }
         // The first family is the only one, or the shared one of a separation.
@@ -209,7 +244,7 @@ impl Tables {
         Err(io::Error::new(ErrorKind::StorageFull, format!("about {needed_mib} MiB must be free")))
     }
 
-    fn compression_for(&self, files: &Files) -> CompressionType {
+    pub(super) fn compression_for(&self, files: &Files) -> CompressionType {
         let is_large = files.size.disk_bytes >= COMPRESSED_MEMTABLES * self.options.memtable_bytes;
         match self.options.compression {
             Compression::Lz4 if is_large => CompressionType::Lz4,
@@ -218,7 +253,7 @@ impl Tables {
     }
 
     fn merge(&self, merge: &Merge) -> Result<(), Failure> {
-        let Merge { chosen, list, inputs, watch, compression, bytes_max } = merge;
+        let Merge { chosen, list, inputs, evacuated, watch, compression, bytes_max } = merge;
         let (&first, job) = chosen.first_key_value().expect("a merge has a job");
         self.end_doubt()?;
         // A separation takes everything that is older, and its first family is the shared one.
@@ -234,9 +269,14 @@ impl Tables {
                     false => entry,
                 })
                 .filter(|entry| {
-                    !(drops_removals && entry.as_ref().is_ok_and(|it| it.key.is_tombstone()))
+                    !entry.as_ref().is_ok_and(|it| {
+                        (drops_removals && it.key.is_tombstone())
+                            || self.is_outdated_pointer(it, evacuated)
+                    })
                 });
-            let output = Output { family_of, compression: *compression, bytes_max: *bytes_max };
+            let blobs = BlobWriter::new(self, evacuated);
+            let output =
+                Output { family_of, compression: *compression, bytes_max: *bytes_max, blobs };
             self.write_files(entries, job.range.clone(), output)
         })?;
         self.check_space(merge, &written)?;
@@ -258,6 +298,10 @@ impl Tables {
 }
 
 impl Merge {
+    fn is_evacuation(&self) -> bool {
+        !self.evacuated.is_empty()
+    }
+
     fn is_separation(&self) -> bool {
         self.chosen.len() > 1
     }

@@ -1,10 +1,11 @@
 //! The operations of [`Engine`] on the tables: reads, inserts, flushes and compactions.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
+use lsm_tree::Slice;
 use lsm_tree::table::filter::standard_bloom::Builder;
 use quoit_ring::TableId;
 use quoit_storage::compaction::{LAG_MAX, RUNS_HALT};
@@ -13,7 +14,9 @@ use quoit_storage::engine::{
 };
 
 use super::Tables;
+use super::blobs::is_pointer;
 use super::failure::{Failure, caught};
+use super::files::Files;
 use super::pinned::Reach;
 use super::view::into_bytes;
 
@@ -26,14 +29,27 @@ const PINNED_BY_FLUSH_MAX: usize = 4;
 /// Maximum number of indexes that are pinned after a compaction. After a start, the others follow in later rounds.
 const PINNED_BY_COMPACTION_MAX: usize = 64;
 
+/// What the memtables and table files have under a key.
+enum Found {
+    Value(Option<Bytes>),
+    /// A pointer into a blob file, which these files keep from being deleted.
+    Pointer(Arc<Files>, Slice),
+}
+
 impl Engine for Tables {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let found = self.find(key, Reach::Disk).map_err(Failure::of_read);
-        found.inspect_err(|error| self.note_damage(error, Direction::Ascending, Some(key)))
+        match found.inspect_err(|error| self.note_damage(error, Direction::Ascending, Some(key)))? {
+            Found::Value(value) => Ok(value),
+            Found::Pointer(files, pointer) => self.follow(&files, &pointer).map(Some),
+        }
     }
 
     fn get_in_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.find(key, Reach::Memory).ok()
+        match self.find(key, Reach::Memory).ok()? {
+            Found::Value(value) => Some(value),
+            Found::Pointer(..) => None,
+        }
     }
 
     fn prefetch(&self, keys: &[&[u8]]) {
@@ -123,6 +139,7 @@ impl Engine for Tables {
         let added = self.add_families_between_flushes().map_err(Failure::of_write);
         let compacted = self.compact_once().and(added);
         self.views.pin_indexes(PINNED_BY_COMPACTION_MAX);
+        self.verify_blob_if_due();
         compacted
     }
 
@@ -152,19 +169,22 @@ impl Tables {
         f64::from(self.views.lag()) / f64::from(LAG_MAX)
     }
 
-    fn find(&self, key: &[u8], reach: Reach) -> Result<Option<Bytes>, Failure> {
+    fn find(&self, key: &[u8], reach: Reach) -> Result<Found, Failure> {
         let generation = self.rows.generation();
         let view = self.views.current();
         if let Some(entry) = view.unflushed(key) {
-            return Ok(entry.owned_value());
+            return Ok(Found::Value(entry.owned_value()));
         }
         let hash = Builder::get_hash(key);
         if let Some(value) = self.rows.get(key, hash) {
-            return Ok(Some(value));
+            return Ok(Found::Value(Some(value)));
         }
         let found = caught(|| view.files.find((key, hash), &self.blocks, reach))?;
+        if let Some(entry) = found.as_ref().filter(|entry| is_pointer(entry)) {
+            return Ok(Found::Pointer(view.files.clone(), entry.value.clone()));
+        }
         let value = found.filter(|it| !it.key.is_tombstone()).map(|it| into_bytes(it.value));
-        Ok(value.inspect(|value| self.rows.keep(key, hash, value, generation)))
+        Ok(Found::Value(value.inspect(|value| self.rows.keep(key, hash, value, generation))))
     }
 
     /// Notes the place of damage that a read has met, at this key or beyond it in the read's direction. `None` is

@@ -34,7 +34,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use super::Tables;
 use super::blocks::{BlockEntry, DamagedBlock, Unread, damaged_blocks, read_block, write_block};
 use super::commit::Memtables;
-use super::files::Files;
+use super::files::{Files, NewFiles};
 use super::marker::sync_parent;
 
 /// Prefix of the rewritten files before they replace the originals. The next open removes files with this name.
@@ -111,7 +111,9 @@ impl Excision<'_> {
             let path = self.tables.paths.table(number);
             // First, so that no snapshot after a crash takes the rewritten file for a damaged one.
             self.tables
-                .commit(Vec::new(), Memtables::Stay, |it| it.set_checksum(number, copy.checksum))
+                .commit(NewFiles::default(), Memtables::Stay, |it| {
+                    it.set_checksum(number, copy.checksum)
+                })
                 .map_err(|failure| io::Error::other(failure.of_write()))?;
             operations.rename(&copy.beside, &path)?;
             // The caches may have the blocks and rows from before the damage. Keys that still seem to be there would not

@@ -8,6 +8,7 @@ use quoit_storage::file_list::FamilyId;
 use super::Tables;
 use super::commit::Memtables;
 use super::failure::Failure;
+use super::files::NewFiles;
 
 impl Tables {
     /// Saves the unsaved masks, and the families that are wanted. Needs the lock of flushes: a flush that is under way would
@@ -17,7 +18,7 @@ impl Tables {
         if self.masks.are_saved() && added.is_empty() && removed.is_empty() {
             return Ok(());
         }
-        self.commit(Vec::new(), Memtables::Stay, |list| {
+        self.commit(NewFiles::default(), Memtables::Stay, |list| {
             added.into_iter().for_each(|table| list.add_family(table));
             removed.into_iter().for_each(|table| list.remove_family(table));
         })

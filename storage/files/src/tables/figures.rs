@@ -12,7 +12,7 @@ use super::Tables;
 /// What the files of a family hold. A file counts as a whole, although parts of it may have been merged already.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FileContents {
-    /// Size of the files.
+    /// Size of the table files, and of the values in blob files to which they point.
     pub bytes: u64,
     /// Estimated size of the parts for which the files of the base no longer count.
     pub masked_bytes: u64,
@@ -50,23 +50,30 @@ impl Tables {
                 ..Default::default()
             };
             let (mut counted, mut masked_bytes) = (BTreeSet::new(), 0.0);
+            let mut table_bytes = 0;
             for run in family.runs() {
                 for Piece { file, range } in &run.pieces {
                     if run.age == BASE {
-                        masked_bytes -= file.bytes_between(&range.start, &range.end);
+                        masked_bytes -=
+                            file.bytes_between(&range.start, &range.end) * file.weight_per_byte();
                     }
                     if counted.insert(file.number) {
                         let metadata = &tables[&file.number].metadata;
-                        contents.bytes += file.bytes;
+                        contents.bytes += file.weight();
+                        table_bytes += file.bytes;
                         contents.entries += metadata.item_count;
                         if run.age == BASE {
-                            masked_bytes += file.bytes as f64;
+                            masked_bytes += file.weight() as f64;
                         } else {
                             contents.removals += metadata.tombstone_count;
                             contents.reclaim_bytes_max += file.bytes;
                         }
                     }
                 }
+            }
+            if table_bytes < contents.bytes {
+                // A reclaim copies only pointers, so it can free blob files on a nearly full disk.
+                contents.reclaim_bytes_max = contents.reclaim_bytes_max.min(table_bytes);
             }
             FileContents { masked_bytes: masked_bytes as u64, ..contents }
         };

@@ -6,9 +6,12 @@ use std::sync::{Arc, OnceLock};
 use lsm_tree::{InternalValue, Table};
 use quoit_storage::compaction::{Backlog, Backlogs, Chosen, Limits};
 use quoit_storage::engine::{EngineSize, Scope};
-use quoit_storage::file_list::{Border, Family, FamilyId, FileList, KeyRange, ListedFile, Run};
+use quoit_storage::file_list::{
+    BlobShares, Border, Family, FamilyId, FileList, KeyRange, ListedFile, Run,
+};
 
 use super::TablesOptions;
+use super::blobs::BlobFiles;
 use super::key_filter::KeyFilter;
 use super::merge::{Inputs, Part};
 use super::pinned::{BlockReader, PinnedIndex, Reach};
@@ -20,11 +23,21 @@ pub(super) struct Files {
     /// The total of `backlogs`.
     pub(super) backlog: Backlog,
     pub(super) size: EngineSize,
+    pub(super) blobs: BlobFiles,
+    /// Number of pairs of a table file and a blob file into which it points.
+    pub(super) blob_share_count: usize,
     /// The file of each piece, in the order of the list.
     runs: BTreeMap<FamilyId, Vec<Vec<TableFile>>>,
     limits: Limits,
     /// Maximum size of all pinned indexes.
     pinned_bytes_max: u64,
+}
+
+/// Durable files that are in no list yet. They are deleted if they are dropped without a commit.
+#[derive(Default)]
+pub(super) struct NewFiles {
+    pub(super) tables: Vec<TableFile>,
+    pub(super) blobs: BlobFiles,
 }
 
 /// A file, and what is in memory for it.
@@ -38,27 +51,37 @@ pub(super) struct TableFile {
 }
 
 impl Files {
-    /// The files of a list. `tables` has all of them.
-    pub(super) fn new(list: FileList, tables: Vec<Table>, options: &TablesOptions) -> Self {
+    /// The files of a list. `tables` and `blobs` have all of them.
+    pub(super) fn new(
+        list: FileList,
+        tables: Vec<Table>,
+        blobs: BlobFiles,
+        options: &TablesOptions,
+    ) -> Self {
         let files = tables.into_iter().map(TableFile::of);
-        Self::with(list, files, options.limits(), options.pinned_bytes())
+        Self::with(list, files, blobs, options.limits(), options.pinned_bytes())
     }
 
     /// The files of the next list, which keep what is in memory for the present ones.
-    pub(super) fn followed_by(&self, list: FileList, added: Vec<TableFile>) -> Self {
-        let files = self.all().cloned().chain(added);
-        Self::with(list, files, self.limits, self.pinned_bytes_max)
+    pub(super) fn followed_by(&self, list: FileList, added: NewFiles) -> Self {
+        let files = self.all().cloned().chain(added.tables);
+        let blobs = self.blobs.clone().into_iter().chain(added.blobs);
+        let blobs = blobs.filter(|(number, _)| list.blobs().contains_key(number)).collect();
+        Self::with(list, files, blobs, self.limits, self.pinned_bytes_max)
     }
 
     fn with(
         list: FileList,
         files: impl Iterator<Item = TableFile>,
+        blobs: BlobFiles,
         limits: Limits,
         pinned_bytes_max: u64,
     ) -> Self {
         let mut unplaced: BTreeMap<_, _> = files.map(|file| (file.table.id(), file)).collect();
         let (mut placed, mut pinned_bytes) = (BTreeMap::new(), 0);
-        let mut size = EngineSize::default();
+        assert!(blobs.keys().eq(list.blobs().keys()), "each listed blob file is held");
+        let disk_bytes = list.blobs().values().map(|blob| blob.bytes).sum();
+        let (mut size, mut blob_share_count) = (EngineSize { disk_bytes, keys_estimate: 0 }, 0);
         // The newest files get the memory, because every get looks into them first.
         let from_top = list.families().values().flat_map(|it| it.runs().iter().rev().enumerate());
         let mut from_top: Vec<_> = from_top.collect();
@@ -69,6 +92,7 @@ impl Files {
             file.pinned =
                 (pinned_bytes <= pinned_bytes_max).then(|| file.pinned.unwrap_or_default());
             size.disk_bytes += piece.file.bytes;
+            blob_share_count += piece.file.blobs.by_number().len();
             size.keys_estimate += file.table.metadata.item_count;
             placed.insert(piece.file.number, file);
         }
@@ -78,7 +102,17 @@ impl Files {
         let runs_of = |family: &Family| family.runs().iter().map(files_of).collect();
         let runs = list.families().iter().map(|(id, family)| (*id, runs_of(family))).collect();
         let backlogs = Backlogs::of(&list, limits);
-        Self { backlog: backlogs.total(), backlogs, list, size, runs, limits, pinned_bytes_max }
+        Self {
+            backlog: backlogs.total(),
+            backlogs,
+            list,
+            size,
+            blobs,
+            blob_share_count,
+            runs,
+            limits,
+            pinned_bytes_max,
+        }
     }
 
     /// The newest version of a key. `hash` is that of lsm-tree's filters.
@@ -219,5 +253,6 @@ pub(super) fn describe(table: &Table, checksum: u128, bytes: u64) -> ListedFile 
         block_bytes: metadata.file_size / metadata.data_block_count.max(1),
         first: Border::before(metadata.key_range.min()),
         last: Border::before(metadata.key_range.max()),
+        blobs: BlobShares::default(),
     }
 }

@@ -11,11 +11,13 @@ use lsm_tree::table::filter::standard_bloom::Builder;
 use lsm_tree::{CompressionType, InternalValue, SeqNo, ValueType};
 use quoit_storage::disk::is_full;
 use quoit_storage::engine::{Engine, EngineError, Sequence};
-use quoit_storage::file_list::Border;
+use quoit_storage::file_list::{Border, FileList};
 use quoit_storage::prefetch;
 
+use super::blobs::{BlobFiles, BlobWriter};
 use super::commit::Memtables;
 use super::failure::{Failure, caught};
+use super::files::NewFiles;
 use super::key_filter::KeyFilter;
 use super::masks::Watch;
 use super::memtable::{Entry, Merged};
@@ -53,7 +55,7 @@ impl Tables {
         // Records that did not change the tables, such as leases, need no flush. Without this, the log could never drop them.
         let last = self.sequence_if_flushed().filter(|last| *last > self.persisted_sequence());
         last.map_or(Ok(()), |last| {
-            self.commit(Vec::new(), Memtables::Stay, |list| list.sequence = last)
+            self.commit(NewFiles::default(), Memtables::Stay, |list| list.sequence = last)
                 .map_err(Failure::of_write)
         })
     }
@@ -77,6 +79,9 @@ impl Tables {
         let (family_of, mut hashes) = (&|key: &[u8]| list.family_of(key), BTreeMap::new());
         let mut written = caught(|| {
             let entries: Vec<&Entry> = Merged::new(&sorted, &[], None).collect();
+            let evacuated = BlobFiles::new();
+            let mut blobs = BlobWriter::new(self, &evacuated);
+            self.announce_large_values(&entries, &list, &mut blobs);
             let items = groups(&entries)
                 .inspect(|group| {
                     prefetch::slices(group.iter().map(|entry| entry.bytes()));
@@ -91,12 +96,12 @@ impl Tables {
                 .map(|entry| Ok(item_of(entry, NUMBERS_START + last.0)));
             // Compactions soon rewrite these files, so they are not compressed.
             let (compression, bytes_max) = (CompressionType::None, u64::MAX);
-            let output = Output { family_of, compression, bytes_max };
+            let output = Output { family_of, compression, bytes_max, blobs };
             self.write_files(items, Border::START..Border::END, output)
         })?;
         let filters: BTreeMap<_, _> =
             hashes.into_iter().map(|(id, of)| (id, Arc::new(KeyFilter::of(&of)))).collect();
-        for file in &mut written.files {
+        for file in &mut written.files.tables {
             file.keys = filters.get(&family_of(file.table.metadata.key_range.min())).cloned();
         }
         let bytes = written.bytes();
@@ -110,6 +115,21 @@ impl Tables {
         self.closed_count.fetch_sub(1, Ordering::Release);
         self.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
+    }
+
+    fn announce_large_values(
+        &self,
+        entries: &[&Entry],
+        list: &FileList,
+        blobs: &mut BlobWriter<'_>,
+    ) {
+        let (mut sizes, bytes_min) = (BTreeMap::new(), self.options.blob_value_bytes_min());
+        for entry in entries.iter().filter(|entry| entry.memory_bytes() >= bytes_min) {
+            if let Some(value) = entry.value().filter(|value| blobs.is_large(entry.key(), value)) {
+                *sizes.entry(list.family_of(entry.key())).or_default() += value.len() as u64;
+            }
+        }
+        sizes.into_iter().for_each(|(id, bytes)| blobs.announce(id, bytes));
     }
 }
 

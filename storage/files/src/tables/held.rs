@@ -31,7 +31,7 @@ pub struct HeldFile {
 pub struct HeldTables {
     /// The tables' directory.
     pub directory: PathBuf,
-    /// The table files.
+    /// The table files and blob files.
     pub tables: Vec<HeldFile>,
     /// The small files that a snapshot needs beside the table files.
     pub small: SmallFiles,
@@ -42,10 +42,11 @@ impl Tables {
     /// Takes hold of the current files. They lack the data that is in memory only.
     pub fn hold(&self) -> HeldTables {
         let files = self.views.files();
-        let tables = files.list.files().into_values().map(|file| HeldFile {
-            name: TablesPaths::table_name(file.number),
-            checksum: file.checksum,
-        });
+        let tables = files
+            .list
+            .checksums()
+            .into_iter()
+            .map(|(number, checksum)| HeldFile { name: TablesPaths::table_name(number), checksum });
         HeldTables {
             directory: self.paths.directory.clone(),
             tables: tables.collect(),

@@ -13,7 +13,7 @@ use quoit_storage::file_list::{FamilyId, FileList, Piece, outside};
 
 use super::Tables;
 use super::commit::Memtables;
-use super::files::Files;
+use super::files::{Files, NewFiles};
 use super::view::Outdated;
 
 /// The unsaved masks, and the watches. Locked while the view gets other files, and never during input or output.
@@ -64,7 +64,7 @@ impl State {
         }
         let mut list = files.list.clone();
         self.apply(&mut list);
-        Arc::new(files.followed_by(list, Vec::new()))
+        Arc::new(files.followed_by(list, NewFiles::default()))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Opening the tables. Damaged tables are moved aside, and replaced by empty ones.
 //!
-//! The directory has the two copies of the file list, and the folder `tables` with the table files. Next to it there are
+//! The directory has the two copies of the file list, and the folder `tables` with the table files and blob files. Next to it there are
 //! files with its name and an ending:
 //!
 //! - `.lock`: locked while the tables are open.
@@ -172,7 +172,7 @@ pub fn remove_leftovers(directory: &Path) -> io::Result<()> {
         false => match list_copies::load(directory).map_err(unknown)? {
             Some(loaded @ Loaded { stale: None, .. }) => {
                 loaded.settle(&FileSystem, directory)?;
-                loaded.list.files().into_keys().collect()
+                loaded.list.checksums().into_keys().collect()
             }
             // The open decides between the copies.
             Some(_) | None => return Ok(()),
@@ -256,10 +256,10 @@ fn finish_open(
             operations.remove_file(&entry.path())?;
         }
     }
-    keep_only(operations, paths, &list.files().into_keys().collect())
+    keep_only(operations, paths, &list.checksums().into_keys().collect())
 }
 
-/// Deletes all table files but these.
+/// Deletes all table files and blob files but these.
 fn keep_only(
     operations: &dyn FileOperations,
     paths: &TablesPaths,

@@ -12,6 +12,8 @@ const FILES_PER_JOB: u64 = 4;
 /// Number of memtables that must be flushed before they are merged into the base, however small the base is. So in a small
 /// store, this merge takes the place of the lowest tier.
 const SLACK_MEMTABLES: u64 = 7;
+/// A value stays in its table file if it is shorter than [`TablesOptions::blob_bytes_min`] divided by this.
+const BLOB_VALUE_DIVISOR: u64 = 16;
 
 /// How to open [`Tables`].
 #[derive(Debug, Clone)]
@@ -27,6 +29,8 @@ pub struct TablesOptions {
     pub memtable_bytes: u64,
     /// Size at which a table file ends at the latest, before compression.
     pub file_bytes: u64,
+    /// Size of the out-of-line values of a family from which on a flush or a compaction writes a blob file.
+    pub blob_bytes_min: u64,
     /// Memory for each compaction, which holds one block of each run. A block is as large as its largest value.
     pub compaction_bytes: u64,
     /// Maximum number of open table files.
@@ -43,6 +47,7 @@ impl Default for TablesOptions {
             row_cache_bytes: 0,
             memtable_bytes: 64 << 20,
             file_bytes: 256 << 20,
+            blob_bytes_min: 1 << 20,
             compaction_bytes: u64::MAX,
             open_files_max: 512,
             compression: Compression::Lz4,
@@ -63,6 +68,11 @@ impl TablesOptions {
     /// The free space that the flush of a full memtable needs at most.
     pub(super) fn flush_bytes(&self) -> u64 {
         self.memtable_bytes + self.memtable_bytes / 4
+    }
+
+    /// Minimum length of a value in a blob file. Never 0, which is the length of a removal.
+    pub(super) fn blob_value_bytes_min(&self) -> usize {
+        (self.blob_bytes_min / BLOB_VALUE_DIVISOR).max(1) as usize
     }
 
     /// Maximum size of all pinned indexes.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,12 +11,13 @@ use std::sync::atomic::Ordering;
 use lsm_tree::table::Writer;
 use lsm_tree::{CompressionType, InternalValue, Slice};
 use quoit_storage::compaction::cut_between;
-use quoit_storage::file_list::{Border, FamilyId, KeyRange, Piece};
+use quoit_storage::file_list::{BlobShares, Border, FamilyId, KeyRange, ListedFile, Piece};
 use rustix::fs::Advice;
 
 use super::Tables;
+use super::blobs::{BlobWriter, pointer_of};
 use super::commit::set_deleted;
-use super::files::{TableFile, describe};
+use super::files::{NewFiles, TableFile, describe};
 
 /// Approximate size of an entry in a file, without its key and its value.
 const ENTRY_BYTES: u64 = 8;
@@ -26,13 +28,13 @@ const PORTION_BYTES: u64 = 1 << 20;
 /// Size of a page. Only whole pages are written early, because a part of a page would be written twice.
 const PAGE_BYTES: u64 = 4_096;
 
-/// Durable files that are in no list yet. They are deleted if they are dropped without a commit.
+/// The result of a flush or a compaction.
 pub(super) struct Written {
     /// The keys that the files stand for.
     pub(super) range: KeyRange,
     /// The ascending pieces of each family that has got entries.
     pub(super) pieces: BTreeMap<FamilyId, Vec<Piece>>,
-    pub(super) files: Vec<TableFile>,
+    pub(super) files: NewFiles,
 }
 
 /// How new files are written.
@@ -42,6 +44,7 @@ pub(super) struct Output<'a> {
     pub(super) compression: CompressionType,
     /// Once the files have this size, the range ends with the present file. Only for the output of a single family.
     pub(super) bytes_max: u64,
+    pub(super) blobs: BlobWriter<'a>,
 }
 
 /// A file that is being written.
@@ -53,6 +56,7 @@ struct Growing {
     /// The same file as that of `writer`.
     file: File,
     last_key: Slice,
+    blobs: BlobShares,
     /// Size of the entries before compression.
     bytes: u64,
     /// The system was told to write the file up to this offset.
@@ -68,11 +72,20 @@ impl Tables {
         &self,
         entries: impl Iterator<Item = lsm_tree::Result<InternalValue>>,
         range: KeyRange,
-        Output { family_of, compression, bytes_max }: Output<'_>,
+        Output { family_of, compression, bytes_max, mut blobs }: Output<'_>,
     ) -> lsm_tree::Result<Written> {
         let mut written =
-            Written { range: range.clone(), pieces: BTreeMap::new(), files: Vec::new() };
+            Written { range: range.clone(), pieces: BTreeMap::new(), files: NewFiles::default() };
         let mut growing = BTreeMap::<FamilyId, Growing>::new();
+        let add = |file: &mut Growing, blobs: &mut BlobWriter<'_>, id, mut entry| {
+            let before = blobs.bytes;
+            blobs.place(id, &mut entry)?;
+            // A job can end only where a table file does. So the values that it moves out of table files count for the cut.
+            if bytes_max < u64::MAX {
+                file.bytes += blobs.bytes - before;
+            }
+            file.add(entry)
+        };
         for entry in entries {
             let entry = entry?;
             let id = family_of(&entry.key.user_key);
@@ -81,24 +94,25 @@ impl Tables {
                 let keys = (&*file.last_key, &*entry.key.user_key);
                 start = cut_between((&file.start, file.bytes), keys, self.options.file_bytes);
                 if start.is_none() {
-                    file.add(entry)?;
+                    add(file, &mut blobs, id, entry)?;
                     continue;
                 }
             }
             if let Some((file, border)) = growing.remove(&id).zip(start.as_ref()) {
                 self.finish_file(id, file, border, &mut written)?;
-                if written.bytes() >= bytes_max {
+                if written.bytes() + blobs.bytes >= bytes_max {
                     written.range.end = border.clone();
-                    return Ok(written);
+                    break;
                 }
             }
             let file =
                 self.begin_file(start.unwrap_or_else(|| range.start.clone()), compression)?;
-            growing.entry(id).or_insert(file).add(entry)?;
+            add(growing.entry(id).or_insert(file), &mut blobs, id, entry)?;
         }
         for (id, file) in growing {
             self.finish_file(id, file, &range.end, &mut written)?;
         }
+        written.files.blobs = blobs.finish()?;
         Ok(written)
     }
 
@@ -117,6 +131,7 @@ impl Tables {
             path,
             file: file?,
             last_key: Slice::empty(),
+            blobs: BlobShares::default(),
             bytes: 0,
             advised: 0,
         })
@@ -126,7 +141,7 @@ impl Tables {
     fn finish_file(
         &self,
         id: FamilyId,
-        Growing { start, writer, mut path, file, .. }: Growing,
+        Growing { start, writer, mut path, file, blobs, .. }: Growing,
         end: &Border,
         written: &mut Written,
     ) -> lsm_tree::Result<()> {
@@ -135,9 +150,10 @@ impl Tables {
         set_deleted(&table, true);
         path.0 = None;
         let listed = describe(&table, checksum.into_u128(), file.metadata()?.len());
-        let piece = Piece { file: Arc::new(listed), range: start..end.clone() };
+        let piece =
+            Piece { file: Arc::new(ListedFile { blobs, ..listed }), range: start..end.clone() };
         written.pieces.entry(id).or_default().push(piece);
-        written.files.push(TableFile::of(table));
+        written.files.tables.push(TableFile::of(table));
         Ok(())
     }
 }
@@ -145,7 +161,8 @@ impl Tables {
 impl Written {
     /// The size of the files.
     pub(super) fn bytes(&self) -> u64 {
-        self.pieces.values().flatten().map(|piece| piece.file.bytes).sum()
+        let blobs = self.files.blobs.values().map(|blob| blob.listed.bytes);
+        self.pieces.values().flatten().map(|piece| piece.file.bytes).chain(blobs).sum()
     }
 }
 
@@ -155,25 +172,30 @@ impl Growing {
             // The index keeps the last keys of many blocks. A key that is a slice of its input's block would keep that too.
             entry.key.user_key = Slice::from(&entry.key.user_key[..]);
         }
+        if let Some(pointer) = pointer_of(&entry) {
+            self.blobs.add(pointer.number, pointer.stored_bytes.into());
+        }
         let before = self.bytes;
         self.bytes += (entry.key.user_key.len() + entry.value.len()) as u64 + ENTRY_BYTES;
         self.last_key = entry.key.user_key.clone();
         self.writer.write(entry)?;
-        if self.bytes / PORTION_BYTES > before / PORTION_BYTES {
-            self.write_behind();
-        }
+        write_behind(&self.file, before..self.bytes, &mut self.advised);
         Ok(())
     }
+}
 
-    /// Makes the system begin to write what was added. Otherwise the whole file would go to the disk with its sync, and the
-    /// syncs of the commit log would have to wait. Durability does not depend on this, so errors are ignored.
-    fn write_behind(&mut self) {
-        let length = self.file.metadata().map_or(0, |found| found.len());
-        let end = length - length % PAGE_BYTES;
-        if let Some(portion) = NonZeroU64::new(end.saturating_sub(self.advised)) {
-            let _ = rustix::fs::fadvise(&self.file, self.advised, Some(portion), Advice::DontNeed);
-            self.advised = end;
-        }
+/// Makes the system begin to write a file from the offset `advised` on, if the bytes `added` complete a portion. Otherwise the whole
+/// file would go to the disk with its sync, and the syncs of the commit log would have to wait. Durability does not depend on this,
+/// so errors are ignored.
+pub(super) fn write_behind(file: &File, added: Range<u64>, advised: &mut u64) {
+    if added.start / PORTION_BYTES == added.end / PORTION_BYTES {
+        return;
+    }
+    let length = file.metadata().map_or(0, |found| found.len());
+    let end = length - length % PAGE_BYTES;
+    if let Some(portion) = NonZeroU64::new(end.saturating_sub(*advised)) {
+        let _ = rustix::fs::fadvise(file, *advised, Some(portion), Advice::DontNeed);
+        *advised = end;
     }
 }
 

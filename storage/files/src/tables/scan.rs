@@ -1,11 +1,12 @@
-//! Scans: the entries of the memtables, merged with those of the files.
+//! Scans: the entries of the memtables, merged with those of the files. A scan reads no blob file.
 
 use bytes::Bytes;
-use lsm_tree::{InternalValue, Slice};
+use lsm_tree::Slice;
 use quoit_storage::engine::{Direction, EngineError, Scope};
 use quoit_storage::file_list::Border;
 
 use super::Tables;
+use super::blobs::is_pointer;
 use super::failure::contained;
 use super::memtable::{Entry, Merged};
 use super::merge::{Read, seek};
@@ -40,7 +41,10 @@ impl Tables {
         loop {
             let stored = contained(|| direction.next(&mut stored).transpose())
                 .inspect_err(|error| self.note_damage(error, direction, last.as_deref()))?
-                .map(|InternalValue { key, value }| (key.user_key, value));
+                .map(|entry| match is_pointer(&entry) {
+                    true => (entry.key.user_key, Slice::empty()),
+                    false => (entry.key.user_key, entry.value),
+                });
             let is_due = |entry: &&Entry| {
                 stored.as_ref().is_none_or(|(key, _)| direction.compare(entry.key(), key).is_le())
             };

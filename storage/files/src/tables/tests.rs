@@ -17,11 +17,13 @@ use quoit_ring::TableId;
 use quoit_storage::{
     engine::{Change, Direction, Engine, EngineError, Pressure, Scope, Sequence},
     file_list::FamilyId,
+    layout::is_value_key,
     twin::contract::{self, Step},
 };
 
 use super::{Compression, FileContents, OpenReport, Reclaim, Tables, TablesError, TablesOptions};
 
+mod blobs;
 mod crashes;
 mod damage;
 mod excision;
@@ -44,6 +46,11 @@ fn options() -> TablesOptions {
 /// Options with which a few KiB make many files and jobs. Compactions compress, and merge into the base early.
 fn small_options() -> TablesOptions {
     TablesOptions { file_bytes: 4_000, memtable_bytes: 0, ..options() }
+}
+
+/// Like [`small_options`], but the out-of-line values among [`random_changes`] go to blob files.
+fn blob_options() -> TablesOptions {
+    TablesOptions { blob_bytes_min: 64, ..small_options() }
 }
 
 fn open(directory: &Path) -> (Tables, OpenReport) {
@@ -103,10 +110,11 @@ fn settle(tables: &Tables) {
     }
 }
 
-/// A stored key of one of the tables 1 to 4. Every third one is in the same partition.
+/// A stored key of one of the tables 1 to 4. Every third one is in the same partition. Three of five belong to out-of-line values.
 fn random_key(number: u64) -> Bytes {
     let partition = if number.is_multiple_of(3) { 1 } else { number };
     let table = if number.is_multiple_of(3) { 1 } else { 1 + number / 3 % 4 };
+    let table = table | u64::from(number % 5 < 3) << 31;
     let token = partition.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     [token, table << 32 | number].map(u64::to_be_bytes).concat().into()
 }
@@ -140,7 +148,7 @@ fn assert_holds(tables: &Tables, model: &BTreeMap<Bytes, Bytes>) {
     let (from, to) = (random_key(2), random_key(300));
     let mut expected = model.range(from.clone()..to.clone()).rev();
     tables.scan_in(Scope::All, Direction::Descending, &from, Some(&to), &mut |entry| {
-        let (key, value) = entry.unwrap();
+        let (key, value) = with_blob(tables, entry.unwrap());
         assert_eq!(expected.next(), Some((&key, &value)));
         true
     });
@@ -149,7 +157,7 @@ fn assert_holds(tables: &Tables, model: &BTreeMap<Bytes, Bytes>) {
         let scope = Scope::Tables(&[table]);
         let mut expected = model.iter().filter(|(key, _)| scope.has(key));
         tables.scan_in(scope, Direction::Ascending, b"", None, &mut |entry| {
-            let (key, value) = entry.unwrap();
+            let (key, value) = with_blob(tables, entry.unwrap());
             assert!(!scope.has(&key) || expected.next() == Some((&key, &value)), "{key:?}");
             true
         });
@@ -182,10 +190,16 @@ impl Drop for NoCommits {
     }
 }
 
+/// Completes an entry of a scan whose value is in a blob file.
+fn with_blob(tables: &Tables, (key, value): (Bytes, Bytes)) -> (Bytes, Bytes) {
+    let blob = (value.is_empty() && is_value_key(&key)).then(|| tables.get(&key).unwrap());
+    (key, blob.flatten().unwrap_or(value))
+}
+
 fn read_all(tables: &Tables) -> Vec<(Bytes, Bytes)> {
     let mut read = Vec::new();
     tables.scan(b"", None, &mut |item| {
-        read.push(item.unwrap());
+        read.push(with_blob(tables, item.unwrap()));
         true
     });
     read

@@ -24,6 +24,8 @@ struct State {
     operations: u64,
     /// The durable contents of the names that have changed since the last sync of their directory.
     unsynced: BTreeMap<PathBuf, Option<Bytes>>,
+    /// The new files whose contents are not synced.
+    unsynced_files: BTreeSet<PathBuf>,
     images: BTreeSet<Image>,
 }
 
@@ -39,9 +41,16 @@ impl Crashes {
         std::mem::take(&mut state.images)
     }
 
-    /// A kill leaves all files. A power failure may also undo any unsynced names.
+    /// A kill leaves all files. A power failure may also undo any unsynced names, or empty unsynced files.
     fn capture(&self, state: &mut State) {
         let (killed, names) = (image_of(&self.root), state.unsynced.len());
+        let mut emptied = killed.clone();
+        for path in &state.unsynced_files {
+            emptied
+                .entry(path.strip_prefix(&self.root).unwrap().to_owned())
+                .and_modify(Bytes::clear);
+        }
+        state.images.insert(emptied);
         let few = (0..1 << names.min(3))
             .map(|set: usize| (0..3).filter(|it| set >> it & 1 == 1).collect());
         for undone in few.chain([(0..names).collect::<Vec<_>>()]) {
@@ -82,6 +91,22 @@ impl State {
 }
 
 impl FileOperations for Crashes {
+    fn create(&self, path: &Path) -> io::Result<fs::File> {
+        self.run(|state| {
+            state.note_change(path);
+            state.unsynced_files.insert(path.to_owned());
+            FileSystem.create(path).map(drop)
+        })?;
+        fs::File::create(path)
+    }
+
+    fn sync_file(&self, path: &Path, _: &fs::File) -> io::Result<()> {
+        self.run(|state| {
+            state.unsynced_files.remove(path);
+            Ok(())
+        })
+    }
+
     fn make_directory(&self, path: &Path) -> io::Result<()> {
         self.run(|_| fs::create_dir_all(path))
     }
@@ -125,6 +150,10 @@ impl FileOperations for Crashes {
 struct Unsynced;
 
 impl FileOperations for Unsynced {
+    fn sync_file(&self, _: &Path, _: &fs::File) -> io::Result<()> {
+        Ok(())
+    }
+
     fn make_directory(&self, path: &Path) -> io::Result<()> {
         fs::create_dir_all(path)
     }
@@ -155,7 +184,11 @@ impl FileOperations for Unsynced {
 }
 
 pub(super) fn open_unsynced(directory: &Path) -> (Tables, OpenReport) {
-    Tables::open_with(&directory.join("tables"), options(), Arc::new(Unsynced)).unwrap()
+    open_unsynced_with(directory, options())
+}
+
+pub(super) fn open_unsynced_with(directory: &Path, options: TablesOptions) -> (Tables, OpenReport) {
+    Tables::open_with(&directory.join("tables"), options, Arc::new(Unsynced)).unwrap()
 }
 
 pub(super) fn image_of(root: &Path) -> Image {
@@ -192,11 +225,11 @@ fn check(image: &Image, promised: Sequence, states: &[BTreeMap<Bytes, Bytes>]) {
 }
 
 /// Flushes and compacts, with a failure in every `failing` operations. Returns the numbers of crashes and of failed calls.
-fn run(rounds: u64, failing: u64) -> (usize, u32) {
+fn run(rounds: u64, failing: u64, options: TablesOptions) -> (usize, u32) {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()));
     let (path, crashes) = (directory.path().join("tables"), Crashes::of(directory.path(), failing));
-    let options = TablesOptions { memtable_bytes: 1_000, ..small_options() };
+    let options = TablesOptions { memtable_bytes: 1_000, ..options };
     let (tables, _) = Tables::open_with(&path, options, crashes.clone()).unwrap();
     let (mut states, mut counts) = (vec![BTreeMap::new()], (0, 0));
     for round in 1..=rounds {
@@ -205,6 +238,11 @@ fn run(rounds: u64, failing: u64) -> (usize, u32) {
         apply(&mut states[round as usize], &changes);
         tables.insert(changes, Sequence(round)).unwrap();
         tables.rotate();
+        // As if a read had met damage, so that crashes hit evacuations too.
+        if let Some(oldest) = tables.views.files().blobs.keys().next().filter(|_| round % 3 == 0) {
+            tables.evacuations.note_damage(*oldest);
+        }
+        tables.evacuations.end_pause();
         for step in [|it: &Tables| it.flush().map(drop), |it: &Tables| it.compact()] {
             let promised = tables.persisted_sequence();
             match step(&tables) {
@@ -226,7 +264,7 @@ fn run(rounds: u64, failing: u64) -> (usize, u32) {
 
 #[test]
 fn a_crash_at_any_operation_leaves_a_prefix_of_the_log() {
-    let (crashes, failures) = run(18, u64::MAX);
+    let (crashes, failures) = run(18, u64::MAX, small_options());
     assert!(crashes > 200 && failures == 0, "{crashes}, {failures}");
 }
 
@@ -234,17 +272,28 @@ fn a_crash_at_any_operation_leaves_a_prefix_of_the_log() {
 fn so_does_a_crash_after_operations_have_failed() {
     // The number has no divisor in common with the operations of a commit, so each of them fails at some time.
     for failing in [17, 19] {
-        let (_, failures) = run(18, failing);
+        let (_, failures) = run(18, failing, small_options());
         assert!(failures > 8, "{failures}");
     }
 }
 
+#[test]
+fn a_crash_loses_no_value_of_a_blob_file() {
+    assert!(run(10, u64::MAX, blob_options()).0 > 200);
+    assert!(run(12, 29, blob_options()).1 > 4);
+}
+
+#[test]
+fn a_crash_during_separations_and_masks_loses_no_value_of_a_blob_file() {
+    run_with_masks(12, 47, blob_options());
+}
+
 /// Like [`run`], while tables become separate and are masked. After each crash the log is replayed. Returns the number of crashes.
-fn run_with_masks(rounds: u64, failing: u64) -> usize {
+fn run_with_masks(rounds: u64, failing: u64, options: TablesOptions) -> usize {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()));
     let (path, crashes) = (directory.path().join("tables"), Crashes::of(directory.path(), failing));
-    let options = TablesOptions { memtable_bytes: 1_000, ..small_options() };
+    let options = TablesOptions { memtable_bytes: 1_000, ..options };
     let (tables, _) = Tables::open_with(&path, options, crashes.clone()).unwrap();
     let (mut log, mut model, mut count) = (Vec::new(), BTreeMap::new(), 0);
     for round in 1..=rounds {
@@ -287,8 +336,8 @@ fn run_with_masks(rounds: u64, failing: u64) -> usize {
 
 #[test]
 fn a_replay_completes_what_a_crash_has_left_of_separations_and_masks() {
-    assert!(run_with_masks(14, u64::MAX) > 150);
-    run_with_masks(20, 23);
+    assert!(run_with_masks(14, u64::MAX, small_options()) > 150);
+    run_with_masks(20, 23, small_options());
 }
 
 #[test]

@@ -6,6 +6,7 @@ use quoit_storage::file_list::{Border, FileList};
 
 use super::*;
 use crate::tables::commit::Memtables;
+use crate::tables::files::NewFiles;
 
 const KEYS: u64 = 2_000;
 
@@ -215,7 +216,7 @@ fn a_damaged_block_loses_only_the_keys_for_which_its_file_still_counts() {
     let edit = |list: &mut FileList| {
         list.family_mut(FamilyId::Shared).unwrap().add_merge(&merged, 0..=1, Vec::new())
     };
-    assert!(tables.commit(Vec::new(), Memtables::Stay, edit).is_ok());
+    assert!(tables.commit(NewFiles::default(), Memtables::Stay, edit).is_ok());
     damage(&tables.paths.table(0), 100, u64::MAX >> 1);
     assert_eq!(tables.get(&key(49)).unwrap(), None);
     tables.get(&key(50)).unwrap_err();

@@ -58,7 +58,7 @@ impl Rig {
 
     /// Tables with this many flushes, in which [`TABLE`] is separate from the beginning.
     fn separate(flushes: u64) -> Self {
-        let mut rig = Self::new(options());
+        let mut rig = Self::new(TablesOptions { blob_bytes_min: 64, ..options() });
         rig.tables.want_separate([TABLE].into());
         (0..flushes).for_each(|_| rig.write_and_flush());
         rig
