@@ -93,6 +93,9 @@ pub(super) fn compact_loop(
                 if std::mem::replace(&mut completed, now_completed) < now_completed {
                     damaged_rounds = 0;
                 }
+                if freezer.tables().take_blob_repair() {
+                    freezer.maintainer().forget_damage();
+                }
                 if let Err(error) = reported.repair(freezer) {
                     tracing::warn!(
                         target: log_target::STORAGE_WORKER_MAINTENANCE,
