@@ -33,16 +33,17 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
-#[doc(hidden)]
-pub use quoit_objects::{Answered, Cluster, Directory, Failed, Tuning, Worker, decoding};
 pub use quoit_objects::{
     Attributes, Bucket as Objects, Checksum, Chore, Chosen, Completion, Condition, Counts,
     Error as ObjectError, Etag, EtagHasher, HEADERS, Id as UploadId, KEY_BYTES_MAX, Listing,
     ListingRange, Multipart, Object, ObjectInfo, PARTS_MAX, Part, Reader, Tags, Upload,
     UploadListing,
 };
+#[doc(hidden)]
+pub use quoit_objects::{Coder, Directory, Frozen, Tuning, Worker, decoding};
 use quoit_protocol::TableChange;
 use quoit_ring::{ClusterRecord, TableOptions, WallTime};
+pub use quoit_ring::{Code, CodeError};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 pub use self::error::{BucketError, PutError};
@@ -67,13 +68,15 @@ pub struct Bucket {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct BucketOptions {
-    /// N. The default is 3, or the number of members if there are fewer.
+    /// N. The default is 3, or the number of members if there are fewer. With a code, it is [`Code::replication`].
     pub replication: Option<u8>,
     /// The number of replicas in each datacenter, in place of N.
     pub datacenters: Vec<(String, u8)>,
     /// How long the bytes of a replaced object stay for its readers, and how long a put may be silent. The default is an hour. A
     /// multipart upload may be silent 168 times as long.
     pub grace: Option<Duration>,
+    /// The erasure code that replaces the replicas of large objects after the grace period. It cannot be changed later.
+    pub code: Option<Code>,
 }
 
 /// The options of a put.
@@ -100,11 +103,13 @@ impl Client {
         let create = async || {
             let record = self.record();
             let present = record.table(name).map(|table| table.replicas_max());
-            let fitting = u8::try_from(record.members.len()).unwrap_or(u8::MAX).min(3);
+            let fitting = u8::try_from(record.members.len())
+                .unwrap_or(u8::MAX)
+                .min(options.code.map_or(3, Code::replication));
             let replication = options.replication.or(present).unwrap_or(fitting);
             let table =
                 (TableOptions { replication, ..TableOptions::default() }, &options.datacenters[..]);
-            self.create_ordered(name, table, Vec::new(), Some(grace_ms)).await?;
+            self.create_ordered(name, table, Vec::new(), (Some(grace_ms), options.code)).await?;
             self.bucket(name).await
         };
         let bucket = create().await?;
@@ -131,7 +136,10 @@ impl TryFrom<Table> for Bucket {
     /// The bucket keeps the timeout and the trace of the handle.
     fn try_from(table: Table) -> Result<Self, BucketError> {
         match table.definition.is_bucket() {
-            true => Ok(Self { objects: Objects::new(table.directory()), table }),
+            true => Ok(Self {
+                objects: Objects::new(table.directory(), table.definition.code()),
+                table,
+            }),
             false => Err(BucketError::NoBucket { name: table.name().to_owned() }),
         }
     }

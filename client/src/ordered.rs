@@ -6,11 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use quoit_objects::{Answered, Cluster, Counts, Cursor, Directory, Error, Failed, Tuning, Worker};
+use quoit_objects::{
+    Answered, Cluster, Coder, Counts, Cursor, Directory, Error, Failed, Tuning, Worker,
+};
 use quoit_protocol::change::{ChangeId, Changed, KeyAction, KeyCondition};
 use quoit_protocol::{ClientRequest, FailureCode, Item, Key, Page, TableChange};
 use quoit_ring::tracking::TrackingChange;
-use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, Level, TableOptions};
+use quoit_ring::{ClusterRecord, Code, ConflictPolicy, HybridTime, Level, TableOptions};
 use quoit_session::{OperationError, Request, Trail, own_refusal};
 
 use crate::change::ChangeFailure;
@@ -64,8 +66,13 @@ impl Client {
         datacenters: &[(String, u8)],
         tracking: impl IntoIterator<Item = TrackingChange>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        self.create_ordered(name, (options, datacenters), tracking.into_iter().collect(), None)
-            .await
+        self.create_ordered(
+            name,
+            (options, datacenters),
+            tracking.into_iter().collect(),
+            (None, None),
+        )
+        .await
     }
 
     pub(crate) async fn create_ordered(
@@ -73,7 +80,7 @@ impl Client {
         name: &str,
         (options, datacenters): (TableOptions, &[(String, u8)]),
         tracking: Vec<TrackingChange>,
-        grace_ms: Option<u64>,
+        (grace_ms, code): (Option<u64>, Option<Code>),
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
         let (replication, datacenters) = match datacenters {
             [] => (options.replication, Vec::new()),
@@ -90,9 +97,19 @@ impl Client {
             datacenters,
             tracking,
             grace_ms,
+            code,
             since: record.epoch,
         };
         self.change_tables(name, change).await
+    }
+
+    /// A coder for all buckets with an erasure code. For nodes.
+    #[doc(hidden)]
+    pub fn coder(&self, counts: Arc<Counts>) -> Coder {
+        let connection =
+            Connection { driver: Arc::clone(&self.driver), profile: self.driver.profile.clone() };
+        let limits = self.limits();
+        Coder::new(Arc::new(connection), move |table| Tuning::of(table, &limits), counts)
     }
 
     /// Drops this table, and never a later one with its name. For the workers of nodes.
@@ -138,9 +155,7 @@ impl Table {
     /// The worker of an ordered table or a bucket. For nodes.
     #[doc(hidden)]
     pub fn worker(&self, counts: Arc<Counts>) -> Option<Worker> {
-        self.definition
-            .is_ordered
-            .then(|| Worker::new(self.directory(), self.definition.is_bucket(), counts))
+        self.definition.is_ordered.then(|| Worker::new(self.directory(), &self.definition, counts))
     }
 
     /// Whether the writes of this handle must keep a directory. Those to a bucket go straight to the nodes, which refuse them.

@@ -104,8 +104,9 @@ impl TableSizes {
     pub fn of(record: &ClusterRecord, answers: &BTreeMap<NodeId, NodeStatus>) -> Self {
         let mut tables = BTreeMap::<Placement, Vec<TableId>>::new();
         for table in record.visible_tables() {
-            let of_placement = tables.entry(table.placement()).or_default();
-            of_placement.extend(table.hidden_tables().chain([table.id]));
+            for id in table.with_hidden_tables() {
+                tables.entry(table.placement_of(id)).or_default().push(id);
+            }
         }
         let mut by_table = BTreeMap::new();
         for (placement, tables) in tables {
@@ -144,11 +145,11 @@ impl TableSizes {
     /// Like [`TableSizes::get`], but the bytes of a bucket include its chunks, also those that wait for their deletion.
     pub fn with_chunks(&self, table: &Table) -> Option<TableSize> {
         let size = self.get(table.id)?;
-        let chunks = self
-            .get(Companion::Chunks.of(table.id))
-            .filter(|_| table.is_bucket())
-            .unwrap_or_default();
-        Some(TableSize { bytes: size.bytes.saturating_add(chunks.bytes), ..size })
+        // The k fragments of data have the bytes of their chunk.
+        let data = (0..table.code().map_or(0, |code| code.data())).map(Companion::Fragments);
+        let holders = data.chain(table.is_bucket().then_some(Companion::Chunks));
+        let bytes = holders.filter_map(|it| Some(self.get(it.of(table.id))?.bytes));
+        Some(TableSize { bytes: bytes.fold(size.bytes, u64::saturating_add), ..size })
     }
 
     /// Returns the size of a table's feed and global indexes; `None` as in [`TableSizes::get`], or if it has never had any.

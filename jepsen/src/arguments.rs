@@ -113,6 +113,9 @@ pub(crate) struct AllArguments {
     /// Run only the workloads with transactions, but with every nemesis.
     #[arg(long, conflicts_with = "tracked")]
     pub(crate) transactions: bool,
+    /// Run only the workloads s3-object and s3-coded, each with every nemesis that it allows.
+    #[arg(long, conflicts_with_all = ["tracked", "transactions"])]
+    pub(crate) objects: bool,
     /// The `quoit` program of an earlier version. Without it no test upgrades nodes.
     #[arg(long, value_name = "PATH")]
     pub(crate) old: Option<PathBuf>,

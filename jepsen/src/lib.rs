@@ -122,6 +122,7 @@
 //! | `dynamodb-claim` | PutItem with `attribute_not_exists` | linearizable: one put wins, and is never told that its condition was false |
 //! | `dynamodb-item` | conditional updates, plain puts that are sent once; GetItem, Query in both directions, Scan | linearizable, whichever operation reads the item |
 //! | `s3-object` | PutObject and uploads in parts, with and without conditions, each sent once; GetObject, ListObjectsV2 | linearizable, and each object is whole |
+//! | `s3-coded` | the same, in a bucket with the erasure code 4+2 | the same |
 //! | `watch` | `register` with a feed; writes, and compare-and-sets that replace or delete | linearizable; each write that took effect has one event, in order and with its old value; each watcher gets every number of a lane once, and all get the same events |
 //! | `watch-latest` | `latest` with a feed | as `latest`; the same numbers; the events of a key never go back, and the last one is what the table holds |
 //! | `index` | as `watch`, with global and local indexes | as `watch`; queries show only values that took effect; local indexes are consistent; in the end each index equals the table |

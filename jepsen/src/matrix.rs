@@ -131,6 +131,7 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::S3Object, Nemesis::Kill),
     (Workload::S3Object, Nemesis::PowerCut),
     (Workload::S3Object, Nemesis::Members),
+    (Workload::S3Coded, Nemesis::Wipe),
     (Workload::DynamodbAdd, Nemesis::Addresses),
     (Workload::DynamodbAdd, Nemesis::Replication),
     (Workload::Bank, Nemesis::Replication),
@@ -141,6 +142,8 @@ const MATRIX: &[(Workload, Nemesis)] = &[
 /// The workloads of `all --tracked`, and those of `all --transactions`.
 const TRACKED: &[Workload] = &[Workload::Index, Workload::WatchLatest];
 const TRANSACTIONS: &[Workload] = &[Workload::ListAppend, Workload::Bank];
+/// The workloads of `all --objects`.
+const OBJECTS: &[Workload] = &[Workload::S3Object, Workload::S3Coded];
 /// Estimated time for starting and checking a test, until it has been measured.
 const OVERHEAD: Duration = Duration::from_secs(20);
 /// Minimum duration of a test. Shorter ones hardly see a fault.
@@ -157,7 +160,8 @@ pub(crate) fn run(
     seed: u64,
     arguments: &AllArguments,
 ) -> Result<bool, Box<dyn Error>> {
-    let AllArguments { first, changes, tracked, transactions, old, common, .. } = arguments;
+    let AllArguments { first, changes, tracked, transactions, objects, old, common, .. } =
+        arguments;
     let began = Instant::now();
     let has_root = common.network == NetworkKind::Namespaces;
     let volatile_disks = Disk::check();
@@ -172,6 +176,7 @@ pub(crate) fn run(
     let chosen = match (tracked, transactions) {
         (true, _) => TRACKED,
         (_, true) => TRANSACTIONS,
+        _ if *objects => OBJECTS,
         _ => &[],
     };
     let tests: Vec<_> = combinations(chosen)
@@ -234,7 +239,7 @@ pub(crate) fn run(
     }
 }
 
-/// The matrix if `chosen` is empty. Otherwise these workloads with every nemesis, the tests of the matrix first.
+/// The matrix if `chosen` is empty. Otherwise these workloads with every nemesis that they allow, the tests of the matrix first.
 fn combinations(chosen: &[Workload]) -> Vec<(Workload, Nemesis)> {
     let mut tests = MATRIX.to_vec();
     tests.retain(|(workload, _)| {
@@ -243,6 +248,8 @@ fn combinations(chosen: &[Workload]) -> Vec<(Workload, Nemesis)> {
     for nemesis in Nemesis::value_variants() {
         tests.extend(chosen.iter().map(|it| (*it, *nemesis)).filter(|test| !MATRIX.contains(test)));
     }
+    tests.retain(|(workload, nemesis)| !(workload.uses_endpoint() && nemesis.fails_no_request()));
+    tests.retain(|(workload, nemesis)| *workload != Workload::S3Coded || nemesis.allows_codes());
     tests
 }
 

@@ -222,9 +222,11 @@ async fn make_plan(
         );
         let items = Items::create(sdk, options.workload).await;
         plan.items = Some(items.map_err(ClusterError::Program)?);
-    } else if options.workload == Workload::S3Object {
+    } else if options.workload.uses_endpoint() {
         let sdk = Sdk::new(cluster.endpoint(Api::S3).await?, false, options.seed);
-        plan.objects = Some(Objects::create(client, sdk).await.map_err(ClusterError::Program)?);
+        plan.objects = Some(
+            Objects::create(client, sdk, options.workload).await.map_err(ClusterError::Program)?,
+        );
     } else {
         make_table(client, options).await?;
     }

@@ -101,6 +101,8 @@ pub(crate) enum Workload {
     Bank,
     /// Like `cas`, with objects through the S3 endpoint: conditions are exact, gets return whole objects, and listings are current.
     S3Object,
+    /// The same in a bucket with the erasure code 4+2.
+    S3Coded,
 }
 
 impl Workload {
@@ -129,7 +131,8 @@ impl Workload {
             Self::Index => "index",
             Self::ListAppend => "list-append",
             Self::Bank => "bank",
-            Self::S3Object => objects::BUCKET,
+            Self::S3Object => "s3-object",
+            Self::S3Coded => "s3-coded",
         }
     }
 
@@ -141,9 +144,12 @@ impl Workload {
             Self::Counter | Self::Add | Self::DynamodbAdd => Model::Counter,
             Self::Sloppy => Model::Sloppy,
             Self::Session => Model::Session,
-            Self::Cas | Self::Lock | Self::DynamodbClaim | Self::DynamodbItem | Self::S3Object => {
-                Model::Register
-            }
+            Self::Cas
+            | Self::Lock
+            | Self::DynamodbClaim
+            | Self::DynamodbItem
+            | Self::S3Object
+            | Self::S3Coded => Model::Register,
             Self::Append => Model::Append,
             Self::Watch => Model::Feed,
             Self::WatchLatest => Model::LatestFeed,
@@ -181,6 +187,7 @@ impl Workload {
             | Self::Index
             | Self::ListAppend
             | Self::S3Object
+            | Self::S3Coded
             | Self::Bank => ConflictPolicy::Register,
         };
         TableOptions { policy, sloppy: self == Self::Sloppy, ..TableOptions::default() }
@@ -199,7 +206,7 @@ impl Workload {
 
     /// Whether the operations go through an endpoint, by a client that spoils some of its requests.
     pub(crate) fn uses_endpoint(self) -> bool {
-        self.uses_dynamodb() || self == Self::S3Object
+        self.uses_dynamodb() || matches!(self, Self::S3Object | Self::S3Coded)
     }
 
     /// Whether the table has a feed, and so [observers](crate::observers).
@@ -257,6 +264,7 @@ impl Workload {
             | Self::Cas
             | Self::Lock
             | Self::S3Object
+            | Self::S3Coded
             | Self::DynamodbItem => 150,
             Self::DynamodbClaim => 6,
             // A later write of a key would hide a stuck event or a missing entry. With few operations for each key,
@@ -396,7 +404,9 @@ impl Plan {
             Workload::DynamodbClaim => dynamodb::next_claim(allocation, random),
             Workload::DynamodbItem => dynamodb::next_of_item(allocation, &self.last_values, random),
             Workload::ListAppend => list_append::next(allocation, random),
-            Workload::S3Object => objects::next(allocation, &self.last_values, random),
+            Workload::S3Object | Workload::S3Coded => {
+                objects::next(allocation, &self.last_values, random)
+            }
             Workload::Bank => bank::next(allocation, random),
         }
     }
@@ -429,7 +439,7 @@ impl Plan {
             Workload::Lock => lock::perform(request, table, memory).await,
             Workload::ListAppend => list_append::perform(request, connection).await,
             Workload::Bank => bank::perform(request, connection, self.moves_clocks).await,
-            Workload::S3Object => {
+            Workload::S3Object | Workload::S3Coded => {
                 let completion = self
                     .objects
                     .as_ref()

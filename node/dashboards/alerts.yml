@@ -107,6 +107,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has kept writes for {{ $labels.target }} for 6 hours"
           action: "bring it back; hints are dropped after [repair] hint_hours, then comparing takes longer"
+      - alert: QuoitChunksLost
+        expr: increase(quoit_worker_chores_total{chore="lost_chunks"}[1d]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has found objects with too few fragments"
+          action: "restore the bucket from a backup; that writes only the objects that lack chunks or differ"
       - alert: QuoitClockOffset
         expr: abs(quoit_clock_offset_seconds) > 1
         for: 10m

@@ -5,6 +5,8 @@
 //!
 //! A cluster without ordered tables pays nothing: the gateway's client does not even connect.
 
+mod coding;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +40,8 @@ pub(crate) struct Workers {
 struct Running {
     tasks: JoinSet<()>,
     tables: BTreeMap<TableId, (TableDefinition, AbortHandle)>,
+    /// Has a task while a bucket has an erasure code.
+    coding: JoinSet<()>,
 }
 
 impl Workers {
@@ -84,6 +88,12 @@ impl Workers {
                 && record.primaries(vnode, table.placement()).find(is_up) == Some(self.node)
         };
         while running.tasks.try_join_next().is_some() {}
+        running.coding.try_join_next();
+        if record.fragment_seats() == 0 {
+            running.coding.abort_all();
+        } else if running.coding.is_empty() {
+            running.coding.spawn(coding::run(client.clone(), self.node, Arc::clone(&self.counts)));
+        }
         running.tables.retain(|id, (definition, task)| {
             let stays = !task.is_finished()
                 && record.table_by_id(*id).is_some_and(|it| it == definition && is_own(it));

@@ -81,6 +81,7 @@ impl ClusterRecord {
         if let Some(layout) = &mut self.layout {
             layout.roster = self.epoch;
         }
+        self.forget_unused_marks();
         end_rescaling(narrow(&self, doomed), doomed.id)
     }
 

@@ -40,6 +40,7 @@ mod draft;
 mod encoding;
 mod groups;
 mod levelling;
+mod marks;
 mod numbers;
 mod planner;
 mod rack_order;
@@ -60,6 +61,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::changes::{MOVES_PER_CHANGE_MAX, Rejected, apply};
+pub use self::marks::{Mark, Marks};
 pub use self::numbers::changed_without_number;
 pub use self::planner::plan;
 pub use self::racks::RackCount;
@@ -69,7 +71,7 @@ pub use self::running::{Closing, RunningMove, apply_valid};
 pub(crate) use self::separate::moved_row;
 pub use self::separate::{after_moves, planned_owners, rows_after, separated};
 pub use self::voters::{choose_voters, dominant_datacenter};
-pub use self::widths::{narrow, widen};
+pub use self::widths::{narrow, widen, widen_for_code};
 use crate::placement::PLACEMENT_MIN;
 use crate::{
     ClusterRecord, ConfigurationNumber, Epoch, Member, NodeId, REPLICAS_MAX, RecordError, Replicas,
@@ -108,6 +110,9 @@ pub struct Layout {
     /// protocols can read a layout that has any.
     #[serde(default)]
     pub rescalings: Vec<Rescaling>,
+    /// The seats that may lack fragments. Like `rescalings`, they need version 7 of the protocols.
+    #[serde(default)]
+    pub marks: Marks,
 }
 
 /// The transfer of one seat of one virtual node.
@@ -217,6 +222,8 @@ pub enum Change {
     Rescale(Vec<(TableId, Replicas)>),
     /// A member has finished its part of the stage of a rescaling that began in this epoch ([`Rescaling::since`]).
     Ready(NodeId, Epoch),
+    /// Clears those of these marks that are unchanged, because their fragments are rebuilt.
+    Rebuilt(Marks),
 }
 
 impl Layout {
@@ -278,6 +285,9 @@ impl Layout {
             || self.dead.iter().any(|node| self.leaving.binary_search(node).is_ok())
         {
             return wrong("its joining or leaving nodes are no members or repeated");
+        }
+        if self.marks.keys().any(|vnode| vnode.0 >= record.vnodes.get()) {
+            return wrong("a mark is of an unknown virtual node");
         }
         self.check_moves(record)?;
         self.check_rescalings(record)

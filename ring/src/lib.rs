@@ -17,6 +17,7 @@ pub mod access;
 mod address;
 pub mod assignment;
 pub mod backup;
+mod code;
 mod corrected;
 mod decisions;
 mod error_text;
@@ -46,6 +47,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use address::{Address, ParseAddressError};
+pub use code::{Code, CodeError};
 pub use corrected::CorrectedClock;
 pub use error_text::with_sources;
 pub use hybrid::{HybridClock, HybridTime, LeaseExhausted, WallTime};

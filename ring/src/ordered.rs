@@ -11,17 +11,21 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterRecord, ConflictPolicy, Table, TableId, WallTime};
+use crate::{ClusterRecord, Code, ConflictPolicy, Table, TableId, WallTime};
 
-/// A hidden table that clients use with the rights of its owner. The number is the distance from the owner's id.
+/// A hidden table that clients use with the rights of its owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Companion {
     /// The keys of the owner, in order.
-    Directory = 1,
+    Directory,
     /// The records of a bucket's uploads.
-    Uploads = 2,
+    Uploads,
     /// The bytes of a bucket's objects.
-    Chunks = 3,
+    Chunks,
+    /// In a bucket with a code: the keys of the chunks that are still to be coded.
+    Backlog,
+    /// In a bucket with a code: the fragments of one seat.
+    Fragments(u8),
 }
 
 /// What the record says about a bucket.
@@ -33,6 +37,8 @@ pub struct Bucket {
     pub grace_ms: u64,
     /// Texts that only endpoints read, by name, such as the rules for CORS.
     pub settings: BTreeMap<String, String>,
+    /// The erasure code of its large chunks.
+    pub code: Option<Code>,
 }
 
 /// Why a table cannot be ordered or a bucket.
@@ -61,14 +67,27 @@ pub enum OrderError {
 impl Companion {
     /// The id of this companion of a table.
     pub fn of(self, owner: TableId) -> TableId {
-        TableId(owner.0.saturating_add(self as u32))
+        TableId(owner.0.saturating_add(self.distance()))
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    /// The difference between this companion's id and its owner's.
+    fn distance(self) -> u32 {
         match self {
-            Self::Directory => "directory",
-            Self::Uploads => "uploads",
-            Self::Chunks => "chunks",
+            Self::Directory => 1,
+            Self::Uploads => 2,
+            Self::Chunks => 3,
+            Self::Backlog => 4,
+            Self::Fragments(seat) => 5 + u32::from(seat),
+        }
+    }
+
+    pub(crate) fn name(self) -> String {
+        match self {
+            Self::Directory => "directory".to_owned(),
+            Self::Uploads => "uploads".to_owned(),
+            Self::Chunks => "chunks".to_owned(),
+            Self::Backlog => "backlog".to_owned(),
+            Self::Fragments(seat) => format!("fragments/{seat}"),
         }
     }
 
@@ -76,7 +95,7 @@ impl Companion {
         match self {
             Self::Directory | Self::Uploads => ConflictPolicy::Register,
             // A chunk never changes, so its writes need no order.
-            Self::Chunks => ConflictPolicy::Latest,
+            Self::Chunks | Self::Backlog | Self::Fragments(_) => ConflictPolicy::Latest,
         }
     }
 }
@@ -100,17 +119,21 @@ impl Table {
     }
 
     /// The companions of this table.
-    pub fn companions(&self) -> &'static [Companion] {
-        match (self.is_ordered, self.is_bucket()) {
-            (false, _) => &[],
-            (true, false) => &[Companion::Directory],
-            (true, true) => &[Companion::Directory, Companion::Uploads, Companion::Chunks],
-        }
+    pub fn companions(&self) -> impl Iterator<Item = Companion> + use<> {
+        let count = match self.code() {
+            _ if !self.is_ordered => 0,
+            Some(code) => 4 + usize::from(code.width()),
+            None if self.is_bucket() => 3,
+            None => 1,
+        };
+        let replicated =
+            [Companion::Directory, Companion::Uploads, Companion::Chunks, Companion::Backlog];
+        replicated.into_iter().chain((0..Code::WIDTH_MAX).map(Companion::Fragments)).take(count)
     }
 
     /// Which companion of this table has an id.
     pub fn companion(&self, id: TableId) -> Option<Companion> {
-        self.companions().iter().copied().find(|companion| companion.of(self.id) == id)
+        self.companions().find(|companion| companion.of(self.id) == id)
     }
 
     /// Checks that the other properties of an ordered table or a bucket fit it.
@@ -137,11 +160,13 @@ impl ClusterRecord {
     /// The owner of the companion with this id, and which companion that is. This also works in a client's record.
     pub fn companion(&self, id: TableId) -> Option<(&Table, Companion)> {
         let before = &self.tables[..self.tables.partition_point(|table| table.id < id)];
-        let mut candidates = before.iter().rev().take(Companion::Chunks as usize);
+        let farthest = Companion::Fragments(Code::WIDTH_MAX - 1).distance();
+        let mut candidates = before.iter().rev().take(farthest as usize);
         candidates.find_map(|owner| Some((owner, owner.companion(id)?)))
     }
 
-    /// The table with this id, or its owner if it is a companion. The owner has the replicas and the rights of its companions.
+    /// The table with this id, or its owner if it is a companion. The owner has the rights of its companions, and knows their replicas
+    /// ([`Table::placement_of`]).
     pub fn table_or_owner(&self, id: TableId) -> Option<&Table> {
         match self.table_by_id(id) {
             Some(table) if !table.is_hidden() => Some(table),

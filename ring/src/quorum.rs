@@ -125,6 +125,9 @@ impl ClusterRecord {
         near: &str,
     ) -> Result<Quorum, QuorumError> {
         let placement = placement.into();
+        if self.seat_of_placement(placement).is_some() {
+            return Ok(level.required(1)?.into());
+        }
         if !self.is_separate() {
             // A table that is being rescaled has different numbers of replicas in different lists.
             let count = placement.replicas().unwrap_or_else(|| match self.temporary_placement() {

@@ -182,6 +182,7 @@ impl ClusterRecord {
         self.check_tracking()?;
         self.check_holds()?;
         self.check_shards()?;
+        self.check_codes().or(wrong("its members do not fit the erasure codes of its buckets"))?;
         if self.voters.is_empty()
             || self.voters.len() > VOTERS_MAX
             || !self.voters.is_sorted_by(|a, b| a < b)
@@ -314,7 +315,8 @@ impl ClusterRecord {
     /// nodes. With a layout, all replicas are owners of this virtual node, because [`ClusterRecord::check`] refuses a
     /// table with a greater N. In a joint configuration, these replicas are the old list.
     ///
-    /// If datacenters count separately, these are the first N owners of each datacenter.
+    /// If datacenters count separately, these are the first N owners of each datacenter. Fragments have the owner of
+    /// their seat alone.
     pub fn primaries(
         &self,
         vnode: VnodeIndex,
@@ -322,12 +324,15 @@ impl ClusterRecord {
     ) -> impl Iterator<Item = NodeId> {
         let placement = placement.into();
         let row = &self.owners[vnode.0 as usize];
-        let is_separate = self.is_separate();
-        let count = match is_separate {
+        let (is_separate, seat) = (self.is_separate(), self.seat_of_placement(placement));
+        let count = match is_separate || seat.is_some() {
             true => row.len(),
             false => self.primary_count(vnode, placement),
         };
-        let is_used = move |at: usize| !is_separate || self.is_used(vnode, row, at, placement);
+        let is_used = move |at: usize| match seat {
+            Some(seat) => at == usize::from(seat),
+            None => !is_separate || self.is_used(vnode, row, at, placement),
+        };
         let of_row = row.iter().copied().enumerate().take(count);
         let of_row = of_row.filter(move |(at, _)| is_used(*at)).map(|(_, index)| index);
         let further = count.saturating_sub(row.len());
@@ -340,10 +345,15 @@ impl ClusterRecord {
     /// Number of [`ClusterRecord::primaries`].
     pub fn replica_count(&self, vnode: VnodeIndex, placement: impl Into<Placement>) -> usize {
         let placement = placement.into();
-        match self.is_separate() {
+        match self.skips_seats(placement) {
             true => self.primaries(vnode, placement).count(),
             false => self.primary_count(vnode, placement).min(self.members.len()),
         }
+    }
+
+    /// Whether the primaries of a placement may be anywhere in a row, and not only at its beginning.
+    fn skips_seats(&self, placement: Placement) -> bool {
+        self.is_separate() || self.seat_of_placement(placement).is_some()
     }
 
     /// Whether tables with this placement use a seat of a row, if datacenters count separately.
@@ -381,6 +391,10 @@ impl ClusterRecord {
             return self.lists_of_step(vnode, placement);
         };
         let old: Vec<NodeId> = self.primaries(vnode, placement).collect();
+        if let Some(seat) = self.seat_of_placement(placement) {
+            let new = vec![self.members[usize::from(joint.to)].id];
+            return (seat == joint.seat).then_some(JointLists { old, new });
+        }
         if self.is_separate() {
             let row = moved_row(&self.members, &self.owners[vnode.0 as usize], &[joint]);
             let used = (0..row.len()).filter(|seat| self.is_used(vnode, &row, *seat, placement));
@@ -402,8 +416,7 @@ impl ClusterRecord {
         placement: impl Into<Placement>,
     ) -> impl Iterator<Item = Preference> {
         let placement = placement.into();
-        // If datacenters count separately, the primaries may be anywhere in the row.
-        let (primaries, in_front): (Vec<NodeId>, usize) = match self.is_separate() {
+        let (primaries, in_front): (Vec<NodeId>, usize) = match self.skips_seats(placement) {
             true => (self.primaries(vnode, placement).collect(), 0),
             false => (Vec::new(), self.primary_count(vnode, placement)),
         };

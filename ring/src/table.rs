@@ -242,6 +242,9 @@ pub struct Table {
     pub is_ordered: bool,
     /// Set if the table is a bucket of objects. A bucket is ordered.
     pub bucket: Option<Arc<Bucket>>,
+    /// For a hidden table of fragments: the seat whose owner is its only replica. Its `options` have the width of the code as N, so
+    /// plans keep that many seats, and spread them over the racks.
+    pub seat: Option<u8>,
 }
 
 impl Table {
@@ -262,12 +265,14 @@ impl Table {
             owner: None,
             is_ordered: false,
             bucket: None,
+            seat: None,
         }
     }
 
     /// The placement of the table. Tables with the same placement have the same replicas.
     pub fn placement(&self) -> Placement {
-        self.temporary_placement.unwrap_or(Placement::new(self.options.replication))
+        let own = self.temporary_placement.or(self.seat.map(Placement::of_seat));
+        own.unwrap_or(Placement::new(self.options.replication))
     }
 
     /// The greatest number of replicas in one datacenter, or in the whole cluster if datacenters do not count separately.

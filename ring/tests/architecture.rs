@@ -199,7 +199,19 @@ const PURE: [(&str, &[&str]); 7] = [
         ],
     ),
     ("client/session", &["bytes", "thiserror"]),
-    ("client/objects", &["bytes", "futures-util", "md-5", "rmp-serde", "serde", "thiserror"]),
+    (
+        "client/objects",
+        &[
+            "bytes",
+            "futures-util",
+            "md-5",
+            "reed-solomon-simd",
+            "rmp-serde",
+            "serde",
+            "thiserror",
+            "xxhash-rust",
+        ],
+    ),
     (
         "node/core",
         &[

@@ -205,7 +205,7 @@ impl Checks {
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 54] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 56] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -273,6 +273,12 @@ impl Checks {
             ),
             (54, "a reader that extends the grace period loses no chunk", &self.objects.readers),
             (55, "after the faults, no dead chunk is left", &self.objects.space),
+            (
+                56,
+                "coded chunks survive the loss of any m seats, and marks end",
+                &self.objects.fragments,
+            ),
+            (57, "a complete snapshot has the chunks of its manifests", &self.objects.snapshots),
         ]
     }
 

@@ -5,8 +5,8 @@ mod parts;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::{
-    ClusterRecord, ConflictPolicy, Level, NodeId, Placement, Quorum, Table, TableOptions,
-    VnodeIndex,
+    ClusterRecord, Companion, ConflictPolicy, Level, NodeId, Placement, Quorum, Table,
+    TableOptions, VnodeIndex,
 };
 
 pub use parts::{parts_by_hold, shortages_of_parts};
@@ -27,19 +27,20 @@ pub struct Shortage {
 /// `is_available` says whether a node's replica of a virtual node is available, for the tables with the given
 /// placement. A write that was acknowledged at the table's level W is still there unless the missing replicas are
 /// enough for this level: then they may be the only ones that have it. In a sloppy table, fallbacks may have taken the
-/// write instead, so every member is needed.
+/// write instead, so every member is needed. A bucket with a code also needs k seats without a mark.
 pub fn shortages(
     record: &ClusterRecord,
     is_available: impl Fn(NodeId, VnodeIndex, Placement) -> bool,
 ) -> Vec<Shortage> {
     let is_available = |node, vnode, table: &Table| is_available(node, vnode, table.placement());
-    shortages_among(record, record.visible_tables(), |_, _, _| true, is_available)
+    shortages_among((record, &[record]), record.visible_tables(), |_, _, _| true, is_available)
 }
 
 /// The same as [`shortages`], if some nodes have become replicas only after the writes that matter. `was_replica` says
-/// which ones are not such nodes. The levels of the writes did not count the others.
+/// which ones are not such nodes. The levels of the writes did not count the others. A seat that has a mark in one of `marking` lacks
+/// fragments.
 fn shortages_among<'a>(
-    record: &ClusterRecord,
+    (record, marking): (&ClusterRecord, &[&ClusterRecord]),
     tables: impl Iterator<Item = &'a Table>,
     was_replica: impl Fn(NodeId, VnodeIndex, &Table) -> bool,
     is_available: impl Fn(NodeId, VnodeIndex, &Table) -> bool,
@@ -48,6 +49,18 @@ fn shortages_among<'a>(
     for table in tables {
         let options = &table.options;
         let was_replica = |node, vnode| was_replica(node, vnode, table);
+        let lacking_fragments = |vnode| {
+            let has = |seat, node| {
+                is_available(
+                    node,
+                    vnode,
+                    &table.hidden_table(Companion::Fragments(seat).of(table.id)),
+                )
+            };
+            table
+                .code()
+                .map_or(Vec::new(), |code| record.lacking_fragments((vnode, code), marking, has))
+        };
         let is_available = |node, vnode| is_available(node, vnode, table);
         let (mut vnodes, mut lacking) = (0, BTreeMap::new());
         for vnode in record.vnodes.all() {
@@ -63,7 +76,8 @@ fn shortages_among<'a>(
                 false => could_acknowledge(record, table, &replicas, &absent),
                 true => !absent.is_empty(),
             };
-            if is_short {
+            let absent = if is_short { absent } else { lacking_fragments(vnode) };
+            if !absent.is_empty() {
                 vnodes += 1;
                 absent.into_iter().for_each(|node| *lacking.entry(node).or_default() += 1);
             }
@@ -172,7 +186,7 @@ mod tests {
         };
         assert!(found(shortages(&record, |node, _, _| node.0 <= 2)));
         assert!(!found(shortages_among(
-            &record,
+            (&record, &[]),
             record.visible_tables(),
             was_replica,
             is_available

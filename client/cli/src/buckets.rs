@@ -5,7 +5,7 @@ mod url;
 
 use clap::{Args, Subcommand};
 use quoit_admin::{ClusterView, bytes_text, count_text};
-use quoit_client::objects::{BucketError, BucketOptions, ObjectError};
+use quoit_client::objects::{BucketError, BucketOptions, Code, ObjectError};
 use quoit_client::{Client, FailureCode, TableError, TableSizes};
 use quoit_ring::Table;
 use serde_json::{Value, json};
@@ -41,6 +41,10 @@ enum Action {
         /// How long the bytes of a replaced object stay for its readers, and how long an upload may be silent [default: 1h].
         #[arg(long, value_name = "TIME")]
         grace: Option<TimeToLive>,
+        /// Store large objects as k fragments of data and m of parity, in place of N replicas: 4+2, 6+3 or 8+3. Any m members may be
+        /// lost. This needs k + m members in one datacenter, and makes 2m + 1 the default N.
+        #[arg(long, value_name = "K+M")]
+        code: Option<Code>,
     },
     /// Delete an empty bucket. `quoit tables drop` deletes one with its objects.
     Delete {
@@ -60,9 +64,9 @@ pub(crate) async fn run(
 ) -> Result<(), CommandError> {
     match &arguments.action {
         None | Some(Action::List) => list(client, output).await,
-        Some(Action::Create { name, replicas, grace }) => {
+        Some(Action::Create { name, replicas, grace, code }) => {
             let mut options = BucketOptions::default();
-            options.grace = grace.map(Into::into);
+            (options.grace, options.code) = (grace.map(Into::into), *code);
             match replicas.clone() {
                 Some(Replicas::Same(count)) => options.replication = Some(count),
                 Some(Replicas::Each(counts)) => options.datacenters = counts,
@@ -72,7 +76,7 @@ pub(crate) async fn run(
             if output.is_json() {
                 return output.of_change().json(&bucket_json(bucket.definition()));
             }
-            note(&format!("the bucket {name} is there: N={}", bucket.definition().replicas_text()));
+            note(&creation_text(bucket.definition()));
             Ok(())
         }
         Some(Action::Delete { name }) => {
@@ -86,6 +90,19 @@ pub(crate) async fn run(
         Some(Action::Ls(arguments)) if arguments.is_of_all_buckets() => list(client, output).await,
         Some(Action::Ls(arguments)) => objects::list(client, arguments, output).await,
         Some(Action::Rm(arguments)) => objects::remove(client, arguments, output.of_change()).await,
+    }
+}
+
+fn creation_text(bucket: &Table) -> String {
+    let text = format!("the bucket {} is there: N={}", bucket.name, bucket.replicas_text());
+    match bucket.code() {
+        None => text,
+        Some(code) if bucket.replicas_max() >= code.replication() => format!("{text}, code {code}"),
+        Some(code) => format!(
+            "{text}, code {code}; its keys and small objects survive the loss of {} members only with N={}",
+            code.parity(),
+            code.replication()
+        ),
     }
 }
 
@@ -109,13 +126,14 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
         ));
         return Ok(());
     }
-    let mut grid = Grid::new(&["BUCKET", "N", "GRACE", "OBJECTS", "BYTES"], &[1, 3, 4]);
+    let mut grid = Grid::new(&["BUCKET", "N", "CODE", "GRACE", "OBJECTS", "BYTES"], &[1, 4, 5]);
     for table in view.record.buckets() {
         let (objects, bytes) = sizes
             .with_chunks(table)
             .map(|it| (count_text(it.live_keys), bytes_text(it.bytes)))
             .unzip();
-        let figures = [table.bucket.as_ref().map(|it| compact(it.grace_ms)), objects, bytes];
+        let code = table.code().map(|it| it.to_string());
+        let figures = [code, table.bucket.as_ref().map(|it| compact(it.grace_ms)), objects, bytes];
         grid.row(
             [table.name.clone(), table.replicas_text()]
                 .into_iter()
@@ -132,7 +150,8 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
 fn bucket_json(table: &Table) -> Value {
     let (created_ms, grace_ms) =
         table.bucket.as_ref().map(|it| (it.created.0, it.grace_ms)).unzip();
-    json!({ "bucket": table.name, "n": table.replicas_max(), "created_ms": created_ms, "grace_ms": grace_ms })
+    let code = table.code().map(|it| it.to_string());
+    json!({ "bucket": table.name, "n": table.replicas_max(), "code": code, "created_ms": created_ms, "grace_ms": grace_ms })
 }
 
 /// Refuses a bucket for a command that works on keys and values.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
-use quoit_admin::{bytes_text, count_of, count_text, list_text, shortages, uptime_text};
+use quoit_admin::{Shortage, bytes_text, count_of, count_text, list_text, shortages, uptime_text};
 use quoit_client::{Client, FailureCode, StatusError, new_trace_id};
 use quoit_protocol::snapshot::{NodeSnapshots, SnapshotAction, SnapshotInfo, SnapshotState};
 use quoit_ring::{ClusterRecord, NodeId};
@@ -183,7 +183,7 @@ async fn create(
         existing.note_silent();
         return Err(CommandError::NotDone("no node answers: no snapshot was made".to_owned()));
     }
-    let began = Instant::now();
+    let (began, before) = (Instant::now(), record_of_replicas(client).await);
     // Only nodes that have just answered are asked. The others count as failed.
     let action = SnapshotAction::CreateWithId { name: name.to_owned(), id: new_trace_id().0 };
     let begun = Answers::ask(client, existing.nodes.keys().copied(), &action).await;
@@ -194,13 +194,16 @@ async fn create(
     results.failed.extend(begun.silent);
     wait(client, name, begun.nodes.into_keys().collect(), &mut results).await;
     let took = began.elapsed();
-    report(&record_of_replicas(client).await, name, results, took, allow_missing, output)
+    let mut record = record_of_replicas(client).await;
+    // A part may lack the fragments of a seat whose mark was cleared meanwhile.
+    record.add_marks(before.marks().clone());
+    report(&record, name, results, took, allow_missing, output)
 }
 
-/// A record that shows all replicas. While a table's N changes, that of a client has only those that stay throughout.
+/// A record that shows all replicas and the marks. While a table's N changes, that of a client has only the replicas that stay throughout.
 async fn record_of_replicas(client: &Client) -> ClusterRecord {
     let shown = client.record();
-    let whole = match shown.tables.iter().any(|table| table.is_rescaled) {
+    let whole = match shown.tables.iter().any(|table| table.is_rescaled || table.code().is_some()) {
         true => client.members(None).await.ok().and_then(|members| members.record),
         false => None,
     };
@@ -281,6 +284,11 @@ fn report(
             ))?;
         }
         results.failed.iter().for_each(|(node, why)| note(&format!("not on {node}: {why}")));
+    }
+    if let Some(Shortage { table, .. }) = short.first().filter(|_| results.failed.is_empty()) {
+        return Err(CommandError::NotDone(format!(
+            "the snapshot may lack objects of {table}, whose fragments are being rebuilt: delete it, and make another one afterwards"
+        )));
     }
     if results.failed.is_empty() || (allow_missing && short.is_empty()) {
         return Ok(());

@@ -15,16 +15,22 @@
 //! | `listing` | lists objects and open uploads |
 //! | `collection` | deletes the chunks that no object needs |
 //! | `restoring` | copies an object exactly |
+//! | `fragment`, `gathering` | the bytes of fragments, and how a chunk is read from them |
+//! | `conversion`, `rebuilding` | write fragments: at first, and after a loss |
 
 mod attributes;
 mod chunk;
 mod collection;
 mod condition;
+mod conversion;
 mod etag;
+pub(crate) mod fragment;
+mod gathering;
 mod listing;
 pub(crate) mod manifest;
 mod multipart;
 mod reading;
+mod rebuilding;
 pub(crate) mod record;
 mod restoring;
 mod upload;
@@ -32,7 +38,7 @@ mod upload;
 use bytes::Bytes;
 use futures_util::future::{join, try_join};
 use quoit_protocol::change::{Changed, KeyAction};
-use quoit_ring::Companion;
+use quoit_ring::{Code, Companion};
 
 pub use self::attributes::{Attributes, Checksum, HEADERS};
 pub use self::condition::{Condition, Tags};
@@ -58,14 +64,15 @@ pub struct Bucket {
     pub(crate) directory: Directory,
     pub(crate) uploads: Table,
     pub(crate) chunks: Table,
+    code: Option<Code>,
 }
 
 impl Bucket {
-    /// The bucket whose manifests are the values of this ordered table.
-    pub fn new(directory: Directory) -> Self {
+    /// The bucket whose manifests are the values of this ordered table. `code` must be that of the cluster record.
+    pub fn new(directory: Directory, code: Option<Code>) -> Self {
         let [uploads, chunks] =
             [Companion::Uploads, Companion::Chunks].map(|it| directory.keys.companion(it));
-        Self { directory, uploads, chunks }
+        Self { directory, uploads, chunks, code }
     }
 
     /// The ordered table of the manifests.

@@ -2,6 +2,10 @@
 
 use std::fmt::Debug;
 
+use bytes::Bytes;
+use quoit_ring::Code;
+
+use crate::bucket::fragment;
 use crate::bucket::manifest::{Manifest, PartList};
 use crate::bucket::record::{Attempt, Record};
 use crate::directory::map::{Map, Root, Work};
@@ -22,11 +26,25 @@ pub fn check(bytes: &[u8]) {
     if let Some(Root { work: Some(Work::Copying(transfer)), .. }) = round_trip::<Root>(bytes) {
         assert!(Map::default().with(&transfer.target).is_valid());
     }
+    check_fragments(&Bytes::copy_from_slice(bytes));
     let text = String::from_utf8_lossy(bytes);
     Tags::parse(&text);
     if let Some(etag) = Etag::parse(&text) {
         assert_eq!(Etag::parse(&etag.to_string()), Some(etag));
     }
+}
+
+/// Takes the bytes for a chunk, and for k fragments of equal length.
+fn check_fragments(bytes: &Bytes) {
+    let code = Code::ALL[0];
+    if let Ok(mut fragments) = fragment::encode(code, bytes) {
+        assert_eq!(
+            fragment::decode(code, &fragments.split_off(&code.parity())).as_ref(),
+            Ok(bytes)
+        );
+    }
+    let pieces = bytes.chunks(bytes.len().div_ceil(code.data().into()).max(1));
+    let _ = fragment::decode(code, &(1..).zip(pieces.map(|it| bytes.slice_ref(it))).collect());
 }
 
 fn round_trip<T: Stored + PartialEq + Debug>(bytes: &[u8]) -> Option<T> {

@@ -1,4 +1,4 @@
-//! The protocols of ordered tables and of buckets (sections 24 and 25 of the design). They run in clients, and need only the ordinary
+//! The protocols of ordered tables and of buckets (sections 24 to 26 of the design). They run in clients, and need only the ordinary
 //! requests of `register` and `latest` tables.
 //!
 //! The protocols are async functions over the trait [`Cluster`]. The client library implements it with real connections, and the
@@ -9,6 +9,7 @@
 //! | [`Directory`] | keeps the keys of a table in order |
 //! | [`Bucket`] | stores each object as a manifest and chunks |
 //! | [`Worker`] | splits and merges the ranges of a directory, and deletes the chunks that no object needs |
+//! | [`Coder`] | converts chunks into the fragments of an erasure code, and rebuilds lost fragments |
 //!
 //! Clocks decide only when cleaning begins, never whether a write is safe. Ages are differences of the nodes' hybrid times, so the
 //! clock of a client does not matter.
@@ -17,10 +18,12 @@
 
 mod bucket;
 mod cluster;
+mod coder;
 pub mod decoding;
 mod directory;
 mod error;
 mod format;
+mod frozen;
 mod id;
 mod table;
 mod tuning;
@@ -32,8 +35,10 @@ pub use bucket::{
     UploadListing,
 };
 pub use cluster::{Answered, Cluster, Failed};
+pub use coder::Coder;
 pub use directory::{Cursor, Directory, KEY_BYTES_MAX, ViewCache};
 pub use error::Error;
+pub use frozen::Frozen;
 pub use id::Id;
 pub use tuning::Tuning;
 pub use worker::{Chore, Counts, Worker};

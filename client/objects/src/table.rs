@@ -44,6 +44,10 @@ impl Held {
         self.0.siblings.first()
     }
 
+    pub(crate) fn value(&self) -> Option<Bytes> {
+        self.sibling().map(|it| it.value.clone())
+    }
+
     pub(crate) fn is_absent(&self) -> bool {
         self.0.siblings.is_empty()
     }
@@ -157,7 +161,17 @@ impl Table {
 
     /// Writes or deletes a key of a `latest` table at a quorum.
     pub(crate) fn write(&self, key: Key, value: Option<Bytes>) -> Pending<()> {
-        let write = Write::new(self.id, key, value, Bytes::new(), Expiry::TableDefault, true);
+        self.send_write(key, value, true)
+    }
+
+    /// Like [`Table::write`], but does not wait until a replica that is away comes back.
+    pub(crate) fn write_once(&self, key: Key, value: Option<Bytes>) -> Pending<()> {
+        self.send_write(key, value, false)
+    }
+
+    fn send_write(&self, key: Key, value: Option<Bytes>, is_idempotent: bool) -> Pending<()> {
+        let write =
+            Write::new(self.id, key, value, Bytes::new(), Expiry::TableDefault, is_idempotent);
         let asked = self.cluster.perform(Request::new(write), Some(Level::Quorum));
         Box::pin(async move { Ok(asked.await.map(drop)?) })
     }

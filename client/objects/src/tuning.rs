@@ -21,6 +21,8 @@ pub struct Tuning {
     pub chunk_bytes: u32,
     /// Maximum size of an object that lies in its manifest.
     pub inline_bytes: usize,
+    /// In a bucket with a code, chunks with fewer bytes keep their replicas.
+    pub coded_bytes_min: u64,
     /// Minimum size of each part of a multipart upload but the last.
     pub part_bytes_min: u64,
     /// How long dead chunks stay, and how long a put may be silent, in milliseconds.
@@ -45,6 +47,7 @@ impl Tuning {
             note_every: 1_024,
             chunk_bytes: room.clamp(1, 1 << 20) as u32,
             inline_bytes: (4 << 10).min(room / 2),
+            coded_bytes_min: 256 << 10,
             part_bytes_min: 5 << 20,
             grace_ms,
             multipart_ms: week_ms,

@@ -46,6 +46,12 @@ pub enum Chore {
     Skipped,
     /// A lifecycle rule has deleted an object or aborted an upload.
     Expiry,
+    /// The replicas of a chunk were replaced by fragments.
+    Conversion,
+    /// A lost fragment was written again.
+    Rebuild,
+    /// A chunk of an object has too few fragments for a rebuild.
+    LostChunk,
 }
 
 /// How often each [`Chore`] was done.
@@ -76,7 +82,7 @@ impl Stored for Pass {
 
 impl Chore {
     /// All kinds, with their names in metrics and reports.
-    pub const ALL: [(Self, &'static str); 8] = [
+    pub const ALL: [(Self, &'static str); 11] = [
         (Self::Split, "splits"),
         (Self::Merge, "merges"),
         (Self::SurplusEntry, "surplus_entries"),
@@ -85,6 +91,9 @@ impl Chore {
         (Self::Chunk, "deleted_chunks"),
         (Self::Skipped, "skipped"),
         (Self::Expiry, "expired"),
+        (Self::Conversion, "coded_chunks"),
+        (Self::Rebuild, "rebuilt_fragments"),
+        (Self::LostChunk, "lost_chunks"),
     ];
 }
 
@@ -101,9 +110,9 @@ impl Counts {
 }
 
 impl Worker {
-    /// The worker of an ordered table, or of a bucket with `is_bucket`.
-    pub fn new(directory: Directory, is_bucket: bool, counts: Arc<Counts>) -> Self {
-        let bucket = is_bucket.then(|| Bucket::new(directory.clone()));
+    /// The worker of an ordered table or a bucket with this definition.
+    pub fn new(directory: Directory, table: &quoit_ring::Table, counts: Arc<Counts>) -> Self {
+        let bucket = table.is_bucket().then(|| Bucket::new(directory.clone(), table.code()));
         Self { directory, bucket, counts, notes_from_ms: 0, ticks: 0 }
     }
 
@@ -156,6 +165,7 @@ impl Worker {
                 bucket.remove_late_chunks(keys, counts).boxed()
             })
             .await?;
+            bucket.examine_fragments(vnode, counts).await?;
         }
         Ok(())
     }

@@ -1,10 +1,11 @@
 //! Requests about changes of the cluster's members. `quoit plan` computes a plan from the answer, and `quoit apply`
 //! sends it to a node.
 
-use quoit_ring::layout::{Plan, Staged, planned_owners};
+use quoit_ring::layout::{Marks, Plan, Staged, planned_owners};
 use quoit_ring::{Applicant, ClusterRecord, NodeId, Replicas, ShardCount, TableId};
 use serde::{Deserialize, Serialize};
 
+use crate::change::ORDERED_SINCE;
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::rights::Need;
 
@@ -59,6 +60,7 @@ impl Describe for ChangeMembers {
                 MembersChange::StageReplicas(..) | MembersChange::Rescale(_) => RESCALINGS_SINCE,
                 MembersChange::Claim(_) | MembersChange::ApplyInstead(_) => NAMES_SINCE,
                 MembersChange::Shards(_) => SHARDS_SINCE,
+                MembersChange::Rebuilt(_) => ORDERED_SINCE,
                 _ => MEMBERS_SINCE,
             },
             target: Target::Node,
@@ -76,6 +78,7 @@ impl Describe for ChangeMembers {
                 MembersChange::StageReplicas(..) => "stage_replicas",
                 MembersChange::Rescale(_) => "apply_replicas",
                 MembersChange::Shards(_) => "split_shards",
+                MembersChange::Rebuilt(_) => "clear_marks",
             }),
         }
     }
@@ -95,6 +98,7 @@ impl Describe for ChangeMembers {
             }
             MembersChange::Cancel => None,
             MembersChange::Shards(count) => Some(format!("{count} shards")),
+            MembersChange::Rebuilt(marks) => Some(format!("{} vnodes", marks.len())),
             MembersChange::Apply(plan) | MembersChange::ApplyInstead(plan) => {
                 Some(format!("{} moves", plan.moves.len()))
             }
@@ -136,6 +140,8 @@ pub enum MembersChange {
     Rescale(Vec<(TableId, Replicas)>),
     /// Have each member split its data into this number of shards.
     Shards(ShardCount),
+    /// Clear these marks, because a coder has rebuilt their fragments.
+    Rebuilt(Marks),
 }
 
 impl MembersChange {

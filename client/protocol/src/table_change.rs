@@ -107,6 +107,8 @@ pub enum TableChange {
         tracking: Vec<TrackingChange>,
         /// The grace period in milliseconds, if the table is a bucket.
         grace_ms: Option<u64>,
+        /// The erasure code of a bucket.
+        code: Option<quoit_ring::Code>,
         /// As in [`TableChange::CreateWithSchema`].
         since: Epoch,
     },

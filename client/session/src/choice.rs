@@ -125,8 +125,8 @@ impl Session {
     /// What determines the primaries of an operation: the cluster record, the routing and the table's N.
     fn placement(&self, pending: &Pending) -> Option<(&ClusterRecord, Routing, Placement)> {
         let record = self.record.as_deref()?;
-        let table = record.table_or_owner(pending.operation.request.table()?)?;
-        Some((record, pending.routing?, table.placement()))
+        let table = pending.operation.request.table()?;
+        Some((record, pending.routing?, record.table_or_owner(table)?.placement_of(table)))
     }
 
     /// The best node for the next attempt of an operation. Nodes with an unanswered attempt are left out.
@@ -160,7 +160,10 @@ impl Session {
         let pending = &self.operations[&id];
         let (mut best, mut full) = (Best::default(), Vec::new());
         if let (Some(routing), Some(table)) = (pending.routing, table) {
-            for node in record.primaries(routing.vnode, table.placement()) {
+            let named = table.code().and_then(|_| pending.operation.request.table());
+            for node in
+                record.primaries(routing.vnode, table.placement_of(named.unwrap_or(table.id)))
+            {
                 if let Some(peer) = self.peers.nodes.get(&node) {
                     let rank = self.rank(now, pending, node, peer, record);
                     if ignores_room || peer.has_room() {

@@ -10,6 +10,8 @@ use crate::workload::Workload;
 
 /// Distance of several datacenters unless the command line has one, in milliseconds.
 const DISTANCE_MS: u16 = 40;
+/// Number of nodes that the code of `s3-coded` needs.
+const CODED_NODES: u16 = 6;
 
 impl TestArguments {
     /// The datacenters that these arguments name.
@@ -89,6 +91,14 @@ impl TestArguments {
             Nemesis::Replication if self.node_count() < REPLICATION_HIGH.into() => {
                 Err(format!("replication raises N to {REPLICATION_HIGH}: choose more --nodes"))
             }
+            nemesis
+                if self.workload == Workload::S3Coded
+                    && (!nemesis.allows_codes()
+                        || self.datacenters > 1
+                        || self.node_count() < CODED_NODES) =>
+            {
+                Err(format!("s3-coded needs {CODED_NODES} members in one datacenter throughout"))
+            }
             nemesis if self.common.shards.is_some() && !nemesis.allows_shards() => {
                 Err(format!("{} works with one shard only: leave --shards out", nemesis.name()))
             }
@@ -107,6 +117,7 @@ impl TestArguments {
     /// Number of nodes in all datacenters together.
     pub(crate) fn node_count(&self) -> u16 {
         self.nodes.unwrap_or(match self.datacenters {
+            1 if self.workload == Workload::S3Coded => CODED_NODES,
             1 => self.nemesis.default_nodes(),
             count => NODES_EACH * count,
         })

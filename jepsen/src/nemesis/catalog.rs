@@ -180,6 +180,11 @@ const PROCESSES: [Fault; 10] = [
 ];
 
 impl Nemesis {
+    /// Whether the cluster keeps its size, and needs only one datacenter.
+    pub(crate) fn allows_codes(self) -> bool {
+        !self.changes_members() && !self.changes_last_datacenter() && self != Self::DatacenterCut
+    }
+
     pub(crate) fn name(self) -> String {
         let value = <Self as clap::ValueEnum>::to_possible_value(&self);
         value.map(|value| value.get_name().to_owned()).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! The workload `s3-object`: registers whose values are objects, through the S3 endpoint.
+//! The workloads `s3-object` and `s3-coded`: registers whose values are objects, through the S3 endpoint.
 //!
 //! The bytes of an object follow from its number, so a get that returns a mixture of two objects, or a part of one, reads a number that
 //! nobody has written. Some objects lie in their manifests, some have several chunks, and some are uploaded in parts. The grace period is
@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use quoit_client::Client;
-use quoit_client::objects::{BucketOptions, Etag};
+use quoit_client::objects::{BucketOptions, Code, Etag};
 
+use super::Workload;
 use super::allocation::Allocation;
 use super::cas::{self, LastValues};
 use super::encoding::name;
@@ -19,8 +20,9 @@ use super::request::{Completion, Request};
 use crate::history::Value;
 use crate::sdk::{Failure, Response, Sdk};
 
-pub(super) const BUCKET: &str = "s3-object";
 const GRACE: Duration = Duration::from_secs(20);
+/// The grace period with a code. Chunks are converted only after it.
+const CODED_GRACE: Duration = Duration::from_secs(5);
 /// The argument of a read that finds its key in a listing.
 const LIST: &str = "list";
 /// What a read returns for an object that nobody has written.
@@ -30,6 +32,7 @@ const INVENTED: i64 = -1;
 #[derive(Debug)]
 pub(crate) struct Objects {
     sdk: Sdk,
+    bucket: &'static str,
     /// The number of each object that was sent, by its ETag.
     numbers: Mutex<BTreeMap<String, i64>>,
 }
@@ -45,11 +48,19 @@ pub(super) fn next(allocation: &Allocation, last: &LastValues, random: &mut Rng)
 
 impl Objects {
     /// Creates the bucket.
-    pub(crate) async fn create(client: &Client, sdk: Sdk) -> Result<Self, String> {
+    pub(crate) async fn create(
+        client: &Client,
+        sdk: Sdk,
+        workload: Workload,
+    ) -> Result<Self, String> {
         let mut options = BucketOptions::default();
-        options.grace = Some(GRACE);
-        client.create_bucket(BUCKET, options).await.map_err(|error| error.to_string())?;
-        Ok(Self { sdk, numbers: Mutex::default() })
+        (options.grace, options.code) = match workload {
+            Workload::S3Coded => (Some(CODED_GRACE), Some(Code::ALL[0])),
+            _ => (Some(GRACE), None),
+        };
+        let bucket = workload.name();
+        client.create_bucket(bucket, options).await.map_err(|error| error.to_string())?;
+        Ok(Self { sdk, bucket, numbers: Mutex::default() })
     }
 
     pub(super) async fn perform(&self, request: &Request, moves_clocks: bool) -> Completion {
@@ -79,7 +90,7 @@ impl Objects {
         condition: Option<(&'static str, String)>,
     ) -> Completion {
         self.numbers.lock().unwrap_or_else(PoisonError::into_inner).insert(etag_of(number), number);
-        let (path, text) = (format!("/{BUCKET}/{key}"), text_of(number));
+        let (path, text) = (format!("/{}/{key}", self.bucket), text_of(number));
         let answer = match has_parts(number) {
             false => self.sdk.send("PUT", &path, condition, &text).await,
             true => match self.upload_part(&path, &text).await {
@@ -120,7 +131,7 @@ impl Objects {
     }
 
     async fn get(&self, key: &str, moves_clocks: bool) -> Result<Option<i64>, Failure> {
-        let path = format!("/{BUCKET}/{key}");
+        let path = format!("/{}/{key}", self.bucket);
         let lacks_chunk = |response: &Response| {
             response.status == 500 && reason_of(response).contains("is missing")
         };
@@ -147,7 +158,12 @@ impl Objects {
         // No other key with this beginning comes before it.
         let listing = expect(
             self.sdk
-                .send("GET", &format!("/{BUCKET}?list-type=2&max-keys=1&prefix={key}"), None, "")
+                .send(
+                    "GET",
+                    &format!("/{}?list-type=2&max-keys=1&prefix={key}", self.bucket),
+                    None,
+                    "",
+                )
                 .await?,
             &[200],
         )?;
@@ -166,6 +182,8 @@ fn text_of(number: i64) -> String {
     let bytes = match number % 64 {
         0 => 1_100_000,
         1..=24 => 100,
+        // Large enough for a code.
+        25..=40 => 270_000,
         _ => 9_000,
     };
     format!("{number} ").chars().cycle().take(bytes).collect()

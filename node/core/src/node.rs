@@ -13,6 +13,7 @@ mod configurations;
 mod continuity;
 mod damage;
 mod deadlines;
+mod fragments;
 mod holds;
 mod indexes;
 mod jobs;

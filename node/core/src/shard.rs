@@ -121,6 +121,8 @@ pub(crate) struct Shard {
     pub(crate) anti_entropy: AntiEntropy,
     pub(crate) settling: Settling,
     pub(crate) recovery: Recovery,
+    /// The source of the ids of marks.
+    pub(crate) mark_ids: Random,
     pub(crate) handoff: Handoff,
     pub(crate) scrub: Scrub,
     pub(crate) cleanup: Cleanup,
@@ -157,6 +159,7 @@ impl Shard {
             handoff: Handoff::new(config, repair.draw(), now),
             hints: Hints::new(recovered.hints, repair.draw()),
             publishers: Publishers::new(Random::new(repair.draw())),
+            mark_ids: Random::new(repair.draw()),
 
             clock: HybridClock::recover(recovered.lease),
             pending: Pending::default(),

@@ -144,7 +144,7 @@ impl Callers {
         }
     }
 
-    /// Keeps the changes of N from an older client, which would refuse the record.
+    /// Keeps the changes of N and the marks from an older client, which would refuse the record.
     fn withhold_rescalings(&self, connection: ConnectionId, message: &mut ClientResponse) {
         let knows_them = |caller: &Caller| caller.version >= RESCALINGS_SINCE;
         if let ClientResponse::Members(members) = message
@@ -152,12 +152,15 @@ impl Callers {
         {
             let accepted = members.accepted.iter_mut().map(|accepted| &mut accepted.record);
             let layouts = members.record.iter_mut().chain(accepted).flat_map(|it| &mut it.layout);
-            layouts.for_each(|layout| layout.rescalings.clear());
+            for layout in layouts {
+                layout.rescalings.clear();
+                layout.marks.clear();
+            }
         }
     }
 
-    /// Keeps the hidden tables from an older client, which would refuse their names. Its plans need none of them, because each
-    /// has the placement of its owner.
+    /// Keeps the hidden tables from an older client, which would refuse their names. Its plans need none of them, except to
+    /// spread fragments over the racks.
     fn withhold_hidden_tables(&self, connection: ConnectionId, message: &mut ClientResponse) {
         let knows_them = |caller: &Caller| caller.version >= TRACKING_SINCE;
         if let ClientResponse::Members(members) = message

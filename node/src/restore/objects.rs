@@ -1,18 +1,14 @@
 //! Restores the objects of buckets. The merge delivers their manifests; this module finds their chunks in the folders, and writes each
 //! object as a new upload, with its old ETag and time. Open uploads are not restored.
 
-use std::fmt;
 use std::sync::Arc;
 
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, ready};
 use quoit_client::objects::{
-    Answered, Bucket, Cluster, Condition, Directory, Failed, Object, ObjectError, Objects, Tuning,
+    Bucket, Condition, Directory, Frozen, Object, ObjectError, Objects, Tuning,
 };
 use quoit_client::{Limits, OperationError, Trail};
-use quoit_protocol::{ClientRequest, Got, Sibling};
-use quoit_ring::{Level, Table};
-use quoit_session::{Answer, Request, Service};
+use quoit_protocol::Key;
+use quoit_ring::Table;
 
 use super::Contents;
 use super::merge::{Row, value_of};
@@ -28,18 +24,20 @@ pub(super) struct Buckets {
     pub(super) target: Bucket,
 }
 
-/// The folders, as a cluster that answers only gets.
-struct Frozen(Contents);
-
 impl Buckets {
     pub(super) fn new(contents: &Contents, was: &Table, target: Bucket, limits: &Limits) -> Self {
+        let Contents { sources, record, .. } = contents.clone();
+        let find = move |table, key: &Key| {
+            value_of(&sources, &record, table, key)
+                .map_err(|_| OperationError::Damaged { trail: Trail::default() })
+        };
         let directory = Directory::new(
-            Arc::new(Frozen(contents.clone())),
+            Arc::new(Frozen(find)),
             was.id,
             Tuning::of(was, limits),
             Default::default(),
         );
-        Self { source: Objects::new(directory), target }
+        Self { source: Objects::new(directory, was.code()), target }
     }
 
     /// Returns whether the object was written; `false` if the target has it already.
@@ -82,57 +80,5 @@ impl Buckets {
         read.await.or_else(|error| {
             if matches!(error, ObjectError::Missing(_)) { Ok(false) } else { Err(error) }
         })
-    }
-}
-
-impl fmt::Debug for Frozen {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Frozen").finish_non_exhaustive()
-    }
-}
-
-impl Cluster for Frozen {
-    fn perform(
-        &self,
-        request: Request,
-        _: Option<Level>,
-    ) -> BoxFuture<'static, Result<Answered, Failed>> {
-        let ClientRequest::Get(get) = request.message() else {
-            unreachable!("a reader whose clock stands still only gets")
-        };
-        let Contents { sources, record, made: time, .. } = &self.0;
-        let answered = value_of(sources, record, get.head.table, &get.key).map(|value| {
-            let siblings = Vec::from_iter(value.map(|value| Sibling {
-                value,
-                checksum: 0,
-                expires: None,
-                written: *time,
-            }));
-            let got = Got {
-                time: *time,
-                siblings,
-                context: Default::default(),
-                answered: 1,
-                repaired: false,
-            };
-            Answered { answer: Answer::Got(got), service: Service::default() }
-        });
-        ready(answered.map_err(|_| Failed {
-            error: OperationError::Damaged { trail: Trail::default() },
-            change: None,
-        }))
-        .boxed()
-    }
-
-    fn sleep(&self, _: u64) -> BoxFuture<'static, ()> {
-        ready(()).boxed()
-    }
-
-    fn elapsed_ms(&self) -> u64 {
-        0
-    }
-
-    fn random(&self) -> u128 {
-        unreachable!("a reader draws no ids")
     }
 }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use quoit_admin::{NewItemTable, keys_text, stored_name};
 use quoit_cli::{CommandError, Definitions, note};
-use quoit_client::objects::{BucketOptions, DELETION_SETTING};
+use quoit_client::objects::{BucketOptions, Code, DELETION_SETTING};
 use quoit_client::{Client, ConflictPolicy, Level, TableError};
+use quoit_ring::layout::widen_for_code;
 use quoit_ring::{ClusterRecord, Table, TableOptions, TableSchema};
 
 /// The table with this name, if it exists and can take the rows of the old table; `None` if it must be created.
@@ -76,6 +77,19 @@ fn mismatch(table: &Table, was: &Table) -> Option<String> {
     })
 }
 
+/// Whether a new bucket can have a code in this cluster. Tells the user if not.
+fn fits(code: Code, name: &str, replication: u8, record: &ClusterRecord) -> bool {
+    let fits =
+        record.datacenters().len() == 1 && widen_for_code(record, replication.into(), code).is_ok();
+    if !fits {
+        note(&format!(
+            "the bucket {name} is made without the code {code}, which needs one datacenter with {} members in enough racks",
+            code.width()
+        ));
+    }
+    fits
+}
+
 /// Creates a table with the options, the schema and the feed of the old one, as far as this cluster allows. Its indexes
 /// follow after the data.
 pub(super) async fn create(
@@ -105,6 +119,7 @@ pub(super) async fn create(
         let mut options = BucketOptions::default();
         (options.replication, options.datacenters, options.grace) =
             (Some(replication), datacenters, Some(Duration::from_millis(former.grace_ms)));
+        options.code = former.code.filter(|code| fits(*code, name, replication, &record));
         let bucket = client.create_bucket(name, options).await?;
         for (setting, text) in
             former.settings.iter().filter(|(setting, _)| *setting != DELETION_SETTING)

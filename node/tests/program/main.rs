@@ -8,6 +8,7 @@ mod bench;
 mod buckets;
 mod catching_up;
 mod cluster;
+mod codes;
 mod commands;
 mod copies;
 mod corpus;

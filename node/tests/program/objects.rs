@@ -56,12 +56,12 @@ fn files_are_copied_listed_and_restored_and_their_space_returns() {
     up.fails(&["ls", "quoit://photos"], 2, "no bucket \"photos\"");
 }
 
-fn text(path: PathBuf) -> String {
+pub(super) fn text(path: PathBuf) -> String {
     path.display().to_string()
 }
 
 /// The files below a folder, by their paths in it.
-fn files_in(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(super) fn files_in(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let of_entry = |entry: fs::DirEntry| match entry.file_type().unwrap().is_dir() {
         true => files_in(&entry.path())
             .into_iter()

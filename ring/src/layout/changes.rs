@@ -39,6 +39,9 @@ pub enum Rejected {
         max = MEMBERS_MAX
     )]
     TooManyMembers(usize),
+    /// The members do not fit the erasure code of a bucket.
+    #[error("{0}")]
+    Code(crate::CodeError),
     /// A table would have fewer replicas than its N.
     #[error(
         "{staying} members would stay, but the tables need {needed}: let others join at the same time, or drop the \
@@ -205,10 +208,12 @@ pub fn apply(record: &ClusterRecord, change: &Change) -> Result<ClusterRecord, R
         Change::StageReplicas(table, replicas) => draft.stage_replicas(*table, replicas)?,
         Change::Rescale(staged) => draft.start_rescalings(staged)?,
         Change::Ready(node, since) => draft.note_ready(*node, *since)?,
+        Change::Rebuilt(marks) => draft.clear_marks(marks)?,
     }
     if let Change::Finish(finished) = change {
         let vnodes: Vec<VnodeIndex> = finished.iter().map(|(vnode, _)| *vnode).collect();
         draft.record.interrupt_after_moves(record, &vnodes);
+        draft.mark_after_moves(record, &vnodes);
     }
     let next = draft.into_record()?;
     // No assertion: an operator's request would stop every node that it is sent to.

@@ -21,10 +21,15 @@ impl Serialize for Layout {
             moves,
             is_separate,
             rescalings,
+            marks,
         } = self;
-        let has_rescalings = !rescalings.is_empty();
+        let has_marks = !marks.is_empty();
+        let has_rescalings = !rescalings.is_empty() || has_marks;
         let has_separate = *is_separate || has_rescalings;
-        let count = FIELDS_MIN + usize::from(has_separate) + usize::from(has_rescalings);
+        let count = FIELDS_MIN
+            + usize::from(has_separate)
+            + usize::from(has_rescalings)
+            + usize::from(has_marks);
         let mut fields = serializer.serialize_struct("Layout", count)?;
         fields.serialize_field("recovered", recovered)?;
         fields.serialize_field("roster", roster)?;
@@ -39,6 +44,9 @@ impl Serialize for Layout {
         }
         if has_rescalings {
             fields.serialize_field("rescalings", rescalings)?;
+        }
+        if has_marks {
+            fields.serialize_field("marks", marks)?;
         }
         fields.end()
     }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{ClusterRecord, Member, NodeId, Placement, Zone};
+use crate::{ClusterRecord, Member, NodeId, Placement, Table, Zone};
 
 /// How the replicas of the tables with one N are spread over the racks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,8 +51,12 @@ impl ClusterRecord {
             Some(name) => (self.replicas_in(name, placement), placement),
             None => (usize::from(self.replicas_max(placement)), placement),
         };
-        let placements: BTreeMap<usize, Placement> =
-            self.placements().into_iter().map(in_datacenter).filter(|(n, _)| *n > 1).collect();
+        let replicated = self.tables.iter().filter(|it| it.seat.is_none()).map(Table::placement);
+        let placements: BTreeMap<usize, Placement> = BTreeSet::from_iter(replicated)
+            .into_iter()
+            .map(in_datacenter)
+            .filter(|(n, _)| *n > 1)
+            .collect();
         let count = |(replication, placement): (usize, Placement)| {
             let (datacenter, least) =
                 (datacenter.map(str::to_owned), racks.least_weights(replication));

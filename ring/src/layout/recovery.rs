@@ -21,7 +21,7 @@ const NUMBER_STEP: u32 = 1 << 20;
 ///   comes back and is needed, [`Change::Cancel`](super::Change::Cancel) lets all of them stay.
 /// - Moves to lost members end, and so do joint configurations. The other moves begin again.
 /// - The voters are surviving members.
-/// - Feeds end, and indexes are built anew.
+/// - Feeds end, indexes are built anew, and all fragments are compared.
 ///
 /// `incarnations` has the incarnation under which each surviving member votes: 0 if it has never lost its data. The
 /// record names them, because a member that has lost its data votes only then.
@@ -43,6 +43,7 @@ pub fn recover(
     draft.renumber()?;
     draft.record.interrupt_after_recovery();
     draft.record.end_hold_after_recovery();
+    draft.mark_all();
     draft.layout.recovered.push(record.epoch);
     draft.layout.roster = draft.record.epoch;
     draft.lose(lost);

@@ -150,6 +150,9 @@ impl ClusterRecord {
         if let Some(only) = it.only {
             return placement == only;
         }
+        if let Some(seat) = self.seat_of_placement(placement) {
+            return it.seat == seat;
+        }
         let datacenter =
             self.is_separate().then(|| self.datacenter(it.learner).unwrap_or_default());
         usize::from(it.rank) < self.seats_used(it.vnode, datacenter, placement)

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::datacenters::adds_datacenter;
 use super::draft::Draft;
 use super::{MEMBERS_MAX, Rejected, Staged};
-use crate::{Member, NodeId, Table, check_spelling};
+use crate::{CodeError, Member, NodeId, Table, check_spelling};
 
 /// A datacenter, if the staged changes are performed.
 #[derive(Debug, Default)]
@@ -32,6 +32,9 @@ impl Draft {
         }
         self.check_names(staged)?;
         let datacenters = self.datacenters_after(staged);
+        if datacenters.len() > 1 && self.record.fragment_seats() > 0 {
+            return Err(Rejected::Code(CodeError::Datacenters));
+        }
         let is_added = match self.layout.is_separate {
             true => datacenters.len() > self.record.datacenters().len(),
             false => adds_datacenter(&self.record.members, staged),

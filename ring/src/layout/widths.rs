@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use super::draft::Draft;
 use super::racks::Racks;
 use super::{Layout, Rejected};
-use crate::{ClusterRecord, Member, Placement, REPLICAS_MAX, Table, VnodeIndex, Zone};
+use crate::{
+    ClusterRecord, Code, CodeError, Member, Placement, REPLICAS_MAX, Table, VnodeIndex, Zone,
+};
 
 /// Number of seats that a row keeps if tables are dropped. It is the default N, so the next table probably needs them.
 const SEATS_KEPT: usize = 3;
@@ -29,6 +32,28 @@ pub fn widen(record: &ClusterRecord, placement: Placement) -> Result<ClusterReco
         _ => record.tables.as_slice(),
     };
     widen_beside(record, others, placement)
+}
+
+/// As [`widen`], for a bucket with this placement and this code. The record gets a layout if it has none: only then do
+/// the seats behind the first owners follow the racks.
+///
+/// # Errors
+///
+/// [`Rejected::Code`], or [`Rejected::PlanRunning`] as in [`widen`].
+pub fn widen_for_code(
+    record: &ClusterRecord,
+    bucket: Placement,
+    code: Code,
+) -> Result<ClusterRecord, Rejected> {
+    let mut next = Draft::new(record)?.whole();
+    next.epoch = record.epoch;
+    next.layout.iter_mut().for_each(|layout| layout.roster = record.epoch);
+    let next = widen_beside(&widen(&next, bucket)?, &next.tables, code.width().into())?;
+    next.check_codes().map_err(Rejected::Code)?;
+    match next.vnodes.all().all(|vnode| next.is_crowded(vnode, code)) {
+        true => Err(Rejected::Code(CodeError::Racks(code))),
+        false => Ok(next),
+    }
 }
 
 /// As [`widen`]. The seats that `others` use keep their owners.
@@ -95,7 +120,8 @@ pub fn narrow(record: &ClusterRecord, dropped: &Table) -> ClusterRecord {
     }
     for datacenter in record.seat_groups() {
         let kept = seats_used(&record.tables, datacenter).max(SEATS_KEPT);
-        if seats_used(std::slice::from_ref(dropped), datacenter) <= kept {
+        let coded = dropped.code().map_or(0, Code::width).into();
+        if seats_used(std::slice::from_ref(dropped), datacenter).max(coded) <= kept {
             continue;
         }
         for row in &mut next.owners {

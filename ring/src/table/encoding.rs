@@ -53,6 +53,8 @@ pub(super) struct EncodedTable {
     is_ordered: bool,
     #[serde(default)]
     bucket: Option<Bucket>,
+    #[serde(default)]
+    seat: Option<u8>,
 }
 
 impl From<EncodedTable> for Table {
@@ -73,6 +75,7 @@ impl From<EncodedTable> for Table {
             owner,
             is_ordered,
             bucket,
+            seat,
         } = table;
         if is_register {
             options.policy = ConflictPolicy::Register;
@@ -95,6 +98,7 @@ impl From<EncodedTable> for Table {
             owner,
             is_ordered,
             bucket: bucket.map(Arc::new),
+            seat,
         }
     }
 }
@@ -115,6 +119,7 @@ impl Serialize for Table {
             owner,
             is_ordered,
             bucket,
+            seat,
         } = self;
         let is_register = options.policy == ConflictPolicy::Register;
         let has_datacenters = !datacenters.is_empty();
@@ -142,6 +147,7 @@ impl Serialize for Table {
             decisions.is_some(),
             *is_ordered,
             bucket.is_some(),
+            seat.is_some(),
         ];
         let further = further.into_iter().filter(|is_present| *is_present).count();
         let mut fields = serializer.serialize_map(Some(4 + further))?;
@@ -181,6 +187,9 @@ impl Serialize for Table {
         }
         if let Some(bucket) = bucket {
             fields.serialize_entry("bucket", &**bucket)?;
+        }
+        if let Some(seat) = seat {
+            fields.serialize_entry("seat", seat)?;
         }
         fields.end()
     }

@@ -18,7 +18,7 @@ impl ClusterRecord {
             if table.decisions.is_some_and(|id| id >= self.table_id_next || !ids.insert(id)) {
                 return wrong("a table of decisions has an id that is not its own");
             }
-            let mut companions = table.companions().iter().map(|it| it.of(table.id));
+            let mut companions = table.companions().map(|it| it.of(table.id));
             if !companions.all(|id| id < self.table_id_next && ids.insert(id)) {
                 return wrong("a companion of an ordered table has an id that is not its own");
             }

@@ -4,8 +4,8 @@
 //! They are tables of the cluster record like any other, so repair and moves need not know of them. The record that clients get lacks
 //! them. Only nodes read and write them, except for companions.
 //!
-//! Invariant: a hidden table has the placement of its **owner**, and exists exactly as long as the owner names it. Only a
-//! table of decisions outlives its owner (see `decisions`).
+//! Invariant: a hidden table has the placement of its **owner** unless it holds fragments, and exists exactly as long as the owner
+//! names it. Only a table of decisions outlives its owner (see `decisions`).
 
 use super::Index;
 use crate::{ClusterRecord, Companion, ConflictPolicy, RecordError, Table, TableId, TableOptions};
@@ -21,29 +21,36 @@ impl Table {
         let is_global = |index: &&Index| !index.definition.is_local();
         let log = self.tracking.as_ref().map(|tracking| tracking.log);
         let indexes = self.indexes().iter().filter(is_global).map(|index| index.id);
-        let companions = self.companions().iter().map(|companion| companion.of(self.id));
+        let companions = self.companions().map(|companion| companion.of(self.id));
         log.into_iter().chain(indexes).chain(self.decisions).chain(companions)
     }
 
-    /// The id of this table, and those of its hidden tables. All of them have the same replicas.
+    /// The id of this table, and those of its hidden tables.
     pub fn with_hidden_tables(&self) -> impl Iterator<Item = TableId> {
         [self.id].into_iter().chain(self.hidden_tables())
     }
 
     /// The hidden table of this one with an id. No user's table can have its name, which contains a slash.
-    fn hidden_table(&self, id: TableId) -> Self {
+    pub fn hidden_table(&self, id: TableId) -> Self {
         let index = self.indexes().iter().find(|index| index.id == id);
         let companion = self.companion(id);
         let name = match index {
             Some(index) => format!("{}/index/{}", self.name, index.definition.name),
             // The table may outlive the name of its owner.
             None if self.decisions == Some(id) => format!("decisions/{}/", id.0),
-            None => format!("{}/{}", self.name, companion.map_or("log", Companion::name)),
+            None => {
+                format!("{}/{}", self.name, companion.map_or("log".to_owned(), Companion::name))
+            }
         };
         let (replication, policy) = (
             self.options.replication,
             companion.map_or(ConflictPolicy::Register, Companion::policy),
         );
+        if let (Some(Companion::Fragments(seat)), Some(code)) = (companion, self.code()) {
+            let options =
+                TableOptions { replication: code.width(), policy, ..TableOptions::default() };
+            return Self { owner: Some(self.id), seat: Some(seat), ..Self::new(id, name, options) };
+        }
         Self {
             owner: Some(self.id),
             datacenters: self.datacenters.clone(),

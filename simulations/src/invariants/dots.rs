@@ -100,6 +100,7 @@ fn versions_of(change: &Change) -> &[Version] {
         Change::Merge { set, .. } => set.versions(),
         Change::Collect
         | Change::Drop
+        | Change::DropDamaged
         | Change::Relabel
         | Change::KeepValues
         | Change::DropValue(_) => &[],

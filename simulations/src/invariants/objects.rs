@@ -1,4 +1,4 @@
-//! Invariants 48 to 55: ordered tables and buckets.
+//! Invariants 48 to 57: ordered tables and buckets.
 //!
 //! Each write has a number of its own, so the history of a key is judged like that of any `register` table ([`super::lines`]). A listing
 //! counts as a reading of each key in its range: it has found the key's value, or nothing. A history is judged first without the
@@ -23,6 +23,8 @@ pub(crate) struct ObjectChecks {
     pub(crate) listings: Verdict,
     pub(crate) readers: Verdict,
     pub(crate) space: Verdict,
+    pub(crate) fragments: Verdict,
+    pub(crate) snapshots: Verdict,
 }
 
 /// What has told a client about a key.
@@ -73,8 +75,19 @@ impl ObjectChecks {
         }
     }
 
-    fn verdicts(&mut self) -> [&mut Verdict; 8] {
-        let Self { entries, scans, surplus, lines, chunks, listings, readers, space } = self;
-        [entries, scans, surplus, lines, chunks, listings, readers, space]
+    fn verdicts(&mut self) -> [&mut Verdict; 10] {
+        let Self {
+            entries,
+            scans,
+            surplus,
+            lines,
+            chunks,
+            listings,
+            readers,
+            space,
+            fragments,
+            snapshots,
+        } = self;
+        [entries, scans, surplus, lines, chunks, listings, readers, space, fragments, snapshots]
     }
 }

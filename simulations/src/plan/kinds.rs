@@ -4,6 +4,7 @@
 //!
 //! Each kind plans its own load and faults. Sizes, delays and limits are drawn as for mixed runs.
 
+mod codes;
 mod coincidences;
 mod conditions;
 mod copies;
@@ -24,6 +25,7 @@ mod transactions;
 use quoit_core::random::Random;
 use quoit_ring::ConflictPolicy;
 
+pub(super) use codes::make_room_for;
 pub(super) use members::{REPLICATION_MAX, draw_move_fault, plan_machines};
 
 use super::cluster::{draw_machine, draw_network, draw_rarities};
@@ -64,11 +66,13 @@ pub enum Kind {
     Transactions,
     /// Clients that pause and die compete for a few objects and ordered keys, beside the workers.
     Objects,
+    /// A bucket has an erasure code, while disks and members are lost, and snapshots are made.
+    Codes,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Conditions,
         Self::Expiry,
         Self::Tables,
@@ -84,6 +88,7 @@ impl Kind {
         Self::Feeds,
         Self::Transactions,
         Self::Objects,
+        Self::Codes,
     ];
 
     /// The kinds that the swarm draws. Each has the seeds that leave the second number as the remainder
@@ -147,6 +152,7 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
         Kind::Datacenters => datacenters::plan_run(&mut schedule),
         Kind::Items => items::plan_run(&mut schedule),
         Kind::Feeds => feeds::plan_run(&mut schedule),
+        Kind::Codes => codes::plan_run(&mut schedule, &mut random),
         Kind::Objects => objects::plan_run(&mut schedule),
         Kind::Transactions => transactions::plan_run(&mut schedule),
     }

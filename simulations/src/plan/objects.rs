@@ -4,6 +4,7 @@
 mod stories;
 
 use quoit_core::random::Random;
+use quoit_ring::Code;
 use serde::{Deserialize, Serialize};
 
 use super::transactions::clock_error_ms;
@@ -26,6 +27,10 @@ pub struct Objects {
     pub replication: u8,
     /// The number of replicas in each datacenter; empty if all have N.
     pub numbers: Vec<u8>,
+    /// The erasure code of the bucket.
+    pub code: Option<Code>,
+    /// When snapshots are made, in milliseconds after the start of the load.
+    pub snapshots_ms: Vec<u64>,
     /// The grace period, in milliseconds.
     pub grace_ms: u64,
     /// Time in which a worker examines all keys, in milliseconds.
@@ -168,6 +173,8 @@ impl Objects {
         Self {
             replication,
             numbers,
+            code: None,
+            snapshots_ms: Vec::new(),
             grace_ms,
             pass_ms: [1_500, 5_000, 600_000][random.below(3) as usize],
             split_entries: 2 + random.below(4) as usize,

@@ -13,7 +13,7 @@ mod rescaling;
 mod tables;
 
 use quoit_core::random::Random;
-use quoit_ring::{ConflictPolicy, ShardCount};
+use quoit_ring::{Code, ConflictPolicy, ShardCount};
 
 use super::cluster::{draw_hints, draw_machine, draw_network, draw_rarities};
 use super::items::{Items, Load};
@@ -46,6 +46,12 @@ struct Run {
 impl Run {
     fn has(&self, feature: Feature) -> bool {
         feature.is_drawn(self.schedule.seed)
+    }
+
+    /// The erasure code of the bucket. It is no feature of its own, because it cannot meet those of datacenters.
+    fn code(&self) -> Option<Code> {
+        let is_possible = self.has(Feature::Objects) && self.schedule.datacenters.is_none();
+        (is_possible && self.random("code").below(2) == 0).then_some(Code::ALL[0])
     }
 
     /// The random stream of one part of the plan.
@@ -115,8 +121,9 @@ pub(super) fn draw(seed: u64) -> Schedule {
     faults::fail_directories(&mut run);
     if run.has(Feature::Objects) {
         let replicas = draw_replicas(&run.schedule, &mut run.random("tables of objects"));
-        run.schedule.extras.objects =
-            Some(Objects::draw(&run.schedule, replicas, (run.length_ms, 400), Emphasis::Both));
+        let objects = Objects::draw(&run.schedule, replicas, (run.length_ms, 400), Emphasis::Both);
+        let snapshots_ms = vec![run.random("snapshot of objects").below(run.length_ms)];
+        run.schedule.extras.objects = Some(Objects { code: run.code(), snapshots_ms, ..objects });
     }
     run.schedule.put_in_order();
     run.schedule
@@ -187,6 +194,9 @@ fn place_machines(run: &mut Run) {
         for _ in 0..size {
             run.add_machine(datacenter, &mut random);
         }
+    }
+    if let Some(code) = run.code() {
+        super::kinds::make_room_for(code, &mut run.schedule, &mut random);
     }
     // A wide table needs its members from the start, unless it is created after the cluster has grown.
     if run.has(Feature::ManyReplicas) && !operator::grows_first(run) {

@@ -72,7 +72,10 @@ impl World {
                 self.histories[at].was_replaced.get(core.shard()) && core.votes_as() == Some(0)
             };
             let counts = |core: &NodeCore| {
-                core.problems().is_empty() && core.recovering().1 == 0 && !has_missed_loss(core)
+                core.problems().is_empty()
+                    && core.recovering().1 == 0
+                    && core.marked_vnodes() == 0
+                    && !has_missed_loss(core)
             };
             !self.histories[at].is_damaged
                 && cluster.machines[at]

@@ -115,6 +115,7 @@ impl World {
             Fault::Flush { node } => cluster.rotate(node as usize),
             Fault::RotTable { node, table, key } => {
                 self.rot(cluster, node as usize, table, key, |tables, key| tables.damage(key));
+                self.rot_fragment(cluster, node as usize, key as usize);
             }
             Fault::RotValue { node, table, key } => {
                 self.rot_value(cluster, node as usize, table, key)
@@ -264,6 +265,20 @@ impl World {
         let Some(key) = self.planned_key(table, key) else { return };
         harm(&cluster.machines[node].store_of(key.token()).tables, key.bytes());
         self.on_damaged(cluster, node);
+    }
+
+    /// Damages one of the fragments that a machine holds, if it has any.
+    fn rot_fragment(&mut self, cluster: &mut SimulatedCluster, node: usize, number: usize) {
+        let keys = self.histories[node]
+            .durable
+            .keys()
+            .filter_map(|key| StoredKey::from_bytes(key.clone()).ok());
+        let fragments =
+            Vec::from_iter(keys.filter(|key| self.tables.seat_of(key.table()).is_some()));
+        if let Some(key) = fragments.iter().cycle().nth(number) {
+            cluster.machines[node].store_of(key.token()).tables.damage(key.bytes());
+            self.on_damaged(cluster, node);
+        }
     }
 
     /// Damages the newest out-of-line value that a replica holds for a key.

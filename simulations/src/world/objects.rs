@@ -6,14 +6,19 @@
 //! | `tasks` | runs async functions in virtual time, with their requests and pauses |
 //! | `user` | what a client has, and how it records what it is told |
 //! | `bucket`, `ordered` | the operations on each table |
+//! | `coding` | the coders, and the check that no fragment is missing |
+//! | `snapshots` | what a restore finds of the bucket |
 //! | `ending` | the last listing, and the wait until the space has returned |
 
 mod bucket;
+mod coding;
 mod ending;
 mod ordered;
+mod snapshots;
 mod tasks;
 mod user;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,6 +29,7 @@ use quoit_ring::{ClusterRecord, ConflictPolicy, TableOptions};
 use quoit_session::Request;
 use quoit_simulated_cluster::SimulatedCluster;
 
+pub(super) use self::snapshots::BucketPart;
 use self::tasks::Tasks;
 pub(super) use self::tasks::Wake;
 use self::user::{Observations, User};
@@ -48,6 +54,8 @@ pub(super) struct ObjectUsers {
     views: BTreeMap<(usize, u32), ViewCache>,
     counts: Arc<Counts>,
     tasks: Tasks,
+    /// Whether the coders of the load go on. Plans and further losses wait for them.
+    is_coding: Rc<Cell<bool>>,
 }
 
 /// What is planned for these clients.
@@ -78,6 +86,7 @@ impl World {
                 datacenters: numbers.filter(|it| record.datacenters().contains(&&*it.0)).collect(),
                 tracking: Vec::new(),
                 grace_ms: (at == BUCKET).then_some(plan.grace_ms),
+                code: plan.code.filter(|_| at == BUCKET),
                 since: record.epoch,
             };
             let id = RECORDS_FROM + cluster.new_id();
@@ -98,6 +107,8 @@ impl World {
                 Event::Objects(ObjectEvent::Begin(at)),
             );
         }
+        self.plan_snapshots(cluster, "objects", &plan.snapshots_ms);
+        self.start_coders(cluster);
         let (record, load_ends_us) = (self.newest_record().clone(), self.load_ends_us());
         for table in [BUCKET, ORDERED]
             .into_iter()
@@ -106,7 +117,7 @@ impl World {
             for (client, delays) in (1..).zip(&plan.workers) {
                 let (record, counts) = (record.clone(), Arc::clone(&self.objects.counts));
                 self.begin_task(cluster, (table, client), *delays, async move |user| {
-                    work(&user, table, &record, counts, load_ends_us).await
+                    work(&user, &record, counts, load_ends_us).await
                 });
             }
         }
@@ -192,6 +203,7 @@ impl World {
             note_every: 1,
             chunk_bytes: CHUNK_BYTES,
             inline_bytes: CHUNK_BYTES as usize / 2,
+            coded_bytes_min: (CHUNK_BYTES / 2).into(),
             part_bytes_min: 1,
             grace_ms,
             multipart_ms: 3 * grace_ms,
@@ -212,6 +224,7 @@ impl World {
             self.objects.views.entry((table, client)).or_default().clone(),
         );
         let user = User {
+            table: self.newest_record().table_by_id(id).expect("nobody drops the table").clone(),
             link: link.clone(),
             directory,
             tuning,
@@ -230,14 +243,8 @@ fn table_of(operation: &ObjectOperation) -> usize {
 }
 
 /// What a node does for a table, until a time.
-async fn work(
-    user: &User,
-    table: usize,
-    record: &ClusterRecord,
-    counts: Arc<Counts>,
-    until_us: u64,
-) {
-    let mut worker = Worker::new(user.directory.clone(), table == BUCKET, counts);
+async fn work(user: &User, record: &ClusterRecord, counts: Arc<Counts>, until_us: u64) {
+    let mut worker = Worker::new(user.directory.clone(), &user.table, counts);
     while user.now_us() < until_us {
         user.sleep(worker.tick_ms()).await;
         // The next tick goes on.

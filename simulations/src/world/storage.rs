@@ -44,10 +44,14 @@ impl World {
                 self.on_distrusted(node, &vnodes);
             }
             StorageRequest::ApplyMany { mutations, .. }
-                if mutations.iter().any(|it| it.change == Change::Drop) =>
+                if mutations
+                    .iter()
+                    .any(|it| matches!(it.change, Change::Drop | Change::DropDamaged)) =>
             {
                 // A former replica deletes keys that it had reported as durable.
-                let dropped = mutations.iter().filter(|it| it.change == Change::Drop);
+                let dropped = mutations
+                    .iter()
+                    .filter(|it| matches!(it.change, Change::Drop | Change::DropDamaged));
                 dropped.for_each(|it| drop(self.histories[node].durable.remove(it.key.bytes())));
             }
             StorageRequest::Distrust { vnodes, only } => {

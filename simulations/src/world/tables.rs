@@ -8,8 +8,7 @@ use bytes::Bytes;
 use quoit_core::record::RecordState;
 use quoit_protocol::{ChangeTables, TableChange};
 use quoit_ring::{
-    ClusterRecord, Companion, ConflictPolicy, Epoch, Level, Placement, TableAlteration, TableId,
-    TableOptions,
+    ClusterRecord, ConflictPolicy, Epoch, Level, Placement, TableAlteration, TableId, TableOptions,
 };
 use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::{At, SimulatedCluster, node_id};
@@ -46,8 +45,8 @@ pub(super) struct Tables {
     dropped: BTreeSet<TableId>,
     /// The owner of each hidden table that has ever existed, and whether the newest record still has the hidden table.
     hidden: BTreeMap<TableId, (TableId, bool)>,
-    /// The hidden tables with the chunks of a bucket. All others are `register` tables.
-    of_chunks: BTreeSet<TableId>,
+    /// The hidden tables with the chunks or fragments of a bucket, the latter with their seats. All others are `register` tables.
+    of_chunks: BTreeMap<TableId, Option<u8>>,
 }
 
 impl Tables {
@@ -83,7 +82,11 @@ impl Tables {
         }
         self.hidden.values_mut().for_each(|(_, exists)| *exists = false);
         self.hidden.extend(record.tables.iter().filter_map(|it| Some((it.id, (it.owner?, true)))));
-        self.of_chunks.extend(record.buckets().map(|it| Companion::Chunks.of(it.id)));
+        let of_chunks = record
+            .tables
+            .iter()
+            .filter(|it| it.is_hidden() && it.options.policy == ConflictPolicy::Latest);
+        self.of_chunks.extend(of_chunks.map(|it| (it.id, it.seat)));
     }
 
     /// Whether the N of a table may change.
@@ -93,17 +96,25 @@ impl Tables {
 
     /// The label of a table's keys; `None` if they may have several, because the table was dropped while its N changed.
     pub(super) fn label_of(&self, id: TableId) -> Option<Placement> {
+        if let Some(seat) = self.seat_of(id) {
+            return Some(Placement::of_seat(seat));
+        }
         let (id, exists) = self.hidden.get(&id).copied().unwrap_or((id, true));
         let made = &self.made[self.number_of(id)? as usize];
         Some(made.placement)
             .filter(|_| !made.is_rescaled || (exists && !self.dropped.contains(&id)))
     }
 
+    /// The seat, if a table holds fragments.
+    pub(super) fn seat_of(&self, id: TableId) -> Option<u8> {
+        *self.of_chunks.get(&id)?
+    }
+
     /// The policy of a table, also of a hidden one, unless its drop was requested.
     pub(super) fn policy_of(&self, id: TableId) -> Option<ConflictPolicy> {
         match self.hidden.get(&id) {
             Some((owner, exists)) => self.plan_of(*owner).filter(|_| *exists).map(|_| {
-                if self.of_chunks.contains(&id) {
+                if self.of_chunks.contains_key(&id) {
                     ConflictPolicy::Latest
                 } else {
                     ConflictPolicy::Register

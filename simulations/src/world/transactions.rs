@@ -106,7 +106,7 @@ impl World {
     /// Schedules the planned calls and operations.
     pub(super) fn plan_transactions(&mut self, cluster: &mut SimulatedCluster) {
         let Some(plan) = self.schedule.extras.transactions.clone() else { return };
-        self.plan_snapshots(cluster, &plan.snapshots_ms);
+        self.plan_snapshots(cluster, "snapshot", &plan.snapshots_ms);
         let calls =
             plan.calls.iter().enumerate().map(|(at, it)| (it.at_ms, TransactionEvent::Call(at)));
         let operations = plan
@@ -124,15 +124,15 @@ impl World {
         cluster: &mut SimulatedCluster,
         event: TransactionEvent,
     ) {
-        let plan = self.schedule.extras.transactions.as_ref().expect("the event is planned");
+        let plan = || self.schedule.extras.transactions.as_ref().expect("the event is planned");
         match event {
             TransactionEvent::Call(at) => {
-                _ = self.begin_transaction(cluster, plan.calls[at].clone(), None)
+                _ = self.begin_transaction(cluster, plan().calls[at].clone(), None)
             }
             TransactionEvent::Part(snapshot, node, task) => {
                 self.on_part_task(cluster, (snapshot, node), task)
             }
-            TransactionEvent::Operation(at) => self.submit(cluster, plan.operations[at].clone()),
+            TransactionEvent::Operation(at) => self.submit(cluster, plan().operations[at].clone()),
         }
     }
 

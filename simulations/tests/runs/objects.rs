@@ -8,8 +8,8 @@ use quoit_simulations::run::run;
 #[test]
 fn objects_are_whole_and_listed_and_their_space_returns() {
     let (mut counts, mut checks) = (BTreeMap::<&str, u64>::new(), BTreeMap::<u8, u64>::new());
-    for seed in [8, 43] {
-        let report = run(&plan::draw(seed, Profile::Only(Kind::Objects)), false);
+    for (seed, kind) in [(8, Kind::Objects), (43, Kind::Objects), (1, Kind::Codes)] {
+        let report = run(&plan::draw(seed, Profile::Only(kind)), false);
         assert_eq!(report.violation, None, "seed {seed}:\n{report}");
         for (name, count) in &report.tally.objects {
             *counts.entry(*name).or_default() += count;
@@ -20,7 +20,13 @@ fn objects_are_whole_and_listed_and_their_space_returns() {
         }
     }
     // Otherwise the runs would prove little.
-    let least = [("done", 200), ("splits", 1), ("deleted_uploads", 10)];
+    let least = [
+        ("done", 200),
+        ("splits", 1),
+        ("deleted_uploads", 10),
+        ("coded_chunks", 10),
+        ("rebuilt_fragments", 1),
+    ];
     assert!(least.iter().all(|(name, least)| counts.get(name) >= Some(least)), "{counts:?}");
-    assert!((48..=55).all(|number| checks[&number] > 0), "{checks:?}");
+    assert!((48..=57).all(|number| checks[&number] > 0), "{checks:?}");
 }

@@ -77,7 +77,11 @@ impl Writer {
             Change::KeepValues => return self.keep_values(mutation),
             Change::DropValue(dot) => return self.drop_value(&mutation, dot),
             Change::Relabel => return self.relabel(mutation),
-            Change::Write { .. } | Change::Merge { .. } | Change::Collect | Change::Drop => {}
+            Change::Write { .. }
+            | Change::Merge { .. }
+            | Change::Collect
+            | Change::Drop
+            | Change::DropDamaged => {}
         }
         if let Some(outcome) = self.prepare_by_head(&mutation) {
             return outcome;
@@ -110,6 +114,7 @@ impl Writer {
             Change::Merge { rebuild: true, .. }
             | Change::Collect
             | Change::Drop
+            | Change::DropDamaged
             | Change::Relabel
             | Change::KeepValues
             | Change::DropValue(_) => return None,
@@ -168,7 +173,13 @@ impl Writer {
                 };
                 self.merge(key, held, &incoming, values)
             }
-            Change::Drop => Ok(NewState::of(SiblingSet::default())),
+            // Distrust is no damage: after a power failure, all members distrust intact fragments.
+            Change::DropDamaged
+                if !held.is_marked && self.has_values(key, &held.set, |_| true)? =>
+            {
+                Err(MutationOutcome::Refused("the key is intact"))
+            }
+            Change::Drop | Change::DropDamaged => Ok(NewState::of(SiblingSet::default())),
             Change::KeepValues | Change::DropValue(_) | Change::Relabel => {
                 unreachable!("they change no set")
             }

@@ -109,6 +109,7 @@ impl Writer {
             Change::Merge { set, .. } => Ok(set),
             Change::Collect
             | Change::Drop
+            | Change::DropDamaged
             | Change::Relabel
             | Change::KeepValues
             | Change::DropValue(_) => {

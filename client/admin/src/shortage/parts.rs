@@ -33,7 +33,12 @@ pub fn shortages_of_parts(
             replicas.has((node, vnode, table), |node, own| is_trusted(node, vnode, own))
         };
         let was_replica = |node, vnode, table: &Table| !replicas.is_later((node, vnode, table));
-        shortages_among(latest, needed_tables(latest), was_replica, is_there)
+        shortages_among(
+            (latest, &Vec::from_iter(by_epoch())),
+            needed_tables(latest),
+            was_replica,
+            is_there,
+        )
     };
     let mut shortages = judged_by(latest);
     for table in needed_tables(latest).filter(|table| has_lost_replicas(earliest, latest, table)) {
@@ -44,7 +49,7 @@ pub fn shortages_of_parts(
     shortages
 }
 
-/// The tables that a restore reads. The other hidden tables have the replicas of their owners.
+/// The tables that a restore reads. The other hidden tables are judged with their owners.
 fn needed_tables(record: &ClusterRecord) -> impl Iterator<Item = &Table> {
     record.visible_tables().chain(record.retired_tables())
 }

@@ -31,8 +31,21 @@ impl ClusterView {
                     "run `{quoit} plan` and `{quoit} apply`; if there is nothing to move, add a member first"
                 ))
             }));
+            problems.extend(self.crowded_racks());
         }
         problems
+    }
+
+    fn crowded_racks(&self) -> Option<Problem> {
+        let count = Some(self.record.crowded_vnodes().len() as u64).filter(|count| *count > 0)?;
+        let what = format!(
+            "in {}, one rack has more fragments than the erasure code of a bucket can lose, so new chunks keep their replicas there",
+            count_of(count, "vnode")
+        );
+        let quoit = command::client();
+        let remedy =
+            format!("add members in further racks, and run `{quoit} plan` and `{quoit} apply`");
+        Some(Problem::of_cluster(what).remedied(remedy))
     }
 
     /// Returns the counts for each N in use.

@@ -56,7 +56,8 @@ pub struct ApplyArguments {
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
-    /// Start the plan even if a rack may hold more replicas of a key meanwhile than before and after it.
+    /// Start the plan even if a rack may hold more replicas of a key meanwhile than before and after it, or more fragments
+    /// afterwards than an erasure code can lose.
     #[arg(long)]
     force: bool,
 }
@@ -197,6 +198,7 @@ async fn start(
         let epoch = answer.record.map_or(proposal.started.epoch, |record| record.epoch);
         wait_for_moves(client, &proposal, epoch).await?;
         check_moves(&Present::ask(client).await?.record, &proposal.plan)?;
+        wait_for_fragments(client).await?;
     }
     Ok(Some(proposal))
 }
@@ -277,6 +279,21 @@ async fn wait_for_moves(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Waits until no seat has a mark. A seat of a removed member moves without its fragments, and an operator who goes on before they are
+/// rebuilt could destroy the last ones.
+async fn wait_for_fragments(client: &Client) -> Result<(), CommandError> {
+    let mut lines = Lines::new();
+    while let left @ 1.. = Present::ask(client).await?.record.marks().len() {
+        lines.set(&format!(
+            "rebuilding fragments in {} vnodes; if that stalls, see `{} status`",
+            count_text(left as u64),
+            command::client()
+        ));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 pub(super) fn unanswered_error() -> CommandError {

@@ -15,7 +15,7 @@ use futures_util::FutureExt;
 use quoit_protocol::Key;
 
 use super::Bucket;
-use super::chunk::{ChunkId, split_value};
+use super::chunk::ChunkId;
 use super::manifest::{Content, Manifest};
 use super::record::{Kept, OPEN, RECORD_TAG, Record, State, attempt_key, of_open_row, record_key};
 use crate::table::{Held, RACES_MAX, in_batches, key_of};
@@ -111,7 +111,7 @@ impl Bucket {
 
     /// Writes a manifest or a deletion again, if the key is unchanged. Returns whether it was.
     async fn fence(&self, key: &str, manifest: &Held) -> Result<bool, Error> {
-        let same = manifest.sibling().map(|it| it.value.clone());
+        let same = manifest.value();
         self.directory.keys.set_if(key_of(key.to_owned()), same, manifest.unchanged()).await
     }
 
@@ -174,10 +174,8 @@ impl Bucket {
         count: u32,
         counts: &Counts,
     ) -> Result<(), Error> {
-        in_batches(0..count, |number| {
-            self.chunks.write(ChunkId { upload, attempt, number }.key(), None)
-        })
-        .await?;
+        in_batches(0..count, |number| self.delete_chunk(ChunkId { upload, attempt, number }))
+            .await?;
         counts.add(Chore::Chunk, count.into());
         Ok(())
     }
@@ -237,7 +235,7 @@ impl Bucket {
     }
 
     async fn remove_if_late(&self, chunk: ChunkId, counts: &Counts) -> Result<(), Error> {
-        let ChunkId { upload, attempt, number } = chunk;
+        let ChunkId { upload, attempt, .. } = chunk;
         // The upload's record and the attempt's row are written before any of their chunks. So if one of them is absent, a worker has
         // deleted it, after it had fenced the key and waited for the grace period.
         let key = match self.uploads.get(record_key(upload)).await?.decode::<Record>()? {
@@ -248,18 +246,26 @@ impl Bucket {
                 return Ok(());
             }
             Some(record) => record.key,
-            None => match self.read_chunk(ChunkId { upload, attempt, number }).await {
-                Err(Error::Missing(_)) => return Ok(()),
-                value => split_value(&value?)?.0.to_owned(),
+            None => match self.object_key(chunk).await? {
+                Some(key) => key,
+                None => return Ok(()),
             },
         };
         // The record may also be absent because the cluster has lost it.
-        let kept = kept_by(&self.read_manifest(&key).await?, upload)?;
-        if self.kept_attempts(upload, kept).await?.is_some_and(|kept| !kept.contains(&attempt)) {
-            self.chunks.write(chunk.key(), None).await?;
+        if !self.is_named(&key, chunk).await? {
+            self.delete_chunk(chunk).await?;
             counts.add(Chore::Chunk, 1);
         }
         Ok(())
+    }
+
+    /// Whether the present manifest of a key names a chunk.
+    pub(super) async fn is_named(&self, key: &str, chunk: ChunkId) -> Result<bool, Error> {
+        let kept = kept_by(&self.read_manifest(key).await?, chunk.upload)?;
+        Ok(self
+            .kept_attempts(chunk.upload, kept)
+            .await?
+            .is_none_or(|it| it.contains(&chunk.attempt)))
     }
 }
 

@@ -8,14 +8,15 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
+use quoit_ring::Code;
 
-use super::chunk::{ChunkId, split_value};
+use super::chunk::{ChunkId, FirstAttempt, split_value};
 use super::manifest::{Content, PartList};
 use super::record::{Record, State, record_key};
 use super::{Bucket, Object, Part};
 use crate::format::Stored;
-use crate::table::{Held, Pending, RACES_MAX};
-use crate::{Answered, Error, Id};
+use crate::table::RACES_MAX;
+use crate::{Error, Id};
 
 /// Number of chunks that are asked for ahead.
 const AHEAD: usize = 4;
@@ -28,6 +29,8 @@ pub struct Reader {
     inline: Option<Bytes>,
     upload: Id,
     chunk_bytes: u64,
+    /// The code, if the object is large enough to have fragments.
+    code: Option<Code>,
     /// What has not been asked for: attempts, each with a range of its bytes.
     left: VecDeque<(Id, Range<u64>)>,
     asked: VecDeque<Asked>,
@@ -40,8 +43,8 @@ struct Asked {
     chunk: ChunkId,
     /// The bytes of its data that are to be returned.
     wanted: Range<usize>,
-    /// The request to the nearest replica, until its answer is awaited.
-    first: Option<Pending<Answered<Held>>>,
+    /// The first attempt, until its answer is awaited.
+    first: Option<FirstAttempt>,
 }
 
 impl fmt::Debug for Reader {
@@ -64,6 +67,7 @@ impl Bucket {
             inline: None,
             upload: Id::default(),
             chunk_bytes: 1,
+            code: self.code_for(object.info.size),
             left: VecDeque::new(),
             asked: VecDeque::new(),
             extension_at_ms: object.read_at_ms + self.directory.tuning.extension_ms(),
@@ -130,7 +134,7 @@ impl Reader {
         self.extend_grace().await;
         self.ask_ahead();
         let Asked { chunk, wanted, first } = self.asked.front_mut().expect("a chunk was asked for");
-        let first = first.take().unwrap_or_else(|| self.bucket.ask_for_chunk(*chunk));
+        let first = first.take().unwrap_or_else(|| self.bucket.ask_for_chunk(*chunk, self.code));
         let value = self.bucket.chunk_after(*chunk, first.await).await?;
         let (key, data) = split_value(&value)?;
         if key != self.key || data.len() < wanted.end {
@@ -155,7 +159,7 @@ impl Reader {
             self.asked.push_back(Asked {
                 chunk,
                 wanted,
-                first: Some(self.bucket.ask_for_chunk(chunk)),
+                first: Some(self.bucket.ask_for_chunk(chunk, self.code)),
             });
             range.start += length;
             if range.is_empty() {

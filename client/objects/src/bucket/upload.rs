@@ -16,7 +16,7 @@ use super::record::{Attempt, Record, State, attempt_key, record_key};
 use super::{Bucket, Checksum, Condition, Etag, ObjectInfo, Part};
 use crate::directory::check_key;
 use crate::format::Stored;
-use crate::table::Pending;
+use crate::table::{Pending, Table};
 use crate::{Error, Id};
 
 /// Maximum number of chunks that are being written.
@@ -40,11 +40,21 @@ pub struct Upload {
     /// The value of the next chunk, and the length of its data.
     value: BytesMut,
     buffered: usize,
-    in_flight: VecDeque<(ChunkId, Bytes, Pending<()>)>,
+    in_flight: VecDeque<Writing>,
     /// The number of chunks that the worker knows of, and the monotonic clock when it was stored. `None` before that.
     announced: Option<(u32, u64)>,
     /// Whether anything may have been stored.
     has_begun: bool,
+}
+
+/// The write of a chunk, or of its key in the backlog.
+struct Writing {
+    table: Table,
+    chunk: ChunkId,
+    value: Bytes,
+    request: Pending<()>,
+    /// Whether the chunk enters the backlog once it is durable.
+    is_to_convert: bool,
 }
 
 impl fmt::Debug for Upload {
@@ -223,29 +233,38 @@ impl Upload {
             let chunks = expected.min(FIRST_CHUNKS.max(2 * u64::from(needed)));
             self.announce(u32::try_from(chunks).unwrap_or(u32::MAX).max(needed)).await?;
         }
-        if self.in_flight.len() >= IN_FLIGHT_MAX {
+        while self.in_flight.len() >= IN_FLIGHT_MAX {
             self.await_oldest().await?;
         }
         let value = std::mem::take(&mut self.value).freeze();
-        let writing = self.bucket.chunks.write(self.next.key(), Some(value.clone()));
-        self.in_flight.push_back((self.next, value, writing));
+        let is_to_convert = self.bucket.code_for(self.buffered as u64).is_some();
+        self.begin_write(self.bucket.chunks.clone(), self.next, value, is_to_convert);
         (self.next.number, self.buffered) = (needed, 0);
         Ok(())
     }
 
+    fn begin_write(&mut self, table: Table, chunk: ChunkId, value: Bytes, is_to_convert: bool) {
+        let request = table.write(chunk.key(), Some(value.clone()));
+        self.in_flight.push_back(Writing { table, chunk, value, request, is_to_convert });
+    }
+
     /// Waits until the oldest chunk is durable. A chunk that has failed stays in the queue, so it is never taken for written.
     async fn await_oldest(&mut self) -> Result<(), Error> {
-        let Some((chunk, value, writing)) = self.in_flight.front_mut() else { return Ok(()) };
+        let Some(Writing { table, chunk, value, request, .. }) = self.in_flight.front_mut() else {
+            return Ok(());
+        };
         let mut attempts = 1;
-        while let Err(error) = writing.as_mut().await {
+        while let Err(error) = request.as_mut().await {
             if attempts == ATTEMPTS_MAX || !error.is_transient() {
-                *writing = Box::pin(std::future::ready(Err(error.clone())));
+                *request = Box::pin(std::future::ready(Err(error.clone())));
                 return Err(error);
             }
-            *writing = self.bucket.chunks.write(chunk.key(), Some(value.clone()));
+            *request = table.write(chunk.key(), Some(value.clone()));
             attempts += 1;
         }
-        self.in_flight.pop_front();
+        if let Some(Writing { chunk, is_to_convert: true, .. }) = self.in_flight.pop_front() {
+            self.begin_write(self.bucket.backlog(), chunk, Bytes::new(), false);
+        }
         Ok(())
     }
 

@@ -44,7 +44,7 @@ pub(crate) fn changes(shards: &[Wishes], own: NodeId, epoch: Epoch) -> Vec<Chang
     changes
 }
 
-/// The steps of sweeps, transactions and holds that the member proposes.
+/// The steps of sweeps, transactions, holds and marks that the member proposes.
 pub(crate) fn steps(shards: &[Wishes]) -> WantedSteps {
     let mut steps = WantedSteps::default();
     // A shard that may have lost data wants nothing.
@@ -64,6 +64,7 @@ pub(crate) fn steps(shards: &[Wishes]) -> WantedSteps {
             HoldStep::Begin { .. } | HoldStep::End { .. } | HoldStep::Unseal => Some(step.clone()),
         }));
         steps.transactions.extend(&shard.transactions);
+        steps.marks.extend(&shard.marks);
     }
     steps
 }

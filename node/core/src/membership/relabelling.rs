@@ -308,5 +308,7 @@ fn unwanted_tables(record: &ClusterRecord, own: NodeId, vnode: VnodeIndex) -> Ve
     };
     let is_former =
         record.has_seat(own, vnode) && !record.is_primary(own, vnode, table.placement());
-    table.with_hidden_tables().filter(|_| is_former).collect()
+    // Fragments stay at their seats, whatever N their bucket has.
+    let is_rescaled = |id: &TableId| table.placement_of(*id) == table.placement();
+    table.with_hidden_tables().filter(is_rescaled).filter(|_| is_former).collect()
 }

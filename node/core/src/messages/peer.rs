@@ -28,9 +28,9 @@ pub use crate::messages::sweeps::{
 };
 pub use crate::messages::tasks::{Offer, PeerTask, TaskDone};
 pub use crate::repair::messages::{
-    AskPromise, CompareNodes, CompareRoots, DifferingRoots, HandOver, NodesCompared, Promised,
-    Push, Pushed, RangeDifferences, Reconcile, Reconciled, RepairHead, RepairRow, RootsCompared,
-    Settle,
+    AskPromise, CheckFragment, CompareNodes, CompareRoots, DifferingRoots, HandOver, NodesCompared,
+    Promised, Push, Pushed, RangeDifferences, Reconcile, Reconciled, RepairHead, RepairRow,
+    RootsCompared, Settle,
 };
 use crate::storage::tag::Fence;
 
@@ -384,6 +384,7 @@ quoit_protocol::messages! {
         EmptyVnodes(PeerEmptyVnodes) = 193,
         EmptyVnodesAnswer(EmptyVnodesAnswer) = 194,
         Stopped(Stopped) = 195,
+        CheckFragment(CheckFragment) = 196,
     }
 }
 
@@ -454,6 +455,7 @@ impl PeerMessage {
             | Self::AskPromise(_)
             | Self::Promised(_)
             | Self::Settle(_)
+            | Self::CheckFragment(_)
             | Self::HandOver(_)
             | Self::SweepQuestion(_)
             | Self::SweepAnswer(_)

@@ -199,6 +199,7 @@ impl NodeCore {
 
     /// Makes the store trust the virtual nodes that have merged the data of enough other replicas.
     pub(super) fn trust_refilled_vnodes(&mut self, now: Now, effects: &mut Effects) {
+        self.propose_marks(now, effects);
         let consensus = &self.cluster.consensus;
         let own = self.cluster.config.node;
         self.shard.recovery.on_record(consensus.is_named(), now.instant);

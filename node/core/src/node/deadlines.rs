@@ -5,6 +5,7 @@ use quoit_ring::NodeId;
 use super::{NodeCore, turn};
 use crate::admission;
 use crate::event::{CoreTask, Effects, StorageRequest};
+use crate::repair::messages::CheckFragment;
 use crate::time::Now;
 use crate::turn::outbox::ScanRead;
 use crate::turn::rebuilds::Rebuild;
@@ -202,6 +203,10 @@ impl NodeCore {
     fn begin_rebuild(&mut self, rebuild: &Rebuild, now: Now, effects: &mut Effects) {
         if self.is_full() {
             return;
+        }
+        if self.record().and_then(|it| it.seat_of_placement(rebuild.routing.placement)).is_some() {
+            let check = CheckFragment { table: rebuild.routing.table, key: rebuild.key.clone() };
+            return self.check_fragment(rebuild.node, check, now, effects);
         }
         if self.is_register(rebuild.routing.table) {
             return self.begin_register_rebuild(rebuild, now, effects);

@@ -161,6 +161,9 @@ impl NodeCore {
                 Some(OperatorChange::of_members(Change::Rescale(staged)))
             }
             MembersChange::Shards(count) => Some(OperatorChange::of_shards(count)),
+            MembersChange::Rebuilt(marks) => {
+                Some(OperatorChange::of_members(Change::Rebuilt(marks)))
+            }
             MembersChange::Recover(record) => {
                 consensus.on_recover(from, *record, deadline, now.instant, effects, &mut events);
                 None
@@ -211,6 +214,7 @@ impl NodeCore {
             | MembersChange::Claim(_)
             | MembersChange::StageReplicas(..)
             | MembersChange::Rescale(_)
+            | MembersChange::Rebuilt(_)
             | MembersChange::Shards(_) => {
                 return None;
             }

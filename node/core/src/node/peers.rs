@@ -200,6 +200,9 @@ impl NodeCore {
                 self.adopt_peer_time(promised.time, now);
                 self.shard.settling.on_promised(from, request, &promised, now.instant);
             }
+            PeerMessage::CheckFragment(check) => {
+                self.check_fragment(self.cluster.own(), check, now, effects)
+            }
             PeerMessage::Settle(settle) => {
                 self.adopt_peer_time(settle.time, now);
                 let mut turn = turn!(self, now, effects);

@@ -65,6 +65,13 @@ impl NodeCore {
                  loss; other tables do not wait for them)"
             ));
         }
+        let marked = self.marked_vnodes();
+        if marked > 0 {
+            problems.push(format!(
+                "rebuilding fragments in {marked}/{held} vnodes: coded objects survive fewer losses until that ends, \
+                 so replace no other disk yet; all members that hold fragments must run"
+            ));
+        }
         if let Some(damage) = &figures.damage {
             problems.push(format!(
                 "{damage}; the other replicas answer for the damaged keys, and each key is rebuilt when \
@@ -129,7 +136,7 @@ impl NodeCore {
             boot_count: self.cluster.config.boot_count,
             incarnation: self.cluster.continuity.incarnation(),
             replica_vnodes: held,
-            recovering_vnodes: recovering,
+            recovering_vnodes: recovering + marked,
             uptime_ms: self.uptime_ms(now),
             version: self.cluster.config.version.clone(),
             members: members.collect(),

@@ -279,6 +279,9 @@ impl NodeCore {
                 let cleaned = if let StorageAnswer::Cleaned(it) = answer { Some(it) } else { None };
                 self.shard.cleanup.on_cleaned(cleaned, &self.shard.pacing, now.instant);
             }
+            (CoreTask::DropFragment { vnode, seat }, answer) => {
+                self.on_fragment_checked((vnode, seat), &answer, now, effects)
+            }
             (CoreTask::Scrub, _) => self.shard.scrub.on_failed(now.instant),
             (CoreTask::ScrubRead, StorageAnswer::Found(read)) => {
                 let mut turn = turn!(self, now, effects);

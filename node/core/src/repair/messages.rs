@@ -218,3 +218,12 @@ pub struct Settle {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub configurations: Vec<ConfigurationNumber>,
 }
+
+/// Tells a node that it could not read a fragment. The node removes the fragment if it is damaged, and sends no answer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckFragment {
+    /// The table of fragments.
+    pub table: quoit_ring::TableId,
+    /// The key of the chunk.
+    pub key: quoit_protocol::Key,
+}

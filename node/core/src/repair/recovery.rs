@@ -20,6 +20,7 @@
 //! - **Several replicas of a `register` table** may have lost their data. Each must still merge all others, but those that
 //!   distrust their own data only show that they follow the record. The trusted ones must meet every majority.
 //! - **With N = 1** there are no other replicas. Nobody knows what was lost, so such tables stay distrusted.
+//! - **Fragments** have no other replica either. They are trusted once the record has a mark for their seat (see `marking`).
 //! - **A record must name the loss.** Only merges count that began after this node had a record with its new
 //!   incarnation. This record contains every table that had data before the loss; with an earlier one, both replicas
 //!   might have left out a table. It also ends all rounds of `register` tables that rely on what this node had promised
@@ -51,6 +52,7 @@
 //!
 //! The list of merges is kept in memory only: after a restart all others are merged again.
 
+mod marking;
 mod required_merges;
 #[cfg(test)]
 mod tests;
@@ -62,6 +64,7 @@ use quoit_ring::{
 };
 use quoit_storage::store::{Distrust, PlacementSet};
 
+use self::marking::Marking;
 pub(crate) use self::required_merges::RequiredMerges;
 use super::anti_entropy::Merged;
 use crate::time::Instant;
@@ -97,6 +100,7 @@ pub(crate) struct Recovery {
     to_judge: BTreeSet<VnodeIndex>,
     /// The owners of the virtual nodes; `None` while the record has no layout.
     seats: Option<Seats>,
+    marking: Marking,
 }
 
 /// What the record in force says about the owners of the virtual nodes.
@@ -193,7 +197,9 @@ impl Recovery {
         let distrusted: BTreeMap<VnodeIndex, Distrust> = distrusted.collect();
         let to_judge = distrusted.keys().copied().collect();
         let seats = self.seats.take().map(|seats| Seats { table_id_next: None, ..seats });
-        *self = Self { distrusted, to_judge, seats, ..Self::default() };
+        self.marking.drawn.clear();
+        let marking = std::mem::take(&mut self.marking);
+        *self = Self { distrusted, to_judge, seats, marking, ..Self::default() };
     }
 
     /// The store distrusts these virtual nodes now, for all of their tables or for `only` one placement. Their merges are
@@ -210,6 +216,7 @@ impl Recovery {
             self.merged_distrusted.remove(vnode);
             self.merged_damaged.remove(vnode);
             self.accepted.remove(vnode);
+            self.marking.drawn.remove(vnode);
             // The store was asked to trust the virtual node before it was asked to distrust it.
             self.trusting.remove(vnode);
             self.to_judge.insert(*vnode);
@@ -391,6 +398,9 @@ impl Recovery {
             }
             let (record, required, after_all) = required.as_ref()?;
             let is_met = |placement: Placement| {
+                if record.seat_of_placement(placement).is_some() {
+                    return self.power_failed.is_some() || self.marking.is_done(*vnode);
+                }
                 let replica = Replica { record, vnode: *vnode, placement, own };
                 self.has_only_new_tables(record, *vnode, placement)
                     || match self.power_failed {

@@ -1,5 +1,5 @@
-//! The tables that the store syncs also with the durability `periodic`: the chunks of buckets. A manifest is always synced, and must
-//! not outlive its chunks in a power failure.
+//! The tables that the store syncs also with the durability `periodic`: the chunks of buckets, and their fragments. A manifest is
+//! always synced, and must not outlive its chunks in a power failure.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,10 @@ impl SyncedTables {
         let record = turn.cluster.consensus.current();
         let Some(record) = record.filter(|record| self.epoch != Some(record.epoch)) else { return };
         self.epoch = Some(record.epoch);
-        let tables = BTreeSet::from_iter(record.buckets().map(|it| Companion::Chunks.of(it.id)));
+        let companions = record.buckets().flat_map(|bucket| {
+            bucket.companions().filter(|it| *it >= Companion::Chunks).map(|it| it.of(bucket.id))
+        });
+        let tables = BTreeSet::from_iter(companions);
         if tables != self.tables {
             self.tables = tables.clone();
             let request = StorageRequest::SyncTables(tables);

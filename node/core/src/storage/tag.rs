@@ -84,6 +84,7 @@ impl Tag {
                 | CoreTask::NextHints { .. }
                 | CoreTask::Handoff { .. }
                 | CoreTask::ChangeHints
+                | CoreTask::DropFragment { .. }
                 | CoreTask::Scrub
                 | CoreTask::ScrubRead
                 | CoreTask::Recount
@@ -130,6 +131,13 @@ pub enum CoreTask {
     },
     /// Adds and removes hints.
     ChangeHints,
+    /// Removes a fragment if it is damaged.
+    DropFragment {
+        /// The virtual node of its chunk.
+        vnode: VnodeIndex,
+        /// Its seat.
+        seat: u8,
+    },
     /// Runs a step of the scrub.
     Scrub,
     /// Reads a key again that the scrub has found damaged.

@@ -99,6 +99,7 @@ fn mutation_value_bytes(mutation: &Mutation) -> usize {
         Change::Merge { set, .. } => codec::encoded_bytes(set),
         Change::Collect
         | Change::Drop
+        | Change::DropDamaged
         | Change::Relabel
         | Change::KeepValues
         | Change::DropValue(_) => 0,

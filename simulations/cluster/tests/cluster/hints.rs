@@ -28,7 +28,7 @@ fn counters(world: &World, id: NodeId) -> HintCounters {
     world.core(id).counters().hints
 }
 
-fn status(world: &mut World, id: NodeId) -> NodeStatus {
+pub fn status(world: &mut World, id: NodeId) -> NodeStatus {
     let request = world.send(id, AskStatus {});
     match world.wait(request) {
         ClientResponse::Status(status) => *status,

@@ -21,6 +21,7 @@ mod floors;
 mod former_owners;
 mod forwards;
 mod founding;
+mod fragments;
 mod handovers;
 mod hints;
 mod items;

@@ -1,9 +1,11 @@
 //! The operations on the bucket. The time of each object is the number of its write.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quoit_objects::{
-    Attributes, Bucket, Completion, Condition, Error, Etag, Id, ListingRange, Multipart, Object,
-    ObjectInfo,
+    Attributes, Bucket, Cluster, Completion, Condition, Directory, Error, Etag, Id, ListingRange,
+    Multipart, Object, ObjectInfo,
 };
 use quoit_ring::WallTime;
 
@@ -202,7 +204,29 @@ impl User {
     }
 
     pub(super) fn bucket(&self) -> Bucket {
-        Bucket::new(self.directory.clone())
+        Bucket::new(self.directory.clone(), self.table.code())
+    }
+
+    /// The bucket as another cluster shows it.
+    pub(super) fn bucket_in(&self, cluster: impl Cluster + 'static) -> Bucket {
+        let directory =
+            Directory::new(Arc::new(cluster), self.table.id, self.tuning, Default::default());
+        Bucket::new(directory, self.table.code())
+    }
+
+    /// Reads an object without a trace in the history. Bytes that nobody has written are [`Error::Unreadable`].
+    pub(super) async fn verify(&self, bucket: &Bucket, key: &str) -> Result<Option<Object>, Error> {
+        let Some(object) = bucket.head(key).await? else { return Ok(None) };
+        let (mut reader, mut bytes) = (bucket.read(&object, 0..u64::MAX).await?, Vec::new());
+        while let Some(piece) = reader.next().await? {
+            bytes.extend(piece);
+        }
+        match self.observations.contents.borrow().get(&number_of(&object.info))
+            == Some(&bytes.into())
+        {
+            true => Ok(Some(object)),
+            false => Err(Error::Unreadable("the object")),
+        }
     }
 
     /// The condition of a write, and what the key holds if that is true.

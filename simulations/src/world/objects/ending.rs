@@ -1,5 +1,6 @@
 //! After the faults: reads all keys, lists them, and lets a worker run until nothing is left that no object and no key needs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quoit_objects::{Answered, Cluster, Counts, Error, Worker};
@@ -18,16 +19,17 @@ use crate::world::World;
 /// Maximum time until all tasks have ended.
 const TASKS_END_US: u64 = 900_000_000;
 /// Maximum number of attempts to read everything, and of passes of the worker. A grace period passes between two.
-const ROUNDS_MAX: u32 = 40;
+pub(super) const ROUNDS_MAX: u32 = 40;
 /// The number of the operations in this file.
 const ID: u32 = 1 << 24;
 
-/// Numbers of keys: entries of the directory, records of uploads, and chunks.
-type Stock = [usize; 3];
+/// Numbers of keys: entries of the directory, records of uploads, chunks in either form, and chunks that wait for their conversion.
+type Stock = [usize; 4];
 
 impl World {
     /// Waits until the clients and workers have ended.
     pub(in crate::world) fn wait_for_object_users(&mut self, cluster: &mut SimulatedCluster) {
+        self.objects.is_coding.set(false);
         let have_ended =
             self.run_while(cluster, TASKS_END_US, |world, _| world.objects.tasks.are_running());
         self.checks.convergence.expect(have_ended, || {
@@ -43,20 +45,30 @@ impl World {
         };
         for table in [BUCKET, ORDERED] {
             let (record, counts) = (self.newest_record().clone(), Arc::clone(&self.objects.counts));
-            let Some(id) = self.objects.tables[table]
-                .and_then(|it| self.tables.get(it))
-                .filter(|_| self.is_object_table_judged(table))
-            else {
+            if !self.is_object_table_judged(table) {
                 continue;
-            };
+            }
+            // A node may stop between the removal of a damaged fragment and its mark. Then only the pass finds the gap.
+            let are_losses_marked = !self.histories.iter().any(|history| history.is_damaged);
+            let snapshots = if table == BUCKET { self.snapshots_of_bucket() } else { Vec::new() };
             self.begin_task(cluster, (table, 0), Delays::default(), async move |user| {
                 let is_bucket = table == BUCKET;
                 let Some(needed) = user.read_all_patiently(is_bucket, true).await else { return };
+                if user.table.code().is_some() {
+                    user.clear_marks(Arc::clone(&counts)).await;
+                }
+                if are_losses_marked {
+                    user.check_fragments().await;
+                }
                 // The nodes drop a closed bucket with all that is left in it.
                 if does_time_pass && user.directory.is_closed().await == Ok(false) {
-                    user.wait_for_space((&record, id), is_bucket, needed, counts).await;
+                    user.wait_for_space(&record, needed, counts).await;
                     // The worker must not have taken too much.
                     user.read_all_patiently(is_bucket, false).await;
+                    user.check_fragments().await;
+                    for parts in &snapshots {
+                        user.check_snapshot(parts).await;
+                    }
                 }
             });
         }
@@ -81,7 +93,7 @@ impl User {
 
     /// Reads and lists all keys. Returns what they need.
     async fn read_all(&self, is_bucket: bool, is_first: bool) -> Result<Stock, Error> {
-        let [mut entries, mut records, mut chunks] = Stock::default();
+        let [mut entries, mut records, mut chunks, backlog] = Stock::default();
         for key in 0..KEYS.len() {
             if !is_bucket {
                 entries += usize::from(self.read_value(key, ID).await?.0 != Held::Nothing);
@@ -104,37 +116,21 @@ impl User {
         } else {
             self.scan(ID, false, is_first).await
         }
-        .map(|()| [entries, records, chunks])
+        .map(|()| [entries, records, chunks, backlog])
     }
 
-    async fn wait_for_space(
-        &self,
-        (record, table): (&ClusterRecord, TableId),
-        is_bucket: bool,
-        needed: Stock,
-        counts: Arc<Counts>,
-    ) {
+    async fn wait_for_space(&self, record: &ClusterRecord, needed: Stock, counts: Arc<Counts>) {
+        let mut coder = self.coder(Arc::clone(&counts));
         let (mut worker, mut found) =
-            (Worker::new(self.directory.clone(), is_bucket, counts), Err(Error::Contended));
+            (Worker::new(self.directory.clone(), &self.table, counts), Err(Error::Contended));
         for _ in 0..ROUNDS_MAX {
             let pass = async {
                 worker.tick(record).await?;
                 for vnode in record.vnodes.all() {
                     worker.examine(vnode, record).await?;
                 }
-                let mut stock = Stock::default();
-                for (count, companion) in stock
-                    .iter_mut()
-                    .zip(record.table_by_id(table).map_or(&[][..], |it| it.companions()))
-                {
-                    *count = self
-                        .keys_of(record, companion.of(table))
-                        .await?
-                        .iter()
-                        .filter(|key| is_counted(*companion, key))
-                        .count();
-                }
-                Ok(stock)
+                coder.convert(record, |_| true).await?;
+                self.stock(record).await
             };
             found = pass.await;
             if found == Ok(needed) {
@@ -144,11 +140,32 @@ impl User {
         }
         let text = || {
             format!(
-                "[entries, uploads, chunks]: {needed:?} are needed, and the worker leaves {found:?}"
+                "[entries, uploads, chunks, backlog]: {needed:?} are needed, and the worker leaves {found:?}"
             )
         };
         self.checks().surplus.expect(found.as_ref().is_ok_and(|it| it[0] == needed[0]), text);
         self.checks().space.expect(found.as_ref().is_ok_and(|it| it[1..] == needed[1..]), text);
+    }
+
+    async fn stock(&self, record: &ClusterRecord) -> Result<Stock, Error> {
+        let (mut stock, mut chunks) = (Stock::default(), BTreeSet::new());
+        let crowded = record.crowded_vnodes();
+        let is_convertible =
+            |key: &Key| !crowded.contains(&record.vnodes.vnode_of(record.token(&key.partition)));
+        for companion in self.table.companions() {
+            let keys = self.keys_of(record, companion.of(self.table.id)).await?.into_iter();
+            match companion {
+                Companion::Directory => {
+                    stock[0] =
+                        keys.filter(|key| KEYS.iter().any(|it| key.sort == it.as_bytes())).count()
+                }
+                Companion::Uploads => stock[1] = keys.filter(|key| key.sort.is_empty()).count(),
+                Companion::Chunks | Companion::Fragments(_) => chunks.extend(keys),
+                Companion::Backlog => stock[3] = keys.filter(is_convertible).count(),
+            }
+        }
+        stock[2] = chunks.len();
+        Ok(stock)
     }
 
     async fn keys_of(&self, record: &ClusterRecord, table: TableId) -> Result<Vec<Key>, Error> {
@@ -174,14 +191,5 @@ impl User {
             }
         }
         Ok(keys)
-    }
-}
-
-/// Whether a key of a companion is an entry, the record of an upload, or a chunk.
-fn is_counted(companion: Companion, key: &Key) -> bool {
-    match companion {
-        Companion::Directory => KEYS.iter().any(|it| key.sort == it.as_bytes()),
-        Companion::Uploads => key.sort.is_empty(),
-        Companion::Chunks => true,
     }
 }

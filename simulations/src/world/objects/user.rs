@@ -26,6 +26,7 @@ pub(super) struct Observations {
 
 pub(super) struct User {
     pub(super) link: Arc<Link>,
+    pub(super) table: quoit_ring::Table,
     pub(super) directory: Directory,
     pub(super) tuning: Tuning,
     /// Whether no grace period ends early.

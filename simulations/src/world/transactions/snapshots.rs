@@ -2,6 +2,7 @@
 //! keeps the part if the core says that it counts.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quoit_core::event::{Event as CoreEvent, PartEvent, PartStep};
 use quoit_core::transaction::decision::{Decision, committed_pair, key_of};
@@ -15,6 +16,7 @@ use super::TransactionEvent;
 use crate::invariants::snapshots::{self, Commit, Restored};
 use crate::plan::stream;
 use crate::world::floors::{set_of, value_of};
+use crate::world::objects::BucketPart;
 use crate::world::tracking::stored_key;
 use crate::world::{Event, World};
 
@@ -42,18 +44,23 @@ struct Part {
     node: NodeId,
     record: SharedRecord,
     frozen_us: u64,
+    bucket: Arc<BucketPart>,
     /// The floor and the state of each key that has had a state so far. The state is `None` if the store cannot read it.
     states: BTreeMap<StoredKey, (HybridTime, Option<SiblingSet>)>,
 }
 
 impl World {
     /// Schedules the requests for the parts of all planned snapshots.
-    pub(super) fn plan_snapshots(&mut self, cluster: &mut SimulatedCluster, times_ms: &[u64]) {
+    pub(in crate::world) fn plan_snapshots(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        name: &str,
+        times_ms: &[u64],
+    ) {
         let mut random = stream(self.schedule.seed, "snapshots", 0);
         for (number, at_ms) in times_ms.iter().enumerate() {
             for node in 0..cluster.machines.len() {
-                let event =
-                    TransactionEvent::Part(format!("snapshot {number}"), node, PartTask::Ask);
+                let event = TransactionEvent::Part(format!("{name} {number}"), node, PartTask::Ask);
                 self.plan(
                     cluster,
                     self.begun_us + at_ms * 1_000 + random.below(DELAY_US_MAX),
@@ -139,7 +146,14 @@ impl World {
             (key.clone(), (reader.floor_at(key.bytes()), state))
         };
         let states = self.decisions.keys().map(read).collect();
-        Part { node: node_id(node), record, frozen_us: cluster.time_us(), states }
+        let bucket = Arc::new(BucketPart::freeze(cluster, node, record.clone()));
+        Part { node: node_id(node), record, bucket, frozen_us: cluster.time_us(), states }
+    }
+
+    /// What the parts of each snapshot have of the bucket.
+    pub(in crate::world) fn snapshots_of_bucket(&self) -> Vec<Vec<Arc<BucketPart>>> {
+        let stored = self.transactions.snapshots.stored.values();
+        stored.map(|parts| parts.iter().map(|part| Arc::clone(&part.bucket)).collect()).collect()
     }
 
     /// Restores each snapshot from all its parts, and without each one of them.

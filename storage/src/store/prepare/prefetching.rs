@@ -29,6 +29,7 @@ fn versions_of(mutation: &Mutation) -> &[Version] {
         Change::Merge { set, .. } => set.versions(),
         Change::Collect
         | Change::Drop
+        | Change::DropDamaged
         | Change::Relabel
         | Change::KeepValues
         | Change::DropValue(_) => &[],

@@ -329,6 +329,7 @@ fn expect(
             set
         }
         Change::Drop => SiblingSet::default(),
+        Change::DropDamaged => return Err(MutationOutcome::Refused("the key is intact")),
         Change::Merge { set, .. } => {
             let greater = held.greatest_dot() > set.greatest_dot() && set.greatest_dot().is_some();
             if policy == ConflictPolicy::Latest && greater {

@@ -13,20 +13,34 @@ pub struct RackChanges {
     after: Vec<RackCount>,
     /// Number of virtual nodes in which a rack may have more replicas during the plan than before and after it.
     cycles: usize,
+    /// Number of virtual nodes in which one rack has more fragments than the code can lose after the plan, but not before.
+    crowded: usize,
 }
 
 impl RackChanges {
     /// `present` is the cluster record before the start of the plan, and `started` the one right after.
     pub fn of(present: &ClusterRecord, started: &ClusterRecord) -> Self {
+        let (ended, crowded) = (after_moves(started), present.crowded_vnodes());
         Self {
+            crowded: ended
+                .crowded_vnodes()
+                .iter()
+                .filter(|it| crowded.binary_search(it).is_err())
+                .count(),
             before: present.rack_counts(),
-            after: after_moves(started).rack_counts(),
+            after: ended.rack_counts(),
             cycles: started.rack_cycles().len(),
         }
     }
 
     /// Why the plan starts only with `--force`, if it does.
     pub(super) fn force_text(&self) -> Option<String> {
+        if self.crowded > 0 {
+            return Some(format!(
+                "In {}, one rack gets more fragments than the erasure code of a bucket can lose",
+                count_of(self.crowded as u64, "vnode")
+            ));
+        }
         (self.cycles > 0).then(|| {
             format!(
                 "In {}, racks exchange seats, so one rack may hold more replicas during the plan than before and after it",

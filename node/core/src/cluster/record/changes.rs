@@ -269,10 +269,16 @@ impl<O: Clone> RecordConsensus<O> {
                 })
             }
             TableChange::CreateOrdered {
-                name, options, datacenters, tracking, grace_ms, ..
+                name,
+                options,
+                datacenters,
+                tracking,
+                grace_ms,
+                code,
+                ..
             } => {
                 let bucket =
-                    |grace_ms| Bucket { created: time, grace_ms, settings: BTreeMap::new() };
+                    |grace_ms| Bucket { created: time, grace_ms, settings: BTreeMap::new(), code };
                 let plain = NewTable::plain(name, options, datacenters, request(tracking));
                 create(NewTable {
                     is_ordered: true,
@@ -486,6 +492,7 @@ impl<O> PendingChange<O> {
             }
             Meaning::Recover(_) => return Ok(None),
         }
+        next.check_codes().map_err(|error| ChangeResult::Invalid(error.to_string()))?;
         next.check_orders().map_err(|error| ChangeResult::Invalid(error.to_string()))?;
         if let Some(layout) = &mut next.layout {
             layout.roster = next.epoch;

@@ -1,4 +1,4 @@
-//! The steps of sweeps, transactions and holds that a node proposes by itself.
+//! The steps of sweeps, transactions, holds and marks that a node proposes by itself.
 //!
 //! Each job states all steps that it wants, in place of its earlier ones. Those that still have an effect on the record in force are
 //! proposed together, as one version.
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::mem::replace;
 
 use quoit_ring::holds::HoldStep;
-use quoit_ring::layout::Change;
+use quoit_ring::layout::{Change, Marks};
 use quoit_ring::tracking::TrackingStep;
 use quoit_ring::{ClusterRecord, Epoch, TableId};
 
@@ -23,6 +23,7 @@ pub(crate) enum OwnSteps {
     /// The tables that are to get a table of decisions, because calls wait for them.
     Transactions(BTreeSet<TableId>),
     Holds(Vec<HoldStep>),
+    Marks(Marks),
 }
 
 /// The latest [`OwnSteps`] of each job.
@@ -31,6 +32,7 @@ pub(crate) struct WantedSteps {
     pub(crate) tracking: Vec<(TableId, TrackingStep)>,
     pub(crate) transactions: BTreeSet<TableId>,
     pub(crate) holds: Vec<HoldStep>,
+    pub(crate) marks: Marks,
 }
 
 impl WantedSteps {
@@ -45,6 +47,7 @@ impl WantedSteps {
                 replace(&mut self.transactions, tables) != self.transactions
             }
             OwnSteps::Holds(steps) => replace(&mut self.holds, steps) != self.holds,
+            OwnSteps::Marks(marks) => replace(&mut self.marks, marks) != self.marks,
         }
     }
 }
@@ -77,11 +80,14 @@ impl<O: Clone> RecordConsensus<O> {
 
     /// The next record with the wanted steps; `None` if no step has an effect, or if this node may have lost data.
     pub(super) fn record_with_own_steps(&self) -> Option<ClusterRecord> {
-        let WantedSteps { tracking, transactions, holds } = &self.own_steps;
-        let has_steps = !tracking.is_empty() || !transactions.is_empty() || !holds.is_empty();
+        let WantedSteps { tracking, transactions, holds, marks } = &self.own_steps;
+        let has_steps = !tracking.is_empty()
+            || !transactions.is_empty()
+            || !holds.is_empty()
+            || !marks.is_empty();
         let mut next = self.current().filter(|_| has_steps && self.may_want())?.clone();
         next.epoch = Epoch(next.epoch.0.checked_add(1)?);
-        let mut has_changed = false;
+        let mut has_changed = next.add_marks(marks.clone());
         for (table, step) in tracking {
             has_changed |= next.take_tracking_step(*table, step);
         }

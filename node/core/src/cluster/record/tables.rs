@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use quoit_protocol::schema::SchemaRefusal;
-use quoit_ring::layout::widen;
+use quoit_ring::layout::{widen, widen_for_code};
 use quoit_ring::{
-    Bucket, ClusterRecord, ConflictPolicy, Level, REPLICAS_MAX, Table, TableAlteration, TableId,
-    TableOptions, TableSchema,
+    Bucket, ClusterRecord, Code, CodeError, ConflictPolicy, Level, REPLICAS_MAX, Table,
+    TableAlteration, TableId, TableOptions, TableSchema,
 };
 
 use super::change_result::ChangeResult;
@@ -52,6 +52,9 @@ impl NewTable {
         if let Some(table) = record.table(&self.name) {
             return Err(self.result_beside(table));
         }
+        if let Some(code) = self.code().filter(|it| staying_count(&record) < it.width().into()) {
+            return Err(ChangeResult::Invalid(CodeError::Members(code).to_string()));
+        }
         let table = new_table(&record, &self.name, &self.options, &self.datacenters)?;
         let (schema, bucket) = (self.schema.clone(), self.bucket.clone());
         let table = Table { schema, is_ordered: self.is_ordered, bucket, ..table };
@@ -77,11 +80,18 @@ impl NewTable {
             schemas::admit(&mut record)?;
         }
         // The rows of owners may be too short for the table's replicas.
-        let mut record = widen(&record, placement)
-            .map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;
+        let widened = match self.code() {
+            Some(code) => widen_for_code(&record, placement, code),
+            None => widen(&record, placement),
+        };
+        let mut record = widened.map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;
         check_replicas(&record, record.tables.last().expect("just added"))?;
         self.tracking.apply(&mut record, id, true)?;
         Ok(record)
+    }
+
+    fn code(&self) -> Option<Code> {
+        self.bucket.as_ref()?.code
     }
 
     /// The result of the creation if `table` has the same name.
@@ -99,6 +109,12 @@ impl NewTable {
                 let name = &table.name;
                 ChangeResult::Invalid(format!(
                     "{name:?} exists as {kind}: drop it first, or choose another name"
+                ))
+            }
+            None if self.code().is_some_and(|code| table.code() != Some(code)) => {
+                ChangeResult::Invalid(format!(
+                    "the bucket {:?} exists without this code, and a code cannot be changed: copy its objects into a new bucket",
+                    table.name
                 ))
             }
             None if !self.tracking.is_met_by(table) => ChangeResult::Invalid(format!(

@@ -85,6 +85,10 @@ impl RequiredMerges {
         lost: Option<NodeId>,
         is_merged: impl Fn(NodeId, Placement) -> bool,
     ) -> bool {
+        // Nobody else has the fragments of a seat. The record marks the seat, so that they are rebuilt.
+        if record.seat_of_placement(placement).is_some() {
+            return true;
+        }
         let replicas: Vec<NodeId> = record.primaries(vnode, placement).collect();
         let is_merged = |node: NodeId| lost != Some(node) && is_merged(node, placement);
         if !replicas.iter().any(|node| is_merged(*node)) {

@@ -164,7 +164,13 @@ impl Round {
             for kind in &self.kinds {
                 let progress = progress.entry(*kind).or_insert_with(|| {
                     let replicas = record.primaries(*vnode, kind.placement);
-                    Progress::new(replicas.filter(|node| *node != self.promises.own).collect())
+                    let mut progress =
+                        Progress::new(replicas.filter(|node| *node != self.promises.own).collect());
+                    // The only replica of fragments has nothing to exchange, so its promise is enough.
+                    if record.seat_of_placement(kind.placement).is_some() {
+                        progress.scattered.clone_from(&progress.others);
+                    }
+                    progress
                 });
                 self.promises.wanted.extend(&progress.others);
             }

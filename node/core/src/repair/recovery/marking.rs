@@ -1,0 +1,67 @@
+//! The marks that this node wants in the cluster record, because it may have lost fragments.
+//!
+//! Invariant: a seat that has lost data serves its fragments again only after the record has had a mark from after the loss. Until
+//! then, the store's distrust keeps the loss known, also through restarts.
+
+use std::collections::BTreeSet;
+
+use quoit_ring::layout::{Mark, Marks};
+use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
+
+use super::Recovery;
+use crate::random::Random;
+
+#[derive(Debug, Default)]
+pub(super) struct Marking {
+    /// The marks that no record has had yet.
+    wanted: Marks,
+    /// The distrusted virtual nodes for whose present loss a mark was drawn.
+    pub(super) drawn: BTreeSet<VnodeIndex>,
+}
+
+impl Marking {
+    /// Whether a record has had a mark for the present loss of a virtual node.
+    pub(super) fn is_done(&self, vnode: VnodeIndex) -> bool {
+        self.drawn.contains(&vnode) && !self.wanted.contains_key(&vnode)
+    }
+}
+
+impl Recovery {
+    /// Draws marks for new losses, and forgets those that the record has. Returns all wanted marks if they have changed.
+    pub(crate) fn follow_marks(
+        &mut self,
+        record: &ClusterRecord,
+        own: NodeId,
+        random: &mut Random,
+    ) -> Option<Marks> {
+        if self.to_judge.is_empty() && self.marking.wanted.is_empty() {
+            return None;
+        }
+        let Marking { wanted, drawn } = &mut self.marking;
+        let count = wanted.len();
+        record.keep_missing_marks(wanted);
+        let mut has_changed = wanted.len() < count;
+        // Fragments are always synced, so a power failure takes none.
+        let used = if self.power_failed.is_some() { 0 } else { record.fragment_seats() };
+        for vnode in self.to_judge.iter().filter(|_| used > 0) {
+            if let Some((seat, _)) =
+                record.seats(*vnode).take(used.into()).find(|(_, owner)| *owner == own)
+                && self
+                    .distrusted
+                    .get(vnode)
+                    .is_some_and(|it| it.concerns(Placement::of_seat(seat)))
+                && drawn.insert(*vnode)
+            {
+                Mark::new([seat], random.draw()).add_to(wanted, *vnode);
+                has_changed = true;
+            }
+        }
+        has_changed.then(|| wanted.clone())
+    }
+
+    /// Adds a mark for the loss of a single fragment. Returns all wanted marks.
+    pub(crate) fn want_mark(&mut self, vnode: VnodeIndex, mark: Mark) -> Marks {
+        mark.add_to(&mut self.marking.wanted, vnode);
+        self.marking.wanted.clone()
+    }
+}

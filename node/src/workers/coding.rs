@@ -1,0 +1,57 @@
+//! Runs this node's coders (section 26 of the design). A node converts the chunks of the virtual nodes whose first seat it has, and
+//! rebuilds those whose first marked seat it has. Nobody stands in for a node that is down, because both kinds of work need all seats.
+
+use std::sync::Arc;
+
+use quoit_client::Client;
+use quoit_client::objects::{Chore, Counts};
+use quoit_ring::{ClusterRecord, NodeId};
+use tokio::time::{Instant, sleep};
+
+use super::{LOG_TARGET, LOOK_PAUSE};
+
+/// Never ends. Rebuilds do not wait for conversions.
+pub(super) async fn run(client: Client, node: NodeId, counts: Arc<Counts>) {
+    tokio::join!(convert(&client, node, &counts), rebuild(&client, node, &counts));
+}
+
+async fn convert(client: &Client, node: NodeId, counts: &Arc<Counts>) {
+    let mut coder = client.coder(Arc::clone(counts));
+    loop {
+        let record = client.record();
+        if let Err(error) = coder.convert(&record, |vnode| record.is_primary(node, vnode, 1)).await
+        {
+            tracing::debug!(target: LOG_TARGET, %error, "the conversion of chunks is delayed");
+        }
+        sleep(LOOK_PAUSE).await;
+    }
+}
+
+async fn rebuild(client: &Client, node: NodeId, counts: &Arc<Counts>) {
+    let (mut coder, mut whole) = (client.coder(Arc::clone(counts)), None::<ClusterRecord>);
+    loop {
+        sleep(LOOK_PAUSE).await;
+        // Only the whole record has the marks.
+        if whole
+            .as_ref()
+            .is_none_or(|it| it.epoch < client.record().epoch || !it.marks().is_empty())
+        {
+            whole = client.members(Some(node)).await.ok().and_then(|members| members.record);
+        }
+        let Some(record) = &whole else { continue };
+        let (began, before) =
+            (Instant::now(), [Chore::Rebuild, Chore::LostChunk].map(|it| counts.get(it)));
+        let outcome =
+            coder.rebuild(record, |vnode| record.marked_owners(vnode).next() == Some(node)).await;
+        if let chunks @ 1.. = counts.get(Chore::LostChunk) - before[1] {
+            tracing::error!(target: LOG_TARGET, chunks, "objects have lost too many fragments: restore their bucket from a backup");
+        }
+        if let Err(error) = outcome {
+            tracing::debug!(target: LOG_TARGET, %error, "the rebuild of fragments is delayed");
+            // While a member is away, each attempt lists the same keys in vain.
+            if counts.get(Chore::Rebuild) == before[0] {
+                sleep(began.elapsed()).await;
+            }
+        }
+    }
+}

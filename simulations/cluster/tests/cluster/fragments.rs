@@ -1,0 +1,166 @@
+//! The core's part of erasure codes: fragments follow their seats, and each loss of one leaves a mark. The tests play the coder.
+
+use quoit_protocol::members::{ChangeMembers, MembersChange};
+use quoit_protocol::{ChangeTables, ClientResponse, TableChange};
+use quoit_ring::layout::{Mark, Marks, Staged};
+use quoit_ring::{Code, Companion, ConflictPolicy, NodeId, TableId};
+use quoit_storage::store::Durability;
+
+use crate::closings::{begin, finish, often};
+use crate::hints::status;
+use crate::membership::vnode_of;
+use crate::removals::begin_joining;
+use crate::world::{World, node, options, put};
+
+const CODE: Code = Code::ALL[0];
+const KEY: &str = "chunk";
+
+/// Creates a bucket, and gives each seat a fragment under [`KEY`]. Returns the last seat that n1 does not have, with its table and
+/// its owner. Only fragments use that seat.
+fn with_fragments(world: &mut World) -> (u8, TableId, NodeId) {
+    world.form();
+    let change = TableChange::CreateOrdered {
+        name: "b".to_owned(),
+        options: options(ConflictPolicy::Register),
+        datacenters: Vec::new(),
+        tracking: Vec::new(),
+        grace_ms: Some(1_000),
+        code: Some(CODE),
+        since: world.record(node(1)).epoch,
+    };
+    let request = world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
+    let answer = world.wait(request);
+    assert!(matches!(answer, ClientResponse::Record(_)), "{answer:?}");
+    world.run_ms(1_000);
+    let record = world.record(node(1)).clone();
+    let table_of = |seat| Companion::Fragments(seat).of(record.tables[0].id);
+    for seat in CODE.seats() {
+        world.put(node(1), table_of(seat), put(KEY, "fragment")).expect("all are up");
+    }
+    let seats = record.seats(vnode_of(world, KEY)).filter(|(_, owner)| *owner != node(1));
+    seats.last().map(|(seat, owner)| (seat, table_of(seat), owner)).expect("there are six seats")
+}
+
+fn mark(world: &World) -> Option<Mark> {
+    world.record(node(1)).marks().get(&vnode_of(world, KEY)).copied()
+}
+
+fn ask(world: &mut World, change: MembersChange) -> ClientResponse {
+    let request = world.send(node(1), ChangeMembers { change, deadline_ms: 10_000 });
+    let answer = world.wait(request);
+    world.run_ms(1_000);
+    answer
+}
+
+fn wipe(world: &mut World, id: NodeId) -> Marks {
+    world.wipe(id);
+    world.start(id);
+    world.run_ms(20_000);
+    assert_eq!(world.distrusted(id), 0, "nobody has to accept the loss");
+    world.record(node(1)).marks().clone()
+}
+
+#[test]
+fn a_wiped_member_counts_as_refilling_until_its_latest_marks_are_cleared() {
+    let mut world = World::sized(1, 6, 8, often);
+    let (seat, table, owner) = with_fragments(&mut world);
+    let earlier = wipe(&mut world, owner);
+    assert!(mark(&world).is_some_and(|it| it.has(seat) && it.count() == 1));
+    assert!(world.read(node(1), table, KEY).is_empty());
+    let later = wipe(&mut world, owner);
+    ask(&mut world, MembersChange::Rebuilt(earlier));
+    world.crash(owner, true);
+    world.start(owner);
+    world.run_ms(5_000);
+    assert_eq!(status(&mut world, owner).recovering_vnodes, 8);
+    ask(&mut world, MembersChange::Rebuilt(later));
+    assert_eq!(status(&mut world, owner).recovering_vnodes, 0);
+    world.end();
+}
+
+#[test]
+fn a_marked_seat_does_not_count_for_a_snapshot_and_its_mark_ends_with_the_bucket() {
+    let mut world = World::sized(2, 6, 8, often);
+    let (_, _, owner) = with_fragments(&mut world);
+    wipe(&mut world, owner);
+    let (record, vnode) = (world.record(node(1)), vnode_of(&world, KEY));
+    let lacking =
+        |missing| record.lacking_fragments((vnode, CODE), &[record], |seat, _| seat >= missing);
+    assert!(lacking(1).is_empty() && lacking(2).contains(&owner));
+    let change = TableChange::Drop { name: "b".to_owned() };
+    let request = world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
+    world.wait(request);
+    assert_eq!((mark(&world), world.record(node(1)).owners[0].len()), (None, 3));
+    world.end();
+}
+
+#[test]
+fn a_fragment_moves_with_its_seat_and_a_dead_source_leaves_a_mark() {
+    for is_dead in [false, true] {
+        let mut world = World::sized(3, 6, 8, often);
+        let (_, table, owner) = with_fragments(&mut world);
+        let refused = ask(&mut world, MembersChange::Stage(vec![Staged::Leave(owner)]));
+        assert!(format!("{refused:?}").contains("the tables need 6"), "{refused:?}");
+        begin_joining(&mut world, 7..=7, "d");
+        finish(&mut world, 1, |_| {});
+        let owner = world.primaries(table, KEY)[0];
+        if is_dead {
+            world.wipe(owner);
+            world.run_ms(20_000);
+        }
+        begin(
+            &mut world,
+            1,
+            vec![if is_dead { Staged::Remove(owner) } else { Staged::Leave(owner) }],
+        );
+        finish(&mut world, 1, |_| {});
+        assert_eq!(mark(&world).is_some(), is_dead);
+        assert!(is_dead || world.read(node(1), table, KEY) == ["fragment"]);
+        world.end();
+    }
+}
+
+#[test]
+fn a_second_datacenter_is_refused() {
+    let mut world = World::sized(4, 6, 8, often);
+    with_fragments(&mut world);
+    let mut member = world.record(node(1)).members[0].clone();
+    (member.id, member.zone.datacenter) = (node(7), "far".to_owned());
+    let refused = ask(&mut world, MembersChange::Stage(vec![Staged::Join(member)]));
+    assert!(format!("{refused:?}").contains("in one datacenter"), "{refused:?}");
+}
+
+#[test]
+fn a_damaged_fragment_becomes_absent_and_can_be_written_again() {
+    for damage in [World::damage, World::damage_value] {
+        let mut world = World::sized(5, 6, 8, often);
+        let (seat, table, owner) = with_fragments(&mut world);
+        world.put(owner, table, put(KEY, &"x".repeat(100_000))).expect("the owner is up");
+        damage(&mut world, owner, table, KEY);
+        assert!(world.get(node(1), table, KEY).is_err());
+        world.run_ms(3_000);
+        assert!(mark(&world).is_some_and(|it| it.has(seat)));
+        assert!(world.read(node(1), table, KEY).is_empty());
+        world.put(node(1), table, put(KEY, "rebuilt")).expect("the key is complete");
+        assert_eq!(world.read(node(1), table, KEY), ["rebuilt"]);
+    }
+}
+
+#[test]
+fn a_power_failure_takes_no_fragment() {
+    let mut world = World::sized(6, 6, 8, often);
+    for id in world.ids() {
+        world.crash(id, false);
+        world.machine_mut(id).layout.store.durability = Durability::Periodic;
+        world.start(id);
+    }
+    let (_, table, owner) = with_fragments(&mut world);
+    world.crash(owner, true);
+    world.start(owner);
+    world.run_ms(20_000);
+    assert_eq!(
+        (world.read(node(1), table, KEY), mark(&world)),
+        (vec!["fragment".to_owned()], None)
+    );
+    world.end();
+}
