@@ -183,7 +183,7 @@ async fn create(
         existing.note_silent();
         return Err(CommandError::NotDone("no node answers: no snapshot was made".to_owned()));
     }
-    let (began, before) = (Instant::now(), record_of_replicas(client).await);
+    let (began, before) = (Instant::now(), record_of_replicas(client).await?);
     // Only nodes that have just answered are asked. The others count as failed.
     let action = SnapshotAction::CreateWithId { name: name.to_owned(), id: new_trace_id().0 };
     let begun = Answers::ask(client, existing.nodes.keys().copied(), &action).await;
@@ -194,20 +194,26 @@ async fn create(
     results.failed.extend(begun.silent);
     wait(client, name, begun.nodes.into_keys().collect(), &mut results).await;
     let took = began.elapsed();
-    let mut record = record_of_replicas(client).await;
+    let mut record = record_of_replicas(client).await?;
     // A part may lack the fragments of a seat whose mark was cleared meanwhile.
     record.add_marks(before.marks().clone());
     report(&record, name, results, took, allow_missing, output)
 }
 
 /// A record that shows all replicas and the marks. While a table's N changes, that of a client has only the replicas that stay throughout.
-async fn record_of_replicas(client: &Client) -> ClusterRecord {
+async fn record_of_replicas(client: &Client) -> Result<ClusterRecord, CommandError> {
     let shown = client.record();
     let whole = match shown.tables.iter().any(|table| table.is_rescaled || table.code().is_some()) {
         true => client.members(None).await.ok().and_then(|members| members.record),
         false => None,
     };
-    whole.unwrap_or_else(|| ClusterRecord::clone(&shown))
+    if whole.is_none() && shown.fragment_seats() > 0 {
+        return Err(CommandError::Unknown(
+            "no node says whether fragments are being rebuilt: make a snapshot with another name"
+                .to_owned(),
+        ));
+    }
+    Ok(whole.unwrap_or_else(|| ClusterRecord::clone(&shown)))
 }
 
 /// Waits until each node has completed its snapshot or failed.

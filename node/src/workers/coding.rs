@@ -1,5 +1,5 @@
 //! Runs this node's coders (section 26 of the design). A node converts the chunks of the virtual nodes whose first seat it has, and
-//! rebuilds those whose first marked seat it has. Nobody stands in for a node that is down, because both kinds of work need all seats.
+//! rebuilds those in which it is the first marked owner that is up. Conversions need all seats, so nobody stands in for a node that is down.
 
 use std::sync::Arc;
 
@@ -38,11 +38,14 @@ async fn rebuild(client: &Client, node: NodeId, counts: &Arc<Counts>) {
         {
             whole = client.members(Some(node)).await.ok().and_then(|members| members.record);
         }
-        let Some(record) = &whole else { continue };
+        let Some(record) = whole.as_ref().filter(|it| !it.marks().is_empty()) else { continue };
+        let Ok(status) = client.status(node).await else { continue };
+        let is_up = |owner: &NodeId| status.members.iter().any(|it| it.node == *owner && it.up);
         let (began, before) =
             (Instant::now(), [Chore::Rebuild, Chore::LostChunk].map(|it| counts.get(it)));
-        let outcome =
-            coder.rebuild(record, |vnode| record.marked_owners(vnode).next() == Some(node)).await;
+        let outcome = coder
+            .rebuild(record, |vnode| record.marked_owners(vnode).find(is_up) == Some(node))
+            .await;
         if let chunks @ 1.. = counts.get(Chore::LostChunk) - before[1] {
             tracing::error!(target: LOG_TARGET, chunks, "objects have lost too many fragments: restore their bucket from a backup");
         }

@@ -255,6 +255,7 @@ impl Draft {
             // Only now, because whoever discards a change of members does not mean to take back the steps of a rescaling.
             return if self.cancel_rescalings()? { Ok(()) } else { Err(Rejected::NothingToDo) };
         }
+        let before = self.whole();
         self.layout.staged.clear();
         self.layout.leaving.retain(|node| !owns(node));
         self.layout.dead.retain(|node| !owns(node));
@@ -264,8 +265,10 @@ impl Draft {
             }
         }
         for it in std::mem::take(&mut self.layout.moves).into_iter().filter(|it| it.is_joint) {
-            // The members of a datacenter that was being removed stay.
+            // The members of a datacenter that was being removed stay. So do the fragments of a source that is not dead after all:
+            // its learner may be complete without them.
             if self.layout.kind_of(&self.record, &it) == MoveKind::Close
+                || before.seat_without_fragments(it.vnode).is_some()
                 || self.layout.is_leaving(self.record.members[usize::from(it.to)].id)
             {
                 self.advance(it.vnode)?;

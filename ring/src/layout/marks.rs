@@ -100,6 +100,12 @@ impl ClusterRecord {
         !wanted.is_empty()
     }
 
+    /// The seat of a joint configuration, if it moves without its fragments because its source is dead.
+    pub(super) fn seat_without_fragments(&self, vnode: VnodeIndex) -> Option<u8> {
+        let it = self.joint_move(vnode)?;
+        (self.is_dead(it.source?) && it.seat < self.fragment_seats()).then_some(it.seat)
+    }
+
     /// Removes the marks of seats that only a dropped bucket has used.
     pub(crate) fn forget_unused_marks(&mut self) {
         let used = Mark::new(0..self.fragment_seats(), 0).seats;
@@ -113,11 +119,9 @@ impl ClusterRecord {
 impl Draft {
     /// Marks the seats that have moved without their fragments, because their source was dead in `before`.
     pub(super) fn mark_after_moves(&mut self, before: &ClusterRecord, finished: &[VnodeIndex]) {
-        let used = before.fragment_seats();
-        for it in finished.iter().filter_map(|vnode| before.joint_move(*vnode)) {
-            let is_dead = it.source.is_some_and(|source| before.is_dead(source));
-            if is_dead && it.seat < used {
-                Mark::new([it.seat], self.record.epoch.0).add_to(&mut self.layout.marks, it.vnode);
+        for vnode in finished {
+            if let Some(seat) = before.seat_without_fragments(*vnode) {
+                Mark::new([seat], self.record.epoch.0).add_to(&mut self.layout.marks, *vnode);
             }
         }
     }

@@ -29,6 +29,8 @@ pub struct ScrubStep {
     pub bytes_max: usize,
     /// Data that is not verified, but reported for a cleanup.
     pub unwanted: Unwanted,
+    /// The tables whose keys are reported.
+    pub listed: BTreeSet<TableId>,
 }
 
 /// The result of a step.
@@ -48,6 +50,8 @@ pub struct Scrubbed {
     pub dropped: BTreeSet<TableId>,
     /// Virtual nodes of [`Unwanted::vnodes`] that still have entries.
     pub foreign: BTreeSet<VnodeIndex>,
+    /// The keys of [`ScrubStep::listed`].
+    pub listed: Vec<StoredKey>,
     /// Out-of-line values to which no set refers: the key and the dot of each.
     pub strays: Vec<(StoredKey, Dot)>,
     /// Keys that seem to lack derived entries, and derived entries that seem surplus. Pass each to [`Writer::rederive`].
@@ -90,6 +94,7 @@ impl Reader {
             } else if key.is_out_of_line() {
                 values.push(key);
             } else {
+                found.listed.extend(step.listed.contains(&key.table()).then(|| key.clone()));
                 match Stored::open(key.bytes(), &sealed) {
                     Ok(stored) if !stored.standing.incomplete => {
                         announced += whole_bytes(&stored.set);

@@ -112,6 +112,7 @@ impl ClusterView {
             }
         }
         let mut problems = self.unreachable_levels(&outage, &lost_datacenters);
+        problems.extend(self.unreadable_buckets(&outage));
         problems.extend(self.lost_datacenters_problem(&outage, &lost_datacenters));
         problems.extend(self.lost_voters(&outage));
         problems.extend(self.returned_members());
@@ -318,6 +319,22 @@ impl ClusterView {
             })
         };
         shared.into_iter().map(problem).collect()
+    }
+
+    /// Returns a problem for each bucket that lacks more fragments than its code can lose.
+    fn unreadable_buckets(&self, outage: &Outage<'_>) -> Vec<Problem> {
+        let is_up = |_, owner| !outage.down.contains(&owner);
+        let problem = |(bucket, code): (&quoit_ring::Table, _)| {
+            let lacking = |vnode| self.record.lacking_fragments((vnode, code), &[], is_up);
+            let count = self.record.vnodes.all().filter(|it| !lacking(*it).is_empty()).count();
+            let what = format!(
+                "large objects of {} cannot be read in {}: too many holders of their fragments are down",
+                bucket.name,
+                count_of(count as u64, "vnode")
+            );
+            (count > 0).then(|| Problem::of_cluster(what).remedied("start them again".to_owned()))
+        };
+        self.record.coded_buckets().filter_map(problem).collect()
     }
 
     /// Whether a level can be reached in a virtual node during an outage. A local level must be possible in each

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use quoit_protocol::Key;
 use quoit_ring::{Code, Level, VnodeIndex};
 
@@ -136,11 +136,17 @@ impl Bucket {
     /// Deletes the replicas and the fragments of a chunk. A seat that is away delays nothing: the pass deletes its fragment later.
     pub(super) fn delete_chunk(&self, chunk: ChunkId) -> Pending<()> {
         let replicas = self.chunks.write(chunk.key(), None);
-        let fragments =
-            join_all(self.seats().map(|seat| self.fragments(seat).write_once(chunk.key(), None)));
+        if self.code.is_none() {
+            return replicas;
+        }
+        let bucket = self.clone();
         Box::pin(async move {
-            fragments.await;
-            replicas.await
+            replicas.await?;
+            // One request at a time, because the worker deletes many chunks at once.
+            for seat in bucket.seats() {
+                let _ = bucket.fragments(seat).write_once(chunk.key(), None).await;
+            }
+            bucket.backlog().write(chunk.key(), None).await
         })
     }
 

@@ -101,7 +101,7 @@ impl Bucket {
     ) -> Result<(), Error> {
         let value = match self.read_chunk(chunk).await {
             // A deletion leaves too few fragments as well. In both cases, there is nothing to wait for.
-            Err(Error::Missing(_)) => {
+            Err(Error::Missing(_) | Error::Unreadable(_)) => {
                 if let Some(key) = self.object_key(chunk).await?
                     && self.is_named(&key, chunk).await?
                 {

@@ -8,6 +8,7 @@
 //!   Until then this replica distrusts these leaves. The leaves are computed again from time to time: once
 //!   the damage is gone, everything in them counts again, and garbage is collected there.
 //! - **A wrong entry** of a due list or of a local index is derived again from its key.
+//! - **A fragment of another seat** than this node's is deleted.
 //!
 //! Data that a cleanup has missed is reported to it. The position of the pass is saved from time to time, so that also a node
 //! that restarts every day completes its passes.
@@ -192,6 +193,7 @@ impl Scrub {
             entries_max: STEP_ENTRIES,
             bytes_max: if is_busy { BUSY_STEP_BYTES } else { STEP_BYTES },
             unwanted: unwanted(record, turn.cluster, &leftover_vnodes.to_delete),
+            listed: record.tables.iter().filter(|it| it.seat.is_some()).map(|it| it.id).collect(),
         };
         self.is_reading = true;
         turn.outbox.ask_storage_for_core(CoreTask::Scrub, StorageRequest::Scrub(Box::new(step)));
@@ -216,6 +218,7 @@ impl Scrub {
             }
         }
         delete_strays(found.strays, turn);
+        delete_misplaced(found.listed, turn);
         if !found.misderived.is_empty() {
             let request = StorageRequest::Rederive(found.misderived);
             turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
@@ -370,6 +373,31 @@ fn are_handed_over(leaves: &Span<usize>, turn: &Turn<'_>, leftovers: &LeftoverVn
         vnodes.all(|vnode| leftovers.to_delete.contains(&vnode))
     };
     !leftovers.to_delete.is_empty() && turn.cluster.consensus.current().is_some_and(is_in)
+}
+
+/// Deletes those of these fragments that belong to another seat than this node's. They are left if a node gets a seat of a virtual
+/// node before it has deleted its data from an earlier one.
+fn delete_misplaced(fragments: Vec<StoredKey>, turn: &mut Turn<'_>) {
+    let Some(record) = turn.cluster.consensus.current() else { return };
+    let own = turn.own();
+    let mutation = |key: StoredKey| {
+        let (table, vnode) =
+            (record.table_by_id(key.table())?, record.vnodes.vnode_of(key.token()));
+        let (placement, policy) = (table.placement(), table.options.policy);
+        let is_misplaced = record.has_seat(own, vnode) && !record.is_primary(own, vnode, placement);
+        is_misplaced.then(|| Mutation {
+            key,
+            placement,
+            policy,
+            change: Change::Drop,
+            values: Vec::new(),
+        })
+    };
+    let mutations = Vec::from_iter(fragments.into_iter().filter_map(mutation));
+    if !mutations.is_empty() {
+        let request = StorageRequest::ApplyMany { mutations, is_synced: false };
+        turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
+    }
 }
 
 /// Deletes out-of-line values whose sibling set never arrived.

@@ -2,14 +2,14 @@
 
 use quoit_protocol::members::{ChangeMembers, MembersChange};
 use quoit_protocol::{ChangeTables, ClientResponse, TableChange};
-use quoit_ring::layout::{Mark, Marks, Staged};
+use quoit_ring::layout::{Change, Mark, Marks, Plan, PlannedMove, Staged, apply};
 use quoit_ring::{Code, Companion, ConflictPolicy, NodeId, TableId};
 use quoit_storage::store::Durability;
 
 use crate::closings::{begin, finish, often};
 use crate::hints::status;
 use crate::membership::vnode_of;
-use crate::removals::begin_joining;
+use crate::removals::{accept_losses, begin_joining};
 use crate::world::{World, node, options, put};
 
 const CODE: Code = Code::ALL[0];
@@ -163,4 +163,69 @@ fn a_power_failure_takes_no_fragment() {
         (vec!["fragment".to_owned()], None)
     );
     world.end();
+}
+
+/// A member that has no seat in the virtual node of [`KEY`].
+fn outsider(world: &World) -> NodeId {
+    let (record, vnode) = (world.record(node(1)), vnode_of(world, KEY));
+    world
+        .ids()
+        .into_iter()
+        .find(|id| !record.has_seat(*id, vnode))
+        .expect("there are more members than seats")
+}
+
+#[test]
+fn the_removal_of_more_than_m_holders_waits_until_the_loss_is_accepted() {
+    let mut world = World::sized(7, 9, 1, often);
+    let (_, table, owner) = with_fragments(&mut world);
+    // These members hold nothing but fragments.
+    let lost =
+        Vec::from_iter(world.record(node(1)).seats(vnode_of(&world, KEY)).skip(3).map(|it| it.1));
+    let left = Vec::from_iter((1..=9).filter(|id| !lost.contains(&node(*id))));
+    lost.iter().for_each(|id| world.crash(*id, false));
+    world.run_ms(20_000);
+    begin(&mut world, left[0], lost.into_iter().map(Staged::Remove).collect());
+    world.run_ms(30_000);
+    assert_eq!(world.primaries(table, KEY), [owner]);
+    accept_losses(&mut world, &left);
+    finish(&mut world, left[0], |_| {});
+}
+
+#[test]
+fn a_cancelled_removal_lets_no_seat_move_without_its_fragments() {
+    let mut world = World::sized(8, 7, 1, often);
+    let (seat, _, owner) = with_fragments(&mut world);
+    let (mut record, vnode) = (world.record(node(1)).clone(), vnode_of(&world, KEY));
+    let (staged, planned) =
+        (vec![Staged::Remove(owner)], PlannedMove { vnode, seat, to: outsider(&world) });
+    let enter = Change::Enter(vec![(planned, record.configuration(vnode))]);
+    for change in [
+        Change::Stage(staged.clone()),
+        Change::Apply(Plan { staged, moves: vec![planned] }),
+        enter,
+        Change::Cancel,
+    ] {
+        record = apply(&record, &change).expect("a valid change");
+    }
+    assert!(!record.has_moves_in(vnode));
+}
+
+#[test]
+fn the_scrub_deletes_the_fragments_of_a_former_seat() {
+    let mut world = World::sized(9, 7, 1, |config| {
+        (config.scrub_period_ms, config.leftover_ms) = (60_000, 600_000)
+    });
+    let (seat, table, owner) = with_fragments(&mut world);
+    for seat in [seat, seat - 1] {
+        let moves = vec![PlannedMove { vnode: vnode_of(&world, KEY), seat, to: outsider(&world) }];
+        ask(&mut world, MembersChange::Apply(Plan { staged: Vec::new(), moves }));
+        finish(&mut world, 1, |_| {});
+    }
+    assert_eq!(world.keys(owner, table).len(), 1);
+    world.run_ms(120_000);
+    assert_eq!(world.keys(owner, table).len(), 0);
+    for table in [table, TableId(table.0 - 1)] {
+        assert_eq!(world.read(node(1), table, KEY), ["fragment"]);
+    }
 }

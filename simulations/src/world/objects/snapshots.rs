@@ -104,7 +104,7 @@ impl Snapshot {
         let held = replicas.map(|it| (it.floor, it.sets.get(&key).cloned().unwrap_or_default()));
         let merged =
             SiblingSet::merge_under_floors(held, record.table_by_id(table)?.options.policy);
-        merged.versions().last().and_then(value_of).map(|it| Bytes::copy_from_slice(it))
+        merged.versions().last().and_then(value_of).map(Bytes::copy_from_slice)
     }
 }
 

@@ -94,7 +94,13 @@ impl Rig {
 
     fn scrub(&self, unwanted: &Unwanted) -> Scrubbed {
         let (from, unwanted) = (Bytes::new(), unwanted.clone());
-        self.reader.scrub(&ScrubStep { from, entries_max: 100, bytes_max: 1 << 20, unwanted })
+        self.reader.scrub(&ScrubStep {
+            listed: Default::default(),
+            from,
+            entries_max: 100,
+            bytes_max: 1 << 20,
+            unwanted,
+        })
     }
 }
 

@@ -98,6 +98,7 @@ pub(super) fn derived_entries(rig: &Rig) -> usize {
 /// Runs a whole scrub with its corrections. Returns their number.
 fn scrub(rig: &mut Rig) -> usize {
     let found = rig.reader.scrub(&ScrubStep {
+        listed: Default::default(),
         from: Bytes::new(),
         entries_max: 1_000,
         bytes_max: 1 << 20,

@@ -228,6 +228,7 @@ fn values_may_come_before_their_set_and_are_removed_if_it_never_comes() {
     let (stray, stray_value) = long(&key, 9, 9);
     rig.apply(keep(&stray_value));
     let step = || ScrubStep {
+        listed: Default::default(),
         from: Bytes::new(),
         entries_max: 100,
         bytes_max: 1 << 20,

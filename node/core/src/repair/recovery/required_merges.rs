@@ -85,9 +85,15 @@ impl RequiredMerges {
         lost: Option<NodeId>,
         is_merged: impl Fn(NodeId, Placement) -> bool,
     ) -> bool {
-        // Nobody else has the fragments of a seat. The record marks the seat, so that they are rebuilt.
-        if record.seat_of_placement(placement).is_some() {
-            return true;
+        // Nobody else has the fragments of a seat, but they can be rebuilt while k holders live.
+        if let Some(seat) = record.seat_of_placement(placement) {
+            let mut codes =
+                record.coded_buckets().map(|(_, code)| code).filter(|code| seat < code.width());
+            return codes.all(|code| {
+                record
+                    .lacking_fragments((vnode, code), &[], |_, owner| !record.is_dead(owner))
+                    .is_empty()
+            });
         }
         let replicas: Vec<NodeId> = record.primaries(vnode, placement).collect();
         let is_merged = |node: NodeId| lost != Some(node) && is_merged(node, placement);

@@ -29,6 +29,7 @@ fn scrub(node: &Node, bytes_max: usize) -> Scrubbed {
     let unwanted =
         Unwanted { tables: [TableId(1)].into(), table_id_next: TableId(2), vnodes: [].into() };
     node.opened.reader.scrub(&ScrubStep {
+        listed: Default::default(),
         from: Bytes::new(),
         entries_max: 100,
         bytes_max,

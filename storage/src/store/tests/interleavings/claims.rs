@@ -199,6 +199,7 @@ fn row_of(rows: &[Row], number: u64) -> Option<(&Bytes, Vec<Dot>)> {
 
 fn scrub(reader: &Reader) -> Claims {
     let step = ScrubStep {
+        listed: Default::default(),
         from: Bytes::new(),
         entries_max: 99,
         bytes_max: 1 << 20,
