@@ -69,9 +69,9 @@ impl Payload {
         }
     }
 
-    /// Whether the connection cannot be used again, because the client may or may not send the body.
+    /// Whether the connection cannot be used again, because the client has got no `100 Continue`. It may or may not send the body.
     pub(crate) fn is_withheld(&self) -> bool {
-        self.awaits_continue && !self.has_ended
+        self.awaits_continue
     }
 
     /// The size of the body without its encoding, if the client has said it.
@@ -157,7 +157,8 @@ impl Payload {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        self.awaits_continue = false;
+        // An empty body gets no `100 Continue`, and botocore then misreads the next answer on its connection.
+        self.awaits_continue &= self.has_ended;
         let bytes = next_bytes(self.body.as_mut().expect("the value is not being dropped")).await?;
         self.has_ended = bytes.is_none();
         Ok(bytes)

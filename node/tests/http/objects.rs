@@ -188,6 +188,8 @@ async fn bad_bodies_are_refused(s3: &S3) {
         )
     };
     assert!(send_raw(s3.address, &head(6 << 30)).await.contains("EntityTooLarge"));
+    let empty = send_raw(s3.address, &head(0).replace("/bad", "/good")).await;
+    assert!(empty.starts_with("HTTP/1.1 200") && empty.contains("connection: close"), "{empty}");
     let mut stream = TcpStream::connect(s3.address).await.expect("it listens");
     stream.write_all(&[head(4 << 20).as_bytes(), &large].concat()).await.expect("the node reads");
     drop(stream);
