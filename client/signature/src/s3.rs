@@ -6,6 +6,13 @@
 
 mod chunks;
 mod legacy;
+/// The time in the form of a signature, if it has that of HTTP's header `Date`. botocore writes its zone as a number.
+fn time_of_http(date: &str) -> Option<String> {
+    let time = httpdate::parse_http_date(&date.replace("-0000", "GMT")).ok()?;
+    let seconds = time.duration_since(std::time::UNIX_EPOCH).ok()?.as_secs();
+    Some(Timestamp::of_unix_ms(seconds * 1_000).to_string())
+}
+
 #[cfg(test)]
 mod tests;
 
@@ -90,7 +97,7 @@ impl<'a> Signature<'a> {
             Form::Url(Presigned::read(&query, now)?)
         } else if query.get("AWSAccessKeyId").is_some() {
             Form::Legacy(legacy::Presigned::read(query, now)?)
-        } else if head.headers.contains_key(AUTHORIZATION) {
+        } else if head.headers.get(AUTHORIZATION).is_some_and(|it| !it.is_empty()) {
             let other = || {
                 Mistake::Header(format!(
                     "sign the request with {ALGORITHM}: other algorithms are not supported"
@@ -214,6 +221,8 @@ fn prove(
         signature,
         time: (time_header, time),
     } = authorization;
+    let converted = time_of_http(time);
+    let time = &converted.as_deref().unwrap_or(time);
     if *algorithm != ALGORITHM || Timestamp::parse(time).is_none() {
         return Err(wrong(format!(
             "the algorithm must be {ALGORITHM}, and the time must have the form 20150830T123600Z"

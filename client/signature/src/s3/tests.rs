@@ -123,3 +123,19 @@ fn each_chunk_is_signed_after_the_one_before_it() {
     );
     assert!(matches!(verified(&put, None, "20130524T001600Z"), Err(Mistake::Skewed(_))));
 }
+
+#[test]
+fn the_header_date_may_have_the_form_of_http() {
+    let authorization = "AWS4-HMAC-SHA256 Credential=a/20130524/local/s3/aws4_request,SignedHeaders=date;host;x-amz-content-sha256,Signature=0";
+    for date in ["Fri, 24 May 2013 00:00:00 GMT", "Fri, 24 May 2013 00:00:00 -0000"] {
+        let headers = [
+            HOST,
+            ("date", date),
+            ("authorization", authorization),
+            (CONTENT_SHA256, "UNSIGNED-PAYLOAD"),
+        ];
+        let (get, now) = (head("GET", "/", &headers), Timestamp::parse(SIGNED_AT).unwrap());
+        let proof = Signature::read(&get, now).unwrap().unwrap().proof(&get, None, now).unwrap();
+        assert!(String::from_utf8_lossy(&proof.text.0).contains(SIGNED_AT), "{date}");
+    }
+}
