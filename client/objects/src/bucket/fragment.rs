@@ -104,7 +104,10 @@ mod tests {
         let chunk = chunk_of(&Vec::from_iter((0..1_000_u32).map(|at| (at * at / 7) as u8)));
         let all = |code| Vec::from_iter(encode(code, &chunk).unwrap().into_values()).concat();
         assert!(all(Code::ALL[0]).starts_with(b"\x01\x00\x03key\x04\x02\x00\x00\x00\x03\xe8"));
-        assert_eq!(Code::ALL.map(|code| xxh3_64(&all(code))), [0, 0, 0]);
+        assert_eq!(
+            Code::ALL.map(|code| xxh3_64(&all(code))),
+            [0xca4728595f2abc7b, 0xc73df0126b6584d4, 0x7fea41d7d14753fc]
+        );
     }
 
     #[test]

@@ -119,3 +119,97 @@ impl Bucket {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use bytes::Bytes;
+    use futures_util::future::{BoxFuture, pending};
+    use quoit_protocol::{ClientRequest, ClientResponse, KeyPage, Limits};
+    use quoit_ring::{Companion, HybridTime, Level, Table, TableId};
+    use quoit_session::{Answer, Request};
+
+    use super::*;
+    use crate::{Answered, Cluster, Directory, Failed, Id, Tuning};
+
+    const CODE: Code = Code::ALL[0];
+    const BUCKET: TableId = TableId(1);
+    const VALUE: Bytes = Bytes::from_static(b"\x01\x00\x01kdata");
+
+    /// What each table holds of a single chunk.
+    #[derive(Debug)]
+    struct OneChunk(Mutex<BTreeMap<TableId, Bytes>>);
+
+    impl Cluster for OneChunk {
+        fn perform(
+            &self,
+            request: Request,
+            _: Option<Level>,
+        ) -> BoxFuture<'static, Result<Answered, Failed>> {
+            let mut held = self.0.lock().unwrap();
+            let answered = match request.message() {
+                ClientRequest::Get(get) => Answered::of_value(held.get(&get.head.table).cloned()),
+                ClientRequest::Write(write) => {
+                    Answered::of_value(held.insert(write.head.table, write.value.clone().unwrap()))
+                }
+                ClientRequest::ExportKeys(export) => {
+                    let chunk =
+                        ChunkId { upload: Id::default(), attempt: Id::default(), number: 0 };
+                    let keys = Vec::from_iter(held.get(&export.0.head.table).map(|_| chunk.key()));
+                    let page = ClientResponse::KeyPage(KeyPage {
+                        time: HybridTime::ZERO,
+                        keys,
+                        after: None,
+                    });
+                    Answered { answer: Answer::Other(page), service: Default::default() }
+                }
+                other => panic!("a rebuild sends {other:?}"),
+            };
+            Box::pin(async { Ok(answered) })
+        }
+
+        fn sleep(&self, _: u64) -> BoxFuture<'static, ()> {
+            pending().boxed()
+        }
+
+        fn elapsed_ms(&self) -> u64 {
+            0
+        }
+
+        fn random(&self) -> u128 {
+            0
+        }
+    }
+
+    /// Rebuilds a chunk of which only the first seat has a fragment. Returns the number of tables that hold something afterwards.
+    fn rebuild(has_replicas: bool) -> Result<usize, Error> {
+        let first =
+            (Companion::Fragments(0).of(BUCKET), fragment::encode(CODE, &VALUE)?[&0].clone());
+        let replicas = has_replicas.then_some((Companion::Chunks.of(BUCKET), VALUE));
+        let cluster = Arc::new(OneChunk(Mutex::new(replicas.into_iter().chain([first]).collect())));
+        let tuning = Tuning::of(&Table::new(BUCKET, "b", Default::default()), &Limits::default());
+        let bucket = Bucket::new(
+            Directory::new(cluster.clone(), BUCKET, tuning, Default::default()),
+            Some(CODE),
+        );
+        let counts = Counts::default();
+        bucket
+            .rebuild(CODE, VnodeIndex(0), &counts)
+            .now_or_never()
+            .expect("all answers are ready")?;
+        assert_eq!(counts.get(Chore::LostChunk), 0);
+        Ok(cluster.0.lock().unwrap().len())
+    }
+
+    /// A coder may have verified the fragments before their loss, and be about to delete the replicas.
+    #[test]
+    fn a_chunk_that_still_has_replicas_gets_its_fragments_too() {
+        assert_eq!(rebuild(true), Ok(7));
+    }
+
+    #[test]
+    fn a_partly_deleted_chunk_is_neither_lost_nor_in_the_way() {
+        assert_eq!(rebuild(false), Ok(1));
+    }
+}

@@ -56,6 +56,9 @@ impl User {
 
     /// Lets a coder work until no mark is left.
     pub(super) async fn clear_marks(&self, counts: Arc<Counts>) {
+        if self.table.code().is_none() {
+            return;
+        }
         let (mut coder, mut outcome) = (self.coder(counts), Ok(()));
         for _ in 0..ROUNDS_MAX {
             match self.whole_record().await {

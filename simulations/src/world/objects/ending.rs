@@ -54,15 +54,14 @@ impl World {
             self.begin_task(cluster, (table, 0), Delays::default(), async move |user| {
                 let is_bucket = table == BUCKET;
                 let Some(needed) = user.read_all_patiently(is_bucket, true).await else { return };
-                if user.table.code().is_some() {
-                    user.clear_marks(Arc::clone(&counts)).await;
-                }
+                user.clear_marks(Arc::clone(&counts)).await;
                 if are_losses_marked {
                     user.check_fragments().await;
                 }
                 // The nodes drop a closed bucket with all that is left in it.
                 if does_time_pass && user.directory.is_closed().await == Ok(false) {
-                    user.wait_for_space(&record, needed, counts).await;
+                    user.wait_for_space(&record, needed, Arc::clone(&counts)).await;
+                    user.clear_marks(counts).await;
                     // The worker must not have taken too much.
                     user.read_all_patiently(is_bucket, false).await;
                     user.check_fragments().await;
@@ -71,6 +70,13 @@ impl World {
                     }
                 }
             });
+        }
+        // A damaged block stops the listing of its seat until the node gives the block up.
+        for _ in 0..TASKS_END_US / 1_000_000 {
+            if self.objects_plan().code.is_some() && self.objects.tasks.are_running() {
+                self.remove_damage(cluster);
+                self.run_for(cluster, 1_000_000);
+            }
         }
         self.wait_for_object_users(cluster);
     }

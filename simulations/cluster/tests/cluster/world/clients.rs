@@ -303,8 +303,8 @@ impl World {
     /// The primaries of a key, in the order of the preference list.
     pub fn primaries(&self, table: TableId, name: &str) -> Vec<NodeId> {
         let record = self.record(self.running());
-        let replication = record.table_by_id(table).expect("a table").options.replication;
+        let placement = record.table_by_id(table).expect("a table").placement();
         let vnode = record.vnodes.vnode_of(record.token(name.as_bytes()));
-        record.primaries(vnode, replication).collect()
+        record.primaries(vnode, placement).collect()
     }
 }
