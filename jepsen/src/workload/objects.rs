@@ -183,10 +183,11 @@ fn text_of(number: i64) -> String {
         0 => 1_100_000,
         1..=24 => 100,
         // Large enough for a code.
-        25..=40 => 270_000,
+        25..=32 => 270_000,
         _ => 9_000,
     };
-    format!("{number} ").chars().cycle().take(bytes).collect()
+    let word = format!("{number} ");
+    word.repeat(bytes / word.len())
 }
 
 fn etag_of(number: i64) -> String {
