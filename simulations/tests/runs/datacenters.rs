@@ -40,3 +40,9 @@ fn replicas_of_register_tables_become_equal_after_cuts() {
         assert_eq!(report.violation, None, "seed {seed}:\n{report}");
     }
 }
+
+#[test]
+fn a_damaged_key_of_another_placement_does_not_stop_a_move() {
+    let report = run(&plan::draw(81_001_827, Profile::Wide), false);
+    assert_eq!(report.violation, None, "{report}");
+}

@@ -55,6 +55,21 @@ impl Job {
         Step::Storage(StorageRequest::Survey { range, items_max: ITEMS_MAX })
     }
 
+    /// Whether any of these keys may belong to the job's placement. A store cannot read the label of a damaged key, so
+    /// it reports the key to the jobs of all placements. Nobody rebuilds the key on a node that is not its replica, and
+    /// the other placements must not wait for that.
+    fn compares_any<'a>(
+        &self,
+        mut keys: impl Iterator<Item = &'a Bytes>,
+        record: &ClusterRecord,
+    ) -> bool {
+        keys.any(|key| {
+            let key = StoredKey::from_bytes(key.clone()).ok();
+            let table = key.and_then(|key| record.table_by_id(key.table()));
+            table.is_none_or(|table| table.placement() == self.placement)
+        })
+    }
+
     /// Sends the digests to the peer.
     pub(super) fn on_surveyed(&mut self, survey: Survey, context: &JobContext<'_>) -> Step {
         let Some((from, end)) = self.ranges.front().cloned() else {
@@ -68,7 +83,9 @@ impl Job {
         let to = survey.until.or(end);
         // Damaged keys of a former owner cannot be sent, now or later, so they do not keep it from giving up its data.
         if self.role != Role::FormerOwner {
-            let is_whole = survey.unknown.keys.is_empty() && !survey.unknown.hides_keys;
+            let unknown = survey.unknown.keys.iter().map(StoredKey::bytes);
+            let is_whole =
+                !self.compares_any(unknown, context.record) && !survey.unknown.hides_keys;
             self.result.is_scattered &= survey.is_trusted && (is_whole || self.is_damage_accepted);
             self.has_seen_damage |= survey.is_trusted && !is_whole;
         }
@@ -116,12 +133,11 @@ impl Job {
             return Err(Failure::Malformed("keys outside the range that was asked for"));
         }
         self.result.is_trusted &= differences.is_trusted;
+        let has_unknown = self.compares_any(differences.unknown.iter(), record);
         // A learner copies such keys after the job, because rebuilds do not reach it.
-        let is_whole = (differences.unknown.is_empty() || self.role == Role::Learner)
-            && !differences.hides_keys;
+        let is_whole = (!has_unknown || self.role == Role::Learner) && !differences.hides_keys;
         self.has_met_damage |= !is_whole && !self.is_damage_accepted;
-        self.has_seen_damage |=
-            differences.is_trusted && (differences.hides_keys || !differences.unknown.is_empty());
+        self.has_seen_damage |= differences.is_trusted && (differences.hides_keys || has_unknown);
         let unknown: BTreeSet<Bytes> = differences.unknown.into_iter().collect();
         let unknown_keys = unknown.iter().filter_map(|key| StoredKey::from_bytes(key.clone()).ok());
         self.unknown.extend(unknown_keys.map(|key| (true, key)));
