@@ -31,3 +31,9 @@ fn a_write_of_a_member_that_has_missed_a_pass_may_keep_its_earlier_expiry() {
     let report = run(&plan::draw(60_010_123, Profile::Wide), false);
     assert_eq!(report.violation, None, "{report}");
 }
+
+#[test]
+fn a_pass_ends_when_a_damaged_block_is_given_up() {
+    let report = run(&plan::draw(81_001_556, Profile::Wide), false);
+    assert_eq!(report.violation, None, "{report}");
+}

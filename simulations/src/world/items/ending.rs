@@ -47,7 +47,12 @@ impl World {
         self.refresh_clients_and_wait(cluster);
         self.items.pass.is_held = false;
         self.plan_pass(cluster);
-        let has_ended = self.run_while(cluster, ENDS_US, |world, _| world.items.pass.is_running);
+        let has_ended = self.wait_for_pass(cluster, ENDS_US)
+            || (0..ENDS_US / 1_000_000).any(|_| {
+                // A damaged block stops the listing of its replica until the node gives the block up.
+                self.remove_damage(cluster);
+                self.wait_for_pass(cluster, 1_000_000)
+            });
         let error = &self.last_error;
         progress::check(&mut self.checks.progress, has_ended, || {
             format!("the pass does not end without any fault: {error:?}")
@@ -65,6 +70,11 @@ impl World {
                 });
             }
         }
+    }
+
+    /// Returns whether the pass has ended within this time.
+    fn wait_for_pass(&mut self, cluster: &mut SimulatedCluster, limit_us: u64) -> bool {
+        self.run_while(cluster, limit_us, |world, _| world.items.pass.is_running)
     }
 
     /// Makes an operation, and returns whether none of its requests has failed.
