@@ -2,7 +2,8 @@
 //! never commits.
 //!
 //! A call is a client's steps under an id, however often they are sent. An id gets a further call only once the outcome of the last one
-//! is known, so each commit belongs to the latest call of its id. No run uses an id for as long as it is remembered.
+//! is known, so a commit belongs to the call that is known to be done, or else to the latest one.
+//! No run uses an id for as long as it is remembered.
 
 use std::collections::BTreeMap;
 
@@ -44,6 +45,14 @@ impl IdHistory {
     /// The call that is in progress, or has ended last.
     pub(crate) fn latest(&mut self) -> &mut CallHistory {
         self.calls.last_mut().expect("an id has a call")
+    }
+
+    /// The call to which a commit belongs. If repair has spread the commit, the stores may report it only after the next call has begun.
+    pub(crate) fn committing(&mut self) -> &mut CallHistory {
+        match self.calls.iter().position(|call| call.done_us().is_some()) {
+            Some(done) => &mut self.calls[done],
+            None => self.latest(),
+        }
     }
 
     /// Looks for a contradiction between the commits and the answers. With `is_complete`, all commits must have been seen.

@@ -24,3 +24,9 @@ fn transactions_take_effect_wholly_once_and_in_a_serial_order() {
     assert!(least.iter().all(|(name, least)| counts.get(name) >= Some(least)), "{counts:?}");
     assert!((39..=45).all(|number| checks[&number] > 0), "{checks:?}");
 }
+
+#[test]
+fn a_commit_may_be_seen_after_the_next_call_of_its_id() {
+    let report = run(&plan::draw(81_000_887, Profile::Wide), false);
+    assert_eq!(report.violation, None, "{report}");
+}

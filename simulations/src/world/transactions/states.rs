@@ -92,7 +92,7 @@ impl World {
         });
         let users = &mut self.transactions;
         users.snapshots.commits.push(Commit { try_id, at_us: now_us, writes: writes.collect() });
-        let Some(history) = users.ids.get_mut(&key.partition()).map(|it| it.latest()) else {
+        let Some(history) = users.ids.get_mut(&key.partition()).map(|it| it.committing()) else {
             return;
         };
         history.commits.push((try_id, now_us));
