@@ -96,7 +96,7 @@ fn a_failed_disk_costs_only_its_shards_and_is_refilled_after_its_replacement() {
     up.fails(&["disks", "replace", "n1", text(&lost), "--yes"], 2, "works");
     fs::rename(&lost, &aside).expect("ours");
     up.wait_for_states(&["degraded", "serving", "serving"]);
-    assert_eq!(shares(&up, 0), "1! 1 1 1");
+    until("the directory is given up", || shares(&up, 0) == "1! 1 1 1");
     assert!(up.json(&["status"])["problems"].to_string().contains(text(&lost)));
     use_all_shards(&up, &first, "running");
     let refused = up.command(&["snapshot", "create", "part"]).output().expect("it runs");

@@ -133,9 +133,12 @@ impl Disk for FileDisk {
         std::fs::remove_file(self.file(path)?)
     }
 
-    /// Unlike names of files, a new directory is durable when this returns.
+    /// Unlike names of files, a new directory is durable when this returns. A root that has gone is not made again: it
+    /// would lie under the mount point of its disk, and keep an operator from replacing that disk.
     fn create_directory(&self, path: &str) -> io::Result<()> {
-        make_directories(&self.inside(path)?)
+        let path = self.inside(path)?;
+        let missing = path.ancestors().take_while(|it| *it != self.root && !it.is_dir());
+        Vec::from_iter(missing).into_iter().rev().try_for_each(make_directory)
     }
 
     fn list(&self, directory: &str) -> io::Result<Vec<String>> {
@@ -182,11 +185,16 @@ pub(crate) fn make_directories(path: &Path) -> io::Result<()> {
     if path.as_os_str().is_empty() || path.is_dir() {
         return Ok(());
     }
+    path.parent().map_or(Ok(()), make_directories)?;
+    make_directory(path)
+}
+
+/// Durably creates a directory whose parent exists.
+fn make_directory(path: &Path) -> io::Result<()> {
     let parent = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    make_directories(parent)?;
     match std::fs::create_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         Ok(()) | Err(_) => {}
@@ -290,6 +298,17 @@ mod tests {
         assert!(second.to_string().contains("another process"));
         drop(first);
         FileDisk::open(directory.path()).unwrap();
+    }
+
+    #[test]
+    fn a_directory_that_has_gone_is_not_made_again() {
+        let scratch = tempfile::tempdir().unwrap();
+        let mounted = scratch.path().join("mounted");
+        let disk = FileDisk::open(mounted.join("shard")).unwrap();
+        std::fs::rename(&mounted, scratch.path().join("away")).unwrap();
+        assert!(disk.create_directory("").and_then(|()| disk.create("record")).is_err());
+        assert!(disk.create_directory("log/deep").is_err());
+        assert!(!mounted.exists());
     }
 
     #[test]
