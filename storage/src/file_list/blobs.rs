@@ -1,6 +1,6 @@
 //! Blob files in the list, and the pointers to their values.
 //!
-//! A **blob file** has out-of-line values, one after the other, and nothing else. A table file has a **pointer** in the place of
+//! A **blob file** contains only large (out-of-line) values, one after the other. A table file stores only a **pointer** to
 //! each such value, so compactions do not copy the values (Lu et al., "WiscKey", 2016). The pointer has the checksum. So a read also
 //! notices intact bytes of another value or of another file.
 //!

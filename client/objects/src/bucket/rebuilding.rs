@@ -65,7 +65,7 @@ impl Bucket {
         all
     }
 
-    /// For the pass: deletes the fragments that have outlived their upload, and rebuilds those whose loss no mark names.
+    /// Deletes the fragments of deleted uploads, and rebuilds missing fragments that no member has reported as lost.
     pub(crate) async fn examine_fragments(
         &self,
         vnode: VnodeIndex,

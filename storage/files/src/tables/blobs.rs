@@ -252,7 +252,7 @@ impl<'a> BlobWriter<'a> {
     }
 }
 
-/// Whether an entry of a table file has a pointer in the place of its value.
+/// Whether an entry of a table file points to a value in a blob file.
 pub(super) fn is_pointer(entry: &InternalValue) -> bool {
     entry.key.value_type == ValueType::Indirection
 }
