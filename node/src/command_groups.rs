@@ -16,7 +16,7 @@ pub const GROUPS: [(&str, &[&str]); 9] = [
     ),
     ("Store files", &["buckets", "cp"]),
     ("Copy and back up data", &["import", "export", "snapshot", "backup", "restore"]),
-    ("Watch and measure", &["status", "top", "ring", "bench"]),
+    ("Watch and measure", &["status", "top", "ring", "durability", "bench"]),
     (
         "Change members",
         &[

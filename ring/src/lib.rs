@@ -7,7 +7,7 @@
 //!   [`Names`]: their host names and names.
 //! - [`ClusterRecord`]: one version of members, owners and tables. [`assignment`] computes owners, and [`layout`]
 //!   changes members. [`access`] has the roles, access tokens and revocations in the record, and [`backup`] the
-//!   schedule of backups. [`holds`] stops the decisions of transactions, for snapshots.
+//!   schedule of backups. [`holds`] stops the decisions of transactions, for snapshots. [`durability`] calculates the risk of losses.
 //! - [`HybridTime`], [`HybridClock`]: the time that orders writes.
 //! - [`CorrectedClock`]: the wall time by which values expire.
 //! - [`Level`], [`TableOptions`]: consistency levels and the options of a table. [`Quorum`]: the answers that a level
@@ -20,6 +20,7 @@ pub mod backup;
 mod code;
 mod corrected;
 mod decisions;
+pub mod durability;
 mod error_text;
 pub mod holds;
 mod hybrid;

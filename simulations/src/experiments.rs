@@ -1,6 +1,5 @@
 //! Measurements of the ring at sizes that no single machine could run, compared with other
-//! placements and with theory: `quoit-simulations experiment
-//! balance|movement|membership|convergence|scale|availability`.
+//! placements and with theory: `quoit-simulations experiment NAME`.
 //!
 //! - [`balance`]: how evenly the ring is divided (up to 10,000 members);
 //! - [`movement`]: how much data moves when members join, leave, or double;
@@ -9,7 +8,9 @@
 //! - [`convergence`]: how long gossip takes to inform all members (the real gossip, up to 300
 //!   members);
 //! - [`scale`]: how long it takes to restore all replicas after the loss of a member;
-//! - [`availability`]: how many requests fail while members are down.
+//! - [`availability`]: how many requests fail while members are down;
+//! - [`durability`]: whether drawn failures lose data as often as calculated;
+//! - [`fleet`]: availability, traffic and limits of clusters with up to 10,000 members.
 //!
 //! The other placements use the same members: random tokens (16 and 256 for each member, as in
 //! Dynamo's first strategy and in Cassandra), and consistent hashing with bounded loads (Mirrokni,
@@ -18,11 +19,14 @@
 pub mod availability;
 pub mod balance;
 pub mod convergence;
+pub mod durability;
+pub mod fleet;
 pub mod membership;
 pub mod movement;
 pub mod scale;
 pub mod table;
 
+mod outages;
 mod placement;
 
 use table::Table;
@@ -58,17 +62,23 @@ pub enum Experiment {
     Scale,
     /// See [`availability`].
     Availability,
+    /// See [`durability`].
+    Durability,
+    /// See [`fleet`].
+    Fleet,
 }
 
 impl Experiment {
     /// All experiments.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::Balance,
         Self::Movement,
         Self::Membership,
         Self::Convergence,
         Self::Scale,
         Self::Availability,
+        Self::Durability,
+        Self::Fleet,
     ];
 
     /// The default numbers of members, and the smallest and the greatest one that is allowed.
@@ -80,6 +90,8 @@ impl Experiment {
             Self::Convergence => (&[3, 10, 30, 100, 300], 2, 300),
             Self::Scale => (&[5, 10, 30, 100, 300, 1_000], 4, 2_000),
             Self::Availability => (&[5, 10, 30, 100, 300], 3, 1_000),
+            Self::Durability => (&[6, 12, 24], 6, 60),
+            Self::Fleet => (&[100, 1_000, 10_000], 10, 10_000),
         }
     }
 
@@ -102,6 +114,8 @@ impl Experiment {
             Self::Convergence => convergence::make(&sizes, *seed),
             Self::Scale => scale::make(&sizes),
             Self::Availability => availability::make(&sizes, *seed),
+            Self::Durability => durability::make(&sizes, *seed),
+            Self::Fleet => fleet::make(&sizes, *seed),
         })
     }
 }

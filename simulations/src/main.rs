@@ -119,6 +119,10 @@ enum ExperimentName {
     Scale,
     /// How many requests fail while members are down.
     Availability,
+    /// Whether drawn failures lose data as often as `quoit durability` calculates.
+    Durability,
+    /// Availability, traffic and limits of clusters with 100 to 10,000 members.
+    Fleet,
 }
 
 // Selects the runs that a seed stands for. This is no doc comment, because clap would show it as the
@@ -241,6 +245,8 @@ fn run_experiment(options: &ExperimentOptions) -> Result<(), String> {
         ExperimentName::Convergence => Experiment::Convergence,
         ExperimentName::Scale => Experiment::Scale,
         ExperimentName::Availability => Experiment::Availability,
+        ExperimentName::Durability => Experiment::Durability,
+        ExperimentName::Fleet => Experiment::Fleet,
     };
     let (sizes, seed) = (options.sizes.clone(), options.seed);
     let setting = Setting { sizes, seed, seconds: &processor_seconds };

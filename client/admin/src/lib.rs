@@ -11,6 +11,7 @@
 //! | [`TrackedTable`] | the lag of a table's feed and indexes, and the progress of their sweep |
 //! | [`ClusterOverview`] | rates, response times and hot keys of the whole cluster |
 //! | [`Load`] | sizes of the tables, and request rates by table and by part of the ring |
+//! | [`Durability`] | the nines of each table, and their inputs |
 //! | [`Proposal`] | a plan that was computed, and not started yet |
 //! | [`Changes`] | the staged changes of members, and the progress of the running plan |
 //! | [`KeyChange`] | a write that depends on what a key holds |
@@ -20,6 +21,7 @@
 
 mod advice;
 pub mod command;
+mod durability;
 mod feeds;
 pub mod fields;
 mod hints;
@@ -41,6 +43,9 @@ mod text;
 mod transaction;
 
 pub use advice::{advise_for, certificate_advice};
+pub use durability::{
+    Assumptions, Durability, Exposure, LEFT_OUT, RateSource, RiskChanges, nines_text,
+};
 pub use feeds::{create_plain_table, event_kind_text, feed_json};
 pub use hints::{hint_json, hint_kind_text, hint_seconds_left};
 pub use indexes::{

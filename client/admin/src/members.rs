@@ -12,3 +12,4 @@ pub use self::changes::{Changes, KnownChanges, Learner, staged_in, staged_text};
 pub use self::disks::{CopyRates, Disks};
 pub use self::plan::{PlanRow, Proposal, RackChanges};
 pub use self::rescaling::{ReplicaChange, ReplicaPlan};
+pub(crate) use disks::mean_vnode_bytes;

@@ -28,6 +28,7 @@ mod copy;
 pub mod decoding;
 mod definitions;
 mod disks;
+mod durability;
 mod duration;
 mod edit;
 mod export;
@@ -49,6 +50,7 @@ mod repair;
 mod restoration;
 mod ring;
 mod scrub;
+mod size;
 mod snapshot;
 mod status;
 mod tables;
@@ -76,6 +78,7 @@ pub use change::AddArguments;
 pub use copy::CopyArguments;
 pub use definitions::Definitions;
 pub use disks::DisksArguments;
+pub use durability::DurabilityArguments;
 pub use duration::{ParseTimeToLiveError, TimeToLive};
 pub use edit::EditArguments;
 pub use export::{ExportArguments, ExportFormat};
@@ -102,6 +105,7 @@ pub use repair::RepairArguments;
 pub use restoration::{COUNTERS_GO_BACK, INEXACT_EXPIRY, Restoration, StoredValue};
 pub use ring::RingArguments;
 pub use scrub::ScrubArguments;
+pub use size::parse_size;
 pub use snapshot::SnapshotArguments;
 pub use status::StatusArguments;
 pub use tables::{TablesArguments, default_table_options};
@@ -191,6 +195,7 @@ pub enum ClusterCommand {
     Status(StatusArguments),
     Top(TopArguments),
     Ring(RingArguments),
+    Durability(DurabilityArguments),
     Hints(HintsArguments),
     Scrub(ScrubArguments),
     Repair(RepairArguments),
@@ -236,6 +241,7 @@ impl ClusterCommand {
             Self::Status(arguments) => status::show(&client, arguments, output).await,
             Self::Top(arguments) => top::run(&client, arguments, output).await,
             Self::Ring(arguments) => ring::show(&client, arguments, output).await,
+            Self::Durability(arguments) => durability::show(&client, arguments, output).await,
             Self::Hints(arguments) => hints::show(&client, arguments, output).await,
             Self::Scrub(arguments) => scrub::run(&client, arguments, output).await,
             Self::Repair(arguments) => repair::run(&client, arguments, output).await,

@@ -32,6 +32,7 @@ pub use self::stage::{
     AlterArguments, CancelArguments, JoinArguments, LeaveArguments, RemoveArguments,
     ReplaceArguments, stage_missing,
 };
+pub(crate) use answers::newest_record;
 
 pub(crate) use self::answers::is_for_another;
 pub(crate) use self::apply::apply;

@@ -23,6 +23,13 @@ pub const ROLES_FINGERPRINT: &str = "roles_fingerprint";
 /// Name of the entry with a fingerprint of the certificates that the node's files revoke.
 pub const REVOKED_FINGERPRINT: &str = "revoked_fingerprint";
 
+/// Name of the entry with the limit of refills while clients are active, in bytes per second.
+pub const REFILL_RATE_MAX: &str = "refill_bytes_per_second_max";
+/// Name of the entry with the sum of the rates of each shard's last large refill, in bytes per second.
+pub const REFILL_RATE: &str = "refill_bytes_per_second";
+/// Name of the entry with the number of shards that have had such a refill.
+pub const REFILLED_SHARDS: &str = "refill_measured_shards";
+
 /// Name of the entry with the number of shards that the node runs. Absent if it has one.
 pub const SHARDS: &str = "shards";
 
@@ -223,6 +230,14 @@ impl NodeStatus {
     /// The free space of the node's disk, in bytes; `None` if the node does not report it.
     pub fn disk_free_bytes(&self) -> Option<u64> {
         self.counter(DISK_FREE_BYTES)
+    }
+
+    /// The rate of the node's last large refill, in bytes per second; `None` if it has had none. If only the shards of one disk were
+    /// refilled, the others count as equally fast.
+    pub fn refill_rate(&self) -> Option<u64> {
+        self.counter(REFILL_RATE)?
+            .saturating_mul(self.shards())
+            .checked_div(self.counter(REFILLED_SHARDS)?)
     }
 
     /// The number of shards that the node runs.

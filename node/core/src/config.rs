@@ -65,6 +65,8 @@ pub struct CoreConfig {
     pub repair_bytes_per_second: u64,
     /// Maximum rate of exchanges while clients are active.
     pub repair_busy_bytes_per_second: u64,
+    /// Minimum size of a refill whose rate is kept, for the whole node. Smaller ones mostly wait.
+    pub measured_refill_bytes_min: u64,
     /// Background work gets less time while more than one in a hundred requests of clients wait longer than this.
     pub foreground_wait_ms: u64,
     /// Maximum rate at which this node copies the virtual nodes that it is to get, while no clients are active.
@@ -129,6 +131,7 @@ impl CoreConfig {
             repair_interval_ms: 60_000,
             repair_bytes_per_second: 256 << 20,
             repair_busy_bytes_per_second: 1 << 20,
+            measured_refill_bytes_min: 1 << 30,
             foreground_wait_ms: 5,
             copy_bytes_per_second: 256 << 20,
             copy_busy_bytes_per_second: 16 << 20,

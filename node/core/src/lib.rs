@@ -128,6 +128,7 @@ pub use member::status::{add_statuses, answered_requests};
 pub use messages::{context, decoding, flags, handshake, peer, tasks, transactions};
 pub use node::{NodeCore, Recovered};
 pub use observer::counters::{Counters, HintCounters};
+pub use observer::refills::{REFILL_FILE, RefillMeter};
 pub use observer::trace::{FinishedTrace, Spent, TracedOperation, TracedRequest};
 pub use repair::scrub::{SCRUB_FILE, ScrubState};
 pub use time::{Instant, Now};

@@ -50,6 +50,7 @@ use crate::event::{Effects, Event, Tag};
 use crate::member::Siblings;
 use crate::member::letters::Content;
 use crate::observer::Observer;
+use crate::observer::refills::RefillMeter;
 use crate::observer::trace::Spent;
 use crate::random::Random;
 use crate::repair::anti_entropy::Wanted;
@@ -81,6 +82,8 @@ pub struct Recovered {
     pub lost_power: bool,
     /// Progress of the scrub.
     pub scrub: ScrubState,
+    /// The rate of the last large refill.
+    pub refills: RefillMeter,
     /// Number and size of the stored hints, by target.
     pub hints: CountedHints,
 }
@@ -187,7 +190,10 @@ impl NodeCore {
         let clocks = WallClocks::new(now.wall_ahead_ms(), has_started_late);
         let vnodes = consensus.current().map_or(config.genesis.vnodes, |record| record.vnodes);
         let mut core = Self {
-            observer: Observer::new(config.node),
+            observer: Observer {
+                refills: std::mem::take(&mut recovered.refills),
+                ..Observer::new(config.node)
+            },
             siblings: Siblings::new(config.shard),
             shard: Shard::new(&config, (recovered, vnodes), random, now.instant),
             cluster: Cluster::new(config, consensus, continuity, clocks, now.instant),

@@ -7,6 +7,7 @@ pub(crate) mod counters;
 pub(crate) mod hot_keys;
 pub(crate) mod large_sets;
 pub(crate) mod load;
+pub(crate) mod refills;
 pub(crate) mod slow_keys;
 pub(crate) mod trace;
 
@@ -20,6 +21,7 @@ use self::counters::Counters;
 use self::hot_keys::HotKeys;
 use self::large_sets::LargeSets;
 use self::load::Load;
+use self::refills::RefillMeter;
 use self::slow_keys::SlowKeys;
 use self::trace::Traces;
 use crate::time::Instant;
@@ -32,6 +34,7 @@ pub(crate) struct Observer {
     pub(crate) slow_keys: SlowKeys,
     pub(crate) large_sets: LargeSets,
     pub(crate) load: Load,
+    pub(crate) refills: RefillMeter,
     pub(crate) traces: Traces,
     pub(crate) notices: Notices,
 }
@@ -57,6 +60,7 @@ impl Observer {
             slow_keys: SlowKeys::default(),
             large_sets: LargeSets::default(),
             load: Load::default(),
+            refills: RefillMeter::default(),
             traces: Traces::new(own),
             notices: Notices::default(),
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quoit_core::continuity::{CONTINUITY_FILE, ContinuityState};
 use quoit_core::record::{RECORD_FILE, RecordState, VOTE_FILE};
-use quoit_core::{Recovered, SCRUB_FILE, ScrubState};
+use quoit_core::{REFILL_FILE, Recovered, RefillMeter, SCRUB_FILE, ScrubState};
 use quoit_ring::{ClusterRecord, ShardCount, ShardId, VnodeCount};
 use quoit_server::clock::Clock;
 use quoit_server::storage_worker::compaction_threads;
@@ -255,6 +255,7 @@ fn open_shard(
     let continuity = ContinuityState::read(continuity.as_deref())?;
     // If the scrub's progress cannot be read, the scrub starts from the beginning.
     let scrub = read_small(&disk, SCRUB_FILE).ok().flatten();
+    let refills = RefillMeter::read(read_small(&disk, REFILL_FILE).ok().flatten().as_deref());
     let has_served = record.record.is_some();
     let (tables, lost) = open_tables(config, (shard.count(), path), &disk, has_served)?;
     if !has_served {
@@ -306,6 +307,7 @@ fn open_shard(
         distrusted: opened.reader.distrusted(),
         lost_power,
         hints: opened.reader.count_hints(),
+        refills,
         scrub: ScrubState::read(scrub.as_deref()),
     };
     Ok(ShardData { shard, opened, tables, recovered })

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quoit_core::continuity::{CONTINUITY_FILE, ContinuityState};
 use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
 use quoit_core::record::{RECORD_FILE, RecordState, VOTE_FILE};
-use quoit_core::{Instant, Recovered, SCRUB_FILE, ScrubState};
+use quoit_core::{Instant, REFILL_FILE, Recovered, RefillMeter, SCRUB_FILE, ScrubState};
 use quoit_ring::{NodeId, ShardId};
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
@@ -86,6 +86,8 @@ impl Worker {
         let continuity = load(CONTINUITY_FILE)?.map(|it| it.bytes);
         let continuity = ContinuityState::read(continuity.as_deref());
         let scrub = load(SCRUB_FILE).ok().flatten().map(|it| it.bytes);
+        let refills =
+            RefillMeter::read(load(REFILL_FILE).ok().flatten().map(|it| it.bytes).as_deref());
         let (engine, options) = (Arc::new(tables.open()), machine.layout.store.clone());
         let mut opened =
             store::open(disk, engine, options, None, identity).map_err(|error| match error {
@@ -106,6 +108,7 @@ impl Worker {
             distrusted: opened.reader.distrusted(),
             lost_power,
             hints: opened.reader.count_hints(),
+            refills,
             scrub: ScrubState::read(scrub.as_deref()),
         };
         let worker = Self {

@@ -71,12 +71,7 @@ struct Took {
 fn row(size: usize, seed: u64) -> Vec<Cell> {
     let mut worst = Took::default();
     for run in 0..if size < MANY { RUNS } else { 1 } {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .expect("a runtime without I/O can always be built");
-        let took = runtime.block_on(play(size as u64, seed.wrapping_add(run)));
+        let took = measure(size, seed.wrapping_add(run));
         worst = Took {
             meet: worst.meet.max(took.meet),
             fact: worst.fact.max(took.fact),
@@ -95,6 +90,17 @@ fn row(size: usize, seed: u64) -> Vec<Cell> {
         Cell::Number(n.log2() + n.ln(), 1),
         Cell::Number(worst.bytes_per_second / 1_000.0, 1),
     ]
+}
+
+/// What each member of a quiet cluster sends.
+pub(super) fn gossip_bytes_per_second(size: usize, seed: u64) -> f64 {
+    measure(size, seed).bytes_per_second
+}
+
+fn measure(size: usize, seed: u64) -> Took {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.expect("a runtime without I/O can always be built").block_on(play(size as u64, seed))
 }
 
 type Inboxes = Arc<Mutex<BTreeMap<SocketAddr, mpsc::Sender<(SocketAddr, Bytes)>>>>;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_core::random::Random;
-use quoit_ring::assignment::assign;
-use quoit_ring::{Member, NodeId, VnodeCount, Zone};
+use quoit_ring::assignment::{assign, initial_record};
+use quoit_ring::{ClusterId, ClusterRecord, Member, NodeId, RingKey, VnodeCount, Zone};
 
 /// Number of tokens on the ring: 2^64.
 const RING: f64 = 18_446_744_073_709_551_616.0;
@@ -14,7 +14,7 @@ pub(super) const REPLICATION: usize = 3;
 const RACKS: usize = 5;
 /// Minimum number of replicas of virtual nodes that a member should hold: then one more or less
 /// changes its load by only 2 %.
-const PLACES_MIN: usize = 50;
+pub(super) const PLACES_MIN: usize = 50;
 
 /// Equal members n1, n2 and so on, distributed over five racks.
 pub(super) fn members(count: usize) -> Vec<Member> {
@@ -38,6 +38,12 @@ pub(super) fn fitting(members: usize) -> VnodeCount {
 /// The owners of each virtual node in Quoit.
 pub(super) fn quoit(members: &[Member], vnodes: VnodeCount) -> Vec<Vec<u16>> {
     assign(members, vnodes, REPLICATION as u8).expect("the members are valid")
+}
+
+/// The first record of a cluster of [`members`], whose rows have `width` seats.
+pub(super) fn record_of(count: usize, vnodes: VnodeCount, width: u8) -> ClusterRecord {
+    initial_record(ClusterId(1), RingKey(1, 2), vnodes, width, members(count))
+        .expect("the members are valid")
 }
 
 /// An arc of the ring and its owners.

@@ -80,6 +80,18 @@ fn requests_fail_as_often_as_the_formula_says_and_never_if_one_rack_fails() {
 }
 
 #[test]
+fn a_large_cluster_is_as_available_as_theory_says_and_meets_the_limit_of_gossip_first() {
+    let table = make(Experiment::Fleet, &[600]);
+    // A member is down for p = 0.144 % of the time, so 3p² of the requests lack a majority. 131 s a year go to vanished coordinators.
+    let ratio = (1.0 - cell(&table, 0, "available, %") / 100.0) / (6.2e-6 + 4.2e-6);
+    assert!((0.8..1.3).contains(&ratio), "{table}");
+    assert!(
+        table.notes[0].contains("NOT SUPPORTED. First limit: 120.0 % of the ids that gossip"),
+        "{table}"
+    );
+}
+
+#[test]
 fn a_number_of_members_out_of_range_is_an_error() {
     for experiment in Experiment::ALL {
         for size in [0, 1, 1_000_000] {

@@ -3,6 +3,7 @@
 mod batch;
 mod datacenters;
 mod determinism;
+mod durability;
 mod feeds;
 mod items;
 mod members;

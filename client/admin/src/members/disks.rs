@@ -36,7 +36,11 @@ pub struct CopyRates {
 impl Disks {
     /// Asks all members at the same time. Nodes that are still to join are no members, and cannot be asked.
     pub async fn ask(client: &Client) -> Self {
-        let (view, _) = ClusterView::ask_reachable(client).await;
+        Self::ask_in(client, &ClusterView::ask_reachable(client).await.0).await
+    }
+
+    /// Like [`Disks::ask`], for a caller that has the status of the members already.
+    pub async fn ask_in(client: &Client, view: &ClusterView) -> Self {
         let listed = view.answers.keys().map(|&node| async move {
             let answer = client.snapshots(node, SnapshotAction::List);
             timeout(STATUS_PATIENCE, answer).await.ok()?.ok()
@@ -96,7 +100,9 @@ impl CopyRates {
 
 /// Mean size of the keys and values in a virtual node of these members. The size on disk would not do: it includes the
 /// commit log, which is not copied.
-fn mean_vnode_bytes<'a>(members: impl IntoIterator<Item = &'a NodeStatus>) -> Option<u64> {
+pub(crate) fn mean_vnode_bytes<'a>(
+    members: impl IntoIterator<Item = &'a NodeStatus>,
+) -> Option<u64> {
     let (mut bytes, mut vnodes) = (0_u64, 0_u64);
     for status in members {
         // A member that joins has copied data of virtual nodes before it owns one. That says nothing about their size.

@@ -16,6 +16,7 @@ use super::changes::{staged_in, staged_json, staged_text};
 use super::datacenters::DatacenterChanges;
 use super::disks::{CopyRates, Disks};
 use crate::command;
+use crate::durability::{Durability, RiskChanges};
 use crate::shortage::tables_at_risk;
 use crate::status::tables_text;
 use crate::text::{bytes_text, count_of, list_text, names_text, uptime_text};
@@ -109,6 +110,16 @@ impl Proposal {
     /// Why the plan starts only with `--force`, if it does.
     pub fn force_text(&self) -> Option<String> {
         self.racks().force_text()
+    }
+
+    /// The risks of the tables at the start of the plan, when removed members count as lost, and at its end.
+    pub fn risk_changes(&self, durability: &Durability) -> RiskChanges {
+        let ended = after_moves(&self.started);
+        let both = durability.risks(&self.started).into_iter().zip(durability.risks(&ended));
+        RiskChanges(
+            both.map(|((table, before), (_, after))| (table.name.clone(), [before, after]))
+                .collect(),
+        )
     }
 
     fn racks(&self) -> RackChanges {

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::datacenters::do_levels_meet;
 use crate::command;
+use crate::durability::{Durability, RiskChanges};
 use crate::text::{bytes_text, count_of, list_text};
 
 /// The plan for the staged changes of N, which was not started yet.
@@ -63,6 +64,23 @@ impl ReplicaPlan {
             effect.removed += before.saturating_sub(after);
         }
         effect
+    }
+
+    /// The risks of the plan's tables before and after it.
+    pub fn risk_changes(&self, durability: &Durability, sizes: &TableSizes) -> RiskChanges {
+        let growth = |(table, to): (&Table, &Replicas)| {
+            let (effect, size) =
+                (self.effect(table, to), sizes.with_chunks(table).unwrap_or_default());
+            i128::from(size.bytes) * (effect.added as i128 - effect.removed as i128)
+        };
+        let record = &self.record;
+        let [before, after] =
+            [0, self.tables().map(growth).sum()].map(|bytes| durability.model(record, bytes));
+        let change = |(table, to): (&Table, &Replicas)| {
+            let after = after.risk_with_replicas(record, table, self.effect(table, to).after());
+            (table.name.clone(), [before.risk(record, table), after])
+        };
+        RiskChanges(self.tables().map(change).collect())
     }
 
     /// Says what the plan costs, and what the operator should know before.

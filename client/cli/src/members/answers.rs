@@ -21,6 +21,11 @@ pub(super) struct Answers {
     error: Option<MembersError>,
 }
 
+/// The newest cluster record, with its layout and its hidden tables.
+pub(crate) async fn newest_record(client: &Client) -> Result<ClusterRecord, CommandError> {
+    Answers::ask_until(client, Answers::have_newest).await.into_record()
+}
+
 impl Answers {
     /// Asks all members at the same time, and waits for all of them.
     pub(super) async fn ask_all(client: &Client) -> Self {

@@ -2,7 +2,10 @@
 
 use clap::Args;
 use futures_util::future::join;
-use quoit_admin::{Changes, CopyRates, Disks, Proposal, RackChanges, bytes_text};
+use quoit_admin::{
+    Assumptions, Changes, ClusterView, CopyRates, Disks, Durability, Proposal, RackChanges,
+    bytes_text,
+};
 use quoit_client::Client;
 use quoit_ring::layout::Rejected;
 use serde_json::json;
@@ -25,7 +28,7 @@ pub(crate) async fn show(
     output: Output,
 ) -> Result<(), CommandError> {
     let answers = Answers::ask_until(client, Answers::have_newest);
-    let (answers, disks) = join(answers, Disks::ask(client)).await;
+    let (answers, (view, _)) = join(answers, ClusterView::ask_reachable(client)).await;
     let rates = CopyRates::lowest(&answers.members);
     let record = answers.into_record()?;
     if let Some(plan) = rescale::plan_of(&record)? {
@@ -49,14 +52,18 @@ pub(crate) async fn show(
         Err(rejected) => return Err(CommandError::BadInput(rejected.to_string())),
     };
     super::addresses::check_addresses(&proposal)?;
+    let durability = Durability::ask(client, &view, Assumptions::default());
+    let (disks, durability) = join(Disks::ask_in(client, &view), durability).await;
+    let risks = proposal.risk_changes(&durability);
     if output.is_json() {
-        output.json(&proposal.json(&disks, rates))
-    } else {
-        output.text(&render(&proposal, &disks, rates))
+        let mut json = proposal.json(&disks, rates);
+        json["durability"] = risks.json();
+        return output.json(&json);
     }
+    output.text(&render(&proposal, &disks, rates, &risks.render()))
 }
 
-fn render(proposal: &Proposal, disks: &Disks, rates: Option<CopyRates>) -> String {
+fn render(proposal: &Proposal, disks: &Disks, rates: Option<CopyRates>, risks: &str) -> String {
     let headings = ["NODE", "ZONE", "CAPACITY", "VNODES", "AFTER", "TO COPY", "FREE DISK"];
     let mut grid = Grid::new(&headings, &[2, 3, 4, 5, 6]).expendable(&[1, 2]);
     let bytes = |bytes: Option<u64>| bytes.map_or_else(|| "-".to_owned(), bytes_text);
@@ -71,7 +78,7 @@ fn render(proposal: &Proposal, disks: &Disks, rates: Option<CopyRates>) -> Strin
             bytes(row.free_bytes),
         ]);
     }
-    format!("{}\n{}{}", proposal.title(), grid.render(), proposal.summary(disks, rates))
+    format!("{}\n{}{risks}{}", proposal.title(), grid.render(), proposal.summary(disks, rates))
 }
 
 #[cfg(test)]
@@ -87,7 +94,7 @@ mod tests {
         let record = staged(vec![Staged::Leave(NodeId(2)), join_of(4)]);
         let proposal = Proposal::of(&record).expect("a possible plan");
         assert_eq!(
-            render(&proposal, &disks(), None),
+            render(&proposal, &disks(), None, ""),
             format!(
                 "plan {name}: n4 joins, n2 leaves\n\
                  NODE  ZONE         CAPACITY  VNODES  AFTER  TO COPY  FREE DISK\n\

@@ -3,7 +3,8 @@
 use std::time::Instant;
 
 use quoit_admin::{
-    Changes, ClusterView, KnownChanges, ReplicaChange, ReplicaPlan, STATUS_PATIENCE, stored_name,
+    Assumptions, Changes, ClusterView, Durability, KnownChanges, ReplicaChange, ReplicaPlan,
+    STATUS_PATIENCE, stored_name,
 };
 use quoit_client::{Client, TableSizes};
 use quoit_protocol::members::MembersChange;
@@ -60,10 +61,14 @@ pub(super) async fn show(
 ) -> Result<(), CommandError> {
     let (view, _) = ClusterView::ask_reachable(client).await;
     let sizes = TableSizes::of(&view.record, &view.answers);
-    match output.is_json() {
-        true => output.json(&plan.json(&sizes)),
-        false => output.text(&format!("{}\n{}", plan.title(), plan.summary(&sizes))),
+    let risks =
+        plan.risk_changes(&Durability::ask(client, &view, Assumptions::default()).await, &sizes);
+    if output.is_json() {
+        let mut json = plan.json(&sizes);
+        json["durability"] = risks.json();
+        return output.json(&json);
     }
+    output.text(&format!("{}\n{}{}", plan.title(), plan.summary(&sizes), risks.render()))
 }
 
 /// `quoit apply`, with the plan's name if the operator has given one.

@@ -5,6 +5,7 @@ use quoit_ring::NodeId;
 use super::{NodeCore, turn};
 use crate::admission;
 use crate::event::{CoreTask, Effects, StorageRequest};
+use crate::observer::refills::REFILL_FILE;
 use crate::repair::messages::CheckFragment;
 use crate::time::Now;
 use crate::turn::outbox::ScanRead;
@@ -57,9 +58,17 @@ impl NodeCore {
             self.shard.note_hanging_disk();
             if self.stop_reason().is_none() {
                 self.ask_durable_sequence(now, effects);
+                self.save_refill_rate(now, effects);
             }
             self.send_pings(now, effects);
             self.share_record(now, effects);
+        }
+    }
+
+    fn save_refill_rate(&mut self, now: Now, effects: &mut Effects) {
+        if let Some(bytes) = self.observer.refills.take_unsaved() {
+            let request = StorageRequest::Save { name: REFILL_FILE, bytes };
+            turn!(self, now, effects).outbox.ask_storage_for_core(CoreTask::MinorDocument, request);
         }
     }
 

@@ -50,7 +50,8 @@ impl NodeCore {
         })
     }
 
-    /// The node's status, for status requests and metrics. `figures` comes from the store.
+    /// The node's status, for status requests and metrics. `figures` comes from the store. Call this about once a second, because it
+    /// also measures refills.
     pub fn status(&mut self, figures: StoreFigures, now: Now) -> NodeStatus {
         let mut problems = self.problems();
         let (held, recovering) = self.recovering();
@@ -121,6 +122,10 @@ impl NodeCore {
         });
         let mut counters = self.counters().named();
         counters.extend(self.shard.sweeps.entries());
+        let (refills, config) = (&mut self.observer.refills, &self.cluster.config);
+        let bytes = figures.tables.iter().map(|(_, held)| held.bytes).sum();
+        refills.observe((held, recovering + marked), bytes, config, now.instant);
+        counters.extend(refills.entries(config));
         if let Some(space) = self.observer.notices.disk_space {
             counters.push((DISK_FREE_BYTES.to_owned(), space.free_bytes));
             counters.push((DISK_SIZE_BYTES.to_owned(), space.size_bytes));

@@ -305,7 +305,7 @@ impl NodeCore {
                 states::replica::on_storage((from, request), is_active, answer, &mut turn);
             }
             // A failure needs no retry: the next pass of the scrub finds the same keys again.
-            (CoreTask::ScrubRead | CoreTask::FireAndForget | CoreTask::ScrubProgress, _) => {}
+            (CoreTask::ScrubRead | CoreTask::FireAndForget | CoreTask::MinorDocument, _) => {}
             (CoreTask::Durable, StorageAnswer::Durable { sequence, lost }) => {
                 self.on_durable(sequence);
                 if let Some(distrusted) = lost {

@@ -259,7 +259,7 @@ impl Scrub {
         self.save_at = turn.instant().plus_ms(SAVE_MS);
         let bytes = rmp_serde::to_vec(&self.state).expect("plain data always encodes").into();
         let request = StorageRequest::Save { name: SCRUB_FILE, bytes };
-        turn.outbox.ask_storage_for_core(CoreTask::ScrubProgress, request);
+        turn.outbox.ask_storage_for_core(CoreTask::MinorDocument, request);
     }
 
     /// Has the digests of leaves computed again in which damage hides keys. Returns what an exchange should compare.

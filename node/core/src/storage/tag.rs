@@ -72,7 +72,7 @@ impl Tag {
             | Self::Sweep(_)
             | Self::Transfer(_) => false,
             Self::Core(
-                CoreTask::Vote | CoreTask::Record | CoreTask::Continuity | CoreTask::ScrubProgress,
+                CoreTask::Vote | CoreTask::Record | CoreTask::Continuity | CoreTask::MinorDocument,
             ) => true,
             Self::Core(
                 CoreTask::Lease
@@ -160,8 +160,8 @@ pub enum CoreTask {
     /// Deletes stray values, corrects derived entries, names the
     /// flagged tables, or confirms a reported loss. Nothing depends on the answer.
     FireAndForget,
-    /// Saves the progress of the scrub.
-    ScrubProgress,
+    /// Saves a document that may be lost: the progress of the scrub, or the rate of a refill.
+    MinorDocument,
     /// Reads the figures for a client's status request.
     Figures {
         /// Who gets the status.

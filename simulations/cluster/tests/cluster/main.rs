@@ -14,6 +14,7 @@ mod continuity;
 mod damage;
 mod datacenters;
 mod distant_repair;
+mod durability;
 mod expiry;
 mod faults;
 mod feeds;
