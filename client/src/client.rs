@@ -16,10 +16,11 @@ use quoit_protocol::{
     TableChange, status::NodeStatus,
 };
 use quoit_ring::{ClusterRecord, HybridTime, Level, NodeId, TableId, VnodeIndex};
-use quoit_session::{Answer, Instant, Operation, OperationError, Request, Service};
+use quoit_session::{Answer, Instant, Operation, OperationError, Request, Retry, Service};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::quota::Admission;
 use crate::{
     ClientBuilder, Metrics, Profile, ReadError, StatusError, Table, TableChangeError, TableError,
     Trail,
@@ -161,7 +162,10 @@ impl DriverHandle {
         let timeout = profile.timeout_or_default();
         let deadline = self.clock.now().plus_us(microseconds(timeout.min(TIMEOUT_MAX)));
         let (reply, ended) = oneshot::channel();
-        let retry = profile.retry.unwrap_or_default().into();
+        let retry = Retry {
+            throttling: profile.present_throttling(),
+            ..profile.retry.unwrap_or_default().into()
+        };
         let operation = Operation {
             request,
             level,
@@ -172,9 +176,11 @@ impl DriverHandle {
         };
         match self.commands.try_send(Command::Submit { operation, reply }) {
             // If the driver has ended, `reply` is dropped, and the submission ends as closed.
-            Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => {
-                Ok(Submission { ended, dropped_count: Arc::clone(&self.dropped_count) })
-            }
+            Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(Submission {
+                ended,
+                admission: profile.admission.clone(),
+                dropped_count: Arc::clone(&self.dropped_count),
+            }),
             Err(mpsc::error::TrySendError::Full(_)) => {
                 Err(OperationError::Overloaded { in_flight_max: self.in_flight_max })
             }
@@ -186,6 +192,7 @@ impl DriverHandle {
 #[derive(Debug)]
 pub(crate) struct Submission {
     ended: oneshot::Receiver<Ended>,
+    admission: Option<Admission>,
     dropped_count: DroppedCount,
 }
 
@@ -207,7 +214,13 @@ impl Submission {
 
     /// Waits for the result, with the id of a change. `None` if the client was closed first.
     pub(crate) async fn ended(mut self) -> Option<Ended> {
-        (&mut self.ended).await.ok()
+        self.receive().await
+    }
+
+    async fn receive(&mut self) -> Option<Ended> {
+        let ended = (&mut self.ended).await.ok()?;
+        self.admission.iter().filter(|_| ended.outcome.is_ok()).for_each(Admission::grant);
+        Some(ended)
     }
 
     /// Waits for the result of a read.
@@ -217,10 +230,8 @@ impl Submission {
 
     /// Waits for the result of a read. If the future is dropped before it returns, call this again.
     pub(crate) async fn wait(&mut self, table: &str) -> Result<Answered, ReadError> {
-        match (&mut self.ended).await {
-            Ok(ended) => ended.outcome.map_err(|error| ReadError::from_session(error, table)),
-            Err(_) => Err(ReadError::Closed),
-        }
+        let ended = self.receive().await.ok_or(ReadError::Closed)?;
+        ended.outcome.map_err(|error| ReadError::from_session(error, table))
     }
 }
 

@@ -11,7 +11,8 @@ use quoit_protocol::schema::ItemRules;
 use quoit_ring::{ClusterRecord, TableId, TableSchema};
 
 use crate::{
-    Client, Edit, EditError, Key, Pages, ReadError, Table, TableChangeError, TableError, WriteError,
+    Client, Edit, EditError, Key, Pages, Profile, ReadError, Table, TableChangeError, TableError,
+    Throttling, WriteError,
 };
 
 /// Maximum number of edits that a pass has in flight. It is small, so that the pass leaves room for other requests.
@@ -63,7 +64,8 @@ impl Client {
         name: &str,
         on_progress: impl FnMut(u64),
     ) -> Result<u64, SettleExpiryError> {
-        let table = self.table(name).await?;
+        let table =
+            self.table(name).await?.with_profile(&Profile::new().throttling(Throttling::Exempt));
         let Some(schema) = table.schema().filter(|schema| schema.is_expiry_pending) else {
             return Ok(0);
         };

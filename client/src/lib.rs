@@ -104,6 +104,7 @@ mod ordered;
 mod pages;
 mod partition;
 mod profile;
+mod quota;
 mod resolve;
 mod schema;
 mod service;
@@ -154,9 +155,10 @@ pub use update::{Change, UpdateError, Updated};
 
 pub use vocabulary::{
     Activity, AskRepair, CallAttempt, ChangeId, ChangeIdError, ClusterId, ClusterRecord,
-    ConflictPolicy, DatacenterError, DatacentersError, DefaultTtl, Expiry, FailureCode, HybridTime,
-    ItemRules, Key, KeyAction, KeyCondition, Level, LevelError, Limits, NodeId, NodeSnapshots,
-    NodeStatus, OperationError, SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, SnapshotAction,
-    Stage, StageKind, TableAlteration, TableId, TableOptions, TableOptionsError, TableSchema,
-    TraceId, TraceIdError, Trail, TrailEntry, VnodeIndex, WallTime, key_schema, schema_keys,
+    ConflictPolicy, DatacenterError, DatacentersError, DefaultTtl, Exceeded, Expiry, FailureCode,
+    HybridTime, ItemRules, Key, KeyAction, KeyCondition, Level, LevelError, Limits, NodeId,
+    NodeSnapshots, NodeStatus, OperationError, Quota, QuotaChange, SchemaError, SchemaKey,
+    SchemaKeyType, SchemaKeys, SnapshotAction, Stage, StageKind, TableAlteration, TableId,
+    TableOptions, TableOptionsError, TableSchema, Throttling, TraceId, TraceIdError, Trail,
+    TrailEntry, VnodeIndex, WallTime, key_schema, schema_keys,
 };

@@ -18,7 +18,8 @@ use quoit_session::{OperationError, Request, Trail, own_refusal};
 use crate::change::ChangeFailure;
 use crate::client::DriverHandle;
 use crate::{
-    Client, Pages, Profile, ReadError, ScanRange, Service, Table, TableChangeError, WriteError,
+    Client, Pages, Profile, ReadError, ScanRange, Service, Table, TableChangeError, Throttling,
+    WriteError,
 };
 
 /// Number of virtual nodes that [`Table::tidy`] examines at the same time.
@@ -106,8 +107,10 @@ impl Client {
     /// A coder for all buckets with an erasure code. For nodes.
     #[doc(hidden)]
     pub fn coder(&self, counts: Arc<Counts>) -> Coder {
-        let connection =
-            Connection { driver: Arc::clone(&self.driver), profile: self.driver.profile.clone() };
+        let connection = Connection {
+            driver: Arc::clone(&self.driver),
+            profile: self.driver.profile.clone().throttling(Throttling::Exempt),
+        };
         let limits = self.limits();
         Coder::new(Arc::new(connection), move |table| Tuning::of(table, &limits), counts)
     }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use quoit_protocol::{Expiry, TraceId};
 use quoit_ring::Level;
-use quoit_session::Retry;
+use quoit_session::{Retry, Throttling};
 
 use crate::Session;
+use crate::quota::Admission;
 
 /// Default timeout of requests.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,6 +40,8 @@ pub struct Profile {
     pub(crate) session: Option<Session>,
     pub(crate) trace: Option<TraceId>,
     pub(crate) other_datacenters: Option<bool>,
+    pub(crate) throttling: Option<Throttling>,
+    pub(crate) admission: Option<Admission>,
 }
 
 impl Profile {
@@ -159,6 +162,8 @@ impl Profile {
             session: self.session.or_else(|| wider.session.clone()),
             trace: self.trace.or(wider.trace),
             other_datacenters: self.other_datacenters.or(wider.other_datacenters),
+            throttling: self.throttling.or(wider.throttling),
+            admission: self.admission.or_else(|| wider.admission.clone()),
         }
     }
 
@@ -223,6 +228,7 @@ impl From<RetryPolicy> for Retry {
         Self {
             attempts_max: policy.attempts_max,
             hedge_after_us: policy.hedge_after.map(microseconds),
+            ..Self::default()
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quoit_ring::{ClusterRecord, Companion, NodeId, Placement, Table, TableId};
+use quoit_ring::{ClusterRecord, Companion, NodeId, Placement, Table, TableId, VnodeIndex};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{Client, NodeStatus, StatusError};
@@ -150,6 +150,15 @@ impl TableSizes {
         let holders = data.chain(table.is_bucket().then_some(Companion::Chunks));
         let bytes = holders.filter_map(|it| Some(self.get(it.of(table.id))?.bytes));
         Some(TableSize { bytes: bytes.fold(size.bytes, u64::saturating_add), ..size })
+    }
+
+    /// The size that counts for [`Quota::bytes_max`](crate::Quota::bytes_max): that of a table and its hidden tables, in all replicas.
+    pub fn stored_bytes(&self, record: &ClusterRecord, table: &Table) -> Option<u64> {
+        let stored = |id| {
+            let replicas = record.replica_count(VnodeIndex(0), table.placement_of(id));
+            Some(self.get(id)?.bytes.saturating_mul(replicas as u64))
+        };
+        table.with_hidden_tables().try_fold(0_u64, |sum, id| Some(sum.saturating_add(stored(id)?)))
     }
 
     /// Returns the size of a table's feed and global indexes; `None` as in [`TableSizes::get`], or if it has never had any.

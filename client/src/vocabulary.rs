@@ -336,3 +336,12 @@ pub use quoit_ring::{
 
 #[doc(inline)]
 pub use quoit_session::calls::CallAttempt;
+
+#[doc(inline)]
+pub use quoit_protocol::quota::Exceeded;
+
+#[doc(inline)]
+pub use quoit_ring::{Quota, QuotaChange};
+
+#[doc(inline)]
+pub use quoit_session::Throttling;

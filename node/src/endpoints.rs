@@ -233,8 +233,8 @@ impl RecordFollower for GatewayFollower {
         self.0.set_members(members);
     }
 
-    fn set_epoch(&self, epoch: Epoch, has_ordered_tables: bool) {
-        self.0.set_epoch(epoch, has_ordered_tables);
+    fn set_epoch(&self, epoch: Epoch, needs_workers: bool) {
+        self.0.set_epoch(epoch, needs_workers);
     }
 
     fn on_revocation(&self) {

@@ -32,7 +32,7 @@ use quoit_cli::{
     remove_when_interrupted, run_to_end,
 };
 use quoit_client::objects::Bucket;
-use quoit_client::{Client, HybridTime, Key, with_sources};
+use quoit_client::{Client, HybridTime, Key, Throttling, with_sources};
 use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::{ClusterRecord, Table, TableId};
 use tokio::sync::mpsc;
@@ -156,7 +156,7 @@ async fn open(
 ) -> Result<(Folders, Option<Client>), CommandError> {
     let connect = async || match arguments.dry_run {
         true => Ok(None),
-        false => options.connect().await.map(Some),
+        false => options.connect_with(Throttling::Exempt).await.map(Some),
     };
     let Some(destination) = arguments.download.destination(&arguments.folders)? else {
         let folders = Folders::open(&arguments.folders)?;
@@ -314,7 +314,7 @@ async fn open_targets(
         let is_new = existing.is_none();
         let table = match existing {
             Some(table) => table,
-            None => tables::create(client, name, was).await?,
+            None => tables::with_quota(tables::create(client, name, was).await?, was).await,
         };
         let restoration = Restoration::new(table.with_timeout(timeout).idempotent(true));
         let bucket = Bucket::try_from(restoration.table().clone()).ok();

@@ -1,18 +1,20 @@
-//! Runs the workers of ordered tables and buckets (sections 24 and 25 of the design), and the lifecycle rules of buckets.
+//! Runs the workers of ordered tables and buckets (sections 24 and 25 of the design), the lifecycle rules of buckets, and the
+//! measurement of sizes for quotas.
 //!
 //! A node works for a table if it is the first replica of the table's name that it believes to be up. Nodes may disagree about that for a
 //! while. Two workers at once only waste work, and a pause without one only delays it.
 //!
-//! A cluster without ordered tables pays nothing: the gateway's client does not even connect.
+//! A cluster without such tables pays nothing: the gateway's client does not even connect.
 
 mod coding;
+mod sizes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quoit_client::objects::{Bucket, Chore, Counts, DELETION_SETTING, ObjectError, Worker};
-use quoit_client::{Client, Table, TableId};
+use quoit_client::{Client, Profile, Table, TableId, Throttling};
 use quoit_gateway::{Gateway, TableDefinition};
 use quoit_ring::NodeId;
 use quoit_s3::lifecycle;
@@ -42,6 +44,8 @@ struct Running {
     tables: BTreeMap<TableId, (TableDefinition, AbortHandle)>,
     /// Has a task while a bucket has an erasure code.
     coding: JoinSet<()>,
+    /// Has a task while the size of a table is limited, if this is the first member that is up.
+    sizes: JoinSet<()>,
 }
 
 impl Workers {
@@ -63,7 +67,7 @@ impl Workers {
     async fn supervise(&self, gateway: &Gateway) {
         let mut running = Running::default();
         loop {
-            match gateway.has_ordered_tables() {
+            match gateway.needs_workers() {
                 // A node that does not reach its cluster says so elsewhere.
                 true => _ = self.assign(gateway, &mut running).await,
                 false => running = Running::default(),
@@ -88,12 +92,11 @@ impl Workers {
                 && record.primaries(vnode, table.placement()).find(is_up) == Some(self.node)
         };
         while running.tasks.try_join_next().is_some() {}
-        running.coding.try_join_next();
-        if record.fragment_seats() == 0 {
-            running.coding.abort_all();
-        } else if running.coding.is_empty() {
-            running.coding.spawn(coding::run(client.clone(), self.node, Arc::clone(&self.counts)));
-        }
+        let coder = coding::run(client.clone(), self.node, Arc::clone(&self.counts));
+        keep_one(&mut running.coding, (record.fragment_seats() > 0).then_some(coder));
+        let measures = record.tables.iter().any(|table| table.quota.bytes_max.is_some())
+            && record.members.iter().map(|member| member.id).find(is_up) == Some(self.node);
+        keep_one(&mut running.sizes, measures.then(|| sizes::run(client.clone())));
         running.tables.retain(|id, (definition, task)| {
             let stays = !task.is_finished()
                 && record.table_by_id(*id).is_some_and(|it| it == definition && is_own(it));
@@ -108,7 +111,8 @@ impl Workers {
                     .table_now(&definition.name)
                     .await
                     .ok()
-                    .filter(|it| it.definition() == definition)?;
+                    .filter(|it| it.definition() == definition)?
+                    .with_profile(&Profile::new().throttling(Throttling::Exempt));
                 let (worker, client, gateway, counts) = (
                     table.worker(Arc::clone(&self.counts))?,
                     client.clone(),
@@ -125,6 +129,16 @@ impl Workers {
             }
         }
         Some(())
+    }
+}
+
+/// Starts a task unless one runs already; with `None`, ends it.
+fn keep_one(running: &mut JoinSet<()>, wanted: Option<impl Future<Output = ()> + Send + 'static>) {
+    running.try_join_next();
+    match wanted {
+        Some(task) if running.is_empty() => drop(running.spawn(task)),
+        Some(_) => {}
+        None => running.abort_all(),
     }
 }
 

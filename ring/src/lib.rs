@@ -32,6 +32,7 @@ mod odd_characters;
 mod ordered;
 mod placement;
 mod quorum;
+mod quota;
 mod record;
 mod registers;
 mod replicas;
@@ -62,6 +63,7 @@ pub use odd_characters::odd_character_hint;
 pub use ordered::{Bucket, Companion, OrderError};
 pub use placement::{DatacentersError, Placement};
 pub use quorum::{Quorum, QuorumError, QuorumPart};
+pub use quota::{Quota, QuotaChange};
 pub use record::{
     ClusterRecord, Extension, JointLists, Preference, REPLICAS_MAX, RecordError, VOTERS_MAX,
     voter_count,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::placement::PLACEMENT_MIN;
 use crate::tracking::Tracking;
-use crate::{Bucket, Level, LevelError, Placement, Replicas};
+use crate::{Bucket, Level, LevelError, Placement, Quota, Replicas};
 
 pub use schema::{SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
 
@@ -245,6 +245,8 @@ pub struct Table {
     /// For a hidden table of fragments: the seat whose owner is its only replica. Its `options` have the width of the code as N, so
     /// plans keep that many seats, and spread them over the racks.
     pub seat: Option<u8>,
+    /// The limits of the table's rate and size.
+    pub quota: Quota,
 }
 
 impl Table {
@@ -266,6 +268,7 @@ impl Table {
             is_ordered: false,
             bucket: None,
             seat: None,
+            quota: Quota::default(),
         }
     }
 

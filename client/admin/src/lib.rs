@@ -34,6 +34,7 @@ mod members;
 mod notation;
 mod overview;
 mod problem;
+mod quotas;
 pub mod sample;
 mod schemas;
 mod shares;
@@ -62,6 +63,7 @@ pub use members::{
 pub use notation::{Notation, Unfit, item_json, key_value, read_item};
 pub use overview::{ClusterOverview, HotKeyRow, LargeSetRow, SlowKeyRow};
 pub use problem::Problem;
+pub use quotas::{quota_json, quota_text};
 pub use schemas::{
     NewItemTable, keys_text, parse_key_attribute, schema_json, set_expiry_attribute, stored_name,
 };

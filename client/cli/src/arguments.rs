@@ -8,7 +8,8 @@ use bytes::Bytes;
 use clap::Args;
 use quoit_admin::{Notation, advise_for};
 use quoit_client::{
-    Address, Client, ClientBuilder, ClusterId, ConnectError, Identity, Key, Level, Table,
+    Address, Client, ClientBuilder, ClusterId, ConnectError, Identity, Key, Level, Profile, Table,
+    Throttling,
 };
 
 use crate::command;
@@ -81,7 +82,16 @@ impl ConnectionOptions {
     /// # Errors
     /// [`CommandError`], if the cluster cannot be reached or refuses this client.
     pub async fn connect(&self) -> Result<Client, CommandError> {
-        let client = self.builder()?.connect().await.map_err(|error| self.explained(error))?;
+        self.connect_with(Throttling::Wait).await
+    }
+
+    /// Like [`ConnectionOptions::connect`], and says what requests do while their table exceeds its rate.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn connect_with(&self, throttling: Throttling) -> Result<Client, CommandError> {
+        let builder = self.builder()?.profile(Profile::new().throttling(throttling));
+        let client = builder.connect().await.map_err(|error| self.explained(error))?;
         let datacenter = self.datacenter.as_deref().filter(|name| !name.is_empty());
         let record = client.record();
         let present = record.datacenters();

@@ -4,7 +4,7 @@ mod objects;
 mod url;
 
 use clap::{Args, Subcommand};
-use quoit_admin::{ClusterView, bytes_text, count_text};
+use quoit_admin::{ClusterView, bytes_text, count_text, quota_json};
 use quoit_client::objects::{BucketError, BucketOptions, Code, ObjectError};
 use quoit_client::{Client, FailureCode, TableError, TableSizes};
 use quoit_ring::Table;
@@ -17,6 +17,7 @@ use crate::duration::{TimeToLive, compact};
 use crate::failure::{CommandError, one_line};
 use crate::output::{Output, note};
 use crate::render::Grid;
+use crate::tables::quotas::{self, QuotaArguments};
 use crate::tables::replicas::{Replicas, ReplicasParser};
 
 /// List, create and delete buckets, which hold objects of any size.
@@ -45,6 +46,16 @@ enum Action {
         /// lost. This needs k + m members in one datacenter, and makes 2m + 1 the default N.
         #[arg(long, value_name = "K+M")]
         code: Option<Code>,
+        #[command(flatten)]
+        quota: QuotaArguments,
+    },
+    /// Change the limits of a bucket.
+    #[command(mut_group("QuotaArguments", |group| group.required(true)))]
+    Alter {
+        /// The bucket's name.
+        name: String,
+        #[command(flatten)]
+        quota: QuotaArguments,
     },
     /// Delete an empty bucket. `quoit tables drop` deletes one with its objects.
     Delete {
@@ -64,7 +75,7 @@ pub(crate) async fn run(
 ) -> Result<(), CommandError> {
     match &arguments.action {
         None | Some(Action::List) => list(client, output).await,
-        Some(Action::Create { name, replicas, grace, code }) => {
+        Some(Action::Create { name, replicas, grace, code, quota }) => {
             let mut options = BucketOptions::default();
             (options.grace, options.code) = (grace.map(Into::into), *code);
             match replicas.clone() {
@@ -73,11 +84,11 @@ pub(crate) async fn run(
                 None => {}
             }
             let bucket = client.create_bucket(name, options).await?;
-            if output.is_json() {
-                return output.of_change().json(&bucket_json(bucket.definition()));
-            }
-            note(&creation_text(bucket.definition()));
-            Ok(())
+            show(&quota.complete(client, bucket.definition()).await?, output)
+        }
+        Some(Action::Alter { name, quota }) => {
+            let bucket = client.bucket(name).await?;
+            show(&quota.apply(client, bucket.name()).await?, output)
         }
         Some(Action::Delete { name }) => {
             client.bucket(name).await?.delete_bucket().await?;
@@ -91,6 +102,15 @@ pub(crate) async fn run(
         Some(Action::Ls(arguments)) => objects::list(client, arguments, output).await,
         Some(Action::Rm(arguments)) => objects::remove(client, arguments, output.of_change()).await,
     }
+}
+
+/// Shows a bucket that was created or altered.
+fn show(bucket: &Table, output: Output) -> Result<(), CommandError> {
+    if output.is_json() {
+        return output.of_change().json(&bucket_json(bucket));
+    }
+    note(&(creation_text(bucket) + &quotas::suffix(bucket)));
+    Ok(())
 }
 
 fn creation_text(bucket: &Table) -> String {
@@ -140,7 +160,7 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
                 .chain(figures.map(|it| it.unwrap_or_else(|| "-".to_owned()))),
         );
     }
-    output.text(&grid.render())?;
+    output.text(&(grid.render() + &quotas::render(view.record.buckets(), &view.record, &sizes)))?;
     note(
         "OBJECTS and BYTES are estimates; BYTES includes open uploads, and deleted objects until their grace period ends",
     );
@@ -151,7 +171,7 @@ fn bucket_json(table: &Table) -> Value {
     let (created_ms, grace_ms) =
         table.bucket.as_ref().map(|it| (it.created.0, it.grace_ms)).unzip();
     let code = table.code().map(|it| it.to_string());
-    json!({ "bucket": table.name, "n": table.replicas_max(), "code": code, "created_ms": created_ms, "grace_ms": grace_ms })
+    json!({ "bucket": table.name, "n": table.replicas_max(), "code": code, "created_ms": created_ms, "grace_ms": grace_ms, "quota": quota_json(table) })
 }
 
 /// Refuses a bucket for a command that works on keys and values.

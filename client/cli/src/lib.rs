@@ -63,6 +63,7 @@ mod watch;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use quoit_client::Throttling;
 
 // For commands in other packages.
 pub use quoit_admin::{
@@ -108,7 +109,7 @@ pub use scrub::ScrubArguments;
 pub use size::parse_size;
 pub use snapshot::SnapshotArguments;
 pub use status::StatusArguments;
-pub use tables::{TablesArguments, default_table_options};
+pub use tables::{QuotaArguments, TablesArguments, default_table_options};
 pub use top::TopArguments;
 pub use trace::TraceArguments;
 pub use transact::TransactArguments;
@@ -163,7 +164,19 @@ impl DataCommand {
             Self::Transact(arguments) => return transact::run(arguments, options, of_change).await,
             _ => None,
         };
-        let connected = options.connect().await;
+        let is_bulk = matches!(
+            self,
+            Self::Import(_)
+                | Self::Export(_)
+                | Self::Cp(_)
+                | Self::Buckets(_)
+                | Self::Scan(_)
+                | Self::Keys(_)
+                | Self::Index(_)
+                | Self::Tables(_)
+        );
+        let connected =
+            options.connect_with(if is_bulk { Throttling::Pace } else { Throttling::Wait }).await;
         let client = connected.map_err(|error| change::not_sent(error, repeats, of_change))?;
         let result = match self {
             Self::Put(arguments) => items::put(&client, arguments, of_change).await,

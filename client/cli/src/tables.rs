@@ -2,6 +2,7 @@
 
 mod creation;
 mod feeds;
+pub(crate) mod quotas;
 pub(crate) mod replicas;
 mod schemas;
 mod tidying;
@@ -9,7 +10,7 @@ mod tidying;
 use clap::{Args, Subcommand};
 use quoit_admin::{
     ClusterView, bytes_text, count_text, datacenters_json, feed_json, index_json, list_text,
-    put_size, schema_json, stored_name,
+    put_size, quota_json, schema_json, stored_name,
 };
 use quoit_client::{
     Client, DefaultTtl, Level, TableAlteration, TableError, TableOptions, TableSizes,
@@ -25,6 +26,7 @@ use crate::output::{Output, confirm, note};
 use crate::render::Grid;
 use creation::{CreateArguments, create};
 use feeds::FeedArguments;
+pub use quotas::QuotaArguments;
 use replicas::{Replicas, ReplicasParser};
 
 /// Default N of a new table in a cluster that has enough members.
@@ -44,7 +46,7 @@ enum TablesAction {
     List,
     /// Create a table. It is no error if the table exists with the same options, or was altered since its creation.
     Create(CreateArguments),
-    /// Change the number of replicas of a table, its default levels, how long its values live, or its feed.
+    /// Change the number of replicas of a table, its default levels, how long its values live, its limits, or its feed.
     ///
     /// The new levels hold for requests that name none. Reads may miss writes from before the change until the
     /// replicas are in sync (`quoit repair status`), unless R + W > N holds for the new R and the old W. Values that
@@ -92,6 +94,8 @@ struct AlterArguments {
     replication: Option<Replicas>,
     #[command(flatten)]
     feed: FeedArguments,
+    #[command(flatten)]
+    quota: QuotaArguments,
     /// Options of `create` that cannot be altered. They are accepted here so that the error can say why.
     #[arg(long, hide = true)]
     policy: Option<String>,
@@ -121,10 +125,11 @@ impl AlterArguments {
             TableAlteration { read_level: self.read, write_level: self.write, ttl: self.ttl };
         let alters_options = alteration != TableAlteration::default()
             || self.alters_expiry_attribute()
-            || self.replication.is_some();
+            || self.replication.is_some()
+            || self.quota.is_given();
         let text = match (alters_options, self.feed.change()?.is_some()) {
             (false, false) => {
-                "nothing to alter: say what is to change with --feed, --n, --r, --w, --ttl or --ttl-attribute"
+                "nothing to alter: say what is to change with --feed, --max-bytes, --max-rate, --n, --r, --w, --ttl or --ttl-attribute"
             }
             (true, true) => "not altered: change the feed with a command of its own",
             (true, false) | (false, true) => return Ok(alteration),
@@ -192,8 +197,9 @@ pub(crate) fn options_text(table: &Table) -> String {
     let schema = table.schema.as_deref().map(|it| format!("; {}", schemas::schema_text(it)));
     let feed = feeds::feed_text(table).map(|text| format!("; {text}")).unwrap_or_default();
     format!(
-        "N={replicas}, R={read_level}, W={write_level}, {policy}{sloppy}{ordered}{}{feed}",
-        schema.unwrap_or_default()
+        "N={replicas}, R={read_level}, W={write_level}, {policy}{sloppy}{ordered}{}{feed}{}",
+        schema.unwrap_or_default(),
+        quotas::suffix(table)
     )
 }
 
@@ -203,6 +209,9 @@ async fn alter(
     output: Output,
 ) -> Result<(), CommandError> {
     let (name, alteration) = (&arguments.name, arguments.alteration()?);
+    if arguments.quota.is_given() {
+        arguments.quota.apply(client, name).await?;
+    }
     if let Some(replicas) = arguments.replication.clone() {
         // The levels come first, because the new N is checked against them.
         if alteration != TableAlteration::default() {
@@ -216,6 +225,8 @@ async fn alter(
         client.record()
     } else if arguments.alters_expiry_attribute() {
         schemas::alter_expiry(client, name, arguments.ttl_attribute.as_deref()).await?;
+        client.record()
+    } else if alteration == TableAlteration::default() {
         client.record()
     } else {
         client.alter_table(&stored_name(name), alteration).await?
@@ -322,7 +333,10 @@ fn render(view: &ClusterView) -> String {
         ]);
     }
     let tables = &view.record.tables;
-    grid.render() + &schemas::render(tables) + &feeds::render(tables, &sizes)
+    grid.render()
+        + &schemas::render(tables)
+        + &feeds::render(tables, &sizes)
+        + &quotas::render(tables.iter(), &view.record, &sizes)
 }
 
 fn list_json(view: &ClusterView) -> Value {
@@ -330,6 +344,9 @@ fn list_json(view: &ClusterView) -> Value {
     let tables = view.record.tables.iter().map(|table| {
         let mut object = table_json(table);
         put_size(&mut object, sizes.with_chunks(table).unwrap_or_default());
+        if table.quota.is_set() {
+            object["quota"]["used_bytes_estimate"] = sizes.stored_bytes(&view.record, table).into();
+        }
         if table.is_tracked() {
             object["tracking_bytes_estimate"] =
                 sizes.of_tracking(table).map(|size| size.bytes()).into();
@@ -366,6 +383,9 @@ fn table_json(table: &Table) -> Value {
     }
     if let Some(feed) = feed_json(table) {
         object["feed"] = feed;
+    }
+    if let Some(quota) = quota_json(table) {
+        object["quota"] = quota;
     }
     if !table.indexes().is_empty() {
         object["indexes"] = table.indexes().iter().map(index_json).collect();
@@ -471,6 +491,7 @@ mod tests {
             no_ttl_attribute: false,
             key: None,
             feed: FeedArguments::default(),
+            quota: QuotaArguments::default(),
         };
         let refusal = |arguments: AlterArguments| match arguments.alteration() {
             Err(CommandError::BadInput(text)) => text,

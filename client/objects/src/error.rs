@@ -1,6 +1,7 @@
 //! Why an operation on an ordered table or a bucket has failed.
 
 use quoit_protocol::change::ChangeId;
+use quoit_protocol::quota::Exceeded;
 use quoit_protocol::{Failure, FailureCode};
 use quoit_session::OperationError;
 
@@ -75,6 +76,11 @@ impl Error {
             Self::NotDone(OperationError::Refused { failure, .. }) => Some(failure),
             _ => None,
         }
+    }
+
+    /// The limit of the table for which a request was refused, if any.
+    pub fn exceeded(&self) -> Option<Exceeded> {
+        self.refusal()?.exceeded()
     }
 
     /// Whether the client or the nodes have too many requests, so that the caller should slow down.

@@ -21,6 +21,7 @@ pub mod index;
 pub mod members;
 pub mod message;
 mod page;
+pub mod quota;
 mod record;
 mod repair;
 pub mod rights;

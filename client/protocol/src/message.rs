@@ -6,13 +6,13 @@
 use bytes::{Bytes, BytesMut};
 use quoit_ring::{ConfigurationNumber, HybridTime, Level, TableId, VnodeIndex};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::frame::put_frame;
 use crate::trace::TraceId;
 
 /// The common fields of all requests for keys.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Head {
     /// The table.
     pub table: TableId,
@@ -28,8 +28,29 @@ pub struct Head {
     /// Consistency level; `None` for the table's default.
     pub level: Option<Level>,
     /// Trace id. If it is set, a [`Traced`](crate::Traced) is sent before the answer.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub trace: Option<TraceId>,
+    /// Whether the quota of the table does not apply, as for cleaning and rebuilds. Nodes believe only administrators of the whole
+    /// cluster. Set it only for a table with a quota, because older nodes cannot decode it.
+    #[serde(default)]
+    pub is_exempt: bool,
+}
+
+/// Leaves out the last fields while they have their defaults.
+impl Serialize for Head {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { table, vnode, configuration, time, deadline_ms, level, trace, is_exempt } = self;
+        match (trace, is_exempt) {
+            (None, false) => {
+                (table, vnode, configuration, time, deadline_ms, level).serialize(serializer)
+            }
+            (_, false) => {
+                (table, vnode, configuration, time, deadline_ms, level, trace).serialize(serializer)
+            }
+            (_, true) => (table, vnode, configuration, time, deadline_ms, level, trace, true)
+                .serialize(serializer),
+        }
+    }
 }
 
 impl Head {
@@ -43,6 +64,7 @@ impl Head {
             deadline_ms: 0,
             level: None,
             trace: None,
+            is_exempt: false,
         }
     }
 }
@@ -68,7 +90,8 @@ impl Key {
 pub enum FailureCode {
     /// The client and the node use different versions of the cluster record. Ask for the record, and try again.
     WrongConfiguration,
-    /// The node is overloaded. Try again after `retry_after_ms`, or ask another node.
+    /// The node is overloaded. Try again after `retry_after_ms`, or ask another node. A table that exceeds its quota is refused
+    /// with this code too: see [`Exceeded`](crate::quota::Exceeded).
     Overloaded,
     /// The cluster has no such table.
     UnknownTable,

@@ -1,13 +1,16 @@
 //! Changes of the cluster's tables.
 
 use quoit_ring::tracking::TrackingChange;
-use quoit_ring::{ConflictPolicy, Epoch, TableAlteration, TableId, TableOptions, TableSchema};
+use quoit_ring::{
+    ConflictPolicy, Epoch, QuotaChange, TableAlteration, TableId, TableOptions, TableSchema,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::change::{CHANGES_SINCE, ORDERED_SINCE};
 use crate::edit::EDITS_SINCE;
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::feed::TRACKING_SINCE;
+use crate::quota::QUOTAS_SINCE;
 use crate::rights::Need;
 use crate::version::PROTOCOL_VERSION_MIN;
 
@@ -125,6 +128,17 @@ pub enum TableChange {
         /// As in [`TableChange::CreateWithSchema`].
         since: Epoch,
     },
+    /// Change the limits of a table. Only administrators of the whole cluster may, because the limits protect the other tables.
+    ChangeQuota {
+        /// Name of the table.
+        name: String,
+        /// The table. Another one may have had its name before.
+        table: TableId,
+        /// The changes.
+        changes: Vec<QuotaChange>,
+        /// As in [`TableChange::CreateWithSchema`].
+        since: Epoch,
+    },
     /// The same as `Drop`, but never for a later table with the same name. If the table is gone, nothing changes.
     DropExactly {
         /// Name of the table.
@@ -148,6 +162,7 @@ impl TableChange {
             | Self::Track { name, .. }
             | Self::CreateOrdered { name, .. }
             | Self::ConfigureBucket { name, .. }
+            | Self::ChangeQuota { name, .. }
             | Self::DropExactly { name, .. } => name,
         }
     }
@@ -160,6 +175,7 @@ impl TableChange {
             | Self::Alter { .. }
             | Self::CreatePlaced { .. }
             | Self::ConfigureBucket { .. }
+            | Self::ChangeQuota { .. }
             | Self::DropExactly { .. } => &[],
             Self::CreateWithSchema { tracking, .. }
             | Self::SetSchema { tracking, .. }
@@ -183,6 +199,7 @@ impl TableChange {
             Self::CreateOrdered { .. }
             | Self::ConfigureBucket { .. }
             | Self::DropExactly { .. } => ORDERED_SINCE,
+            Self::ChangeQuota { .. } => QUOTAS_SINCE,
         }
     }
 }
@@ -213,11 +230,15 @@ impl Describe for ChangeTables {
             TableChange::Alter { .. }
             | TableChange::Track { .. }
             | TableChange::ConfigureBucket { .. } => ("alter_table", Repeat::Never),
+            TableChange::ChangeQuota { .. } => ("change_quota", Repeat::Never),
         };
         Facts {
             version_min: self.change.version_min(),
             target: Target::Node,
-            needs: Needs::Other(Need::Change(self.change.table())),
+            needs: Needs::Other(match self.change {
+                TableChange::ChangeQuota { .. } => Need::Operate,
+                _ => Need::Change(self.change.table()),
+            }),
             repeat,
             is_write: true,
             label: Some(Label::Table),

@@ -8,7 +8,7 @@
 /// - 6: [`TableChange::Alter`], [`TableChange::CreatePlaced`], [`AskMembers`], [`ChangeMembers`] and [`ChangeKey`]; and the field `expiry` of [`Write`].
 /// - 7: [`EditKey`](crate::edit::EditKey), the changes of tables with a schema, [`ScanDescending`](crate::ScanDescending),
 ///   [`AskTime`], [`AskOrigins`], [`AskAccess`], [`KeyAction::PutExpiring`], [`KeyAction::AddExpiring`] and [`SnapshotAction::CreateWithId`];
-///   the changes of members with names, ordered tables and buckets, [`ExportKeys`](crate::ExportKeys), and the requests in [`backup`](crate::backup), [`index`](crate::index) and [`founding`](crate::founding).
+///   the changes of members with names, ordered tables, buckets, quotas, [`ExportKeys`](crate::ExportKeys), and the requests in [`backup`](crate::backup), [`index`](crate::index) and [`founding`](crate::founding).
 ///
 /// At most one field of a message may be left out while it has its default, and it must be the last one. With two
 /// such fields, a decoder would take the second for the first.

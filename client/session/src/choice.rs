@@ -84,7 +84,7 @@ impl Session {
         // answered `Conflict` is asked again too, because it only wants a new id for the change.
         let failure = pending.failure.as_ref();
         let is_asked_again = failure
-            .filter(|_| !is_watch)
+            .filter(|it| !is_watch && it.exceeded().is_none())
             .is_some_and(|it| matches!(it.code, FailureCode::Overloaded | FailureCode::Conflict));
         let nodes = record.register_coordinators(routing.vnode, table.placement(), token);
         let mut able = nodes.filter_map(|node| {

@@ -34,6 +34,7 @@ mod record;
 mod retry;
 mod routing;
 mod session;
+mod throttling;
 mod trail;
 mod transaction;
 mod unanswered;
@@ -44,6 +45,7 @@ pub use operation::{Answer, Operation, OperationError, OperationId, Request, Ret
 pub use random::Seed;
 pub use retry::own_refusal;
 pub use session::{Configuration, Effect, Event, LinkFailure, LinkId, Session};
+pub use throttling::Throttling;
 pub use trail::{Trail, TrailEntry};
 
 /// A time on the driver's monotonic clock, in microseconds since a start that the driver chooses.

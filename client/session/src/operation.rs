@@ -9,7 +9,7 @@ use quoit_protocol::transaction::{Transacted, TransactionId};
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, Got, Page, Stage, TraceId, Written};
 use quoit_ring::{ClusterRecord, Level, LevelError, NodeId, TableId};
 
-use crate::{DatacenterError, Instant, Trail};
+use crate::{DatacenterError, Instant, Throttling, Trail};
 
 /// Identifies an operation between the driver and the session. The driver chooses the number, and never uses one
 /// twice in a session.
@@ -42,6 +42,8 @@ pub struct Retry {
     /// Time without an answer after which another node is asked as well, in microseconds. `None` means a third of
     /// the operation's time, but at most one second.
     pub hedge_after_us: Option<u64>,
+    /// What the operation does while its table exceeds its rate.
+    pub throttling: Throttling,
 }
 
 /// Which node served an operation, after how many attempts, and where the time went.

@@ -4,6 +4,7 @@ use quoit_protocol::change::ChangeId;
 use quoit_protocol::{Failure, Stage, Write, WriteId};
 use quoit_ring::{Epoch, HybridTime, NodeId, Token, VnodeIndex};
 
+use crate::throttling::LineId;
 use crate::{Instant, LinkId, Operation, OperationId, Trail};
 
 /// Default for the maximum number of attempts.
@@ -38,6 +39,8 @@ pub(crate) enum Phase {
     BackingOff { wants_record: bool },
     /// Room at one of the nodes in `queued_for`, which have refused requests for overload.
     Queued,
+    /// Its turn in the line of a table that exceeds its rate. With [`Pace`](crate::Throttling::Pace), this may outlast the deadline.
+    Throttled { line: LineId, since: Instant },
 }
 
 /// A request that was sent and not answered yet.
@@ -111,6 +114,10 @@ pub(crate) struct Pending {
     /// Whether a node has refused the operation because it cannot serve it yet: the node has just started, or has not
     /// received a new table yet.
     pub(crate) is_early: bool,
+    /// Number of attempts that were refused for a quota. They count only for a limit of attempts that the caller has set.
+    pub(crate) throttled_attempts: u32,
+    /// By how much waits for a table's rate have moved the deadline.
+    pub(crate) paced_us: u64,
     /// Whether an answer contained a value that does not match its checksum.
     pub(crate) damaged: bool,
     /// Stages of a traced request. They arrive before the answer.
@@ -146,10 +153,19 @@ impl Pending {
             required: 0,
             failure: None,
             is_early: false,
+            throttled_attempts: 0,
+            paced_us: 0,
             damaged: false,
             stages: Vec::new(),
             trail: Trail::default(),
         }
+    }
+
+    /// Treats the operation as if it had been submitted this much later.
+    pub(crate) fn postpone(&mut self, by_us: u64) {
+        self.submitted = self.submitted.plus_us(by_us);
+        self.operation.deadline = self.operation.deadline.plus_us(by_us);
+        self.paced_us += by_us;
     }
 
     /// Whether a node is the [`Pending::suspect`] at this time.
@@ -192,13 +208,15 @@ impl Pending {
     pub(crate) fn may_retry_later(&self) -> bool {
         let is_patient = self.is_repeatable_write() || self.is_early;
         let usual = if is_patient { PATIENT_ATTEMPTS_MAX } else { ATTEMPTS_MAX };
-        self.trail.attempts < self.operation.retry.attempts_max.unwrap_or(usual)
+        self.trail.attempts
+            < self.operation.retry.attempts_max.unwrap_or(usual + self.throttled_attempts)
     }
 
     /// Whether another attempt may be sent without a pause. Even idempotent writes get only [`ATTEMPTS_MAX`] of
     /// these.
     pub(crate) fn may_retry_now(&self) -> bool {
-        self.trail.attempts < self.operation.retry.attempts_max.unwrap_or(ATTEMPTS_MAX)
+        self.trail.attempts
+            < self.operation.retry.attempts_max.unwrap_or(ATTEMPTS_MAX + self.throttled_attempts)
     }
 
     /// Whether the next attempt is a hedge, because an earlier one is still unanswered.

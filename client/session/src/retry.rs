@@ -89,7 +89,11 @@ impl Session {
             && pending.uncertain == 0
             && pending.operation.request.chosen_id().is_some();
         let (code, retry_after_us) = (failure.code, u64::from(failure.retry_after_ms) * 1_000);
+        let is_for_quota = failure.exceeded().is_some();
         pending.failure = Some(Box::new(failure));
+        if is_for_quota {
+            return self.on_exceeded(now, id, node, effects);
+        }
         let wants_record =
             matches!(code, FailureCode::WrongConfiguration | FailureCode::UnknownTable);
         if wants_record {
@@ -229,7 +233,7 @@ impl Session {
 
     /// Fails an operation that is not sent again. While an attempt is still open, the operation waits for its
     /// answer instead.
-    fn stop_retrying(&mut self, id: OperationId, effects: &mut Vec<Effect>) {
+    pub(crate) fn stop_retrying(&mut self, id: OperationId, effects: &mut Vec<Effect>) {
         self.dequeue(id);
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
         // Every node would refuse an invalid read, so there is no point in waiting for the others.

@@ -13,7 +13,9 @@ use crate::check;
 use crate::choice::Choice;
 use crate::peer::{Peer, PeerId};
 use crate::pending::{Attempt, Pending, Phase, Routing};
-use crate::{Effect, Instant, LinkId, OperationError, OperationId, Request, Session, transaction};
+use crate::{
+    Effect, Instant, LinkId, OperationError, OperationId, Request, Session, Throttling, transaction,
+};
 
 impl Session {
     /// Sends an operation to the best node, or queues it until a node can take it.
@@ -81,9 +83,13 @@ impl Session {
         self.set_operation_timer(id, timer);
     }
 
-    /// Removes an operation from all queues, if it is queued. The caller must give it a new phase, or complete it.
+    /// Removes an operation from its line, or from all queues. The caller must give it a new phase, or complete it.
     pub(crate) fn dequeue(&mut self, id: OperationId) {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
+        if let Phase::Throttled { line, .. } = pending.phase {
+            pending.phase = Phase::WaitingForNode;
+            return self.leave_line(id, line);
+        }
         if pending.phase != Phase::Queued {
             return;
         }
@@ -284,6 +290,8 @@ fn message(
                 deadline_ms,
                 level: pending.operation.level,
                 trace: pending.operation.trace,
+                is_exempt: pending.operation.retry.throttling == Throttling::Exempt
+                    && record.table_or_owner(head.table).is_some_and(|it| it.quota.is_set()),
             };
         }
     }

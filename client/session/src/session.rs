@@ -10,6 +10,7 @@ use quoit_ring::{ClusterId, ClusterRecord, Epoch, HybridTime, NodeId, Zone};
 use crate::peer::{Peer, PeerId, Peers};
 use crate::pending::{Attempt, Pending, Phase};
 use crate::random::Random;
+use crate::throttling::{Line, LineId};
 use crate::{Answer, Instant, Operation, OperationError, OperationId, Seed, Service, Trail};
 
 /// Settings of a session.
@@ -146,11 +147,12 @@ pub enum Effect {
     RecordChanged(Arc<ClusterRecord>),
 }
 
-/// What a timer belongs to. Each peer and each operation has at most one.
+/// What a timer belongs to. Each peer, operation and line has at most one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     Peer(PeerId),
     Operation(OperationId),
+    Line(LineId),
 }
 
 /// The state of one client: cluster record, connections and operations.
@@ -176,7 +178,9 @@ pub struct Session {
     pub(crate) attempts: BTreeMap<u64, Attempt>,
     /// The last request number that was used.
     request_last: u64,
-    timers: BTreeSet<(Instant, Timer)>,
+    /// The lines of the tables that exceed their rates.
+    pub(crate) lines: BTreeMap<LineId, Line>,
+    pub(crate) timers: BTreeSet<(Instant, Timer)>,
 }
 
 impl Session {
@@ -196,6 +200,7 @@ impl Session {
             waiting_for_time: BTreeSet::new(),
             attempts: BTreeMap::new(),
             request_last: 0,
+            lines: BTreeMap::new(),
             timers: BTreeSet::new(),
         };
         session.arm_peers();
@@ -289,7 +294,7 @@ impl Session {
         assert!(old.is_none(), "the driver used an operation id twice");
         // `set_operation_timer` only moves a timer, so each operation needs one from its beginning.
         self.timers.insert((deadline, Timer::Operation(id)));
-        self.dispatch(now, id, effects);
+        self.begin(now, id, effects);
     }
 
     fn on_given_up(&mut self, id: OperationId, effects: &mut Vec<Effect>) {
@@ -309,6 +314,7 @@ impl Session {
             match timer {
                 Timer::Peer(peer) => self.on_peer_timer(now, peer, effects),
                 Timer::Operation(id) => self.on_operation_timer(now, id, effects),
+                Timer::Line(line) => self.on_line_timer(now, line, effects),
             }
             let unchanged = self.timers.first() == Some(&(at, timer));
             assert!(!unchanged, "a timer that fired is still set");
@@ -328,14 +334,16 @@ impl Session {
             Phase::WaitingForTime | Phase::BackingOff { .. } | Phase::Queued => {
                 self.dispatch(now, id, effects)
             }
+            Phase::Throttled { .. } => self.stop_retrying(id, effects),
             Phase::InFlight => self.on_second_node_due(now, id, effects),
         }
     }
 
-    /// Moves an operation's timer. It never exceeds the deadline.
+    /// Moves an operation's timer. It exceeds the deadline only while the operation waits in a line.
     pub(crate) fn set_operation_timer(&mut self, id: OperationId, at: Instant) {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
-        let at = at.min(pending.operation.deadline);
+        let may_outlast = matches!(pending.phase, Phase::Throttled { .. });
+        let at = if may_outlast { at } else { at.min(pending.operation.deadline) };
         if at != pending.timer {
             self.timers.remove(&(pending.timer, Timer::Operation(id)));
             self.timers.insert((at, Timer::Operation(id)));

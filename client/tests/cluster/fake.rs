@@ -510,6 +510,7 @@ impl State {
                     }
                     TableChange::CreateOrdered { .. }
                     | TableChange::ConfigureBucket { .. }
+                    | TableChange::ChangeQuota { .. }
                     | TableChange::DropExactly { .. } => {
                         return failure(FailureCode::Invalid, false, "it has no buckets").into();
                     }

@@ -483,5 +483,6 @@ fn rebuild_head(routing: Routing) -> Head {
         deadline_ms: REBUILD_DEADLINE_MS,
         level: None,
         trace: None,
+        is_exempt: false,
     }
 }

@@ -3,7 +3,7 @@
 //! This file has the constructor and [`NodeCore::handle`]. The handlers are in files of their own, by the source of the
 //! event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data, `membership` those
 //! of changes of members, `configurations` what these mean for operations, `registers` the requests for `register`
-//! tables, `siblings` what passes between shards, `stopped` a shard without its disk, `transactions` those for several keys, `holds` what stops these for a snapshot, `indexes` queries, `jobs` and `sweeps` the background work of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
+//! tables, `siblings` what passes between shards, `stopped` a shard without its disk, `transactions` those for several keys, `holds` what stops these for a snapshot, `quotas` the limits of tables, `indexes` queries, `jobs` and `sweeps` the background work of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
 //! and `status` what the core tells about itself.
 
 mod access;
@@ -21,6 +21,7 @@ mod membership;
 mod names;
 mod peers;
 mod queries;
+mod quotas;
 mod registers;
 mod siblings;
 mod spans;

@@ -17,6 +17,7 @@ pub(crate) mod rebuilds;
 pub(crate) mod relays;
 pub(crate) mod silences;
 pub(crate) mod storage_queue;
+pub(crate) mod throttles;
 
 use quoit_protocol::{ClientResponse, Failure, FailureCode, Got, StageKind, Traced};
 use quoit_ring::{HybridTime, NodeId, ShardId};
@@ -188,6 +189,11 @@ impl Turn<'_> {
         }
         match origin {
             Origin::Client { connection, request } => {
+                self.outbox.pending.throttles.on_answered(
+                    (connection, request),
+                    &response,
+                    self.now.instant,
+                );
                 if self.outbox.pending.in_flight.end(connection, request) {
                     self.outbox.pending.overload_backoff.on_done();
                 }

@@ -164,7 +164,13 @@ impl Endpoint for DynamoDb {
 /// Converts the failure of an attempt that is certainly not done, if an earlier attempt of its call may be done. The client
 /// sees only the error of its last attempt.
 fn consider_earlier_attempts(error: Error, context: &Context<'_>) -> Error {
-    let is_not_done = matches!(error.kind, Kind::Throttling | Kind::ServiceUnavailable);
+    let is_not_done = matches!(
+        error.kind,
+        Kind::Throttling
+            | Kind::ProvisionedThroughputExceeded
+            | Kind::ItemCollectionSizeLimitExceeded
+            | Kind::ServiceUnavailable
+    );
     match context.attempt {
         Some(attempt)
             if is_not_done && context.shared.calls.note_not_done(attempt, context.now()) =>

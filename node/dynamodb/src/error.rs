@@ -75,6 +75,10 @@ pub(crate) enum Kind {
     AccessDenied,
     /// The node or the cluster is overloaded.
     Throttling,
+    /// The table exceeds its rate.
+    ProvisionedThroughputExceeded,
+    /// The table is full. AWS has no other error for too much data.
+    ItemCollectionSizeLimitExceeded,
     /// The cluster could not do the operation now.
     ServiceUnavailable,
     /// The outcome of a write is unknown, or an answer cannot be given.
@@ -125,7 +129,13 @@ impl Error {
 
     /// Whether another attempt may succeed.
     pub(crate) fn is_temporary(&self) -> bool {
-        matches!(self.kind, Kind::Throttling | Kind::ServiceUnavailable | Kind::InternalServer)
+        matches!(
+            self.kind,
+            Kind::Throttling
+                | Kind::ProvisionedThroughputExceeded
+                | Kind::ServiceUnavailable
+                | Kind::InternalServer
+        )
     }
 
     pub(crate) fn to_json(&self) -> Vec<u8> {
@@ -186,6 +196,8 @@ impl Kind {
             Self::InvalidSignature => "InvalidSignatureException",
             Self::AccessDenied => "AccessDeniedException",
             Self::Throttling => "ThrottlingException",
+            Self::ProvisionedThroughputExceeded => "ProvisionedThroughputExceededException",
+            Self::ItemCollectionSizeLimitExceeded => "ItemCollectionSizeLimitExceededException",
             Self::ServiceUnavailable => "ServiceUnavailable",
             Self::InternalServer => "InternalServerError",
         }
@@ -213,6 +225,8 @@ impl Kind {
             | Self::TableNotFound
             | Self::ResourceInUse
             | Self::LimitExceeded
+            | Self::ProvisionedThroughputExceeded
+            | Self::ItemCollectionSizeLimitExceeded
             | Self::ExpiredIterator
             | Self::TrimmedDataAccess
             | Self::InternalServer => "com.amazonaws.dynamodb.v20120810",

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quoit_certificates::material::TlsMaterial;
-use quoit_client::{Client, ClientBuilder, Identity};
+use quoit_client::{Client, ClientBuilder, Identity, Profile, Throttling};
 use quoit_revocation::RevokedSerials;
 use quoit_ring::{Address, ClusterId, Epoch, Member, NodeId};
 use tokio::sync::{Notify, watch};
@@ -35,8 +35,8 @@ struct ClusterAccess {
     recorded: Vec<Member>,
     /// The version of that record.
     epoch: Epoch,
-    /// Whether that record has ordered tables or buckets.
-    has_ordered_tables: bool,
+    /// Whether that record has tables that need a worker.
+    needs_workers: bool,
     /// The certificates that the cluster record revokes.
     revoked: RevokedSerials,
     /// How often the certificates or the revocations have changed.
@@ -143,8 +143,8 @@ impl ClusterClient {
         Ok(client)
     }
 
-    pub(crate) fn has_ordered_tables(&self) -> bool {
-        self.access.borrow().has_ordered_tables
+    pub(crate) fn needs_workers(&self) -> bool {
+        self.access.borrow().needs_workers
     }
 
     /// Finds a table, for a request that must end within `timeout`.
@@ -187,11 +187,11 @@ impl GatewayIdentity {
         self.0.send_if_modified(|access| access.set_recorded(members));
     }
 
-    /// Sets the version of the node's cluster record, and whether that has ordered tables. An idle client does not notice a new
+    /// Sets the version of the node's cluster record, and whether its tables need workers. An idle client does not notice a new
     /// record by itself.
-    pub fn set_epoch(&self, epoch: Epoch, has_ordered_tables: bool) {
+    pub fn set_epoch(&self, epoch: Epoch, needs_workers: bool) {
         self.0.send_if_modified(|access| {
-            (access.epoch, access.has_ordered_tables) = (epoch, has_ordered_tables);
+            (access.epoch, access.needs_workers) = (epoch, needs_workers);
             false
         });
     }
@@ -205,7 +205,7 @@ impl ClusterAccess {
             settings,
             recorded: Vec::new(),
             epoch: Epoch(0),
-            has_ordered_tables: false,
+            needs_workers: false,
             revoked,
             reloads: 0,
         }
@@ -270,6 +270,8 @@ async fn connect(access: watch::Receiver<ClusterAccess>) -> Connected {
                 .builder
                 .clone()
                 .name(format!("http of {}", access.settings.node))
+                // Waiting requests would take the gateway's room from other tables.
+                .profile(Profile::new().throttling(Throttling::Fail))
                 .contacts(access.contact_points())
                 .revoked_serials(access.revoked.clone());
             let builder = match access.datacenter() {

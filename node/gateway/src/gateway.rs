@@ -139,8 +139,8 @@ impl Gateway {
         self.cluster.current_client(timeout).await
     }
 
-    /// Whether the node's record has ordered tables or buckets. This does not start the connection.
-    pub fn has_ordered_tables(&self) -> bool {
-        self.cluster.has_ordered_tables()
+    /// Whether the node's record has tables that need a worker. This does not start the connection.
+    pub fn needs_workers(&self) -> bool {
+        self.cluster.needs_workers()
     }
 }

@@ -70,6 +70,7 @@ impl Requester {
 
     async fn table(&self, name: &str, timeout: Duration) -> Result<Target, Refusal> {
         let mut target = self.gateway.cluster.table(name, timeout).await?;
+        target.table = target.table.for_one_call();
         if let Some(trace) = self.trace {
             target.table = target.table.with_profile(&Profile::new().trace(trace));
         }

@@ -6,8 +6,8 @@
 use quoit_admin::Unfit;
 use quoit_admin::fields::Unreadable;
 use quoit_client::{
-    ConditionError, DatacenterError, FailureCode, ReadError, SchemaError, TableChangeError,
-    TableError, TableOptionsError, WriteError, with_sources,
+    ConditionError, DatacenterError, Exceeded, FailureCode, ReadError, SchemaError,
+    TableChangeError, TableError, TableOptionsError, WriteError, with_sources,
 };
 use quoit_gateway::Refusal;
 
@@ -15,12 +15,16 @@ use crate::problem::{Kind, Problem, WriteOutcome};
 use crate::tag;
 
 /// The kind of problem for a refusal by a node.
-fn kind_of(code: FailureCode) -> Kind {
+pub(crate) fn kind_of(code: FailureCode, message: &str) -> Kind {
     match code {
         FailureCode::Invalid => Kind::Invalid,
         FailureCode::UnknownTable => Kind::UnknownTable,
         FailureCode::TooManySiblings => Kind::TooManySiblings,
-        FailureCode::Overloaded => Kind::Overloaded,
+        FailureCode::Overloaded => match Exceeded::of(code, message) {
+            Some(Exceeded::Bytes) => Kind::TableFull,
+            Some(_) => Kind::Throttled,
+            None => Kind::Overloaded,
+        },
         FailureCode::WrongConfiguration
         | FailureCode::NotServing
         | FailureCode::Unavailable
@@ -95,7 +99,7 @@ impl From<ReadError> for Problem {
                 Kind::Unavailable
             }
             ReadError::Forbidden { .. } => Kind::Forbidden,
-            ReadError::Refused { code, .. } => kind_of(*code),
+            ReadError::Refused { code, message, .. } => kind_of(*code, message),
             ReadError::Damaged { .. } => Kind::Damaged,
             // Errors that a later version of the library adds. Their text explains them.
             _ => Kind::Internal,
@@ -120,7 +124,7 @@ impl From<WriteError> for Problem {
             | WriteError::Unavailable { .. } => Kind::Unavailable,
             WriteError::TooManySiblings { .. } => Kind::TooManySiblings,
             WriteError::Forbidden { .. } => Kind::Forbidden,
-            WriteError::Refused { code, .. } => kind_of(*code),
+            WriteError::Refused { code, message, .. } => kind_of(*code, message),
             WriteError::Unknown { .. } | WriteError::Closed => Kind::UnknownOutcome,
             WriteError::Read(error) => Self::from(error.clone()).kind,
             _ => Kind::Internal,
@@ -190,7 +194,7 @@ impl From<TableChangeError> for Problem {
             TableChangeError::Exists => Kind::TableDiffers,
             // The options were valid when they were sent, so the cause is a table of that name with other options.
             TableChangeError::Refused { code: FailureCode::Invalid, .. } => Kind::TableDiffers,
-            TableChangeError::Refused { code, .. } => kind_of(*code),
+            TableChangeError::Refused { code, message, .. } => kind_of(*code, message),
             TableChangeError::Forbidden { .. } => Kind::Forbidden,
             TableChangeError::UnknownTable { .. } => Kind::UnknownTable,
             TableChangeError::NotSent(_) | TableChangeError::SchemaChanged => Kind::Unavailable,

@@ -141,7 +141,9 @@ impl From<ObjectError> for Problem {
                 return Self::new(Kind::UnknownOutcome, error.to_string())
                     .with_outcome(WriteOutcome::Unknown);
             }
-            error if error.is_overload() => Kind::Overloaded,
+            error if error.is_overload() => error
+                .refusal()
+                .map_or(Kind::Overloaded, |it| crate::failure::kind_of(it.code, &it.message)),
             error if error.is_transient() => Kind::Unavailable,
             _ => Kind::Internal,
         };

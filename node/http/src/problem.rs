@@ -82,6 +82,10 @@ pub(crate) enum Kind {
     ContextRequired,
     /// Too many requests are in progress. The request is certainly not done.
     Overloaded,
+    /// The table exceeds its rate. The request is certainly not done.
+    Throttled,
+    /// The table has reached the limit of its size. The write is certainly not done.
+    TableFull,
     /// Too few replicas, or no node at all, can be reached. A write is certainly not done.
     Unavailable,
     /// The time of the request is over. If it was a write, it is certainly not done, and will not be.
@@ -162,6 +166,8 @@ impl Kind {
                 (S::PRECONDITION_REQUIRED, "context-required", "Context required")
             }
             Self::Overloaded => (S::SERVICE_UNAVAILABLE, "overloaded", "Overloaded"),
+            Self::Throttled => (S::TOO_MANY_REQUESTS, "throttled", "The table exceeds its rate"),
+            Self::TableFull => (S::INSUFFICIENT_STORAGE, "table-full", "The table is full"),
             Self::Unavailable => {
                 (S::SERVICE_UNAVAILABLE, "unavailable", "Not enough replicas available")
             }
@@ -335,7 +341,7 @@ impl Problem {
         let body = response::json_text(&self.document());
         let mut response = response::with_body(self.status(), PROBLEM_JSON, body);
         let headers = response.headers_mut();
-        if matches!(self.kind, Kind::Overloaded | Kind::Unavailable) {
+        if matches!(self.kind, Kind::Overloaded | Kind::Throttled | Kind::Unavailable) {
             headers.insert(RETRY_AFTER, RETRY_AFTER_SECONDS);
         }
         if self.kind == Kind::Unauthorized {

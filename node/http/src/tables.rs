@@ -9,8 +9,8 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use quoit_admin::fields::whole_number;
 use quoit_admin::{
-    NewItemTable, create_plain_table, datacenters_json, feed_json, index_json, schema_json,
-    set_expiry_attribute, size_json, stored_name,
+    NewItemTable, create_plain_table, datacenters_json, feed_json, index_json, quota_json,
+    schema_json, set_expiry_attribute, size_json, stored_name,
 };
 use quoit_client::tracking::TrackingChange;
 use quoit_client::{
@@ -105,6 +105,9 @@ struct TableJson<'a> {
     feed: Option<Json>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     indexes: Vec<Json>,
+    /// Absent unless the table has a limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quota: Option<Json>,
     /// Absent unless the request asks for it, and the client may read the table.
     #[serde(flatten)]
     size: Option<serde_json::Map<String, Json>>,
@@ -128,6 +131,7 @@ impl<'a> TableJson<'a> {
             schema: schema_json(table),
             feed: feed_json(table),
             indexes: table.indexes().iter().map(index_json).collect(),
+            quota: quota_json(table),
             size: None,
         }
     }

@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use hyper::header::HeaderName;
 use quoit_client::objects::{BucketError, ObjectError};
-use quoit_client::{FailureCode, ReadError, TableChangeError, TableError, with_sources};
+use quoit_client::{Exceeded, FailureCode, ReadError, TableChangeError, TableError, with_sources};
 use quoit_gateway::{HeadRefusal, Refusal, SignatureRefusal};
 use quoit_signature::s3::Mistake;
 
@@ -48,6 +48,7 @@ pub(crate) enum Code {
     NoSuchUpload,
     NotImplemented,
     PreconditionFailed,
+    QuotaExceeded,
     RequestTimeTooSkewed,
     RequestTimeout,
     ServiceUnavailable,
@@ -76,6 +77,7 @@ impl Code {
             Self::AccessDenied
             | Self::AccessForbidden
             | Self::InvalidAccessKeyId
+            | Self::QuotaExceeded
             | Self::RequestTimeTooSkewed
             | Self::SignatureDoesNotMatch => StatusCode::FORBIDDEN,
             Self::NoSuchBucket
@@ -146,6 +148,8 @@ impl From<ObjectError> for Error {
             ObjectError::PartTooSmall(_) => Code::EntityTooSmall,
             ObjectError::NotEmpty => Code::BucketNotEmpty,
             error if error.is_unknown() => Code::InternalError,
+            // AWS has no limit of size. This is the answer of Ceph's gateway.
+            error if error.exceeded() == Some(Exceeded::Bytes) => Code::QuotaExceeded,
             error if error.is_overload() => Code::SlowDown,
             error if error.is_transient() => Code::ServiceUnavailable,
             ObjectError::NotDone(_) => Code::InvalidRequest,

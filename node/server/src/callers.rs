@@ -348,7 +348,7 @@ fn audit_outcome(failure: &Failure) -> AuditOutcome {
 pub(crate) fn outcome(failure: &Failure) -> RequestOutcome {
     match failure.code {
         _ if failure.unknown => RequestOutcome::Unknown,
-        FailureCode::Overloaded => RequestOutcome::Overloaded,
+        FailureCode::Overloaded if failure.exceeded().is_none() => RequestOutcome::Overloaded,
         FailureCode::Unavailable | FailureCode::NotServing => RequestOutcome::Unavailable,
         _ => RequestOutcome::Refused,
     }

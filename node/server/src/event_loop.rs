@@ -378,9 +378,10 @@ impl EventLoop {
     fn share_record(&mut self) {
         self.enforce_record();
         if self.shard.is_first() {
-            let has_ordered_tables =
-                self.core.record().is_some_and(|it| it.tables.iter().any(|table| table.is_ordered));
-            self.follower.set_epoch(self.core.epoch(), has_ordered_tables);
+            let needs_workers = self.core.record().is_some_and(|it| {
+                it.tables.iter().any(|table| table.is_ordered || table.quota.bytes_max.is_some())
+            });
+            self.follower.set_epoch(self.core.epoch(), needs_workers);
         }
         self.share_hello();
         let names = (&self.initial_names, self.shard);

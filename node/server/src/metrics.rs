@@ -11,6 +11,7 @@ mod compactions;
 mod datacenters;
 mod directories;
 mod labels;
+mod quotas;
 mod recent;
 mod shards;
 mod spans;
@@ -45,6 +46,7 @@ use certificates::Certificates;
 use compactions::CompactionSeries;
 use datacenters::DatacenterSeries;
 use directories::DirectorySeries;
+use quotas::QuotaSeries;
 use recent::Recent;
 pub use shards::ShardLoad;
 use shards::ShardSeries;
@@ -110,6 +112,7 @@ pub struct Metrics {
     directories: DirectorySeries,
     status: StatusSeries,
     tables: TableSeries,
+    quotas: QuotaSeries,
     compactions: CompactionSeries,
     shards: ShardSeries,
     tracking: TrackingSeries,
@@ -176,6 +179,7 @@ impl Metrics {
             recent: Recent::new(),
             status: StatusSeries::new(&mut registry),
             tables: TableSeries::new(&mut registry),
+            quotas: QuotaSeries::new(&mut registry),
             compactions: CompactionSeries::new(&mut registry),
             shards: ShardSeries::new(&mut registry),
             tracking: TrackingSeries::new(&mut registry),
@@ -345,6 +349,11 @@ impl Metrics {
     pub fn take_tracking(&self, status: &mut NodeStatus, record: &ClusterRecord) {
         self.tracking.show(status, record);
         status.tables.retain(|held| !record.table_by_id(held.table).is_some_and(Table::is_hidden));
+    }
+
+    /// Updates the metrics of the tables that have a quota.
+    pub fn set_quotas(&self, status: &NodeStatus, record: &ClusterRecord) {
+        self.quotas.show(status, record);
     }
 
     /// Updates the metrics that show the status of the node.

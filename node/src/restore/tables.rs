@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use quoit_admin::{NewItemTable, keys_text, stored_name};
+use quoit_admin::{NewItemTable, keys_text, quota_text, stored_name};
 use quoit_cli::{CommandError, Definitions, note};
 use quoit_client::objects::{BucketOptions, Code, DELETION_SETTING};
-use quoit_client::{Client, ConflictPolicy, Level, TableError};
+use quoit_client::{Client, ConflictPolicy, Level, QuotaChange, TableError};
 use quoit_ring::layout::widen_for_code;
 use quoit_ring::{ClusterRecord, Table, TableOptions, TableSchema};
 
@@ -161,6 +161,17 @@ pub(super) async fn create(
         ));
     }
     Ok(client.table(&stored_name(name)).await?)
+}
+
+/// Gives a new table the limits of the old one. They do not hold for the restore itself.
+pub(super) async fn with_quota(table: quoit_client::Table, was: &Table) -> quoit_client::Table {
+    let changes = [QuotaChange::Rate(was.quota.rate_max), QuotaChange::Bytes(was.quota.bytes_max)];
+    if let Some(limits) = quota_text(was)
+        && let Err(error) = table.change_quota(changes).await
+    {
+        note(&format!("the table {} is made without its limits ({limits}): {error}", table.name()));
+    }
+    table
 }
 
 /// The number of replicas of the old table in each datacenter of this cluster. Empty if the table had one number for all,

@@ -11,7 +11,7 @@
 //! accept. The name of its placement is an additional field.
 //!
 //! A schema is an additional field too. Older clients skip it, and see a `register` table. So are the marks of a rescaling,
-//! feeds, indexes, the table of decisions, and the marks of ordered tables and buckets.
+//! feeds, indexes, the table of decisions, quotas, and the marks of ordered tables and buckets.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{ConflictPolicy, Table, TableId, TableOptions, TableSchema};
 use crate::tracking::Tracking;
-use crate::{Bucket, Placement};
+use crate::{Bucket, Placement, Quota};
 
 /// A table as it is decoded.
 #[derive(Deserialize)]
@@ -55,6 +55,8 @@ pub(super) struct EncodedTable {
     bucket: Option<Bucket>,
     #[serde(default)]
     seat: Option<u8>,
+    #[serde(default)]
+    quota: Quota,
 }
 
 impl From<EncodedTable> for Table {
@@ -76,6 +78,7 @@ impl From<EncodedTable> for Table {
             is_ordered,
             bucket,
             seat,
+            quota,
         } = table;
         if is_register {
             options.policy = ConflictPolicy::Register;
@@ -99,6 +102,7 @@ impl From<EncodedTable> for Table {
             is_ordered,
             bucket: bucket.map(Arc::new),
             seat,
+            quota,
         }
     }
 }
@@ -120,11 +124,15 @@ impl Serialize for Table {
             is_ordered,
             bucket,
             seat,
+            quota,
         } = self;
         let is_register = options.policy == ConflictPolicy::Register;
         let has_datacenters = !datacenters.is_empty();
-        let has_later_parts =
-            schema.is_some() || *is_rescaled || tracking.is_some() || owner.is_some();
+        let has_later_parts = schema.is_some()
+            || *is_rescaled
+            || tracking.is_some()
+            || owner.is_some()
+            || quota.is_set();
         if !is_altered && !is_register && !has_datacenters && !has_later_parts {
             let mut fields = serializer.serialize_struct("Table", 3)?;
             fields.serialize_field("id", id)?;
@@ -148,6 +156,7 @@ impl Serialize for Table {
             *is_ordered,
             bucket.is_some(),
             seat.is_some(),
+            quota.is_set(),
         ];
         let further = further.into_iter().filter(|is_present| *is_present).count();
         let mut fields = serializer.serialize_map(Some(4 + further))?;
@@ -190,6 +199,9 @@ impl Serialize for Table {
         }
         if let Some(seat) = seat {
             fields.serialize_entry("seat", seat)?;
+        }
+        if quota.is_set() {
+            fields.serialize_entry("quota", quota)?;
         }
         fields.end()
     }

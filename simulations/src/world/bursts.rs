@@ -27,6 +27,7 @@ impl World {
             deadline_ms: 1,
             level: None,
             trace: None,
+            is_exempt: false,
         };
         let get = Get { head, key: workloads::key(0), at_least: Seen::default() };
         (0..REQUESTS).for_each(|_| ask_all_nodes(cluster, &get.clone().into()));

@@ -190,6 +190,7 @@ impl World {
             deadline_ms: 1_000,
             level: None,
             trace: None,
+            is_exempt: false,
         };
         ask_all_nodes(cluster, &Get { head, key, at_least: Seen::default() }.into());
         self.run_for(cluster, IDLE_US);

@@ -123,6 +123,7 @@ impl ClusterView {
         problems.extend(self.differing_rules());
         problems.extend(self.backup_problems());
         problems.extend(self.stuck_hints());
+        problems.extend(crate::quotas::full_tables(&self.record));
         problems.extend(self.placement_problems());
         problems
     }

@@ -12,7 +12,7 @@ use quoit_ring::{OrderError, Table};
 
 use super::feeds::FeedArguments;
 use super::replicas::{Replicas, ReplicasParser};
-use super::{default_table_options, options_text, table_json};
+use super::{QuotaArguments, default_table_options, options_text, table_json};
 use crate::duration::TimeToLive;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
@@ -59,6 +59,8 @@ pub(super) struct CreateArguments {
     ttl_attribute: Option<String>,
     #[command(flatten)]
     feed: FeedArguments,
+    #[command(flatten)]
+    quota: QuotaArguments,
 }
 
 impl CreateArguments {
@@ -109,6 +111,7 @@ pub(super) async fn create(
             arguments.name
         )));
     };
+    let table = &arguments.quota.complete(client, table).await?;
     if output.is_json() {
         return output.json(&table_json(table));
     }

@@ -20,6 +20,7 @@ fn request_of(stated: Expiry) -> ClientRequest {
             deadline_ms: 9,
             level: None,
             trace: None,
+            is_exempt: false,
         },
         key: Key { partition: Bytes::from_static(b"k"), sort: Bytes::new() },
         value: Some(Bytes::from_static(b"v")),

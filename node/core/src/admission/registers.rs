@@ -132,7 +132,16 @@ pub(crate) fn forwarded_head(
 ) -> Head {
     let Routing { table, vnode, configuration, trace, .. } = routing;
     let deadline_ms = u32::try_from(deadline.ms_since(turn.instant())).unwrap_or(u32::MAX);
-    Head { table, vnode, configuration, time: forwarded_time(turn), deadline_ms, level, trace }
+    Head {
+        table,
+        vnode,
+        configuration,
+        time: forwarded_time(turn),
+        deadline_ms,
+        level,
+        trace,
+        is_exempt: false,
+    }
 }
 
 /// This node's hybrid time, unless a wrong clock has left it so far ahead that a coordinator might refuse it. The client

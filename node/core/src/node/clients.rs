@@ -1,5 +1,6 @@
 //! Handlers for the requests of clients. Also starts writes that a peer has forwarded.
 
+use quoit_protocol::rights::Rights;
 use quoit_protocol::{ClientRequest, Export, Failure, FailureCode, Get, Scan, StageKind, Write};
 use quoit_ring::{NodeId, TableId};
 use quoit_storage::engine::Direction;
@@ -27,7 +28,7 @@ impl NodeCore {
     pub(super) fn on_client(
         &mut self,
         (connection, request): ClientRequestId,
-        client: &str,
+        rights: &Rights,
         message: ClientRequest,
         now: Now,
         effects: &mut Effects,
@@ -44,6 +45,8 @@ impl NodeCore {
             self.shard.pacing.foreground.note(now.instant);
             let refused = self.node_refusal(now).or_else(|| self.connection_refusal(connection));
             let refused = refused.or_else(|| self.table_refusal(head.table));
+            let refused = refused
+                .or_else(|| self.quota_refusal((connection, request), &message, rights, now));
             if let Some(failure) = refused {
                 return turn!(self, now, effects).refuse(origin, failure);
             }
@@ -131,7 +134,7 @@ impl NodeCore {
                 self.begin_change(origin, KeyMessage::Edit(edit), now, effects)
             }
             ClientRequest::Transact(transact) => {
-                self.on_transact(origin, *transact, client, now, effects)
+                self.on_transact(origin, *transact, rights.idempotency_scope(), now, effects)
             }
             ClientRequest::Scan(scan) => {
                 self.on_scan(origin, scan, Direction::Ascending, now, effects)

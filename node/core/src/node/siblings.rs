@@ -79,7 +79,7 @@ impl NodeCore {
             return turn!(self, now, effects).write_to(to, content);
         }
         match rights.forbid(&message, self.record()) {
-            None => self.on_client(client, rights.idempotency_scope(), message, now, effects),
+            None => self.on_client(client, &rights, message, now, effects),
             Some(reason) => {
                 let failure = not_done(FailureCode::Forbidden, reason);
                 self.tell(Asker::Client(client.0, client.1), failure.into(), now, effects);

@@ -122,6 +122,7 @@ impl NodeCore {
         });
         let mut counters = self.counters().named();
         counters.extend(self.shard.sweeps.entries());
+        counters.extend(self.observer.load.named_refusals());
         let (refills, config) = (&mut self.observer.refills, &self.cluster.config);
         let bytes = figures.tables.iter().map(|(_, held)| held.bytes).sum();
         refills.observe((held, recovering + marked), bytes, config, now.instant);

@@ -148,7 +148,9 @@ impl Counters {
             | ClientResponse::IndexPage(_)
             | ClientResponse::KeyPage(_)
             | ClientResponse::SpanPage(_) => self.pages += 1,
-            ClientResponse::Failure(failure) if failure.code == FailureCode::Overloaded => {
+            ClientResponse::Failure(failure)
+                if failure.code == FailureCode::Overloaded && failure.exceeded().is_none() =>
+            {
                 self.overloaded += 1;
             }
             ClientResponse::Failure(failure) if failure.unknown => self.unknown += 1,

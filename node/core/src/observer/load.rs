@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use quoit_protocol::quota::Exceeded;
 use quoit_protocol::status::{RING_PARTS, ring_part_counter, table_counter};
 use quoit_ring::{ClusterRecord, TableId, Token};
 
@@ -13,11 +14,13 @@ pub(crate) struct Load {
     tables: BTreeMap<TableId, [u64; 2]>,
     /// The number of requests for each of the equal parts of the ring.
     parts: [u64; RING_PARTS],
+    /// The number of requests that were refused for a quota.
+    refusals: BTreeMap<(TableId, Exceeded), u64>,
 }
 
 impl Default for Load {
     fn default() -> Self {
-        Self { tables: BTreeMap::new(), parts: [0; RING_PARTS] }
+        Self { tables: BTreeMap::new(), parts: [0; RING_PARTS], refusals: BTreeMap::new() }
     }
 }
 
@@ -29,9 +32,20 @@ impl Load {
         self.parts[usize::try_from(part).expect("a few bits are left")] += 1;
     }
 
+    /// Counts a request that has exceeded the quota of a table.
+    pub(crate) fn note_refusal(&mut self, table: TableId, exceeded: Exceeded) {
+        *self.refusals.entry((table, exceeded)).or_default() += 1;
+    }
+
+    /// The counts of [`Load::note_refusal`] with their names.
+    pub(crate) fn named_refusals(&self) -> impl Iterator<Item = (String, u64)> {
+        self.refusals.iter().map(|((table, exceeded), count)| (exceeded.counter(*table), *count))
+    }
+
     /// Forgets dropped tables, whose ids are never used again.
     pub(crate) fn forget_dropped(&mut self, record: &ClusterRecord) {
         self.tables.retain(|table, _| !record.is_dropped(*table));
+        self.refusals.retain(|(table, _), _| !record.is_dropped(*table));
     }
 
     /// The counts with their names. Counts of 0 are left out.

@@ -129,6 +129,7 @@ mod tests {
                 deadline_ms: 1_000,
                 level: None,
                 trace: None,
+                is_exempt: false,
             },
             key: quoit_protocol::Key { partition: partition.into(), sort: Default::default() },
             value: Some(b"value"[..].into()),

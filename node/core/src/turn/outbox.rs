@@ -16,6 +16,7 @@ use super::rebuilds::{Rebuild, Rebuilds};
 use super::relays::Relays;
 use super::silences::Silences;
 use super::storage_queue::StorageQueue;
+use super::throttles::Throttles;
 use crate::coordinator::operation::{Job, Routing};
 use crate::event::{CoreTask, Effect, Effects, StorageRequest, Tag};
 use crate::messages::tasks::Offer;
@@ -36,6 +37,7 @@ pub(crate) struct Pending {
     // With clients.
     pub(crate) in_flight: InFlight,
     pub(crate) overload_backoff: OverloadBackoff,
+    pub(crate) throttles: Throttles,
 
     // With peers.
     pub(crate) silences: Silences,

@@ -236,6 +236,7 @@ impl Bench {
             deadline_ms: 500,
             level: None,
             trace: None,
+            is_exempt: false,
         }
     }
 

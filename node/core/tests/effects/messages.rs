@@ -88,6 +88,7 @@ fn samples() -> Vec<PeerMessage> {
             deadline_ms: 9,
             level: Some(Level::Exactly(2)),
             trace: Some(TraceId(3, 4)),
+            is_exempt: false,
         },
         key: key(),
         value: Some(bytes.clone()),

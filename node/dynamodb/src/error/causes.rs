@@ -3,8 +3,8 @@
 use quoit_client::feed::WatchError;
 use quoit_client::transaction::{Obstacle, TransactionError, UnfitTransaction};
 use quoit_client::{
-    EditError, FailureCode, OperationError, ReadError, TableChangeError, TableError, WriteError,
-    with_sources,
+    EditError, Exceeded, FailureCode, OperationError, ReadError, TableChangeError, TableError,
+    WriteError, with_sources,
 };
 use quoit_gateway::{Refusal, SignatureRefusal};
 use quoit_items::legacy::LegacyError;
@@ -78,7 +78,7 @@ impl From<ReadError> for Error {
             ReadError::UnknownTable { .. } => return Self::not_found(),
             ReadError::Overloaded { .. } => Kind::Throttling,
             ReadError::TooLarge { .. } => Kind::Validation,
-            ReadError::Refused { code, .. } => of_refusal(code),
+            ReadError::Refused { code, ref message, .. } => of_refusal(code, message),
             ReadError::Damaged { .. } => Kind::InternalServer,
             _ => Kind::ServiceUnavailable,
         };
@@ -111,7 +111,9 @@ impl From<EditError> for Error {
             EditError::Write(WriteError::UnknownTable { .. }) => return Self::not_found(),
             EditError::Write(WriteError::Overloaded { .. }) => Kind::Throttling,
             EditError::Write(WriteError::TooLarge { .. }) => Kind::Validation,
-            EditError::Write(WriteError::Refused { code, .. }) => of_refusal(code),
+            EditError::Write(WriteError::Refused { code, ref message, .. }) => {
+                of_refusal(code, message)
+            }
             EditError::Write(_) => Kind::ServiceUnavailable,
             // The edit is decided, but the items that the request asks for are lost. They are never guessed.
             _ => Kind::InternalServer,
@@ -169,17 +171,19 @@ impl From<TableChangeError> for Error {
             | TableChangeError::Datacenters(_)
             | TableChangeError::Refused { code: FailureCode::Invalid, .. } => Kind::Validation,
             TableChangeError::NotSent(OperationError::Overloaded { .. }) => Kind::Throttling,
-            TableChangeError::Refused { code, .. } => of_refusal(code),
+            TableChangeError::Refused { code, ref message, .. } => of_refusal(code, message),
             _ => Kind::ServiceUnavailable,
         };
         Self::new(kind, with_sources(&cause))
     }
 }
 
-fn of_refusal(code: FailureCode) -> Kind {
-    match code {
+fn of_refusal(code: FailureCode, message: &str) -> Kind {
+    match (code, Exceeded::of(code, message)) {
+        (_, Some(Exceeded::Bytes)) => Kind::ItemCollectionSizeLimitExceeded,
+        (_, Some(_)) => Kind::ProvisionedThroughputExceeded,
         // After a conflict, the key is too busy.
-        FailureCode::Overloaded | FailureCode::Conflict => Kind::Throttling,
+        (FailureCode::Overloaded | FailureCode::Conflict, None) => Kind::Throttling,
         _ => Kind::ServiceUnavailable,
     }
 }

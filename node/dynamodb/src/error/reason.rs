@@ -29,6 +29,8 @@ impl From<Error> for Reason {
             Kind::DuplicateItem => "DuplicateItem",
             Kind::TransactionConflict => "TransactionConflict",
             Kind::ResourceNotFound => "ResourceNotFound",
+            Kind::ProvisionedThroughputExceeded => "ProvisionedThroughputExceeded",
+            Kind::ItemCollectionSizeLimitExceeded => "ItemCollectionSizeLimitExceeded",
             // AWS has no other code for an action that is certainly not done, and may succeed later.
             Kind::Throttling | Kind::ServiceUnavailable => "ThrottlingError",
             Kind::InternalServer => "InternalServerError",

@@ -135,7 +135,7 @@ fn a_change_waits_for_an_overloaded_coordinator() {
 #[test]
 fn a_failure_names_the_id_under_which_the_change_can_be_repeated() {
     let mut world = World::connected(3);
-    world.retry = Retry { attempts_max: Some(1), hedge_after_us: None };
+    world.retry = Retry { attempts_max: Some(1), ..Retry::default() };
     let (_, effects) = world.submit(change(KeyCondition::Absent, None));
     let first = sent(effects);
     let effects = world.lose(first.link);
@@ -222,7 +222,7 @@ fn a_repeated_change_says_whether_the_nodes_have_forgotten_it() {
     // Only an invalid change whose outcome is unknown is forgotten: other nodes may know more about the second one.
     for (code, is_forgotten) in [(FailureCode::Invalid, true), (FailureCode::Unavailable, false)] {
         let mut world = World::connected(3);
-        world.retry = Retry { attempts_max: Some(1), hedge_after_us: None };
+        world.retry = Retry { attempts_max: Some(1), ..Retry::default() };
         let (_, effects) = world.submit(change(KeyCondition::Absent, Some(earlier)));
         let effects = world.answer(&sent(effects), failure(code, true));
         let [Effect::Complete { outcome, service, .. }] = effects.as_slice() else {

@@ -49,7 +49,7 @@ fn a_write_that_is_certainly_not_done_is_sent_elsewhere() {
 #[test]
 fn an_operation_sets_how_often_and_how_soon_it_is_sent_again() {
     let mut world = World::connected(3);
-    world.retry = Retry { attempts_max: Some(2), hedge_after_us: Some(7_000) };
+    world.retry = Retry { attempts_max: Some(2), hedge_after_us: Some(7_000), ..Retry::default() };
     let (id, effects) = world.submit(get());
     let first = sent(effects);
     let begun = world.now;
@@ -58,7 +58,7 @@ fn an_operation_sets_how_often_and_how_soon_it_is_sent_again() {
     assert_ne!(first.link, second.link);
     assert!(ended(world.next(), id).is_err(), "and then no more");
     assert_eq!(world.now, Instant(begun.0 + 6 * SECOND));
-    world.retry = Retry { attempts_max: Some(1), hedge_after_us: None };
+    world.retry = Retry { attempts_max: Some(1), ..Retry::default() };
     let (id, effects) = world.submit(get());
     let refused = failure(FailureCode::Overloaded, false);
     assert!(ended(world.answer(&sent(effects), refused), id).is_err());

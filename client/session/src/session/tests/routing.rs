@@ -16,6 +16,7 @@ fn a_get_carries_the_configuration_number_and_the_time_that_the_session_knows() 
         deadline_ms: 6_000,
         level: None,
         trace: None,
+        is_exempt: false,
     };
     assert_eq!(sent.message, Get { head, key: key(), at_least: Seen::default() }.into());
     let effects = world.answer(&sent, got(b"v", false));

@@ -103,7 +103,7 @@ fn only_a_call_that_cannot_have_committed_is_begun_again() {
 #[test]
 fn another_client_repeats_an_unknown_call_with_its_id_its_home_and_its_beginning() {
     let mut world = world();
-    world.retry = Retry { attempts_max: Some(1), hedge_after_us: None };
+    world.retry = Retry { attempts_max: Some(1), ..Retry::default() };
     let first = sent(world.submit(call(puts(&[FEW, OTHER]))).1);
     let effects = world.answer(&first, failure(FailureCode::Unavailable, true));
     let [Effect::Complete { outcome: Err(OperationError::Unknown { .. }), service, .. }] =

@@ -24,7 +24,8 @@ use std::sync::Arc;
 use quoit_protocol::TableChange;
 use quoit_ring::layout::Change;
 use quoit_ring::{
-    Bucket, ClusterRecord, DatacentersError, Epoch, TableAlteration, TableId, TableSchema, WallTime,
+    Bucket, ClusterRecord, DatacentersError, Epoch, Quota, QuotaChange, TableAlteration, TableId,
+    TableSchema, WallTime,
 };
 
 use super::change_result::ChangeResult;
@@ -63,6 +64,11 @@ enum Meaning {
         name: String,
         /// Whether the client has named the table's id. Then it does not matter who has dropped the table.
         is_exact: bool,
+    },
+    Quota {
+        table: TableId,
+        name: String,
+        changes: Vec<QuotaChange>,
     },
     Configure {
         table: TableId,
@@ -111,6 +117,7 @@ impl<O> PendingChange<O> {
             | Meaning::Drop { .. }
             | Meaning::Alter { .. }
             | Meaning::Configure { .. }
+            | Meaning::Quota { .. }
             | Meaning::SetSchema { .. }
             | Meaning::Track { .. } => RecordEvent::Change(self.origin, result),
             Meaning::Operator(change) => change.end(self.origin, result),
@@ -254,6 +261,7 @@ impl<O: Clone> RecordConsensus<O> {
             | TableChange::SetSchema { since, .. }
             | TableChange::Track { since, .. }
             | TableChange::CreateOrdered { since, .. }
+            | TableChange::ChangeQuota { since, .. }
             | TableChange::ConfigureBucket { since, .. }
                 if record.is_none_or(|record| record.epoch < since) =>
             {
@@ -292,6 +300,10 @@ impl<O: Clone> RecordConsensus<O> {
                     false => Err(ChangeResult::Replaced { may_be_done: false }),
                 }
             }
+            TableChange::ChangeQuota { name, table, changes, .. } => match id_of(&name)? == table {
+                true => Ok(Meaning::Quota { table, name, changes }),
+                false => Err(ChangeResult::Replaced { may_be_done: false }),
+            },
             TableChange::DropExactly { name, table } => {
                 let record =
                     record.filter(|it| table < it.table_id_next).ok_or(ChangeResult::NoRecord)?;
@@ -390,6 +402,7 @@ impl<O> PendingChange<O> {
             Meaning::Drop { .. }
             | Meaning::Alter { .. }
             | Meaning::Configure { .. }
+            | Meaning::Quota { .. }
             | Meaning::SetSchema { .. }
             | Meaning::Track { .. } => {
                 return None;
@@ -423,6 +436,7 @@ impl<O> PendingChange<O> {
         let (Meaning::Create { table: NewTable { name, .. }, .. }
         | Meaning::Alter { name, .. }
         | Meaning::Configure { name, .. }
+        | Meaning::Quota { name, .. }
         | Meaning::Track { name, .. }
         | Meaning::SetSchema { name, .. }) = &self.meaning
         else {
@@ -441,6 +455,7 @@ impl<O> PendingChange<O> {
             Meaning::Drop { table, .. }
             | Meaning::Alter { table, .. }
             | Meaning::Configure { table, .. }
+            | Meaning::Quota { table, .. }
             | Meaning::SetSchema { table, .. }
             | Meaning::Track { table, .. }
                 if *table >= record.table_id_next =>
@@ -472,6 +487,16 @@ impl<O> PendingChange<O> {
             Meaning::Configure { table, name, setting, text } => {
                 let at = self.position_of(*table, name, record)?;
                 next.tables[at] = configured(&record.tables[at], setting, text.as_ref())?;
+            }
+            Meaning::Quota { table, name, changes } => {
+                let at = self.position_of(*table, name, record)?;
+                next.tables[at].quota =
+                    changes.iter().copied().fold(record.tables[at].quota, Quota::changed);
+                if next.tables[at] == record.tables[at] {
+                    return Err(ChangeResult::Done);
+                }
+                // Older nodes would drop the quota from the records that they pass on.
+                next.extension.get_or_insert_default();
             }
             Meaning::Drop { table, name, is_exact } => {
                 let Some(doomed) = record.table_by_id(*table) else {

@@ -35,7 +35,16 @@ fn lane_event() -> LaneEvent {
 
 pub(super) fn task(task: KeyTask) -> PeerMessage {
     let PeerHead { table, vnode, configuration, time, deadline_ms, trace } = head();
-    let head = Head { table, vnode, configuration, time, deadline_ms, level: None, trace };
+    let head = Head {
+        table,
+        vnode,
+        configuration,
+        time,
+        deadline_ms,
+        level: None,
+        trace,
+        is_exempt: false,
+    };
     Box::new(PeerTask { head, key: key(), task }).into()
 }
 

@@ -286,6 +286,7 @@ pub(super) fn head() -> Head {
         deadline_ms: 1,
         level: None,
         trace: None,
+        is_exempt: false,
     }
 }
 

@@ -83,6 +83,7 @@ impl World {
             deadline_ms: 2_000,
             level: None,
             trace: None,
+            is_exempt: false,
         }
     }
 

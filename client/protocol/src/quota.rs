@@ -1,0 +1,121 @@
+//! What requests cost, and how a node refuses those that exceed the [quota](quoit_ring::Quota) of their table.
+//!
+//! Such a refusal has the code [`FailureCode::Overloaded`], and its message begins with fixed words. A code of its own would break
+//! programs that match on all codes, and older clients could not decode it.
+
+use quoit_ring::{Table, TableId, bytes_text};
+
+use crate::{ClientRequest, ClientResponse, Failure, FailureCode, Item, Key, Page, Sibling};
+
+/// The oldest client protocol with quotas.
+pub const QUOTAS_SINCE: u16 = 7;
+/// A request costs one unit, and one more for each this many bytes.
+pub const UNIT_BYTES: usize = 16 << 10;
+
+/// The limit of a table for which a request was refused. The request is certainly not done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Exceeded {
+    /// The table is **throttled**. Send fewer requests.
+    Rate,
+    /// The table is **full**. Reads and deletions go on.
+    Bytes,
+}
+
+impl Exceeded {
+    /// The limit that a refusal with this code and this message names, if any.
+    pub fn of(code: FailureCode, message: &str) -> Option<Self> {
+        let is_named =
+            |it: &Self| code == FailureCode::Overloaded && message.starts_with(it.beginning());
+        [Self::Rate, Self::Bytes].into_iter().find(is_named)
+    }
+
+    /// The first words of a refusal. They are part of the protocol.
+    fn beginning(self) -> &'static str {
+        match self {
+            Self::Rate => "throttled: ",
+            Self::Bytes => "table full: ",
+        }
+    }
+
+    /// The message of a refusal.
+    #[doc(hidden)]
+    pub fn message(self, Table { name, quota, .. }: &Table) -> String {
+        let beginning = self.beginning();
+        match self {
+            Self::Rate => format!(
+                "{beginning}{name} may use {} units a second: send less, or have an operator raise --max-rate",
+                quota.rate_max.map_or(0, u64::from)
+            ),
+            Self::Bytes => format!(
+                "{beginning}{name} may hold {} in all replicas together: delete data, or have an operator raise --max-bytes",
+                bytes_text(quota.bytes_max.map_or(0, u64::from))
+            ),
+        }
+    }
+
+    /// Name of the entry in a node's status that counts the refusals of a table.
+    #[doc(hidden)]
+    pub fn counter(self, table: TableId) -> String {
+        format!(
+            "table_{}_{}",
+            table.0,
+            if self == Self::Rate { "throttled" } else { "refused_full" }
+        )
+    }
+}
+
+impl Failure {
+    /// The limit of a table that has caused this failure, if any.
+    pub fn exceeded(&self) -> Option<Exceeded> {
+        Exceeded::of(self.code, &self.message)
+    }
+}
+
+impl ClientRequest {
+    /// The table and the size of each step of a transaction, or of any other request for keys as a whole.
+    pub fn step_sizes(&self) -> Vec<(TableId, usize)> {
+        if let Self::Transact(transact) = self {
+            return transact
+                .steps
+                .iter()
+                .map(|it| (it.table, it.key.size_bytes() + it.work.size_bytes()))
+                .collect();
+        }
+        let mut size_bytes = 0;
+        self.measure(&mut |_, bytes| size_bytes += bytes);
+        Vec::from_iter(self.head().map(|head| (head.table, size_bytes)))
+    }
+}
+
+impl ClientResponse {
+    /// The size of the keys and values that answer one of [`ClientRequest::step_sizes`].
+    pub fn step_size(&self, step: usize) -> usize {
+        match self {
+            Self::Got(got) => values_bytes(&got.siblings),
+            Self::Changed(changed) => values_bytes(&changed.value),
+            Self::Edited(edited) => {
+                values_bytes(edited.items.iter().flat_map(|it| it.old.iter().chain(&it.new)))
+            }
+            Self::Transacted(answer) => {
+                answer.results.get(step).map_or(0, |it| values_bytes(&it.old))
+            }
+            Self::Page(page) => page_bytes(page),
+            Self::IndexPage(answer) => page_bytes(&answer.page),
+            Self::SpanPage(answer) => page_bytes(&answer.page),
+            Self::KeyPage(page) => page.keys.iter().map(Key::size_bytes).sum(),
+            _ => 0,
+        }
+    }
+}
+
+fn page_bytes(page: &Page) -> usize {
+    page.items
+        .iter()
+        .map(|Item { key, siblings, .. }| key.size_bytes() + values_bytes(siblings))
+        .sum()
+}
+
+fn values_bytes<'a>(values: impl IntoIterator<Item = &'a Sibling>) -> usize {
+    values.into_iter().map(|it| it.value.len()).sum()
+}

@@ -1,0 +1,109 @@
+//! Quotas: the limits of a table's rate and size.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use quoit_protocol::TableChange;
+
+use crate::{
+    Client, ClusterRecord, Exceeded, Profile, QuotaChange, ReadError, Table, TableChangeError,
+    Throttling, WriteError,
+};
+
+impl Table {
+    /// Changes the limits of this table or bucket. Only an administrator of the whole cluster may.
+    ///
+    /// ```
+    /// # quoit_sandbox::with_table(async |carts| {
+    /// use std::num::NonZeroU64;
+    /// use quoit_client::{Context, Exceeded, Profile, QuotaChange, Throttling};
+    ///
+    /// carts.change_quota([QuotaChange::Rate(NonZeroU64::new(1))]).await?;
+    /// let carts = carts.with_profile(&Profile::new().throttling(Throttling::Fail));
+    /// carts.put("alice", vec![0; 4 << 20], &Context::none()).await?; // 257 units
+    /// assert_eq!(carts.get("alice").await.unwrap_err().exceeded(), Some(Exceeded::Rate));
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// See [`TableChangeError`]. The first quota of a cluster needs all members connected and upgraded.
+    pub async fn change_quota(
+        &self,
+        changes: impl IntoIterator<Item = QuotaChange>,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        let (client, name) = (Client::of_table(self), self.name().to_owned());
+        let (table, changes, since) =
+            (self.definition.id, Vec::from_iter(changes), client.record().epoch);
+        client
+            .change_tables(self.name(), TableChange::ChangeQuota { name, table, changes, since })
+            .await
+    }
+
+    /// A handle for one call of a server. Its requests fail at once while the table is throttled, until one has succeeded. The others wait,
+    /// or else a call of many requests would always fail by the debt of its first ones.
+    #[doc(hidden)]
+    pub fn for_one_call(mut self) -> Self {
+        // The transfer of an object has no deadline as a whole.
+        let later = if self.definition.is_bucket() { Throttling::Pace } else { Throttling::Wait };
+        self.profile.admission =
+            self.definition.quota.rate_max.map(|_| Admission { is_granted: Arc::default(), later });
+        self
+    }
+}
+
+/// Whether a request of a [call](Table::for_one_call) has succeeded.
+#[derive(Debug, Clone)]
+pub(crate) struct Admission {
+    is_granted: Arc<AtomicBool>,
+    /// What the requests do afterwards.
+    later: Throttling,
+}
+
+impl Admission {
+    pub(crate) fn grant(&self) {
+        self.is_granted.store(true, Ordering::Relaxed);
+    }
+}
+
+impl PartialEq for Admission {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.is_granted, &other.is_granted)
+    }
+}
+
+impl Eq for Admission {}
+
+impl Profile {
+    /// Sets what a request does while its table exceeds its rate (default: [`Throttling::Wait`]).
+    pub fn throttling(mut self, throttling: Throttling) -> Self {
+        self.throttling = Some(throttling);
+        self
+    }
+
+    pub(crate) fn present_throttling(&self) -> Throttling {
+        match &self.admission {
+            Some(Admission { is_granted, later }) if is_granted.load(Ordering::Relaxed) => *later,
+            Some(_) => Throttling::Fail,
+            None => self.throttling.unwrap_or_default(),
+        }
+    }
+}
+
+impl ReadError {
+    /// The limit of the table for which the read was refused, if any.
+    pub fn exceeded(&self) -> Option<Exceeded> {
+        let Self::Refused { code, message, .. } = self else { return None };
+        Exceeded::of(*code, message)
+    }
+}
+
+impl WriteError {
+    /// The limit of the table for which the write was refused, if any.
+    pub fn exceeded(&self) -> Option<Exceeded> {
+        match self {
+            Self::Refused { code, message, .. } => Exceeded::of(*code, message),
+            Self::Read(error) => error.exceeded(),
+            _ => None,
+        }
+    }
+}

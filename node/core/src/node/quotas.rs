@@ -1,0 +1,87 @@
+//! Holds the requests of clients to the quotas of their tables (section 28 of the design).
+//!
+//! Only the node that a client asks does so. Forwarded requests, repair, moves and the work of feeds are never refused for a quota.
+
+use quoit_protocol::change::{KeyAction, KeyCondition};
+use quoit_protocol::edit::EditAction;
+use quoit_protocol::quota::Exceeded;
+use quoit_protocol::rights::{Need, Rights};
+use quoit_protocol::transaction::Work;
+use quoit_protocol::{ClientRequest, Failure, FailureCode};
+
+use super::NodeCore;
+use crate::cluster::ClientRequestId;
+use crate::coordinator::operation::not_done;
+use crate::time::Now;
+
+/// The pause that a full table asks for, in milliseconds. Only older clients try again.
+const FULL_PAUSE_MS: u32 = 1_000;
+
+impl NodeCore {
+    /// The failure for a request that exceeds a quota. Any other request is charged, so this must be the last check.
+    pub(super) fn quota_refusal(
+        &mut self,
+        from: ClientRequestId,
+        message: &ClientRequest,
+        rights: &Rights,
+        now: Now,
+    ) -> Option<Failure> {
+        let throttles = &mut self.shard.pending.throttles;
+        if !throttles.follow(&self.cluster, now.instant) {
+            return None;
+        }
+        if message.head()?.is_exempt && rights.refuse(Need::Operate).is_none() {
+            return None;
+        }
+        let (record, mut steps) = (self.cluster.consensus.current()?, message.step_sizes());
+        for (step, (table, _)) in steps.iter_mut().enumerate() {
+            let Some(owner) = record.table_or_owner(*table) else { continue };
+            let is_bookkeeping = *table != owner.id && only_notes(message);
+            let refusal = match owner.quota.is_full && stores(message, step) && !is_bookkeeping {
+                true => Some((Exceeded::Bytes, FULL_PAUSE_MS)),
+                false => throttles
+                    .pause_ms(owner.id, now.instant)
+                    .map(|pause_ms| (Exceeded::Rate, pause_ms)),
+            };
+            if let Some((exceeded, retry_after_ms)) = refusal {
+                self.observer.load.note_refusal(owner.id, exceeded);
+                return Some(Failure {
+                    retry_after_ms,
+                    ..not_done(FailureCode::Overloaded, exceeded.message(owner))
+                });
+            }
+            *table = owner.id;
+        }
+        throttles.on_admitted(from, &steps, now.instant);
+        None
+    }
+}
+
+/// Whether a step of a request may store a value.
+fn stores(message: &ClientRequest, step: usize) -> bool {
+    let changes = |action: &KeyAction| !matches!(action, KeyAction::Delete | KeyAction::Keep);
+    let edits =
+        |action: &EditAction| matches!(action, EditAction::Put { .. } | EditAction::Update(_));
+    match message {
+        ClientRequest::Write(write) => write.value.is_some(),
+        ClientRequest::ChangeKey(change) => changes(&change.action),
+        ClientRequest::EditKey(request) => edits(&request.edit.action),
+        ClientRequest::Transact(transact) => match &transact.steps[step].work {
+            Work::Change { action, .. } => changes(action),
+            Work::Edit(edit) => edits(&edit.action),
+        },
+        _ => false,
+    }
+}
+
+/// Whether a write to a companion only leaves a note, or updates a record. The deletion of an object needs both.
+fn only_notes(message: &ClientRequest) -> bool {
+    match message {
+        ClientRequest::Write(write) => write.value.as_ref().is_none_or(|it| it.is_empty()),
+        ClientRequest::ChangeKey(change) => {
+            matches!(change.condition, KeyCondition::Context(_))
+                || change.action.value().is_none_or(|it| it.is_empty())
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,125 @@
+//! This shard's share of the rate of each table with a quota (section 28 of the design).
+//!
+//! Each table has a token bucket that may go into debt: a request is admitted whatever it costs, and later ones wait until that is
+//! paid. So no request is too large for a rate, and the size of an answer can be charged when it is known.
+
+use std::collections::BTreeMap;
+
+use quoit_protocol::ClientResponse;
+use quoit_protocol::quota::UNIT_BYTES;
+use quoit_ring::{ClusterRecord, Epoch, NodeId, Placement, TableId};
+
+use crate::cluster::{ClientRequestId, Cluster};
+use crate::time::Instant;
+
+/// For how long an idle table saves up its rate, in seconds.
+const BURST_S: f64 = 1.0;
+/// How often the shares follow the members that are up, in milliseconds.
+const SHARES_EVERY_MS: u64 = 1_000;
+
+/// The token buckets of all tables with a limited rate.
+#[derive(Debug, Default)]
+pub(crate) struct Throttles {
+    /// The record that the buckets follow, and when their shares were computed.
+    followed: (Epoch, Instant),
+    has_quotas: bool,
+    buckets: BTreeMap<TableId, Bucket>,
+    /// The table that pays for each step of an unanswered request.
+    unanswered: BTreeMap<ClientRequestId, Vec<TableId>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Bucket {
+    units_per_second: f64,
+    /// The units that were used and are not paid yet, at the instant `at`.
+    owed: f64,
+    at: Instant,
+}
+
+impl Throttles {
+    /// Follows the record and the members that are up. Returns whether any table has a quota.
+    pub(crate) fn follow(&mut self, cluster: &Cluster, now: Instant) -> bool {
+        let Some(record) = cluster.consensus.current() else { return false };
+        let (epoch, at) = self.followed;
+        if epoch == record.epoch && (self.buckets.is_empty() || now.ms_since(at) < SHARES_EVERY_MS)
+        {
+            return self.has_quotas;
+        }
+        let (before, mut shares) = (std::mem::take(&mut self.buckets), BTreeMap::new());
+        for table in &record.tables {
+            let Some(rate) = table.quota.rate_max else { continue };
+            let share = shares
+                .entry(table.placement())
+                .or_insert_with_key(|it| share_of(*it, record, cluster));
+            let owed = before.get(&table.id).map_or(0.0, |it| it.owed_at(now));
+            self.buckets.insert(
+                table.id,
+                Bucket { units_per_second: rate.get() as f64 * *share, owed, at: now },
+            );
+        }
+        self.followed = (record.epoch, now);
+        self.has_quotas = record.tables.iter().any(|table| table.quota.is_set());
+        self.has_quotas
+    }
+
+    /// How long a table must pause before its next request, in milliseconds; `None` if it need not.
+    pub(crate) fn pause_ms(&self, table: TableId, now: Instant) -> Option<u32> {
+        let bucket = self.buckets.get(&table)?;
+        let excess_s = bucket.owed_at(now) / bucket.units_per_second - BURST_S;
+        (excess_s > 0.0).then(|| (excess_s * 1_000.0).ceil() as u32)
+    }
+
+    /// Charges an admitted request, given the paying table and the size of each of its steps.
+    pub(crate) fn on_admitted(
+        &mut self,
+        request: ClientRequestId,
+        steps: &[(TableId, usize)],
+        now: Instant,
+    ) {
+        for (table, bytes) in steps {
+            self.charge(*table, 1 + bytes / UNIT_BYTES, now);
+        }
+        if steps.iter().any(|(table, _)| self.buckets.contains_key(table)) {
+            self.unanswered.insert(request, steps.iter().map(|(table, _)| *table).collect());
+        }
+    }
+
+    /// Charges the size of an answer.
+    pub(crate) fn on_answered(
+        &mut self,
+        request: ClientRequestId,
+        response: &ClientResponse,
+        now: Instant,
+    ) {
+        let Some(tables) = self.unanswered.remove(&request) else { return };
+        for (step, table) in tables.into_iter().enumerate() {
+            self.charge(table, response.step_size(step) / UNIT_BYTES, now);
+        }
+    }
+
+    fn charge(&mut self, table: TableId, units: usize, now: Instant) {
+        if let Some(bucket) = self.buckets.get_mut(&table) {
+            (bucket.owed, bucket.at) = (bucket.owed_at(now) + units as f64, now);
+        }
+    }
+}
+
+impl Bucket {
+    fn owed_at(&self, now: Instant) -> f64 {
+        (self.owed - now.0.saturating_sub(self.at.0) as f64 / 1e6 * self.units_per_second).max(0.0)
+    }
+}
+
+/// This shard's share of a rate. Each virtual node has an equal part, which its replicas in this datacenter divide as far as they are up.
+fn share_of(placement: Placement, record: &ClusterRecord, cluster: &Cluster) -> f64 {
+    let own = cluster.config.node;
+    let serves =
+        |node: &NodeId| *node == own || (cluster.liveness.is_up(*node) && !cluster.is_far(*node));
+    let seats = cluster.vnodes().filter(|vnode| record.is_primary(own, *vnode, placement));
+    let parts: f64 = seats
+        .map(|vnode| 1.0 / record.primaries(vnode, placement).filter(serves).count() as f64)
+        .sum();
+    // A member without seats may be the only one that a client reaches.
+    let parts = if parts > 0.0 { parts } else { 1.0 };
+    parts / f64::from(record.vnodes.get())
+}
