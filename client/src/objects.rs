@@ -40,7 +40,7 @@ pub use quoit_objects::{
     UploadListing,
 };
 #[doc(hidden)]
-pub use quoit_objects::{Coder, Directory, Frozen, Tuning, Worker, decoding};
+pub use quoit_objects::{Cluster, Coder, Directory, Frozen, Tuning, Worker, decoding};
 use quoit_protocol::TableChange;
 use quoit_ring::{ClusterRecord, TableOptions, WallTime};
 pub use quoit_ring::{Code, CodeError};

@@ -83,15 +83,7 @@ impl Client {
         tracking: Vec<TrackingChange>,
         (grace_ms, code): (Option<u64>, Option<Code>),
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let (replication, datacenters) = match datacenters {
-            [] => (options.replication, Vec::new()),
-            _ => self.placed(datacenters)?,
-        };
-        let (options, record) = (
-            TableOptions { replication, policy: ConflictPolicy::Register, ..options },
-            self.record(),
-        );
-        options.check(name, record.members.len()).map_err(TableChangeError::Options)?;
+        let (options, datacenters) = self.register_options(name, options, datacenters)?;
         let change = TableChange::CreateOrdered {
             name: name.to_owned(),
             options,
@@ -99,9 +91,42 @@ impl Client {
             tracking,
             grace_ms,
             code,
-            since: record.epoch,
+            since: self.record().epoch,
         };
         self.change_tables(name, change).await
+    }
+
+    /// Creates a table for `quoit-volumes`, unless it exists with these options.
+    #[doc(hidden)]
+    pub async fn create_table_for_volumes(
+        &self,
+        name: &str,
+        options: TableOptions,
+        datacenters: &[(String, u8)],
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        let ((options, datacenters), since) =
+            (self.register_options(name, options, datacenters)?, self.record().epoch);
+        self.change_tables(
+            name,
+            TableChange::CreateForVolumes { name: name.to_owned(), options, datacenters, since },
+        )
+        .await
+    }
+
+    /// Checks the options and the numbers of replicas for a new `register` table, and returns them as they are sent.
+    fn register_options(
+        &self,
+        name: &str,
+        options: TableOptions,
+        datacenters: &[(String, u8)],
+    ) -> Result<(TableOptions, Vec<(String, u8)>), TableChangeError> {
+        let (replication, datacenters) = match datacenters {
+            [] => (options.replication, Vec::new()),
+            _ => self.placed(datacenters)?,
+        };
+        let options = TableOptions { replication, policy: ConflictPolicy::Register, ..options };
+        options.check(name, self.record().members.len()).map_err(TableChangeError::Options)?;
+        Ok((options, datacenters))
     }
 
     /// A coder for all buckets with an erasure code. For nodes.
@@ -173,16 +198,20 @@ impl Table {
         )
     }
 
+    /// The cluster with the settings of this handle, for protocols that run in clients.
+    #[doc(hidden)]
+    pub fn cluster(&self) -> Arc<dyn Cluster> {
+        Arc::new(Connection { driver: Arc::clone(&self.driver), profile: self.profile.clone() })
+    }
+
     pub(crate) fn directory(&self) -> Directory {
         let (id, record) = (self.definition.id, self.driver.record());
         let mut views = self.driver.views.lock().unwrap_or_else(PoisonError::into_inner);
         if !views.contains_key(&id) {
             views.retain(|table, _| record.table_by_id(*table).is_some());
         }
-        let connection =
-            Connection { driver: Arc::clone(&self.driver), profile: self.profile.clone() };
         let tuning = Tuning::of(&self.definition, &Client::of_table(self).limits());
-        Directory::new(Arc::new(connection), id, tuning, views.entry(id).or_default().clone())
+        Directory::new(self.cluster(), id, tuning, views.entry(id).or_default().clone())
     }
 
     /// Changes a key of an ordered table.

@@ -142,12 +142,15 @@ impl TableSizes {
         self.by_table.get(&table).copied()
     }
 
-    /// Like [`TableSizes::get`], but the bytes of a bucket include its chunks, also those that wait for their deletion.
+    /// Like [`TableSizes::get`], but the bytes of a bucket include its chunks, also those that wait for their deletion. Those of
+    /// a table of volumes include its pieces.
     pub fn with_chunks(&self, table: &Table) -> Option<TableSize> {
         let size = self.get(table.id)?;
         // The k fragments of data have the bytes of their chunk.
         let data = (0..table.code().map_or(0, |code| code.data())).map(Companion::Fragments);
-        let holders = data.chain(table.is_bucket().then_some(Companion::Chunks));
+        let holders = data.chain(
+            table.companions().filter(|it| matches!(it, Companion::Chunks | Companion::Pieces)),
+        );
         let bytes = holders.filter_map(|it| Some(self.get(it.of(table.id))?.bytes));
         Some(TableSize { bytes: bytes.fold(size.bytes, u64::saturating_add), ..size })
     }

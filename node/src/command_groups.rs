@@ -14,7 +14,7 @@ pub const GROUPS: [(&str, &[&str]); 9] = [
             "watch",
         ],
     ),
-    ("Store files", &["buckets", "cp"]),
+    ("Store files and disks", &["buckets", "cp", "volume"]),
     ("Copy and back up data", &["import", "export", "snapshot", "backup", "restore"]),
     ("Watch and measure", &["status", "top", "ring", "durability", "bench"]),
     (

@@ -17,7 +17,7 @@ use crate::config::{Config, Resources};
 pub type Target = fn(&[u8]);
 
 /// All checks, by the names of their fuzz targets.
-pub const TARGETS: [(&str, Target); 34] = [
+pub const TARGETS: [(&str, Target); 36] = [
     ("frames", quoit_protocol::decoding::frames),
     ("client_messages", quoit_protocol::decoding::client_messages),
     ("cursors", quoit_protocol::decoding::cursors),
@@ -48,6 +48,8 @@ pub const TARGETS: [(&str, Target); 34] = [
     ("s3_documents", quoit_s3::decoding::documents),
     ("s3_chunks", quoit_s3::decoding::chunks),
     ("objects", quoit_client::objects::decoding::check),
+    ("volumes", quoit_volumes::decoding::check),
+    ("nbd", quoit_nbd::decoding::check),
     ("imported_items", imported_items),
     ("transactions", transactions),
     ("signatures", quoit_signature::decoding::signatures),

@@ -25,6 +25,7 @@ use quoit_cli::{
     write_out,
 };
 use quoit_client::{NameResolver, with_sources};
+use quoit_nbd::VolumeArguments;
 use quoit_node::backup::BackupArguments;
 use quoit_node::ca::{self, CaCommand, CaError};
 use quoit_node::command_groups;
@@ -70,6 +71,8 @@ enum Command {
     #[command(flatten)]
     Data(DataCommand),
     Bench(Box<BenchArguments>),
+    #[command(alias = "volumes")]
+    Volume(VolumeArguments),
     #[command(flatten)]
     Cluster(ClusterCommand),
     Backup(BackupArguments),
@@ -184,6 +187,7 @@ fn main() -> ExitCode {
     }
     let result = match arguments.command {
         Command::Data(command) => return quoit_cli::run(command.execute(&arguments.connection)),
+        Command::Volume(options) => return quoit_nbd::run(&options, &arguments.connection),
         Command::Bench(options) => return quoit_bench::run(&options, &arguments.connection),
         Command::Cluster(command) => return quoit_cli::run(command.execute(&arguments.connection)),
         Command::Backup(options) => {
@@ -234,6 +238,7 @@ fn set_modes_of_new_files(command: &Command) {
         | Command::Reload(_)
         | Command::Data(_)
         | Command::Bench(_)
+        | Command::Volume(_)
         | Command::Cluster(_)
         | Command::Backup(_)
         | Command::Restore(_) => Mode::RWXG | Mode::RWXO,

@@ -17,6 +17,7 @@ mod objects;
 mod report;
 mod search;
 mod tables;
+mod volumes;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,7 +116,7 @@ async fn execute(
     let (mut folders, client) = open(arguments, options, scratch.path()).await?;
     let mut tables = selected_tables(&folders.record, arguments.table.as_deref())?;
     folders.only = tables.first().filter(|_| arguments.table.is_some()).cloned();
-    if tables.iter().any(|table| table.has_transactions() || table.is_bucket()) {
+    if tables.iter().any(|table| table.has_transactions() || table.names_data()) {
         folders.keep_one_hold(arguments.allow_missing)?;
         tables = selected_tables(&folders.record, arguments.table.as_deref())?;
     }
@@ -229,9 +230,7 @@ async fn restore(
         true => Some(Beginning { of_nodes: exact::beginning(client).await?, of_host: now() }),
         false => None,
     };
-    let targets =
-        open_targets(client, (contents, &report.tables), arguments.into.as_deref(), timeout)
-            .await?;
+    let targets = open_targets(client, (contents, &report.tables), arguments, timeout).await?;
     let tables =
         report.tables.iter().map(|was| (was, targets[&was.id].restoration.table().definition()));
     let expiries = Expiries::new(contents.made, tables);
@@ -239,7 +238,8 @@ async fn restore(
     report.created = targets.values().any(|target| target.is_new);
     let is_first =
         |(_, target): &(&TableId, &Target)| exact::is_cleared_first(target.restoration.table());
-    let (cleared_first, cleared_last): (Vec<_>, Vec<_>) = targets.iter().partition(is_first);
+    let (cleared_first, cleared_last): (Vec<_>, Vec<_>) =
+        targets.iter().filter(|(_, target)| target.volumes.is_none()).partition(is_first);
     if let Some(began) = began {
         delete_others(client, contents, &cleared_first, began, report).await?;
     }
@@ -271,6 +271,13 @@ async fn restore(
     if let Some(began) = began {
         delete_others(client, contents, &cleared_last, began, report).await?;
     }
+    for volumes in targets.values().filter_map(|target| target.volumes.as_ref()) {
+        // A volume would show older data in place of a lost piece.
+        if report.counts.lost > 0 && !arguments.allow_missing {
+            return Err(CommandError::NotDone("no volume is restored, because the folders lack values: --allow-missing restores them with gaps".to_owned()));
+        }
+        volumes.finish().await.map_err(quoit_nbd::failure)?;
+    }
     // A further index could refuse the missing values when the restore is repeated.
     if report.refusals.count == 0 {
         complete_definitions(client, &report.tables, &targets).await?;
@@ -300,13 +307,16 @@ async fn complete_definitions(
 async fn open_targets(
     client: &Client,
     (contents, old_tables): (&Contents, &[Table]),
-    into: Option<&str>,
+    arguments: &RestoreArguments,
     timeout: Duration,
 ) -> Result<BTreeMap<TableId, Target>, CommandError> {
     // All tables are checked first, so that a refusal leaves no new table behind.
     let mut found = Vec::new();
     for was in old_tables {
-        let name = into.unwrap_or(was.schema.as_ref().map_or(&was.name, |it| &it.full_name));
+        let name = arguments
+            .into
+            .as_deref()
+            .unwrap_or(was.schema.as_ref().map_or(&was.name, |it| &it.full_name));
         found.push((was, name, tables::find(client, name, was).await?));
     }
     let mut targets = BTreeMap::new();
@@ -319,7 +329,9 @@ async fn open_targets(
         let restoration = Restoration::new(table.with_timeout(timeout).idempotent(true));
         let bucket = Bucket::try_from(restoration.table().clone()).ok();
         let buckets = bucket.map(|bucket| Buckets::new(contents, was, bucket, &client.limits()));
-        targets.insert(was.id, Target { restoration, is_new, buckets });
+        let volumes =
+            volumes::begin(client, contents, (was, restoration.table()), arguments.exact).await?;
+        targets.insert(was.id, Target { restoration, is_new, buckets, volumes });
     }
     Ok(targets)
 }

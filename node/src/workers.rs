@@ -1,4 +1,4 @@
-//! Runs the workers of ordered tables and buckets (sections 24 and 25 of the design), the lifecycle rules of buckets, and the
+//! Runs the workers of ordered tables, buckets and volumes, the lifecycle rules of buckets, and the
 //! measurement of sizes for quotas.
 //!
 //! A node works for a table if it is the first replica of the table's name that it believes to be up. Nodes may disagree about that for a
@@ -8,6 +8,7 @@
 
 mod coding;
 mod sizes;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,7 +89,7 @@ impl Workers {
         };
         let is_own = |table: &TableDefinition| {
             let vnode = record.vnodes.vnode_of(record.token(table.name.as_bytes()));
-            table.is_ordered
+            table.has_companions()
                 && record.primaries(vnode, table.placement()).find(is_up) == Some(self.node)
         };
         while running.tasks.try_join_next().is_some() {}
@@ -114,12 +115,15 @@ impl Workers {
                     .filter(|it| it.definition() == definition)?
                     .with_profile(&Profile::new().throttling(Throttling::Exempt));
                 let (worker, client, gateway, counts) = (
-                    table.worker(Arc::clone(&self.counts))?,
+                    table.worker(Arc::clone(&self.counts)),
                     client.clone(),
                     gateway.clone(),
                     Arc::clone(&self.counts),
                 );
                 let task = running.tasks.spawn(async move {
+                    let Some(worker) = worker else {
+                        return volumes::run(&client, &table, &gateway, &counts).await;
+                    };
                     tokio::select! {
                         () = work(worker, &client, &table) => {}
                         () = follow_lifecycle(&table, &gateway, &counts) => {}

@@ -4,7 +4,7 @@
 //! and no abort can succeed, and no node can learn of one that it did not know of.
 //!
 //! - A **snapshot** holds all tables of decisions while the nodes make their parts. It holds the manifests of all buckets too, so that
-//!   no part names an object whose chunks were written after another part.
+//!   no part names an object whose chunks were written after another part. The same goes for the cuts and pieces of volumes.
 //! - A retired table of decisions is **sealed** before it is removed.
 //!
 //! Invariant: a step has an effect only on the hold or the version for which it was made. So it may be proposed late, and by
@@ -102,7 +102,7 @@ impl ClusterRecord {
 
     /// Whether holds stop the rounds of a table.
     pub fn obeys_holds(&self, table: &Table) -> bool {
-        table.is_bucket() || self.is_of_decisions(table)
+        table.names_data() || self.is_of_decisions(table)
     }
 
     /// Whether a snapshot needs a hold.

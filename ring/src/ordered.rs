@@ -1,7 +1,7 @@
-//! Ordered tables and buckets (sections 24 and 25 of the design), and the hidden tables that they need.
+//! Ordered tables, buckets and tables of volumes (sections 24, 25 and 29 of the design), and the hidden tables that they need.
 //!
 //! An **ordered table** is a `register` table whose keys can be read in order. A **bucket** is an ordered table whose values are the
-//! manifests of objects. Clients run the protocols of both, in hidden tables that they may use: the **companions**.
+//! manifests of objects. Clients run the protocols of all three, in hidden tables that they may use: the **companions**.
 //!
 //! Invariant: the companions of a table have the ids that follow its own. So a client knows them from its record, which has no
 //! hidden tables.
@@ -26,6 +26,8 @@ pub enum Companion {
     Backlog,
     /// In a bucket with a code: the fragments of one seat.
     Fragments(u8),
+    /// The bytes of volumes.
+    Pieces,
 }
 
 /// What the record says about a bucket.
@@ -54,6 +56,9 @@ pub enum OrderError {
         "a bucket has no feed, no index and no time to live: let objects expire by a lifecycle rule instead"
     )]
     BucketOption,
+    /// The table of volumes has an option that would destroy them, or would be useless.
+    #[error("a table of volumes is a register table without a feed, an index or a time to live")]
+    VolumeOption,
     /// The grace period is out of range.
     #[error("the grace period of a bucket is from 1 s to 7 days")]
     Grace,
@@ -73,7 +78,7 @@ impl Companion {
     /// The difference between this companion's id and its owner's.
     fn distance(self) -> u32 {
         match self {
-            Self::Directory => 1,
+            Self::Directory | Self::Pieces => 1,
             Self::Uploads => 2,
             Self::Chunks => 3,
             Self::Backlog => 4,
@@ -88,14 +93,17 @@ impl Companion {
             Self::Chunks => "chunks".to_owned(),
             Self::Backlog => "backlog".to_owned(),
             Self::Fragments(seat) => format!("fragments/{seat}"),
+            Self::Pieces => "pieces".to_owned(),
         }
     }
 
     pub(crate) fn policy(self) -> ConflictPolicy {
         match self {
             Self::Directory | Self::Uploads => ConflictPolicy::Register,
-            // A chunk never changes, so its writes need no order.
-            Self::Chunks | Self::Backlog | Self::Fragments(_) => ConflictPolicy::Latest,
+            // Chunks and pieces never change, so their writes need no order.
+            Self::Chunks | Self::Backlog | Self::Fragments(_) | Self::Pieces => {
+                ConflictPolicy::Latest
+            }
         }
     }
 }
@@ -118,6 +126,17 @@ impl Table {
         self.bucket.is_some()
     }
 
+    /// Whether the table's keys name data in a companion, as manifests and cuts do. Only their protocol may write such keys, and a
+    /// snapshot holds them.
+    pub fn names_data(&self) -> bool {
+        self.is_bucket() || self.has_volumes
+    }
+
+    /// Whether clients run a protocol for the table, in which nodes take part with a worker.
+    pub fn has_companions(&self) -> bool {
+        self.is_ordered || self.has_volumes
+    }
+
     /// The companions of this table.
     pub fn companions(&self) -> impl Iterator<Item = Companion> + use<> {
         let count = match self.code() {
@@ -128,7 +147,8 @@ impl Table {
         };
         let replicated =
             [Companion::Directory, Companion::Uploads, Companion::Chunks, Companion::Backlog];
-        replicated.into_iter().chain((0..Code::WIDTH_MAX).map(Companion::Fragments)).take(count)
+        let of_order = replicated.into_iter().chain((0..Code::WIDTH_MAX).map(Companion::Fragments));
+        of_order.take(count).chain(self.has_volumes.then_some(Companion::Pieces))
     }
 
     /// Which companion of this table has an id.
@@ -143,10 +163,12 @@ impl Table {
         if (self.is_ordered && !is_plain_register) || (self.is_bucket() && !self.is_ordered) {
             return Err(OrderError::Policy);
         }
+        let has_options = self.tracking.is_some() || self.options.ttl_ms.is_some();
+        if self.has_volumes && (has_options || self.is_ordered || !is_plain_register) {
+            return Err(OrderError::VolumeOption);
+        }
         match &self.bucket {
-            Some(_) if self.tracking.is_some() || self.options.ttl_ms.is_some() => {
-                Err(OrderError::BucketOption)
-            }
+            Some(_) if has_options => Err(OrderError::BucketOption),
             Some(it) if !Bucket::GRACE_RANGE_MS.contains(&it.grace_ms) => Err(OrderError::Grace),
             Some(it) if it.settings_bytes() > Bucket::SETTINGS_BYTES_MAX => {
                 Err(OrderError::Settings)

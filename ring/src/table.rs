@@ -245,6 +245,8 @@ pub struct Table {
     /// For a hidden table of fragments: the seat whose owner is its only replica. Its `options` have the width of the code as N, so
     /// plans keep that many seats, and spread them over the racks.
     pub seat: Option<u8>,
+    /// Whether the table holds volumes: its keys are their catalog and cuts, and a companion has their bytes.
+    pub has_volumes: bool,
     /// The limits of the table's rate and size.
     pub quota: Quota,
 }
@@ -268,6 +270,7 @@ impl Table {
             is_ordered: false,
             bucket: None,
             seat: None,
+            has_volumes: false,
             quota: Quota::default(),
         }
     }

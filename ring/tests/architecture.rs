@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 29] = [
+const ARROWS: [(&str, &str, &[&str]); 31] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -49,6 +49,8 @@ const ARROWS: [(&str, &str, &[&str]); 29] = [
         "client/bench",
         &["quoit-ring", "quoit-signature", "quoit-client", "quoit-cli"],
     ),
+    ("quoit-volumes", "client/volumes", &["quoit-ring", "quoit-protocol", "quoit-objects"]),
+    ("quoit-nbd", "client/nbd", &["quoit-client", "quoit-cli", "quoit-volumes"]),
     ("quoit-sandbox", "client/sandbox", &["quoit-ring", "quoit-client", "quoit-node"]),
     ("quoit-core", "node/core", &["quoit-ring", "quoit-storage", "quoit-items", "quoit-protocol"]),
     (
@@ -115,6 +117,8 @@ const ARROWS: [(&str, &str, &[&str]); 29] = [
             "quoit-admin",
             "quoit-cli",
             "quoit-bench",
+            "quoit-volumes",
+            "quoit-nbd",
             "quoit-core",
             "quoit-certificates",
             "quoit-server",
@@ -141,6 +145,7 @@ const ARROWS: [(&str, &str, &[&str]); 29] = [
             "quoit-protocol",
             "quoit-session",
             "quoit-objects",
+            "quoit-volumes",
             "quoit-core",
             "quoit-planted",
             "quoit-simulated-cluster",
@@ -164,7 +169,7 @@ const ARROWS: [(&str, &str, &[&str]); 29] = [
 
 /// The folders of the pure packages, and the packages from crates.io that each may depend on. Dependencies of tests are
 /// not restricted.
-const PURE: [(&str, &[&str]); 7] = [
+const PURE: [(&str, &[&str]); 8] = [
     ("ring", &["serde", "siphasher", "thiserror"]),
     (
         "storage",
@@ -199,6 +204,7 @@ const PURE: [(&str, &[&str]); 7] = [
         ],
     ),
     ("client/session", &["bytes", "thiserror"]),
+    ("client/volumes", &["bytes", "futures-util", "serde", "thiserror"]),
     (
         "client/objects",
         &[
@@ -431,8 +437,11 @@ fn pure_packages_use_no_clocks_files_threads_or_randomly_ordered_maps() {
         for path in rust_files(&top().join(folder).join("src")) {
             files += 1;
             let mut found = source::impurities(&read(&path));
-            // Its futures wait only for the store that is handed in, so the simulator polls them without a runtime.
-            found.retain(|what| folder != "client/objects" || !what.ends_with(": async"));
+            // Their futures wait only for the store that is handed in, so the simulator polls them without a runtime.
+            found.retain(|what| {
+                !["client/objects", "client/volumes"].contains(&folder)
+                    || !what.ends_with(": async")
+            });
             let folder_name = path.strip_prefix(top()).unwrap_or(&path).display();
             assert!(
                 found.is_empty(),

@@ -174,12 +174,15 @@ fn bucket_json(table: &Table) -> Value {
     json!({ "bucket": table.name, "n": table.replicas_max(), "code": code, "created_ms": created_ms, "grace_ms": grace_ms, "quota": quota_json(table) })
 }
 
-/// Refuses a bucket for a command that works on keys and values.
-pub(crate) fn refuse_bucket(table: &Table) -> Result<(), CommandError> {
+/// Refuses a bucket or a table of volumes for a command that works on keys and values.
+pub(crate) fn require_values(table: &Table) -> Result<(), CommandError> {
     let name = &table.name;
     match table.is_bucket() {
         true => Err(CommandError::BadInput(format!(
             "{name} is a bucket: copy its objects with `quoit cp --recursive` and {SCHEME}{name}/"
+        ))),
+        false if table.has_volumes => Err(CommandError::BadInput(format!(
+            "{name} holds volumes: copy them with `quoit volume serve` and `qemu-img convert`"
         ))),
         false => Ok(()),
     }

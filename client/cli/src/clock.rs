@@ -11,7 +11,7 @@ pub(crate) fn now_ms() -> u64 {
 }
 
 /// Writes a time in milliseconds since 1970: `2026-12-30 23:59:59Z`.
-pub(crate) fn utc_text(ms: u64) -> String {
+pub fn utc_text(ms: u64) -> String {
     let time = OffsetDateTime::from_unix_timestamp(i64::try_from(ms / 1_000).unwrap_or(0))
         .unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let ((year, month, day), (hour, minute, second)) = (time.to_calendar_date(), time.to_hms());

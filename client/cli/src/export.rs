@@ -12,7 +12,7 @@ use quoit_client::{Client, ConflictPolicy, Item, TableSchema};
 use sorter::{Line, Sorter};
 
 use crate::arguments::{ConnectionOptions, ReadLevelArguments};
-use crate::buckets::refuse_bucket;
+use crate::buckets::require_values;
 use crate::command;
 use crate::definitions::Definitions;
 use crate::failure::CommandError;
@@ -113,7 +113,7 @@ pub(crate) async fn run(
     let name = arguments.name.as_ref().or(arguments.table.as_ref());
     let name = name.expect("the command line has one of the two");
     let table = arguments.level.apply(tables::find(client, name).await?);
-    refuse_bucket(table.definition())?;
+    require_values(table.definition())?;
     let notation = Notation::of(table.definition());
     let (format, order) = arguments.layout(&notation)?;
     let file = arguments.file();

@@ -14,7 +14,7 @@ use quoit_client::{
 use serde_json::{Map, Value as Json};
 
 use crate::arguments::{KeyArguments, LevelArguments, ReadLevelArguments, to_bytes};
-use crate::buckets::refuse_bucket;
+use crate::buckets::require_values;
 use crate::change::{self, ConditionArguments};
 use crate::command;
 use crate::duration::TimeToLive;
@@ -303,7 +303,7 @@ pub(crate) async fn get(
 ) -> Result<(), CommandError> {
     let trace = arguments.trace.id();
     let table = arguments.level.apply(tables::find(client, &arguments.key.table).await?);
-    refuse_bucket(table.definition())?;
+    require_values(table.definition())?;
     let notation = Notation::of(table.definition());
     let key = arguments.key.to_key(&notation)?;
     let reading = trace::apply(table, trace).get(&key).await?;
@@ -389,7 +389,7 @@ pub(crate) async fn scan(
         to: arguments.to.clone().map(|to| notation.stored_bound(to_bytes(to))).transpose()?,
         limit: arguments.limit,
     };
-    refuse_bucket(table.definition())?;
+    require_values(table.definition())?;
     let mut pages = match arguments.partition_key.clone() {
         Some(key) => table.scan(notation.stored_partition(to_bytes(key))?, range),
         None if table.definition().is_ordered => table.range(range),

@@ -76,6 +76,7 @@ pub use arguments::{
 };
 pub use buckets::BucketsArguments;
 pub use change::AddArguments;
+pub use clock::utc_text;
 pub use copy::CopyArguments;
 pub use definitions::Definitions;
 pub use disks::DisksArguments;
@@ -109,6 +110,7 @@ pub use scrub::ScrubArguments;
 pub use size::parse_size;
 pub use snapshot::SnapshotArguments;
 pub use status::StatusArguments;
+pub use tables::replicas::{Replicas, ReplicasParser};
 pub use tables::{QuotaArguments, TablesArguments, default_table_options};
 pub use top::TopArguments;
 pub use trace::TraceArguments;

@@ -324,6 +324,7 @@ fn render(view: &ClusterView) -> String {
             match table.is_ordered {
                 true if table.is_bucket() => "bucket".to_owned(),
                 true => "ordered".to_owned(),
+                false if table.has_volumes => "volumes".to_owned(),
                 false => table.options.policy.to_string(),
             },
             table.options.ttl_ms.map_or_else(|| "-".to_owned(), compact),
@@ -370,8 +371,13 @@ fn table_json(table: &Table) -> Value {
         "policy": table.options.policy.to_string(),
         "ttl_ms": table.options.ttl_ms,
     });
-    for (name, _) in
-        [("ordered", table.is_ordered), ("bucket", table.is_bucket())].into_iter().filter(|it| it.1)
+    for (name, _) in [
+        ("ordered", table.is_ordered),
+        ("bucket", table.is_bucket()),
+        ("volumes", table.has_volumes),
+    ]
+    .into_iter()
+    .filter(|it| it.1)
     {
         object[name] = true.into();
     }

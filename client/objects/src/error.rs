@@ -119,7 +119,7 @@ impl Error {
     }
 
     /// The error of an operation whose last step has failed. That step is the one that others can see.
-    pub(crate) fn of_last_step(Failed { error, change }: Failed) -> Self {
+    pub fn of_last_step(Failed { error, change }: Failed) -> Self {
         match error {
             OperationError::Unknown { .. } => Self::Unknown { error, change },
             OperationError::UnknownTable(_) => Self::Dropped,

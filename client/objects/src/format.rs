@@ -10,7 +10,7 @@ use crate::Error;
 pub(crate) const FORMAT: u8 = 1;
 
 /// A value that the protocols store.
-pub(crate) trait Stored: Serialize + DeserializeOwned {
+pub trait Stored: Serialize + DeserializeOwned {
     /// What errors call the value.
     const NAME: &'static str;
 
@@ -19,12 +19,14 @@ pub(crate) trait Stored: Serialize + DeserializeOwned {
         true
     }
 
+    /// The bytes to store.
     fn encode(&self) -> Bytes {
         let mut bytes = vec![FORMAT];
         rmp_serde::encode::write(&mut bytes, self).expect("plain data can be written to memory");
         bytes.into()
     }
 
+    /// Reverses [`Stored::encode`].
     fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let body = bytes.strip_prefix(&[FORMAT]);
         let value = body.and_then(|body| quoit_protocol::decode::<Self>(body).ok());

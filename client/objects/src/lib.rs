@@ -22,10 +22,10 @@ mod coder;
 pub mod decoding;
 mod directory;
 mod error;
-mod format;
+pub mod format;
 mod frozen;
 mod id;
-mod table;
+pub mod table;
 mod tuning;
 mod worker;
 

@@ -1,4 +1,4 @@
-//! The requests that the protocols make, with typed answers.
+//! The requests that the protocols make, with typed answers. `quoit-volumes` uses them too.
 
 use std::sync::Arc;
 
@@ -17,34 +17,37 @@ use crate::format::Stored;
 use crate::{Answered, Cluster, Cursor, Error, Failed};
 
 /// Maximum number of rows that one request asks for. Nodes return no more.
-pub(crate) const PAGE_ROWS: u32 = 1_000;
+pub const PAGE_ROWS: u32 = 1_000;
 /// Maximum number of small requests that one operation has in flight.
 pub(crate) const BATCH: usize = 32;
 /// Maximum number of attempts of a conditional write that others overtake.
-pub(crate) const RACES_MAX: u32 = 16;
+pub const RACES_MAX: u32 = 16;
 /// Maximum pause after a lost race, in milliseconds.
 const PAUSE_MS_MAX: u64 = 128;
 
 /// A request that is under way.
-pub(crate) type Pending<T, E = Error> = BoxFuture<'static, Result<T, E>>;
+pub type Pending<T, E = Error> = BoxFuture<'static, Result<T, E>>;
 
 /// One table of a cluster.
 #[derive(Debug, Clone)]
-pub(crate) struct Table {
-    pub(crate) cluster: Arc<dyn Cluster>,
-    pub(crate) id: TableId,
+pub struct Table {
+    /// The cluster.
+    pub cluster: Arc<dyn Cluster>,
+    /// The table, which may be a companion.
+    pub id: TableId,
 }
 
 /// What a key holds.
 #[derive(Debug)]
-pub(crate) struct Held(pub(crate) Got);
+pub struct Held(pub(crate) Got);
 
 impl Held {
     pub(crate) fn sibling(&self) -> Option<&Sibling> {
         self.0.siblings.first()
     }
 
-    pub(crate) fn value(&self) -> Option<Bytes> {
+    /// The value, unless the key is absent.
+    pub fn value(&self) -> Option<Bytes> {
         self.sibling().map(|it| it.value.clone())
     }
 
@@ -52,34 +55,35 @@ impl Held {
         self.0.siblings.is_empty()
     }
 
-    pub(crate) fn decode<T: Stored>(&self) -> Result<Option<T>, Error> {
+    /// The decoded value, unless the key is absent.
+    pub fn decode<T: Stored>(&self) -> Result<Option<T>, Error> {
         self.sibling().map(|it| T::decode(&it.value)).transpose()
     }
 
     /// The condition that the key has not changed. For an absent key, it is false once traces of a write could have been
     /// garbage-collected.
-    pub(crate) fn unchanged(&self) -> KeyCondition {
+    pub fn unchanged(&self) -> KeyCondition {
         KeyCondition::Context(self.0.context.clone())
     }
 
     /// The time of the reading, in milliseconds.
-    pub(crate) fn now_ms(&self) -> u64 {
+    pub fn now_ms(&self) -> u64 {
         self.0.time.wall().0
     }
 
     /// Time since the value was written, in milliseconds.
-    pub(crate) fn age_ms(&self) -> u64 {
+    pub fn age_ms(&self) -> u64 {
         self.sibling().map_or(0, |it| self.now_ms().saturating_sub(it.written.wall().0))
     }
 }
 
 /// A key without a sort key.
-pub(crate) fn key_of(partition: impl Into<Bytes>) -> Key {
+pub fn key_of(partition: impl Into<Bytes>) -> Key {
     Key { partition: partition.into(), sort: Bytes::new() }
 }
 
 /// Waits for a future of each item, [`BATCH`] at a time. Stops at the first error.
-pub(crate) async fn in_batches<'a, I, T>(
+pub async fn in_batches<'a, I, T>(
     items: impl IntoIterator<Item = I>,
     begin: impl Fn(I) -> BoxFuture<'a, Result<T, Error>>,
 ) -> Result<Vec<T>, Error> {
@@ -94,21 +98,24 @@ pub(crate) async fn in_batches<'a, I, T>(
 }
 
 impl Table {
-    pub(crate) fn companion(&self, companion: Companion) -> Self {
+    /// A companion of this table.
+    pub fn companion(&self, companion: Companion) -> Self {
         Self { cluster: Arc::clone(&self.cluster), id: companion.of(self.id) }
     }
 
     /// Waits for a random time that grows with the number of lost races.
-    pub(crate) async fn back_off(&self, races: u32) {
+    pub async fn back_off(&self, races: u32) {
         let most_ms = PAUSE_MS_MAX.min(2 << races.min(16));
         self.cluster.sleep(self.cluster.random() as u64 % most_ms).await;
     }
 
-    pub(crate) fn get(&self, key: Key) -> Pending<Held> {
+    /// Reads a key at the table's level.
+    pub fn get(&self, key: Key) -> Pending<Held> {
         self.get_at(key, None).map(|result| result.map(|it| it.answer)).boxed()
     }
 
-    pub(crate) fn get_at(&self, key: Key, level: Option<Level>) -> Pending<Answered<Held>> {
+    /// Reads a key at a level.
+    pub fn get_at(&self, key: Key, level: Option<Level>) -> Pending<Answered<Held>> {
         let get = Get { head: Head::of(self.id), key, at_least: Seen::default() };
         let asked = self.cluster.perform(Request::new(get), level);
         Box::pin(async move {
@@ -122,7 +129,7 @@ impl Table {
     }
 
     /// Sends a change, which may repeat one with an unknown outcome.
-    pub(crate) fn send_change(
+    pub fn send_change(
         &self,
         key: Key,
         condition: KeyCondition,
@@ -143,12 +150,7 @@ impl Table {
     }
 
     /// Writes a value, or deletes the key with `None`, if a condition is true. Returns whether it was.
-    pub(crate) fn set_if(
-        &self,
-        key: Key,
-        value: Option<Bytes>,
-        condition: KeyCondition,
-    ) -> Pending<bool> {
+    pub fn set_if(&self, key: Key, value: Option<Bytes>, condition: KeyCondition) -> Pending<bool> {
         let asked =
             self.send_change(key, condition, value.map_or(KeyAction::Delete, KeyAction::put), None);
         Box::pin(async move { Ok(asked.await?.answer.is_done) })
@@ -160,7 +162,7 @@ impl Table {
     }
 
     /// Writes or deletes a key of a `latest` table at a quorum.
-    pub(crate) fn write(&self, key: Key, value: Option<Bytes>) -> Pending<()> {
+    pub fn write(&self, key: Key, value: Option<Bytes>) -> Pending<()> {
         self.send_write(key, value, true)
     }
 
@@ -206,7 +208,17 @@ impl Table {
         vnode: VnodeIndex,
         after: Option<Key>,
     ) -> Result<KeyPage, Error> {
-        let export = Export { head: Head { vnode, ..Head::of(self.id) }, after, limit: PAGE_ROWS };
+        self.some_keys(vnode, after, PAGE_ROWS).await
+    }
+
+    /// Reads up to `limit` keys of a virtual node that follow `after`. The keys of a partition are adjacent.
+    pub async fn some_keys(
+        &self,
+        vnode: VnodeIndex,
+        after: Option<Key>,
+        limit: u32,
+    ) -> Result<KeyPage, Error> {
+        let export = Export { head: Head { vnode, ..Head::of(self.id) }, after, limit };
         match self
             .cluster
             .perform(Request::new(ExportKeys(export)), Some(Level::Quorum))

@@ -52,6 +52,8 @@ pub enum Chore {
     Rebuild,
     /// A chunk of an object has too few fragments for a rebuild.
     LostChunk,
+    /// A dead piece of a volume was deleted.
+    Piece,
 }
 
 /// How often each [`Chore`] was done.
@@ -82,7 +84,7 @@ impl Stored for Pass {
 
 impl Chore {
     /// All kinds, with their names in metrics and reports.
-    pub const ALL: [(Self, &'static str); 11] = [
+    pub const ALL: [(Self, &'static str); 12] = [
         (Self::Split, "splits"),
         (Self::Merge, "merges"),
         (Self::SurplusEntry, "surplus_entries"),
@@ -94,6 +96,7 @@ impl Chore {
         (Self::Conversion, "coded_chunks"),
         (Self::Rebuild, "rebuilt_fragments"),
         (Self::LostChunk, "lost_chunks"),
+        (Self::Piece, "deleted_pieces"),
     ];
 }
 

@@ -115,6 +115,17 @@ pub enum TableChange {
         /// As in [`TableChange::CreateWithSchema`].
         since: Epoch,
     },
+    /// The same as `CreateOrdered`, for a table of volumes.
+    CreateForVolumes {
+        /// Name of the table.
+        name: String,
+        /// Options of the table. Its policy is `register`.
+        options: TableOptions,
+        /// Number of replicas in each datacenter; empty if `options` have it.
+        datacenters: Vec<(String, u8)>,
+        /// As in [`TableChange::CreateWithSchema`].
+        since: Epoch,
+    },
     /// Set or remove one setting of a bucket.
     ConfigureBucket {
         /// Name of the bucket.
@@ -161,6 +172,7 @@ impl TableChange {
             | Self::CreateTracked { name, .. }
             | Self::Track { name, .. }
             | Self::CreateOrdered { name, .. }
+            | Self::CreateForVolumes { name, .. }
             | Self::ConfigureBucket { name, .. }
             | Self::ChangeQuota { name, .. }
             | Self::DropExactly { name, .. } => name,
@@ -174,6 +186,7 @@ impl TableChange {
             | Self::Drop { .. }
             | Self::Alter { .. }
             | Self::CreatePlaced { .. }
+            | Self::CreateForVolumes { .. }
             | Self::ConfigureBucket { .. }
             | Self::ChangeQuota { .. }
             | Self::DropExactly { .. } => &[],
@@ -197,6 +210,7 @@ impl TableChange {
             Self::CreateWithSchema { .. } | Self::SetSchema { .. } => EDITS_SINCE,
             Self::CreateTracked { .. } | Self::Track { .. } => TRACKING_SINCE,
             Self::CreateOrdered { .. }
+            | Self::CreateForVolumes { .. }
             | Self::ConfigureBucket { .. }
             | Self::DropExactly { .. } => ORDERED_SINCE,
             Self::ChangeQuota { .. } => QUOTAS_SINCE,
@@ -222,6 +236,7 @@ impl Describe for ChangeTables {
             | TableChange::CreatePlaced { .. }
             | TableChange::CreateTracked { .. }
             | TableChange::CreateOrdered { .. }
+            | TableChange::CreateForVolumes { .. }
             | TableChange::CreateWithSchema { .. } => ("create_table", Repeat::InSequence),
             TableChange::SetSchema { .. } => ("alter_table", Repeat::InSequence),
             TableChange::DropExactly { .. } => ("drop_table", Repeat::InSequence),

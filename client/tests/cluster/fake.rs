@@ -511,6 +511,7 @@ impl State {
                     TableChange::CreateOrdered { .. }
                     | TableChange::ConfigureBucket { .. }
                     | TableChange::ChangeQuota { .. }
+                    | TableChange::CreateForVolumes { .. }
                     | TableChange::DropExactly { .. } => {
                         return failure(FailureCode::Invalid, false, "it has no buckets").into();
                     }

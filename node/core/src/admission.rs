@@ -61,7 +61,7 @@ pub(crate) struct RoutedWrite {
     pub(crate) level: Level,
     options: TableOptions,
     schema: Option<Arc<TableSchema>>,
-    is_ordered: bool,
+    has_companions: bool,
     pub(crate) routing: Routing,
     pub(crate) stored_key: StoredKey,
 }
@@ -273,8 +273,8 @@ fn route(
     };
     let table = turn.cluster.record()?.table_by_id(routing.table);
     let schema = table.and_then(|table| table.schema.clone());
-    let is_ordered = table.is_some_and(|table| table.is_ordered);
-    Ok(RoutedWrite { deadline, level, options, schema, is_ordered, routing, stored_key })
+    let has_companions = table.is_some_and(|table| table.has_companions());
+    Ok(RoutedWrite { deadline, level, options, schema, has_companions, routing, stored_key })
 }
 
 /// The replicas of a write. A round of a `register` table determines them itself, for each attempt.

@@ -94,6 +94,8 @@ struct TableJson<'a> {
     ordered: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     bucket: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    volumes: bool,
     /// The number of replicas in each datacenter. Absent unless datacenters count separately.
     #[serde(skip_serializing_if = "Option::is_none")]
     datacenters: Option<Json>,
@@ -127,6 +129,7 @@ impl<'a> TableJson<'a> {
             sloppy,
             ordered: table.is_ordered,
             bucket: table.is_bucket(),
+            volumes: table.has_volumes,
             datacenters: datacenters_json(table),
             schema: schema_json(table),
             feed: feed_json(table),

@@ -379,7 +379,9 @@ impl EventLoop {
         self.enforce_record();
         if self.shard.is_first() {
             let needs_workers = self.core.record().is_some_and(|it| {
-                it.tables.iter().any(|table| table.is_ordered || table.quota.bytes_max.is_some())
+                it.tables
+                    .iter()
+                    .any(|table| table.has_companions() || table.quota.bytes_max.is_some())
             });
             self.follower.set_epoch(self.core.epoch(), needs_workers);
         }

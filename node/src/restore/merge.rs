@@ -122,20 +122,30 @@ impl<'a> Merge<'a> {
     ) -> Result<Option<Row>, MergeError> {
         while let Some(gathered) = self.gather()? {
             let table = self.record.table_by_id(gathered.key.table());
-            let Some(table) = table.filter(|table| wants(table.id)) else { continue };
+            let Some(table) = table.filter(|table| !table.has_volumes) else { continue };
+            // The rows of a table of volumes are its pieces.
+            let id = self
+                .record
+                .table_or_owner(table.id)
+                .filter(|owner| owner.has_volumes)
+                .unwrap_or(table)
+                .id;
+            if !wants(id) {
+                continue;
+            }
             let damaged = gathered.rows.iter().filter(|(_, row)| row.is_damaged).count();
             self.counts.damaged += damaged as u64;
             let pairs = pairs(self.sources, self.record, table, &gathered)?;
             let (mut values, mut is_lost) = (Vec::new(), pairs.is_none());
             for version in pairs.iter().flatten() {
-                if !self.expiries.may_be_live(table.id, version, now) {
+                if !self.expiries.may_be_live(id, version, now) {
                     continue;
                 }
                 let Some(bytes) = bytes_of(self.sources, &gathered, version)? else {
                     is_lost = true;
                     continue;
                 };
-                let expiry = self.expiries.of(table.id, version, &bytes, now);
+                let expiry = self.expiries.of(id, version, &bytes, now);
                 values.extend(expiry.map(|expiry| StoredValue { bytes, expiry }));
             }
             self.counts.lost += u64::from(is_lost);
@@ -147,12 +157,7 @@ impl<'a> Merge<'a> {
             let object_bytes = table
                 .is_bucket()
                 .then(|| ObjectInfo::of_manifest(&values[0].bytes).map_or(0, |it| it.size));
-            return Ok(Some(Row {
-                table: table.id,
-                key: Key { partition, sort },
-                values,
-                object_bytes,
-            }));
+            return Ok(Some(Row { table: id, key: Key { partition, sort }, values, object_bytes }));
         }
         Ok(None)
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use quoit_client::objects::{
-    Bucket, Condition, Directory, Frozen, Object, ObjectError, Objects, Tuning,
+    Bucket, Cluster, Condition, Directory, Frozen, Object, ObjectError, Objects, Tuning,
 };
 use quoit_client::{Limits, OperationError, Trail};
 use quoit_protocol::Key;
@@ -24,19 +24,21 @@ pub(super) struct Buckets {
     pub(super) target: Bucket,
 }
 
-impl Buckets {
-    pub(super) fn new(contents: &Contents, was: &Table, target: Bucket, limits: &Limits) -> Self {
-        let Contents { sources, record, .. } = contents.clone();
-        let find = move |table, key: &Key| {
+impl Contents {
+    /// The folders as a cluster that answers gets.
+    pub(super) fn frozen(&self) -> Arc<dyn Cluster> {
+        let Self { sources, record, .. } = self.clone();
+        Arc::new(Frozen(move |table, key: &Key| {
             value_of(&sources, &record, table, key)
                 .map_err(|_| OperationError::Damaged { trail: Trail::default() })
-        };
-        let directory = Directory::new(
-            Arc::new(Frozen(find)),
-            was.id,
-            Tuning::of(was, limits),
-            Default::default(),
-        );
+        }))
+    }
+}
+
+impl Buckets {
+    pub(super) fn new(contents: &Contents, was: &Table, target: Bucket, limits: &Limits) -> Self {
+        let directory =
+            Directory::new(contents.frozen(), was.id, Tuning::of(was, limits), Default::default());
         Self { source: Objects::new(directory, was.code()), target }
     }
 

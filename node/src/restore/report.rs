@@ -73,7 +73,7 @@ impl Report {
     fn has_registers(&self) -> bool {
         self.tables
             .iter()
-            .any(|table| table.options.policy == ConflictPolicy::Register && !table.is_bucket())
+            .any(|table| table.options.policy == ConflictPolicy::Register && !table.names_data())
     }
 
     /// Prints the results. Returns the error of the restore, or an error if values were lost.

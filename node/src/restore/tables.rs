@@ -56,8 +56,12 @@ pub(super) async fn find(
 /// Why a table cannot take the rows of the old one; `None` if it can.
 fn mismatch(table: &Table, was: &Table) -> Option<String> {
     let (name, old_name) = (&table.name, &was.name);
-    if table.is_bucket() != was.is_bucket() {
-        let kind = |table: &Table| if table.is_bucket() { "bucket" } else { "table" };
+    let kind = |table: &Table| match table.is_bucket() {
+        true => "bucket",
+        false if table.has_volumes => "table of volumes",
+        false => "table",
+    };
+    if kind(table) != kind(was) {
         return Some(format!("{name} is a {}, and {old_name} was a {}", kind(table), kind(was)));
     }
     let keys = |table: &Table| table.schema.as_ref().map(|schema| schema.keys.clone());
@@ -138,6 +142,7 @@ pub(super) async fn create(
             let replication = datacenters.is_empty().then_some(replication);
             NewItemTable { schema, replication, datacenters, tracking }.create(client).await
         }
+        _ if was.has_volumes => client.create_table_for_volumes(name, options, &datacenters).await,
         _ if was.is_ordered => {
             client.create_ordered_table(name, options, &datacenters, tracking).await
         }

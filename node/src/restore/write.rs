@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::StreamExt;
@@ -33,6 +34,8 @@ pub(super) struct Target {
     pub(super) is_new: bool,
     /// Set if the table is a bucket.
     pub(super) buckets: Option<Buckets>,
+    /// Set if the table holds volumes.
+    pub(super) volumes: Option<Arc<quoit_volumes::Restoration>>,
 }
 
 /// Counts of a table's restored rows.
@@ -82,6 +85,7 @@ struct Done {
 enum Failure {
     Key(WriteError),
     Object(ObjectError),
+    Piece(quoit_volumes::Error),
 }
 
 type Write = Pin<Box<dyn Future<Output = Done> + Send>>;
@@ -145,10 +149,15 @@ impl<'a> Writer<'a> {
         }
         self.bytes_in_flight += bytes;
         self.in_flight.push(Box::pin(async move {
-            let result = match &target.buckets {
-                Some(buckets) => buckets.restore(&row).await.map_err(Failure::Object),
+            let result = match (&target.buckets, &target.volumes) {
+                (_, Some(volumes)) => volumes
+                    .copy(&row.key, row.values[0].bytes.clone())
+                    .await
+                    .map(|()| true)
+                    .map_err(Failure::Piece),
+                (Some(buckets), _) => buckets.restore(&row).await.map_err(Failure::Object),
                 // A table that was just created is empty. Any other is read first, so that equal values are skipped.
-                None => target
+                (None, None) => target
                     .restoration
                     .replace(&row.key, &row.values, !target.is_new)
                     .await
@@ -189,6 +198,9 @@ impl<'a> Writer<'a> {
                 return Ok(());
             }
             Err(Failure::Object(error)) => return Err(CommandError::from(error).prefixed(&named())),
+            Err(Failure::Piece(error)) => {
+                return Err(quoit_nbd::failure(error).prefixed(&table.name));
+            }
             Err(Failure::Key(error)) => return Err(CommandError::from(error).prefixed(&named())),
         };
         let tally = self.tallies.entry(row.table).or_default();

@@ -11,7 +11,7 @@
 //! accept. The name of its placement is an additional field.
 //!
 //! A schema is an additional field too. Older clients skip it, and see a `register` table. So are the marks of a rescaling,
-//! feeds, indexes, the table of decisions, quotas, and the marks of ordered tables and buckets.
+//! feeds, indexes, the table of decisions, quotas, and the marks of ordered tables, buckets and volumes.
 
 use std::sync::Arc;
 
@@ -56,6 +56,8 @@ pub(super) struct EncodedTable {
     #[serde(default)]
     seat: Option<u8>,
     #[serde(default)]
+    has_volumes: bool,
+    #[serde(default)]
     quota: Quota,
 }
 
@@ -78,6 +80,7 @@ impl From<EncodedTable> for Table {
             is_ordered,
             bucket,
             seat,
+            has_volumes,
             quota,
         } = table;
         if is_register {
@@ -102,6 +105,7 @@ impl From<EncodedTable> for Table {
             is_ordered,
             bucket: bucket.map(Arc::new),
             seat,
+            has_volumes,
             quota,
         }
     }
@@ -124,6 +128,7 @@ impl Serialize for Table {
             is_ordered,
             bucket,
             seat,
+            has_volumes,
             quota,
         } = self;
         let is_register = options.policy == ConflictPolicy::Register;
@@ -156,6 +161,7 @@ impl Serialize for Table {
             *is_ordered,
             bucket.is_some(),
             seat.is_some(),
+            *has_volumes,
             quota.is_set(),
         ];
         let further = further.into_iter().filter(|is_present| *is_present).count();
@@ -199,6 +205,9 @@ impl Serialize for Table {
         }
         if let Some(seat) = seat {
             fields.serialize_entry("seat", seat)?;
+        }
+        if *has_volumes {
+            fields.serialize_entry("has_volumes", &true)?;
         }
         if quota.is_set() {
             fields.serialize_entry("quota", quota)?;

@@ -6,7 +6,7 @@ use quoit_ring::TableId;
 
 use super::arguments::ImportArguments;
 use super::form::refused;
-use crate::buckets::refuse_bucket;
+use crate::buckets::require_values;
 use crate::definitions::Definitions;
 use crate::failure::CommandError;
 use crate::output::note;
@@ -22,7 +22,7 @@ pub(super) async fn find(
         Err(error @ TableError::Unknown { .. }) => {
             Err(CommandError::from(error).advised("or let the import make it with --create"))
         }
-        Ok(table) => refuse_bucket(table.definition()).map(|()| Some(table)),
+        Ok(table) => require_values(table.definition()).map(|()| Some(table)),
         Err(error) => Err(error.into()),
     }
 }

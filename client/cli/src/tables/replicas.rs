@@ -6,7 +6,7 @@ use clap::builder::{StringValueParser, TypedValueParser};
 
 /// The number of replicas of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Replicas {
+pub enum Replicas {
     /// In the cluster or, if datacenters count separately, in each of them.
     Same(u8),
     /// In each datacenter, by its name.
@@ -27,7 +27,7 @@ impl From<Replicas> for quoit_ring::Replicas {
 
 /// Parses `3` and `dc1=3,dc2=2`.
 #[derive(Debug, Clone)]
-pub(crate) struct ReplicasParser;
+pub struct ReplicasParser;
 
 impl TypedValueParser for ReplicasParser {
     type Value = Replicas;

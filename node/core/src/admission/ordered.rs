@@ -1,4 +1,4 @@
-//! The checks of writes in ordered tables and buckets.
+//! The checks of writes in ordered tables, buckets and tables of volumes.
 //!
 //! The client library keeps the directory of such a table. Programs of earlier releases take it for an ordinary `register` table, so a
 //! key that they created would be missing from all listings.
@@ -22,8 +22,8 @@ pub(super) fn check_message(message: &KeyMessage, table: &Table) -> Result<(), F
         // Edits need a schema, and tasks change no value.
         KeyMessage::Edit(_) | KeyMessage::Task(_) => return Ok(()),
     };
-    match table.is_bucket() {
-        true if writes => Err(is_bucket(table)),
+    match table.names_data() {
+        true if writes => Err(takes_no_keys(table)),
         false if creates => Err(invalid(format!(
             "the table {} is ordered, and this client cannot add keys to its directory: upgrade the client",
             table.name
@@ -35,7 +35,7 @@ pub(super) fn check_message(message: &KeyMessage, table: &Table) -> Result<(), F
 /// Refuses the step of a transaction that could create a key.
 pub(super) fn check_work(work: &Work, key: &Key, table: &Table) -> Result<(), Failure> {
     match work {
-        _ if table.is_bucket() => Err(is_bucket(table)),
+        _ if table.names_data() => Err(takes_no_keys(table)),
         Work::Change { condition, action, .. } if may_create(condition, action) => {
             Err(invalid(format!(
                 "the table {} is ordered, so a transaction cannot create its key {:?}: create the key first, and give the step the \
@@ -48,7 +48,10 @@ pub(super) fn check_work(work: &Work, key: &Key, table: &Table) -> Result<(), Fa
     }
 }
 
-fn is_bucket(table: &Table) -> Failure {
+fn takes_no_keys(table: &Table) -> Failure {
+    if table.has_volumes {
+        return invalid(format!("{} holds only volumes: use `quoit volume`", table.name));
+    }
     invalid(format!(
         "{} is a bucket, and holds only objects: use `quoit cp` and `quoit rm`",
         table.name

@@ -201,7 +201,7 @@ pub(crate) fn admit_register(
     routed: &RoutedWrite,
     turn: &mut Turn<'_>,
 ) -> Result<RegisterRequest, Failure> {
-    if routed.is_ordered
+    if routed.has_companions
         && let Some(table) = turn.cluster.record()?.table_by_id(routed.routing.table)
     {
         ordered::check_message(&message, table)?;

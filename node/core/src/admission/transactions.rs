@@ -84,7 +84,7 @@ fn check_step(step: &Step, record: &ClusterRecord, turn: &Turn<'_>) -> Result<()
         );
         return Err(not_done(FailureCode::Invalid, reason));
     }
-    if table.is_ordered {
+    if table.has_companions() {
         super::ordered::check_work(&step.work, &step.key, table)?;
     }
     let vnode = record.vnodes.vnode_of(record.token(&step.key.partition));

@@ -36,7 +36,8 @@ impl NodeCore {
         let (record, mut steps) = (self.cluster.consensus.current()?, message.step_sizes());
         for (step, (table, _)) in steps.iter_mut().enumerate() {
             let Some(owner) = record.table_or_owner(*table) else { continue };
-            let is_bookkeeping = *table != owner.id && only_notes(message);
+            let is_bookkeeping =
+                if *table == owner.id { owner.has_volumes } else { only_notes(message) };
             let refusal = match owner.quota.is_full && stores(message, step) && !is_bookkeeping {
                 true => Some((Exceeded::Bytes, FULL_PAUSE_MS)),
                 false => throttles
@@ -74,7 +75,8 @@ fn stores(message: &ClientRequest, step: usize) -> bool {
     }
 }
 
-/// Whether a write to a companion only leaves a note, or updates a record. The deletion of an object needs both.
+/// Whether a write to a companion only leaves a note, or updates a record. The deletion of an object needs both, and the trim of
+/// a volume writes empty pieces.
 fn only_notes(message: &ClientRequest) -> bool {
     match message {
         ClientRequest::Write(write) => write.value.as_ref().is_none_or(|it| it.is_empty()),

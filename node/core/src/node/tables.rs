@@ -57,6 +57,7 @@ impl NodeCore {
             TableChange::CreateOrdered { .. } => {
                 self.extension_refusal("ordered tables and buckets", "ordered table or bucket")
             }
+            TableChange::CreateForVolumes { .. } => self.extension_refusal("volumes", "volume"),
             TableChange::ChangeQuota { .. } => self.extension_refusal("quotas", "quota"),
             _ => None,
         }

@@ -1,5 +1,5 @@
-//! The tables that the store syncs also with the durability `periodic`: the chunks of buckets, and their fragments. A manifest is
-//! always synced, and must not outlive its chunks in a power failure.
+//! The tables that the store syncs also with the durability `periodic`: the chunks of buckets, their fragments, and the pieces of
+//! volumes. Manifests and cuts are always synced, and must not outlive this data in a power failure.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +22,8 @@ impl SyncedTables {
         let record = turn.cluster.consensus.current();
         let Some(record) = record.filter(|record| self.epoch != Some(record.epoch)) else { return };
         self.epoch = Some(record.epoch);
-        let companions = record.buckets().flat_map(|bucket| {
-            bucket.companions().filter(|it| *it >= Companion::Chunks).map(|it| it.of(bucket.id))
+        let companions = record.tables.iter().flat_map(|owner| {
+            owner.companions().filter(|it| *it >= Companion::Chunks).map(|it| it.of(owner.id))
         });
         let tables = BTreeSet::from_iter(companions);
         if tables != self.tables {

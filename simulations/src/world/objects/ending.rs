@@ -166,7 +166,9 @@ impl User {
                         keys.filter(|key| KEYS.iter().any(|it| key.sort == it.as_bytes())).count()
                 }
                 Companion::Uploads => stock[1] = keys.filter(|key| key.sort.is_empty()).count(),
-                Companion::Chunks | Companion::Fragments(_) => chunks.extend(keys),
+                Companion::Chunks | Companion::Fragments(_) | Companion::Pieces => {
+                    chunks.extend(keys)
+                }
                 Companion::Backlog => stock[3] = keys.filter(is_convertible).count(),
             }
         }

@@ -261,6 +261,7 @@ impl<O: Clone> RecordConsensus<O> {
             | TableChange::SetSchema { since, .. }
             | TableChange::Track { since, .. }
             | TableChange::CreateOrdered { since, .. }
+            | TableChange::CreateForVolumes { since, .. }
             | TableChange::ChangeQuota { since, .. }
             | TableChange::ConfigureBucket { since, .. }
                 if record.is_none_or(|record| record.epoch < since) =>
@@ -293,6 +294,10 @@ impl<O: Clone> RecordConsensus<O> {
                     bucket: grace_ms.map(bucket).map(Arc::new),
                     ..plain
                 })
+            }
+            TableChange::CreateForVolumes { name, options, datacenters, .. } => {
+                let plain = NewTable::plain(name, options, datacenters, request(Vec::new()));
+                create(NewTable { has_volumes: true, ..plain })
             }
             TableChange::ConfigureBucket { name, table, setting, text, .. } => {
                 match id_of(&name)? == table {

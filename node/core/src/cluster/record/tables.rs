@@ -33,6 +33,7 @@ pub(super) struct NewTable {
     pub(super) schema: Option<Arc<TableSchema>>,
     pub(super) tracking: TrackingRequest,
     pub(super) is_ordered: bool,
+    pub(super) has_volumes: bool,
     pub(super) bucket: Option<Arc<Bucket>>,
 }
 
@@ -44,7 +45,16 @@ impl NewTable {
         datacenters: Vec<(String, u8)>,
         tracking: TrackingRequest,
     ) -> Self {
-        Self { name, options, datacenters, schema: None, tracking, is_ordered: false, bucket: None }
+        Self {
+            name,
+            options,
+            datacenters,
+            schema: None,
+            tracking,
+            is_ordered: false,
+            has_volumes: false,
+            bucket: None,
+        }
     }
 
     /// Returns the record with this table, or the result if no new record is needed.
@@ -57,7 +67,13 @@ impl NewTable {
         }
         let table = new_table(&record, &self.name, &self.options, &self.datacenters)?;
         let (schema, bucket) = (self.schema.clone(), self.bucket.clone());
-        let table = Table { schema, is_ordered: self.is_ordered, bucket, ..table };
+        let table = Table {
+            schema,
+            is_ordered: self.is_ordered,
+            has_volumes: self.has_volumes,
+            bucket,
+            ..table
+        };
         check_table(&table, staying_count(&record), record.is_separate())?;
         check_levels(&self.options, record.is_separate())?;
         // Retired tables count, so that they cannot let the record grow without a bound while their replicas are away.
@@ -72,7 +88,7 @@ impl NewTable {
         let (id, placement) = (table.id, table.placement());
         record.table_id_next = TableId(table.with_hidden_tables().max().unwrap_or(id).0 + 1);
         record.tables.push(table);
-        if self.is_ordered {
+        if self.is_ordered || self.has_volumes {
             // Older nodes would drop the mark from the records that they pass on.
             record.extension.get_or_insert_default();
         }
@@ -98,12 +114,14 @@ impl NewTable {
     pub(super) fn result_beside(&self, table: &Table) -> ChangeResult {
         match &self.schema {
             Some(schema) => schemas::result_of_creation(table, schema),
-            None if (table.is_ordered, table.is_bucket())
-                != (self.is_ordered, self.bucket.is_some()) =>
+            None if (table.is_ordered, table.is_bucket(), table.has_volumes)
+                != (self.is_ordered, self.bucket.is_some(), self.has_volumes) =>
             {
                 let kind = match (table.is_bucket(), table.is_ordered) {
                     (true, _) => "a bucket",
                     (false, true) => "an ordered table",
+                    _ if table.has_volumes => "a table of volumes",
+                    _ if self.has_volumes => "an ordinary table",
                     (false, false) => "a table that is not ordered",
                 };
                 let name = &table.name;

@@ -49,8 +49,8 @@ impl RegisterOperation {
         (self.wake_at, self.patience_ends, self.is_patient) = (None, None, true);
         let obeying = tables.filter(|(record, table)| record.obeys_holds(table));
         if let Some((_, table)) = obeying.filter(|(record, table)| record.is_held(table.id)) {
-            let trouble = match table.is_bucket() {
-                true => "writes of objects wait for a snapshot",
+            let trouble = match table.names_data() {
+                true => "writes of objects and flushes of volumes wait for a snapshot",
                 false => "transactions wait for a snapshot, or for the drop of a table",
             };
             self.trouble = Some(trouble.to_owned());

@@ -1,0 +1,273 @@
+//! The arguments of `quoit volume`, and the commands that change a catalog.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use quoit_cli::{
+    CommandError, ConnectionOptions, Output, QuotaArguments, Replicas, ReplicasParser, bytes_text,
+    command, confirm, count_of, default_table_options, note, parse_size,
+};
+use quoit_client::{Client, Table, TableOptions, Throttling};
+use quoit_volumes::{Error, check_name, check_size};
+use serde_json::json;
+
+use crate::list::{self, image_json};
+use crate::names::{Found, find, search, volumes_of};
+use crate::serve::{self, ServeArguments};
+
+/// Create, serve, snapshot and clone block devices for virtual machines.
+#[derive(Debug, Args)]
+pub struct VolumeArguments {
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List the volumes and their snapshots.
+    #[command(alias = "ls")]
+    List,
+    /// Create a volume of zeros, which takes no space yet. It is no error if the volume exists with this size.
+    Create(CreateArguments),
+    /// Serve a volume by NBD until Ctrl-C, and print its address. A snapshot is served read-only.
+    Serve(ServeArguments),
+    /// Make the snapshot VOLUME@NAME, also while the volume is served. It has all flushed writes, and copies nothing.
+    Snapshot {
+        /// The volume.
+        volume: String,
+        /// The name of the snapshot, unless VOLUME@NAME has it.
+        name: Option<String>,
+    },
+    /// Create a volume from a snapshot or from another volume. This copies nothing.
+    Clone {
+        /// A snapshot as VOLUME@NAME, or a volume.
+        source: String,
+        /// The name of the new volume.
+        name: String,
+    },
+    /// Let a volume grow. Clients of NBD see the new size when they connect again.
+    Resize {
+        /// The volume.
+        name: String,
+        /// The new size, such as 40G.
+        #[arg(long, value_parser = parse_size, allow_hyphen_values = true)]
+        size: u64,
+    },
+    /// Delete a volume or a snapshot, for good. Its snapshots and clones stay.
+    #[command(alias = "rm")]
+    Delete(DeleteArguments),
+    /// Free the space that a killed server has left, at once. The nodes do this within a week.
+    Collect {
+        /// The volume. Its snapshots and clones are included.
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+struct CreateArguments {
+    /// The name of the volume and of its table: letters, digits, '_', '-' and '.'.
+    name: String,
+    /// The size, such as 20G; at most 16T.
+    #[arg(long, value_parser = parse_size, allow_hyphen_values = true)]
+    size: u64,
+    /// N: the number of replicas [default: 3, or the number of nodes if that is less]. Or name a number for each datacenter, such as
+    /// dc1=3,dc2=2.
+    #[arg(long = "n", value_name = "N", value_parser = ReplicasParser)]
+    replicas: Option<Replicas>,
+    #[command(flatten)]
+    quota: QuotaArguments,
+}
+
+#[derive(Debug, Args)]
+struct DeleteArguments {
+    /// The volume, or a snapshot as VOLUME@NAME.
+    name: String,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    /// Delete the volume although it is served.
+    #[arg(long)]
+    take_over: bool,
+}
+
+/// Runs the command on a runtime of its own, prints its error, and returns the exit code (see `quoit_cli`).
+pub fn run(arguments: &VolumeArguments, options: &ConnectionOptions) -> ExitCode {
+    quoit_cli::run(async {
+        let client = options.connect_with(Throttling::Pace).await?;
+        let result = execute(
+            &client,
+            arguments.action.as_ref().unwrap_or(&Action::List),
+            Output::new(options.json),
+        )
+        .await;
+        client.close().await;
+        result
+    })
+}
+
+async fn execute(client: &Client, action: &Action, output: Output) -> Result<(), CommandError> {
+    let made = match action {
+        Action::List => return list::run(client, output).await,
+        Action::Serve(arguments) => return serve::run(client, arguments, output).await,
+        Action::Delete(arguments) => return delete(client, arguments, output.of_change()).await,
+        Action::Collect { name } => {
+            let pieces = find(client, name).await?.volumes.collect().await.map_err(failure)?;
+            return tell(
+                output,
+                &json!({ "deleted_pieces": pieces }),
+                &format!("{} deleted", count_of(pieces, "dead piece")),
+            );
+        }
+        Action::Create(arguments) => create(client, arguments).await?,
+        Action::Snapshot { volume, name } => {
+            let (volume, name) = match (volume.split_once('@'), name) {
+                (Some(both), None) => both,
+                (None, Some(name)) => (volume.as_str(), name.as_str()),
+                _ => {
+                    return Err(CommandError::BadInput(
+                        "name a volume and its new snapshot, as in `disk1 monday`".to_owned(),
+                    ));
+                }
+            };
+            let found = find(client, volume).await?;
+            let image = found.volumes.snapshot(&found.name, name).await.map_err(failure)?;
+            Found { name: format!("{}@{name}", found.name), image, ..found }
+        }
+        Action::Clone { source, name } => {
+            let found = find(client, source).await?;
+            check_free(client, name, found.table.name()).await?;
+            let image = found.volumes.clone_image(&found.name, name).await.map_err(failure)?;
+            Found { name: name.clone(), image, ..found }
+        }
+        Action::Resize { name, size } => {
+            let found = find(client, name).await?;
+            Found {
+                image: found.volumes.resize(&found.name, *size).await.map_err(failure)?,
+                ..found
+            }
+        }
+    };
+    let kind = if made.image.is_snapshot() { "snapshot" } else { "volume" };
+    let (size, replicas) =
+        (bytes_text(made.image.size_bytes), made.table.definition().replicas_text());
+    tell(
+        output.of_change(),
+        &image_json(&made),
+        &format!("the {kind} {} is there: {size}, N={replicas}", made.name),
+    )
+}
+
+fn tell(output: Output, json: &serde_json::Value, text: &str) -> Result<(), CommandError> {
+    if output.is_json() {
+        return output.json(json);
+    }
+    note(text);
+    Ok(())
+}
+
+/// Refuses the name for a new volume of `table` if another table has such a volume.
+async fn check_free(client: &Client, name: &str, table: &str) -> Result<(), CommandError> {
+    check_name(name).map_err(failure)?;
+    match search(client, name).await?.iter().any(|it| it.table.name() != table) {
+        true => Err(failure(Error::Exists(name.to_owned()))),
+        false => Ok(()),
+    }
+}
+
+async fn create(
+    client: &Client,
+    CreateArguments { name, size, replicas, quota }: &CreateArguments,
+) -> Result<Found, CommandError> {
+    check_size(*size).map_err(failure)?;
+    check_free(client, name, name).await?;
+    let mut table = create_table(client, name, replicas.as_ref()).await?;
+    let mut created = volumes_of(client, &table).create(name, *size).await;
+    if created == Err(Error::Closed) {
+        // The deletion of an earlier volume with this name has not dropped its table.
+        client.drop_exactly(table.definition()).await?;
+        table = create_table(client, name, replicas.as_ref()).await?;
+        created = volumes_of(client, &table).create(name, *size).await;
+    }
+    let image = created.map_err(failure)?;
+    quota.complete(client, table.definition()).await?;
+    Ok(Found { volumes: volumes_of(client, &table), table, name: name.clone(), image })
+}
+
+async fn create_table(
+    client: &Client,
+    name: &str,
+    replicas: Option<&Replicas>,
+) -> Result<Table, CommandError> {
+    let usual = default_table_options(client.record().members.len());
+    let (replication, datacenters) = match replicas {
+        None if client.record().table(name).is_some_and(|it| it.has_volumes) => {
+            return Ok(client.table(name).await?);
+        }
+        None => (usual.replication, &[][..]),
+        Some(Replicas::Same(count)) => (*count, &[][..]),
+        Some(Replicas::Each(counts)) => (usual.replication, &counts[..]),
+    };
+    client
+        .create_table_for_volumes(name, TableOptions { replication, ..usual }, datacenters)
+        .await?;
+    Ok(client.table(name).await?)
+}
+
+async fn delete(
+    client: &Client,
+    arguments: &DeleteArguments,
+    output: Output,
+) -> Result<(), CommandError> {
+    let Found { table, volumes, name, .. } = find(client, &arguments.name).await?;
+    if !arguments.yes
+        && confirm(&format!("{name} will be lost for good; type its name to delete it:"), &name)
+            != Some(true)
+    {
+        return Err(CommandError::BadInput(format!(
+            "not deleted: {name} would be lost for good; to confirm, add --yes"
+        )));
+    }
+    if volumes.delete(&name, arguments.take_over).await.map_err(unless_taken_over)? {
+        match client.drop_exactly(table.definition()).await {
+            Ok(_) => {
+                return tell(
+                    output,
+                    &json!({ "deleted": name }),
+                    &format!("{name} is deleted, and so is its table"),
+                );
+            }
+            Err(error) => note(&format!(
+                "the empty table stays until `{} tables drop {}`: {error}",
+                command::client(),
+                table.name()
+            )),
+        }
+    }
+    if let Err(error) = volumes.collect().await {
+        note(&format!("the space returns within a week: {error}"));
+    }
+    tell(output, &json!({ "deleted": name }), &format!("{name} is deleted"))
+}
+
+/// An error of a volume as that of a command.
+pub fn failure(error: Error) -> CommandError {
+    let text = error.to_string();
+    match error {
+        Error::Request(error) => error.into(),
+        Error::Invalid(_) | Error::NotFound(_) | Error::Exists(_) | Error::ReadOnly => {
+            CommandError::BadInput(text)
+        }
+        Error::InUse(_) => CommandError::NotDone(text + ": stop its server first"),
+        _ => CommandError::NotDone(text),
+    }
+}
+
+/// The same for the commands that have `--take-over`.
+pub(crate) fn unless_taken_over(error: Error) -> CommandError {
+    match error {
+        Error::InUse(_) => {
+            CommandError::NotDone(format!("{error}: stop its server, or add --take-over"))
+        }
+        error => failure(error),
+    }
+}

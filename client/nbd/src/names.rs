@@ -1,0 +1,76 @@
+//! Finds volumes and snapshots by their names.
+//!
+//! A new volume gets a table with its name, which its snapshots and clones share. So a clone is searched in all tables that the client may
+//! read. `TABLE/NAME` names the table too.
+
+use quoit_cli::{CommandError, command};
+use quoit_client::{Client, Table};
+use quoit_volumes::{Image, Volumes};
+
+use crate::command::failure;
+
+/// A volume or a snapshot, with its table.
+pub(crate) struct Found {
+    pub(crate) table: Table,
+    pub(crate) volumes: Volumes,
+    pub(crate) name: String,
+    pub(crate) image: Image,
+}
+
+/// The volumes of a table, with the settings of this handle.
+pub fn volumes_of(client: &Client, table: &Table) -> Volumes {
+    Volumes::new(table.cluster(), table.definition().id, &client.record())
+}
+
+pub(crate) async fn find(client: &Client, written: &str) -> Result<Found, CommandError> {
+    let mut found = search(client, written).await?;
+    if found.len() > 1 {
+        let names =
+            Vec::from_iter(found.iter().map(|it| format!("{}/{}", it.table.name(), it.name)));
+        return Err(CommandError::BadInput(format!(
+            "several tables have this name: write {}",
+            names.join(" or ")
+        )));
+    }
+    let advice = format!("see `{} volume list`", command::client());
+    found.pop().ok_or_else(|| {
+        CommandError::BadInput(format!("there is no volume or snapshot {written:?}: {advice}"))
+    })
+}
+
+/// All that a name may mean. The table with the volume's own name has priority.
+pub(crate) async fn search(client: &Client, written: &str) -> Result<Vec<Found>, CommandError> {
+    let volume = written.split('@').next().unwrap_or(written);
+    let (table, name) = written.split_once('/').unwrap_or((volume, written));
+    let named = |all: Vec<Found>| Vec::from_iter(all.into_iter().filter(|it| it.name == name));
+    let own = match client.record().table(table).is_some_and(|it| it.has_volumes) {
+        true => named(in_table(client, table).await?),
+        false => Vec::new(),
+    };
+    Ok(if own.is_empty() && name == written { named(all(client).await?) } else { own })
+}
+
+/// The volumes and snapshots of all tables that the client may read.
+pub(crate) async fn all(client: &Client) -> Result<Vec<Found>, CommandError> {
+    let mut all = Vec::new();
+    for table in client.refresh_record().await?.tables.iter().filter(|it| it.has_volumes) {
+        match in_table(client, &table.name).await {
+            Err(CommandError::Forbidden(_)) => {}
+            Err(_) if client.record().is_dropped(table.id) => {}
+            found => all.extend(found.map_err(|error| {
+                error.prefixed(&format!("the volumes of {} cannot be listed", table.name))
+            })?),
+        }
+    }
+    Ok(all)
+}
+
+async fn in_table(client: &Client, table: &str) -> Result<Vec<Found>, CommandError> {
+    let table = client.table(table).await?;
+    let volumes = volumes_of(client, &table);
+    let images = volumes.images().await.map_err(failure)?;
+    Ok(images
+        .into_iter()
+        .map(|(name, image)| Found { table: table.clone(), volumes: volumes.clone(), name, image })
+        .collect())
+}

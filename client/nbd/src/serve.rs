@@ -1,0 +1,154 @@
+//! `quoit volume serve`.
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use quoit_cli::{CommandError, Output, bytes_text, note, say};
+use quoit_client::Client;
+use quoit_volumes::{Error, Tuning};
+use serde_json::json;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::command::{failure, unless_taken_over};
+use crate::connection::Server;
+use crate::listener::Listener;
+use crate::names::find;
+
+/// Maximum number of connections. Further ones are closed at once.
+const CONNECTIONS_MAX: usize = 64;
+/// Least time between two reports of trouble, and between two attempts to accept after a failure.
+const PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+pub(crate) struct ServeArguments {
+    /// The volume, or a snapshot as VOLUME@NAME.
+    name: String,
+    /// The Unix socket, which only this user can use [default: NAME.sock].
+    #[arg(long, value_name = "PATH")]
+    socket: Option<PathBuf>,
+    /// Listen on this port of 127.0.0.1 instead; 0 chooses a free one. Every user of the host can then read and write the volume.
+    #[arg(long, conflicts_with = "socket")]
+    port: Option<u16>,
+    /// Fence a server that runs, or was killed within the last 10 s. It loses the writes since its last flush.
+    #[arg(long)]
+    take_over: bool,
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    arguments: &ServeArguments,
+    output: Output,
+) -> Result<(), CommandError> {
+    let found = find(client, &arguments.name).await?;
+    // All that can fail on this host comes first, so that a server that cannot start fences nobody.
+    if !arguments.take_over && found.volumes.is_in_use(found.image).await.map_err(failure)? {
+        return Err(unless_taken_over(Error::InUse(found.name)));
+    }
+    let (listener, mut signals) = (listen(arguments, &found.name).await?, Signals::new()?);
+    let opened =
+        found.volumes.open(&found.name, arguments.take_over, Tuning::of(&client.limits())).await;
+    let server = Arc::new(Server::new(found.name, opened.map_err(unless_taken_over)?));
+    announce(&server, &listener.uri(), output);
+    let serve = async {
+        tokio::select! {
+            never = accept(listener, &server) => match never {},
+            never = report(&server) => match never {},
+            () = signals.next() => server.is_stopping.send_replace(true),
+        };
+        note("flushing and stopping; a second signal gives up the writes that are not stored yet");
+        tokio::select! {
+            closed = server.device.close() => closed.map_err(failure),
+            () = signals.next() => Err(CommandError::Unknown("writes since the last flush may be lost".to_owned())),
+        }
+    };
+    tokio::select! {
+        never = server.device.run() => match never {},
+        served = serve => served,
+    }
+}
+
+async fn listen(arguments: &ServeArguments, name: &str) -> Result<Listener, CommandError> {
+    let path = arguments.socket.clone().unwrap_or_else(|| format!("{name}.sock").into());
+    let (place, listener) = match arguments.port {
+        Some(port) => (format!("the port {port}"), Listener::at_port(port).await),
+        None => (format!("{path:?}"), Listener::at_path(&path).await),
+    };
+    listener.map_err(|error| {
+        CommandError::NotDone(format!(
+            "cannot listen at {place} ({error}): choose another --socket or --port"
+        ))
+    })
+}
+
+fn announce(Server { name, device, .. }: &Server, uri: &str, output: Output) {
+    let (size_bytes, is_read_only) = (device.image().size_bytes, device.image().is_snapshot());
+    if output.is_json() {
+        return say(&json!({ "name": name, "uri": uri, "size_bytes": size_bytes, "read_only": is_read_only }).to_string());
+    }
+    note(&format!(
+        "serving {name} ({}{}) until Ctrl-C, at:",
+        bytes_text(size_bytes),
+        if is_read_only { ", read-only" } else { "" }
+    ));
+    say(uri);
+}
+
+/// Serves clients. Dropping the future closes their connections.
+async fn accept(listener: Listener, server: &Arc<Server>) -> Infallible {
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = listener.accept().await;
+        while connections.try_join_next().is_some() {}
+        match accepted {
+            Ok(client) if connections.len() < CONNECTIONS_MAX => {
+                drop(connections.spawn(Arc::clone(server).serve(client)))
+            }
+            Ok(_) => drop(server.trouble.send_replace(format!(
+                "a connection is closed, because {CONNECTIONS_MAX} are open"
+            ))),
+            Err(error) => {
+                server.trouble.send_replace(format!("no connection can be accepted: {error}"));
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Tells the operator of trouble. A fenced server keeps running: a service manager would start it again, and so take the volume back.
+async fn report(server: &Server) -> Infallible {
+    let mut trouble = server.trouble.subscribe();
+    loop {
+        tokio::select! {
+            _ = trouble.changed() => note(&trouble.borrow_and_update()),
+            error = server.device.ended() => break note(&format!("{error}; all requests fail from here on, so stop this server")),
+        }
+        sleep(PAUSE).await;
+    }
+    std::future::pending().await
+}
+
+/// The signals that stop a server.
+struct Signals(Signal, Signal);
+
+impl Signals {
+    fn new() -> Result<Self, CommandError> {
+        let listen = |kind| {
+            signal(kind).map_err(|error| {
+                CommandError::NotDone(format!("the system gives no signals: {error}"))
+            })
+        };
+        Ok(Self(listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?))
+    }
+
+    async fn next(&mut self) {
+        tokio::select! {
+            _ = self.0.recv() => {}
+            _ = self.1.recv() => {}
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Deletes the pieces that no volume and no snapshot shows (invariant 63).
+//!
+//! A **survey** reads the catalog, then the cuts, and then **fences**: it writes the same catalog again. A snapshot that has read an
+//! earlier cut has also read the catalog earlier, so it is in this catalog or fails. All later points continue from the surveyed ones.
+//! So a piece that a survey finds dead stays dead, however long the collector is paused.
+
+use std::collections::BTreeSet;
+
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use quoit_objects::table::{PAGE_ROWS, RACES_MAX, in_batches, key_of};
+use quoit_protocol::change::KeyCondition;
+use quoit_ring::VnodeIndex;
+
+use crate::catalog::Catalog;
+use crate::cut::Cut;
+use crate::piece::{Piece, Region, WHOLE, resolve};
+use crate::volumes::CATALOG;
+use crate::{Error, Volumes};
+
+/// Number of regions or virtual nodes that are collected at the same time.
+pub(crate) const AT_ONCE: usize = 8;
+
+/// The points of all images at one moment. The default keeps every piece.
+#[derive(Debug, Default)]
+pub(crate) struct Survey {
+    catalog: Catalog,
+    cuts: Vec<Cut>,
+}
+
+impl Survey {
+    /// The dead ones among some pieces of a region. If pieces are left out, fewer are found, but no wrong one.
+    pub(crate) fn dead(&self, pieces: &BTreeSet<Piece>) -> Vec<Piece> {
+        // A piece of zeros counts like any other. It hides the older pieces that a late write may bring back.
+        let extents =
+            |cut: &Cut| resolve(WHOLE, self.catalog.included(cut.point, pieces.iter().rev()));
+        let mut shown = BTreeSet::new();
+        shown.extend(self.cuts.iter().flat_map(extents).filter_map(|extent| extent.piece));
+        pieces.difference(&shown).filter(|piece| !self.may_come(piece)).copied().collect()
+    }
+
+    /// Whether a later cut or a later catalog may include a piece.
+    fn may_come(&self, Piece { point, .. }: &Piece) -> bool {
+        let is_above = |cut: &Cut| {
+            !cut.is_sealed && cut.point.generation == point.generation && cut.point < *point
+        };
+        point.generation > self.catalog.last_generation
+            || self.catalog.restoring.contains(&point.generation)
+            || self.cuts.iter().any(is_above)
+    }
+}
+
+impl Volumes {
+    /// Deletes all dead pieces of the table, and returns their number. To repeat this after an error does no harm.
+    pub async fn collect(&self) -> Result<u64, Error> {
+        let survey = self.survey().await?;
+        let collections =
+            stream::iter(self.vnodes.all()).map(|vnode| self.collect_by(&survey, vnode));
+        collections.buffer_unordered(AT_ONCE).try_fold(0, async |sum, count| Ok(sum + count)).await
+    }
+
+    /// The same for one virtual node.
+    pub async fn collect_vnode(&self, vnode: VnodeIndex) -> Result<u64, Error> {
+        self.collect_by(&self.survey().await?, vnode).await
+    }
+
+    pub(crate) async fn survey(&self) -> Result<Survey, Error> {
+        for race in 0..RACES_MAX {
+            let (catalog, held) = self.catalog().await?;
+            let Some(same) = held.value() else { return Ok(Survey::default()) };
+            let images = Vec::from_iter(catalog.images.values().copied());
+            let cuts = in_batches(images, |image| self.cut(image).boxed()).await?;
+            // The condition names the value, so that the collectors of several clones do not fence each other.
+            if self
+                .keys
+                .set_if(key_of(CATALOG), Some(same.clone()), KeyCondition::Value(same))
+                .await?
+            {
+                return Ok(Survey { catalog, cuts });
+            }
+            self.keys.back_off(race).await;
+        }
+        Err(quoit_objects::Error::Contended.into())
+    }
+
+    async fn collect_by(&self, survey: &Survey, vnode: VnodeIndex) -> Result<u64, Error> {
+        let (mut after, mut deleted) = (None, 0);
+        let mut regions = Vec::<(Region, BTreeSet<Piece>)>::new();
+        loop {
+            let page = self.pieces.some_keys(vnode, after, PAGE_ROWS).await?;
+            for (region, piece) in page.keys.iter().filter_map(Piece::of_key) {
+                match regions.last_mut().filter(|(last, _)| *last == region) {
+                    Some((_, pieces)) => _ = pieces.insert(piece),
+                    None => regions.push((region, [piece].into())),
+                }
+            }
+            after = page.after;
+            let unfinished = regions.pop_if(|_| after.is_some());
+            for (region, pieces) in std::mem::replace(&mut regions, Vec::from_iter(unfinished)) {
+                let dead = survey.dead(&pieces);
+                deleted += dead.len() as u64;
+                self.delete_pieces(region, dead).await?;
+            }
+            if after.is_none() {
+                return Ok(deleted);
+            }
+        }
+    }
+
+    pub(crate) async fn delete_pieces(
+        &self,
+        region: Region,
+        dead: Vec<Piece>,
+    ) -> Result<(), Error> {
+        in_batches(dead, |piece| self.pieces.write(piece.key(region), None)).await?;
+        Ok(())
+    }
+}

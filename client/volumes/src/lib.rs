@@ -1,0 +1,38 @@
+//! Thin block volumes with snapshots and clones (section 29 of the design). A volume is a log with one writer, which is a client.
+//!
+//! Each write is stored as immutable, numbered **pieces**. A flush advances the writer's **cut**: the number up to which all pieces are
+//! durable. Only pieces up to a cut ever count, so a crash leaves a prefix of the writes, and a snapshot is just a number.
+//!
+//! | file | job |
+//! |---|---|
+//! | `piece` | the keys of pieces, and which of them show |
+//! | `catalog` | the names of a table's volumes and snapshots, and how they descend from each other |
+//! | `cut` | advancing and sealing cuts, which fences writers |
+//! | `volumes` | [`Volumes`]: creates, snapshots, clones, resizes and deletes |
+//! | `device` | [`Device`]: reads, writes and flushes |
+//! | `collection` | deletes the pieces that nothing shows |
+//! | `restoration` | [`Restoration`]: copies volumes out of a backup |
+//!
+//! All are async functions over [`quoit_objects::Cluster`], so the simulator runs the same code as `quoit volume`. No safety property
+//! depends on a clock.
+//!
+//! **Absent by design:** I/O, clocks, threads, an executor, and NBD.
+
+mod catalog;
+mod collection;
+mod cut;
+pub mod decoding;
+mod device;
+mod error;
+mod piece;
+mod restoration;
+mod tuning;
+mod volumes;
+
+pub use catalog::{Image, check_name, check_size};
+pub use device::{Device, Stretch};
+pub use error::Error;
+pub use piece::{REGION_BYTES, SECTOR_BYTES};
+pub use restoration::Restoration;
+pub use tuning::Tuning;
+pub use volumes::Volumes;

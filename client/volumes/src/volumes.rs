@@ -1,0 +1,180 @@
+//! The volumes and snapshots of one table. Each operation is one conditional write of the catalog, and copies no data.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quoit_objects::Cluster;
+use quoit_objects::format::Stored;
+use quoit_objects::table::{Held, RACES_MAX, Table, key_of};
+use quoit_protocol::change::KeyAction;
+use quoit_ring::{ClusterRecord, Companion, RingKey, TableId, VnodeCount, VnodeIndex};
+
+use crate::catalog::{Catalog, Point};
+use crate::piece::Region;
+use crate::{Device, Error, Image, Tuning, check_name, check_size};
+
+pub(crate) const CATALOG: Bytes = Bytes::from_static(b"catalog");
+
+/// A table of volumes.
+#[derive(Debug, Clone)]
+pub struct Volumes {
+    /// The catalog and the cuts.
+    pub(crate) keys: Table,
+    pub(crate) pieces: Table,
+    pub(crate) vnodes: VnodeCount,
+    ring_key: RingKey,
+}
+
+impl Volumes {
+    /// The volumes in a table that was created for them.
+    pub fn new(cluster: Arc<dyn Cluster>, table: TableId, record: &ClusterRecord) -> Self {
+        let keys = Table { cluster, id: table };
+        Self {
+            pieces: keys.companion(Companion::Pieces),
+            keys,
+            vnodes: record.vnodes,
+            ring_key: record.ring_key,
+        }
+    }
+
+    /// All volumes and snapshots, by name. That of a snapshot is `VOLUME@NAME`.
+    pub async fn images(&self) -> Result<BTreeMap<String, Image>, Error> {
+        Ok(self.catalog().await?.0.images)
+    }
+
+    /// Creates a volume of zeros. If one with this name and this size exists, nothing changes.
+    pub async fn create(&self, name: &str, size_bytes: u64) -> Result<Image, Error> {
+        check_name(name).and(check_size(size_bytes))?;
+        self.change(async |catalog, created_ms| match catalog.volume(name) {
+            Ok(image) if image.size_bytes == size_bytes => Ok(image),
+            _ => {
+                let generation = catalog.branch(Point::default())?;
+                catalog.add(name, Image { size_bytes, created_ms, generation, number: None })
+            }
+        })
+        .await
+    }
+
+    /// Makes the snapshot `VOLUME@NAME`. It has what a crash of the writer would leave: at least all flushed writes.
+    pub async fn snapshot(&self, volume: &str, name: &str) -> Result<Image, Error> {
+        check_name(volume).and(check_name(name))?;
+        self.change(async |catalog, created_ms| {
+            let image = catalog.volume(volume)?;
+            let number = Some(self.cut(image).await?.point.number);
+            catalog.add(&format!("{volume}@{name}"), Image { created_ms, number, ..image })
+        })
+        .await
+    }
+
+    /// Creates a volume with the contents of a snapshot, or with those that a snapshot of a volume would have.
+    pub async fn clone_image(&self, source: &str, name: &str) -> Result<Image, Error> {
+        check_name(name)?;
+        self.change(async |catalog, created_ms| {
+            let source = catalog.image(source)?;
+            let generation = catalog.branch(self.cut(source).await?.point)?;
+            catalog.add(name, Image { created_ms, generation, number: None, ..source })
+        })
+        .await
+    }
+
+    /// Lets a volume grow. An open device keeps its size until [`Device::refresh_size`].
+    pub async fn resize(&self, name: &str, size_bytes: u64) -> Result<Image, Error> {
+        check_size(size_bytes)?;
+        self.change(async |catalog, _| {
+            let image = catalog.volume(name)?;
+            if size_bytes < image.size_bytes {
+                return Err(Error::Invalid(format!(
+                    "a volume can only grow, and {name} has {} bytes",
+                    image.size_bytes
+                )));
+            }
+            catalog.images.insert(name.to_owned(), Image { size_bytes, ..image });
+            catalog.image(name)
+        })
+        .await
+    }
+
+    /// Deletes a volume or a snapshot. Its snapshots and clones stay. Returns whether nothing is left, so that the caller should drop the
+    /// table. Otherwise [`Volumes::collect`] frees the space.
+    pub async fn delete(&self, name: &str, takes_over: bool) -> Result<bool, Error> {
+        self.change(async |catalog, _| {
+            self.evict(catalog, name, takes_over).await?;
+            Ok(catalog.is_closed())
+        })
+        .await
+    }
+
+    /// Opens a snapshot, or becomes the only writer of a volume. Without `takes_over`, a volume that is in use is refused.
+    pub async fn open(
+        &self,
+        name: &str,
+        takes_over: bool,
+        tuning: Tuning,
+    ) -> Result<Device, Error> {
+        let (catalog, _) = self.catalog().await?;
+        if catalog.image(name)?.is_snapshot() {
+            return Ok(Device::new(self.clone(), name, catalog, tuning));
+        }
+        let begin = async |catalog: &mut Catalog, _| {
+            let (image, reached) = self.evict(catalog, name, takes_over).await?;
+            let generation = catalog.branch(reached)?;
+            catalog.add(name, Image { generation, ..image })?;
+            Ok(catalog.clone())
+        };
+        let catalog = self.change(begin).await?;
+        self.advance(catalog.image(name)?, None, 0).await?;
+        Ok(Device::new(self.clone(), name, catalog, tuning))
+    }
+
+    /// Fences the writer of an image, and takes the image out of a catalog. Returns it with its last point.
+    pub(crate) async fn evict(
+        &self,
+        catalog: &mut Catalog,
+        name: &str,
+        takes_over: bool,
+    ) -> Result<(Image, Point), Error> {
+        let image = catalog.image(name)?;
+        if !takes_over {
+            self.check_unused(name, image).await?;
+        }
+        catalog.images.remove(name);
+        Ok((image, self.seal(image).await?))
+    }
+
+    pub(crate) async fn catalog(&self) -> Result<(Catalog, Held), Error> {
+        let held = self.keys.get(key_of(CATALOG)).await?;
+        Ok((held.decode()?.unwrap_or_default(), held))
+    }
+
+    /// Edits the catalog, given the time in milliseconds. The edit is made again if anybody has written the catalog since it was read.
+    /// That includes the fence of a collection, so a cut that the edit has read still has all its pieces.
+    pub(crate) async fn change<T>(
+        &self,
+        edit: impl AsyncFn(&mut Catalog, u64) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        for race in 0..RACES_MAX {
+            let (mut catalog, held) = self.catalog().await?;
+            if catalog.is_closed() {
+                return Err(Error::Closed);
+            }
+            let result = edit(&mut catalog, held.now_ms()).await?;
+            catalog.finish()?;
+            let sent = self.keys.send_change(
+                key_of(CATALOG),
+                held.unchanged(),
+                KeyAction::put(catalog.encode()),
+                None,
+            );
+            if sent.await.map_err(quoit_objects::Error::of_last_step)?.answer.is_done {
+                return Ok(result);
+            }
+            self.keys.back_off(race).await;
+        }
+        Err(quoit_objects::Error::Contended.into())
+    }
+
+    pub(crate) fn vnode_of(&self, region: Region) -> VnodeIndex {
+        self.vnodes.vnode_of(self.ring_key.token(&region.partition()))
+    }
+}
