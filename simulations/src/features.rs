@@ -141,6 +141,10 @@ Transactions = 20,
     Splits = 12,
     /// Clients use a bucket and an ordered table.
     Objects = 10,
+    /// Servers and operators use volumes.
+    Volumes = 8,
+    /// A table is offered more than its rate, and is full for a while.
+    Quotas = 8,
 }
 
 impl Feature {
@@ -203,6 +207,8 @@ impl Feature {
             Self::Shards => schedule.extras.shards.is_some_and(|it| it.first.get() > 1),
             Self::Splits => schedule.extras.shards.is_some_and(|it| it.split.is_some()),
             Self::Revocations => !schedule.extras.revocations_ms.is_empty(),
+            Self::Volumes => schedule.extras.volumes.is_some(),
+            Self::Quotas => schedule.extras.tenant_rate.is_some(),
             Self::Objects => schedule.extras.objects.is_some(),
             Self::Items => schedule.extras.items.is_some(),
             Self::Transactions => schedule.extras.transactions.is_some(),

@@ -51,6 +51,7 @@ pub(crate) mod states;
 pub(crate) mod sums;
 pub(crate) mod tables;
 pub(crate) mod tries;
+pub(crate) mod volumes;
 
 use quoit_ring::ConflictPolicy;
 use quoit_storage::version::{Dot, SiblingSet, Version};
@@ -150,6 +151,8 @@ pub(crate) struct Checks {
     pub(crate) shards: Verdict,
     pub(crate) stopped: Verdict,
     pub(crate) objects: objects::ObjectChecks,
+    pub(crate) quotas: Verdict,
+    pub(crate) volumes: volumes::VolumeChecks,
 }
 
 impl Checks {
@@ -201,11 +204,13 @@ impl Checks {
             shards: Verdict::default(),
             stopped: Verdict::default(),
             objects: objects::ObjectChecks::default(),
+            quotas: Verdict::default(),
+            volumes: Default::default(),
         }
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 56] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 62] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -279,6 +284,24 @@ impl Checks {
                 &self.objects.fragments,
             ),
             (57, "a complete snapshot has the chunks of its manifests", &self.objects.snapshots),
+            (
+                59,
+                "a table keeps to its quota, which refuses no other table and no deletion",
+                &self.quotas,
+            ),
+            (
+                60,
+                "a volume is a prefix of its writes, with all flushed ones",
+                &self.volumes.prefixes,
+            ),
+            (61, "a fenced writer changes nothing", &self.volumes.fences),
+            (62, "a snapshot of a volume never changes", &self.volumes.snapshots),
+            (63, "after the faults, no dead piece is left", &self.volumes.space),
+            (
+                64,
+                "a complete snapshot of the cluster has a prefix of each volume",
+                &self.volumes.backups,
+            ),
         ]
     }
 
@@ -302,5 +325,7 @@ impl Checks {
 }
 
 /// Invariants without a checker here, and the reason.
-const PENDING: [(u8, &str, &str); 1] =
-    [(19, "the same seed gives the same trace", "the crate's tests run seeds twice and compare")];
+const PENDING: [(u8, &str, &str); 2] = [
+    (19, "the same seed gives the same trace", "the crate's tests run seeds twice and compare"),
+    (58, "losses are as rare as calculated", "see `experiment durability`"),
+];

@@ -23,6 +23,7 @@ mod profile;
 mod swarm;
 mod tracking;
 mod transactions;
+mod volumes;
 mod wide;
 
 use quoit_ring::{ConflictPolicy, ShardCount, TableAlteration};
@@ -41,6 +42,7 @@ pub use swarm::draw;
 pub use tracking::{PlannedQuery, PlannedSwitch, Switch, Tracked, Tracking};
 pub(crate) use transactions::STEPS_MAX;
 pub use transactions::{Naming, PlannedCall, PlannedStep, Transactions};
+pub use volumes::{VolumeAction, VolumeOperation, Volumes};
 
 pub use crate::workloads::Action;
 
@@ -128,6 +130,12 @@ pub struct Extras {
     /// A bucket and an ordered table, with their own operations.
     #[serde(default)]
     pub objects: Option<Objects>,
+    /// The volumes.
+    #[serde(default)]
+    pub volumes: Option<Volumes>,
+    /// The rate of a table whose clients offer much more, in units a second.
+    #[serde(default)]
+    pub tenant_rate: Option<u64>,
 }
 
 /// The numbers of shards in a run.

@@ -47,6 +47,7 @@ fn play(world: &mut World, cluster: &mut SimulatedCluster) {
     world.check_items();
     world.check_transactions();
     world.check_objects();
+    world.check_volumes();
 }
 
 impl World {

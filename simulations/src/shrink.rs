@@ -44,6 +44,7 @@ pub fn shrink(schedule: &Schedule, runs_max: u32) -> Option<Shrunk> {
         shrinker.cut_tracking();
         shrinker.cut_transactions();
         shrinker.cut_objects();
+        shrinker.cut_volumes();
         shrinker.cut_machines();
         if shrinker.size() == before || shrinker.runs >= runs_max {
             return Some(Shrunk { report: shrinker.best, runs: shrinker.runs });
@@ -71,6 +72,7 @@ impl Shrinker {
                 .as_ref()
                 .map_or(0, |it| it.calls.len() + it.operations.len())
             + schedule.extras.objects.as_ref().map_or(0, |it| it.operations.len())
+            + schedule.extras.volumes.as_ref().map_or(0, |it| it.operations.len())
             + schedule.machines.len()
     }
 
@@ -181,6 +183,13 @@ impl Shrinker {
         self.cut(
             |it| it.extras.objects.as_ref().map_or(Vec::new(), |it| it.operations.clone()),
             |it, left| it.extras.objects.iter_mut().for_each(|it| it.operations.clone_from(&left)),
+        );
+    }
+
+    fn cut_volumes(&mut self) {
+        self.cut(
+            |it| it.extras.volumes.as_ref().map_or(Vec::new(), |it| it.operations.clone()),
+            |it, left| it.extras.volumes.iter_mut().for_each(|it| it.operations.clone_from(&left)),
         );
     }
 

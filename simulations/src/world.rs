@@ -18,6 +18,8 @@
 //! - `tracking`: feeds and indexes, their watchers and queries;
 //! - `transactions`: calls, their steps, and the states of intents and decisions;
 //! - `objects`: the bucket and the ordered table, their clients and workers;
+//! - `volumes`, `tenant`: the servers of volumes, and the clients of a table with a quota;
+//! - `tasks`, `companion_parts`: async functions in virtual time, and what snapshots have of buckets and volumes;
 //! - `access`, `bursts`: changes of the access rules, and requests that only keep nodes busy;
 //! - `directories`: data directories that fail;
 //! - `shards`: splits, and whether each shard keeps only its own keys;
@@ -36,6 +38,7 @@
 mod access;
 mod bursts;
 mod changes;
+mod companion_parts;
 mod conditions;
 mod copies;
 mod datacenters;
@@ -68,8 +71,11 @@ mod responses;
 mod shards;
 mod storage;
 mod tables;
+mod tasks;
+mod tenant;
 mod tracking;
 mod transactions;
+mod volumes;
 mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,6 +123,9 @@ pub(crate) struct World {
     tracking: tracking::TrackingUsers,
     transactions: transactions::TransactionUsers,
     objects: objects::ObjectUsers,
+    volumes: volumes::VolumeUsers,
+    tenant: tenant::Tenant,
+    tasks: tasks::Tasks,
     /// The decided states of `register` tables. Only runs with feeds, indexes or transactions follow them.
     decisions: Decisions,
     /// Conditional puts in progress, by operation number.
@@ -169,6 +178,9 @@ impl World {
             tracking: tracking::TrackingUsers::default(),
             transactions: transactions::TransactionUsers::default(),
             objects: objects::ObjectUsers::default(),
+            volumes: Default::default(),
+            tenant: Default::default(),
+            tasks: Default::default(),
             decisions: Decisions::default(),
             conditions: BTreeMap::new(),
             key_changes: BTreeMap::new(),

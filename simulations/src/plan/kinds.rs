@@ -21,6 +21,7 @@ mod recovery;
 mod registers;
 mod tables;
 mod transactions;
+mod volumes;
 
 use quoit_core::random::Random;
 use quoit_ring::ConflictPolicy;
@@ -68,11 +69,13 @@ pub enum Kind {
     Objects,
     /// A bucket has an erasure code, while disks and members are lost, and snapshots are made.
     Codes,
+    /// Servers that pause and crash take volumes from each other, beside snapshots, clones and collections.
+    Volumes,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Conditions,
         Self::Expiry,
         Self::Tables,
@@ -89,6 +92,7 @@ impl Kind {
         Self::Transactions,
         Self::Objects,
         Self::Codes,
+        Self::Volumes,
     ];
 
     /// The kinds that the swarm draws. Each has the seeds that leave the second number as the remainder
@@ -153,6 +157,7 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
         Kind::Items => items::plan_run(&mut schedule),
         Kind::Feeds => feeds::plan_run(&mut schedule),
         Kind::Codes => codes::plan_run(&mut schedule, &mut random),
+        Kind::Volumes => volumes::plan_run(&mut schedule),
         Kind::Objects => objects::plan_run(&mut schedule),
         Kind::Transactions => transactions::plan_run(&mut schedule),
     }

@@ -91,6 +91,8 @@ pub enum Rescaled {
     Items,
     /// The bucket.
     Bucket,
+    /// The table of volumes.
+    Volumes,
 }
 
 impl Command {

@@ -22,8 +22,8 @@ use super::objects::{Emphasis, Objects};
 use super::tracking::Wanted;
 use super::transactions::{self, Transactions};
 use super::{
-    Bounds, Datacenters, Extras, Membership, Rarities, Schedule, Shards, Tracked, Tracking, narrow,
-    stream,
+    Bounds, Datacenters, Extras, Membership, Rarities, Schedule, Shards, Tracked, Tracking,
+    Volumes, narrow, stream,
 };
 use crate::features::Feature;
 
@@ -124,6 +124,11 @@ pub(super) fn draw(seed: u64) -> Schedule {
         let objects = Objects::draw(&run.schedule, replicas, (run.length_ms, 400), Emphasis::Both);
         let snapshots_ms = vec![run.random("snapshot of objects").below(run.length_ms)];
         run.schedule.extras.objects = Some(Objects { code: run.code(), snapshots_ms, ..objects });
+    }
+    if run.has(Feature::Volumes) {
+        let replicas = draw_replicas(&run.schedule, &mut run.random("table of volumes"));
+        run.schedule.extras.volumes =
+            Some(Volumes::draw(&run.schedule, replicas, (run.length_ms, 800)));
     }
     run.schedule.put_in_order();
     run.schedule
@@ -237,6 +242,8 @@ fn draw_extras(run: &mut Run) {
         transactions: None,
         shards: None,
         objects: None,
+        volumes: None,
+        tenant_rate: run.has(Feature::Quotas).then(|| 1 + run.random("quota").below(10)),
     };
     if run.has(Feature::Feeds) || run.has(Feature::Indexes) {
         run.schedule.extras.tracking = Some(draw_tracking(run));

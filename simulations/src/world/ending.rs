@@ -58,7 +58,7 @@ impl World {
         self.stop_watchers();
         self.wait_for_item_users(cluster);
         self.wait_for_calls(cluster);
-        self.wait_for_object_users(cluster);
+        self.wait_for_tasks(cluster);
         let have_ended = self.wait_for_clients(cluster, OPERATIONS_END_US);
         if self.checks.is_violated() {
             return;
@@ -145,6 +145,7 @@ impl World {
         self.end_items(cluster);
         self.end_tracking(cluster);
         self.end_objects(cluster);
+        self.end_volumes(cluster);
         if self.schedule.bounds.judges_quiet_period && !self.checks.is_violated() {
             self.check_quiet_period(cluster);
         }

@@ -5,7 +5,7 @@ use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
 use super::items::ItemEvent;
-use super::objects::ObjectEvent;
+use super::tasks::Wake;
 use super::tracking::TrackingEvent;
 use super::transactions::TransactionEvent;
 
@@ -44,8 +44,12 @@ pub(super) enum Event {
     Tracking(TrackingEvent),
     /// A client begins a transaction, or an operation beside one.
     Transactions(TransactionEvent),
-    /// A user of the bucket or the ordered table acts.
-    Objects(ObjectEvent),
+    /// The operation on the bucket or the ordered table with this index begins.
+    Objects(usize),
+    /// The operation on volumes with this index begins.
+    Volumes(usize),
+    /// A pause of a task ends.
+    Wake(Wake),
     FaultBegins(usize),
     FaultEnds(usize),
 }
@@ -117,7 +121,9 @@ impl World {
             Event::Items(event) => self.on_item_event(cluster, event),
             Event::Tracking(event) => self.on_tracking_event(cluster, event),
             Event::Transactions(event) => self.on_transaction_event(cluster, event),
-            Event::Objects(event) => self.on_object_event(cluster, event),
+            Event::Objects(at) => self.begin_object_operation(cluster, at),
+            Event::Volumes(at) => self.begin_volume_operation(cluster, at),
+            Event::Wake(wake) => self.wake(cluster, wake),
             Event::FaultBegins(at) => self.begin_fault(cluster, at),
             Event::FaultEnds(at) => self.end_fault(cluster, at),
         }

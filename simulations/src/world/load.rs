@@ -2,7 +2,7 @@
 //! the ledger.
 
 use quoit_protocol::change::ChangeId;
-use quoit_protocol::{AskRecord, Expiry, Get, Got, Head, Seen, Write};
+use quoit_protocol::{AskRecord, ChangeTables, Expiry, Get, Got, Head, Seen, TableChange, Write};
 use quoit_ring::{ConflictPolicy, Level};
 use quoit_session::{Answer, OperationError, OperationId, Request};
 use quoit_simulated_cluster::{self as simulated, SimulatedCluster};
@@ -69,7 +69,11 @@ impl World {
                 return false;
             }
         }
-        if !self.create_item_table(cluster) || !self.create_object_tables(cluster) {
+        if !self.create_item_table(cluster)
+            || !self.create_object_tables(cluster)
+            || !self.create_volumes(cluster)
+            || !self.create_tenant(cluster)
+        {
             return false;
         }
         self.refresh_clients_and_wait(cluster);
@@ -78,6 +82,8 @@ impl World {
         self.plan_tracking(cluster);
         self.plan_transactions(cluster);
         self.plan_objects(cluster);
+        self.plan_volumes(cluster);
+        self.start_tenant(cluster);
         self.plan_split(cluster);
         for at in 0..self.schedule.operations.len() {
             let at_us = self.begun_us + self.schedule.operations[at].at_ms * 1_000;
@@ -135,6 +141,29 @@ impl World {
         }
     }
 
+    /// Asks for a change of the tables before the load, until a condition holds. Returns whether it does.
+    pub(super) fn change_until(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        change: &TableChange,
+        is_done: impl Fn(&Self) -> bool,
+    ) -> bool {
+        (0..CREATIONS_MAX).any(|_| {
+            let id = RECORDS_FROM + cluster.new_id();
+            self.ask(
+                cluster,
+                0,
+                id,
+                Request::new(ChangeTables::new(change.clone())),
+                None,
+                PATIENCE_US,
+            );
+            self.wait_for_clients(cluster, 2 * PATIENCE_US);
+            self.run_for(cluster, 1_000_000);
+            is_done(self)
+        })
+    }
+
     /// Time at which the last operation, fault, change of a table or command has begun.
     pub(crate) fn load_ends_us(&self) -> u64 {
         let operations = self.schedule.operations.last().map_or(0, |it| it.at_ms);
@@ -147,11 +176,20 @@ impl World {
             .as_ref()
             .and_then(|it| it.operations.last())
             .map_or(0, |it| it.at_ms);
+        let volumes = self
+            .schedule
+            .extras
+            .volumes
+            .as_ref()
+            .and_then(|it| it.operations.last())
+            .map_or(0, |it| it.at_ms);
         let faults = self.schedule.faults.last().map_or(0, |it| it.at_ms);
         let changes = self.schedule.changes.last().map_or(0, |it| it.at_ms);
         let commands = self.schedule.membership.commands.last().map_or(0, |it| it.at_ms);
         self.begun_us
-            + operations.max(items).max(calls).max(objects).max(faults).max(changes).max(commands)
+            + [items, calls, objects, volumes, faults, changes, commands]
+                .into_iter()
+                .fold(operations, u64::max)
                 * 1_000
             + 1_000
     }

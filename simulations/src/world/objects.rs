@@ -3,7 +3,6 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `tasks` | runs async functions in virtual time, with their requests and pauses |
 //! | `user` | what a client has, and how it records what it is told |
 //! | `bucket`, `ordered` | the operations on each table |
 //! | `coding` | the coders, and the check that no fragment is missing |
@@ -15,7 +14,6 @@ mod coding;
 mod ending;
 mod ordered;
 mod snapshots;
-mod tasks;
 mod user;
 
 use std::cell::Cell;
@@ -29,9 +27,6 @@ use quoit_ring::{ClusterRecord, ConflictPolicy, TableOptions};
 use quoit_session::Request;
 use quoit_simulated_cluster::SimulatedCluster;
 
-pub(super) use self::snapshots::BucketPart;
-use self::tasks::Tasks;
-pub(super) use self::tasks::Wake;
 use self::user::{Observations, User};
 use super::load::CREATIONS_MAX;
 use super::requests::{PATIENCE_US, RECORDS_FROM};
@@ -53,17 +48,8 @@ pub(super) struct ObjectUsers {
     /// What each client knows of each directory.
     views: BTreeMap<(usize, u32), ViewCache>,
     counts: Arc<Counts>,
-    tasks: Tasks,
     /// Whether the coders of the load go on. Plans and further losses wait for them.
     is_coding: Rc<Cell<bool>>,
-}
-
-/// What is planned for these clients.
-pub(super) enum ObjectEvent {
-    /// The planned operation with this index begins.
-    Begin(usize),
-    /// A pause of a task ends.
-    Wake(Wake),
 }
 
 impl World {
@@ -101,11 +87,7 @@ impl World {
     pub(super) fn plan_objects(&mut self, cluster: &mut SimulatedCluster) {
         let Some(plan) = self.schedule.extras.objects.clone() else { return };
         for (at, operation) in plan.operations.iter().enumerate() {
-            self.plan(
-                cluster,
-                self.begun_us + operation.at_ms * 1_000,
-                Event::Objects(ObjectEvent::Begin(at)),
-            );
+            self.plan(cluster, self.begun_us + operation.at_ms * 1_000, Event::Objects(at));
         }
         self.plan_snapshots(cluster, "objects", &plan.snapshots_ms);
         self.start_coders(cluster);
@@ -123,11 +105,8 @@ impl World {
         }
     }
 
-    pub(super) fn on_object_event(&mut self, cluster: &mut SimulatedCluster, event: ObjectEvent) {
-        let operation = match event {
-            ObjectEvent::Wake(wake) => return self.wake(cluster, wake),
-            ObjectEvent::Begin(at) => self.objects_plan().operations[at],
-        };
+    pub(super) fn begin_object_operation(&mut self, cluster: &mut SimulatedCluster, at: usize) {
+        let operation = self.objects_plan().operations[at];
         cluster.log(|| format!("OBJECTS {operation:?}"));
         self.tally.submitted += 1;
         self.begin_task(
@@ -212,11 +191,8 @@ impl World {
         let id = self.objects.tables[table]
             .and_then(|number| self.tables.get(number))
             .expect("the table was created before the load");
-        let link = self.objects.tasks.link(
-            self.schedule.seed,
-            client as usize % cluster.client_count(),
-            delays,
-        );
+        let link =
+            self.tasks.link(self.schedule.seed, client as usize % cluster.client_count(), delays);
         let directory = Directory::new(
             link.clone(),
             id,

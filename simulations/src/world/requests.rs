@@ -21,7 +21,7 @@ pub(super) const FINAL_FROM: u64 = 1 << 43;
 pub(super) const ITEMS_FROM: u64 = 1 << 44;
 pub(super) const TRACKING_FROM: u64 = 1 << 45;
 pub(super) const CALLS_FROM: u64 = 1 << 46;
-pub(super) const OBJECTS_FROM: u64 = 1 << 47;
+pub(super) const TASKS_FROM: u64 = 1 << 47;
 
 /// The stages of an operation that reads, then writes, and possibly reads again.
 pub(super) const READ: u64 = 0;

@@ -31,6 +31,7 @@ impl World {
         }
         let table = match table {
             Rescaled::Table(position) => record.table(&name(position as usize))?,
+            Rescaled::Volumes => record.table(super::volumes::TABLE)?,
             Rescaled::Bucket => record.table(super::objects::NAMES[0])?,
             Rescaled::Items => record.table(items::TABLE)?,
         };

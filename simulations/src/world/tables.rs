@@ -15,7 +15,7 @@ use quoit_simulated_cluster::{At, SimulatedCluster, node_id};
 
 use super::World;
 use super::requests::{CHANGES_FROM, PATIENCE_US, RECORDS_FROM};
-use super::{objects, recovery};
+use super::{objects, recovery, tenant, volumes};
 use crate::features::Feature;
 use crate::invariants::settling;
 use crate::plan::{Datacenters, Levels, Rescaled, Table, TableAction, Tracked};
@@ -231,6 +231,17 @@ impl World {
             let is_rescaled = self.schedule.membership.rescales(Rescaled::Items);
             self.items.table =
                 self.note_further_table(cluster, (items::TABLE, plan.replication), is_rescaled);
+        }
+        if let Some(plan) =
+            self.schedule.extras.volumes.as_ref().filter(|_| self.volumes.table.is_none())
+        {
+            let is_rescaled = self.schedule.membership.rescales(Rescaled::Volumes);
+            self.volumes.table =
+                self.note_further_table(cluster, (volumes::TABLE, plan.replicas.0), is_rescaled);
+        }
+        if self.schedule.extras.tenant_rate.is_some() && self.tenant.table.is_none() {
+            self.tenant.table =
+                self.note_further_table(cluster, (tenant::TABLE, self.tenant_replication()), false);
         }
         for (at, name) in objects::NAMES.into_iter().enumerate() {
             if let Some(plan) =

@@ -11,7 +11,7 @@ use quoit_simulated_cluster::{
 
 use super::access::ADMINISTRATOR;
 use super::operator::OPERATOR;
-use super::requests::{CALLS_FROM, ITEMS_FROM, OBJECTS_FROM, TRACKING_FROM};
+use super::requests::{CALLS_FROM, ITEMS_FROM, TASKS_FROM, TRACKING_FROM};
 use super::shards::SPLITTER;
 use super::{World, layout};
 use crate::invariants::moves;
@@ -134,8 +134,9 @@ impl Watcher for World {
         outcome: Result<Answer, OperationError>,
         service: Service,
     ) {
-        if operation.0 >= OBJECTS_FROM {
-            return self.on_object_result(cluster, operation.0, outcome, service);
+        self.check_neighbour(operation.0, &outcome, &service);
+        if operation.0 >= TASKS_FROM {
+            return self.on_task_result(cluster, operation.0, outcome, service);
         }
         if operation.0 >= CALLS_FROM {
             return self.on_call_result(cluster, operation.0, outcome, service.transaction);

@@ -13,3 +13,4 @@ mod plans;
 mod registers;
 mod scenarios;
 mod transactions;
+mod volumes;

@@ -22,6 +22,7 @@ pub(super) fn plan(run: &mut Run) {
     let mut tables: Vec<Rescaled> = fit.map(|(position, _)| Rescaled::Table(position)).collect();
     tables.extend(run.has(Feature::Items).then_some(Rescaled::Items));
     tables.extend(run.has(Feature::Objects).then_some(Rescaled::Bucket));
+    tables.extend(run.has(Feature::Volumes).then_some(Rescaled::Volumes));
     if tables.is_empty() {
         return;
     }

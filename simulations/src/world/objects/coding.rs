@@ -13,10 +13,10 @@ use quoit_simulated_cluster::SimulatedCluster;
 
 use super::BUCKET;
 use super::ending::ROUNDS_MAX;
-use super::tasks::Link;
 use super::user::User;
 use crate::plan::objects::KEYS;
 use crate::world::World;
+use crate::world::tasks::Link;
 
 /// The cluster after the loss of the fragments in some tables.
 #[derive(Debug)]

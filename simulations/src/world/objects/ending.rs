@@ -28,12 +28,12 @@ type Stock = [usize; 4];
 
 impl World {
     /// Waits until the clients and workers have ended.
-    pub(in crate::world) fn wait_for_object_users(&mut self, cluster: &mut SimulatedCluster) {
+    pub(in crate::world) fn wait_for_tasks(&mut self, cluster: &mut SimulatedCluster) {
         self.objects.is_coding.set(false);
         let have_ended =
-            self.run_while(cluster, TASKS_END_US, |world, _| world.objects.tasks.are_running());
+            self.run_while(cluster, TASKS_END_US, |world, _| world.tasks.are_running());
         self.checks.convergence.expect(have_ended, || {
-            "a client of the bucket or the ordered table does not end".to_owned()
+            "a client of a bucket, an ordered table or a volume does not end".to_owned()
         });
     }
 
@@ -50,7 +50,8 @@ impl World {
             }
             // A node may stop between the removal of a damaged fragment and its mark. Then only the pass finds the gap.
             let are_losses_marked = !self.histories.iter().any(|history| history.is_damaged);
-            let snapshots = if table == BUCKET { self.snapshots_of_bucket() } else { Vec::new() };
+            let snapshots =
+                if table == BUCKET { self.snapshots_of_companions() } else { Vec::new() };
             self.begin_task(cluster, (table, 0), Delays::default(), async move |user| {
                 let is_bucket = table == BUCKET;
                 let Some(needed) = user.read_all_patiently(is_bucket, true).await else { return };
@@ -73,12 +74,12 @@ impl World {
         }
         // A damaged block stops the listing of its seat until the node gives the block up.
         for _ in 0..TASKS_END_US / 1_000_000 {
-            if self.objects_plan().code.is_some() && self.objects.tasks.are_running() {
+            if self.objects_plan().code.is_some() && self.tasks.are_running() {
                 self.remove_damage(cluster);
                 self.run_for(cluster, 1_000_000);
             }
         }
-        self.wait_for_object_users(cluster);
+        self.wait_for_tasks(cluster);
     }
 }
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quoit_objects::{Cluster, Directory, Error, Tuning};
 
-use super::tasks::Link;
 use crate::invariants::lines::{Held, NEVER_US, Step};
 use crate::invariants::objects::{History, ObjectChecks, Source};
 use crate::plan::objects::KEYS;
+use crate::world::tasks::Link;
 
 /// What all clients of one table have seen and done.
 #[derive(Default)]

@@ -15,8 +15,8 @@ use quoit_storage::version::SiblingSet;
 use super::TransactionEvent;
 use crate::invariants::snapshots::{self, Commit, Restored};
 use crate::plan::stream;
+use crate::world::companion_parts::CompanionPart;
 use crate::world::floors::{set_of, value_of};
-use crate::world::objects::BucketPart;
 use crate::world::tracking::stored_key;
 use crate::world::{Event, World};
 
@@ -44,7 +44,7 @@ struct Part {
     node: NodeId,
     record: SharedRecord,
     frozen_us: u64,
-    bucket: Arc<BucketPart>,
+    companions: Arc<CompanionPart>,
     /// The floor and the state of each key that has had a state so far. The state is `None` if the store cannot read it.
     states: BTreeMap<StoredKey, (HybridTime, Option<SiblingSet>)>,
 }
@@ -146,14 +146,16 @@ impl World {
             (key.clone(), (reader.floor_at(key.bytes()), state))
         };
         let states = self.decisions.keys().map(read).collect();
-        let bucket = Arc::new(BucketPart::freeze(cluster, node, record.clone()));
-        Part { node: node_id(node), record, bucket, frozen_us: cluster.time_us(), states }
+        let companions = Arc::new(CompanionPart::freeze(cluster, node, record.clone()));
+        Part { node: node_id(node), record, companions, frozen_us: cluster.time_us(), states }
     }
 
-    /// What the parts of each snapshot have of the bucket.
-    pub(in crate::world) fn snapshots_of_bucket(&self) -> Vec<Vec<Arc<BucketPart>>> {
+    /// What the parts of each snapshot have of the companions.
+    pub(in crate::world) fn snapshots_of_companions(&self) -> Vec<Vec<Arc<CompanionPart>>> {
         let stored = self.transactions.snapshots.stored.values();
-        stored.map(|parts| parts.iter().map(|part| Arc::clone(&part.bucket)).collect()).collect()
+        stored
+            .map(|parts| parts.iter().map(|part| Arc::clone(&part.companions)).collect())
+            .collect()
     }
 
     /// Restores each snapshot from all its parts, and without each one of them.

@@ -14,9 +14,8 @@ use quoit_session::{Answer, OperationError, Request, Service};
 use quoit_simulated_cluster::SimulatedCluster;
 use tokio::sync::oneshot;
 
-use super::ObjectEvent;
 use crate::plan::{Delays, stream};
-use crate::world::requests::{OBJECTS_FROM, PATIENCE_US};
+use crate::world::requests::{PATIENCE_US, TASKS_FROM};
 use crate::world::{Event, World};
 
 /// Maximum number of delays in a task, so that each ends soon after the load.
@@ -68,7 +67,7 @@ enum Wish {
 }
 
 /// The end of a task's pause.
-pub(in crate::world) struct Wake {
+pub(super) struct Wake {
     task: u64,
     client: usize,
     wish: Wish,
@@ -110,7 +109,7 @@ impl World {
         future: Pin<Box<dyn Future<Output = ()>>>,
     ) {
         let task = link.task;
-        self.objects.tasks.running.insert(task, Task { link, future });
+        self.tasks.running.insert(task, Task { link, future });
         self.poll(cluster, task);
     }
 
@@ -122,8 +121,9 @@ impl World {
     ) {
         match wish {
             Wish::Send(request, level, reply) => {
-                let id = OBJECTS_FROM + cluster.new_id();
-                self.objects.tasks.asked.insert(id, (task, reply));
+                let id = TASKS_FROM + cluster.new_id();
+                self.tasks.asked.insert(id, (task, reply));
+                self.note_tenant(id, &request);
                 self.ask(cluster, client, id, *request, level, PATIENCE_US);
             }
             Wish::Sleep(alarm) => {
@@ -133,15 +133,15 @@ impl World {
         }
     }
 
-    pub(in crate::world) fn on_object_result(
+    pub(super) fn on_task_result(
         &mut self,
         cluster: &mut SimulatedCluster,
         id: u64,
         outcome: Result<Answer, OperationError>,
         service: Service,
     ) {
-        let (task, reply) = self.objects.tasks.asked.remove(&id).expect("each request has a task");
-        if let Some(task) = self.objects.tasks.running.get(&task) {
+        let (task, reply) = self.tasks.asked.remove(&id).expect("each request has a task");
+        if let Some(task) = self.tasks.running.get(&task) {
             task.link.state().failures += u64::from(outcome.is_err());
         }
         let change = service.change;
@@ -155,7 +155,7 @@ impl World {
 
     /// Lets a task go on until it waits, and then carries out its wishes. A session may answer at once, and so call this again.
     fn poll(&mut self, cluster: &mut SimulatedCluster, number: u64) {
-        let Some(Task { link, future }) = self.objects.tasks.running.get_mut(&number) else {
+        let Some(Task { link, future }) = self.tasks.running.get_mut(&number) else {
             return;
         };
         let (link, waker) = (Arc::clone(link), Waker::from(Arc::clone(link)));
@@ -165,7 +165,7 @@ impl World {
             has_ended = future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
         }
         if has_ended || link.delays.dies_after.is_some_and(|most| link.state().requests > most) {
-            self.objects.tasks.running.remove(&number);
+            self.tasks.running.remove(&number);
         }
         let (wishes, lines) = {
             let mut state = link.state();
@@ -177,9 +177,7 @@ impl World {
             let wake = Wake { task: number, client: link.client, wish };
             match is_at_once {
                 true => self.wake(cluster, wake),
-                false => {
-                    self.plan_in(cluster, delay_ms * 1_000, Event::Objects(ObjectEvent::Wake(wake)))
-                }
+                false => self.plan_in(cluster, delay_ms * 1_000, Event::Wake(wake)),
             }
         }
     }

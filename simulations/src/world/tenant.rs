@@ -1,0 +1,162 @@
+//! Invariant 59: a table that is offered far more than its rate, and is full for a while. Its requests go through the sessions that all
+//! other clients use.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::num::NonZeroU64;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use quoit_objects::Cluster;
+use quoit_objects::table::{Table, key_of};
+use quoit_protocol::change::KeyCondition;
+use quoit_protocol::quota::Exceeded;
+use quoit_protocol::{ChangeTables, TableChange};
+use quoit_ring::{ConflictPolicy, Epoch, QuotaChange, TableId, TableOptions};
+use quoit_session::{Answer, OperationError, Request, Service};
+use quoit_simulated_cluster::SimulatedCluster;
+
+use super::World;
+use crate::plan::Delays;
+
+pub(super) const TABLE: &str = "tenant";
+/// Number of requests that each client sends at once.
+const BURST: u8 = 24;
+
+#[derive(Default)]
+pub(super) struct Tenant {
+    /// The number of the table, once it exists.
+    pub(super) table: Option<u32>,
+    /// The ids of its operations in progress.
+    operations: BTreeSet<u64>,
+    outcomes: Rc<RefCell<Outcomes>>,
+}
+
+#[derive(Default)]
+struct Outcomes {
+    done: u64,
+    refused_deletions: u64,
+}
+
+impl World {
+    pub(super) fn tenant_replication(&self) -> u8 {
+        self.record.as_ref().map_or(1, |record| record.members.len().min(3) as u8)
+    }
+
+    fn tenant_id(&self) -> Option<TableId> {
+        self.tables.get(self.tenant.table?)
+    }
+
+    /// Creates the table with its quota before the load. Returns whether that has succeeded.
+    pub(super) fn create_tenant(&mut self, cluster: &mut SimulatedCluster) -> bool {
+        let Some(rate) = self.schedule.extras.tenant_rate else { return true };
+        let options = TableOptions {
+            replication: self.tenant_replication(),
+            policy: ConflictPolicy::Register,
+            ..Default::default()
+        };
+        self.change_until(
+            cluster,
+            &TableChange::Create { name: TABLE.to_owned(), options },
+            |world| world.tenant.table.is_some(),
+        );
+        let limits =
+            vec![QuotaChange::Rate(NonZeroU64::new(rate)), QuotaChange::Bytes(NonZeroU64::new(1))];
+        let is_set =
+            |world: &Self| world.newest_record().table(TABLE).is_some_and(|it| it.quota.is_set());
+        self.tenant_id()
+            .is_some_and(|table| self.change_until(cluster, &change_of(table, limits), is_set))
+    }
+
+    pub(super) fn start_tenant(&mut self, cluster: &mut SimulatedCluster) {
+        let (Some(id), until_us) = (self.tenant_id(), self.load_ends_us()) else { return };
+        for client in 1..cluster.client_count() {
+            let (link, outcomes) = (
+                self.tasks.link(self.schedule.seed, client, Delays::default()),
+                Rc::clone(&self.tenant.outcomes),
+            );
+            let table = Table { cluster: link.clone(), id };
+            self.spawn(
+                cluster,
+                link.clone(),
+                Box::pin(async move {
+                    while link.now_us() < until_us {
+                        offer(&table, &outcomes).await;
+                        if client == 1 {
+                            let measured = change_of(
+                                id,
+                                vec![QuotaChange::Measured(link.random() as u64 % 2)],
+                            );
+                            let _ =
+                                link.perform(Request::new(ChangeTables::new(measured)), None).await;
+                        }
+                        link.sleep(500).await;
+                    }
+                }),
+            );
+        }
+    }
+
+    pub(super) fn note_tenant(&mut self, id: u64, request: &Request) {
+        if request.message().head().is_some_and(|head| Some(head.table) == self.tenant_id()) {
+            self.tenant.operations.insert(id);
+        }
+    }
+
+    /// Checks the end of any operation.
+    pub(super) fn check_neighbour(
+        &mut self,
+        id: u64,
+        outcome: &Result<Answer, OperationError>,
+        service: &Service,
+    ) {
+        let Some(rate) = self.schedule.extras.tenant_rate else { return };
+        if !self.tenant.operations.remove(&id) {
+            let is_refused = matches!(outcome, Err(OperationError::Refused { failure, .. }) if failure.exceeded().is_some());
+            let was_refused =
+                service.trail.entries.iter().any(|entry| entry.what.contains("--max-"));
+            return self.checks.quotas.expect(!is_refused && !was_refused, || {
+                format!("another table has met the quota: {service:?}")
+            });
+        }
+        // Each start of a shard brings a second of its share, and one request more. Members that are cut off take each other's shares.
+        let (record, seconds) =
+            (self.newest_record(), (self.load_ends_us() - self.begun_us) / 1_000_000 + 10);
+        let starts = (self.schedule.machines.len() + self.schedule.faults.len())
+            * 2
+            * record.shard_count().get();
+        let most = 2
+            * rate
+            * seconds
+            * self.schedule.datacenters.as_ref().map_or(1, |it| u64::from(it.count()))
+            + starts as u64;
+        let Outcomes { done, refused_deletions } = *self.tenant.outcomes.borrow();
+        self.checks.quotas.expect(done <= most, || {
+            format!("{done} requests are done, and the rate allows {most}")
+        });
+        self.checks
+            .quotas
+            .expect(refused_deletions == 0, || "a full table has refused a deletion".to_owned());
+    }
+}
+
+fn change_of(table: TableId, changes: Vec<QuotaChange>) -> TableChange {
+    TableChange::ChangeQuota { name: TABLE.to_owned(), table, changes, since: Epoch(0) }
+}
+
+/// Sends puts and deletions at once, and counts their outcomes.
+async fn offer(table: &Table, outcomes: &RefCell<Outcomes>) {
+    let requests = (0..BURST).map(async |key| {
+        let value =
+            table.cluster.random().is_multiple_of(2).then_some(Bytes::from_static(b"value"));
+        let outcome =
+            table.set_if(key_of(vec![b'a' + key]), value.clone(), KeyCondition::Any).await;
+        let mut outcomes = outcomes.borrow_mut();
+        outcomes.done += u64::from(outcome.is_ok());
+        outcomes.refused_deletions += u64::from(
+            value.is_none() && outcome.is_err_and(|it| it.exceeded() == Some(Exceeded::Bytes)),
+        );
+    });
+    join_all(requests).await;
+}
