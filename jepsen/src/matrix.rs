@@ -132,6 +132,10 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::S3Object, Nemesis::PowerCut),
     (Workload::S3Object, Nemesis::Members),
     (Workload::S3Coded, Nemesis::Wipe),
+    (Workload::Volume, Nemesis::Mix),
+    (Workload::Volume, Nemesis::PowerCut),
+    (Workload::Volume, Nemesis::Members),
+    (Workload::Throttled, Nemesis::Mix),
     (Workload::DynamodbAdd, Nemesis::Addresses),
     (Workload::DynamodbAdd, Nemesis::Replication),
     (Workload::Bank, Nemesis::Replication),
@@ -248,7 +252,7 @@ fn combinations(chosen: &[Workload]) -> Vec<(Workload, Nemesis)> {
     for nemesis in Nemesis::value_variants() {
         tests.extend(chosen.iter().map(|it| (*it, *nemesis)).filter(|test| !MATRIX.contains(test)));
     }
-    tests.retain(|(workload, nemesis)| !(workload.uses_endpoint() && nemesis.fails_no_request()));
+    tests.retain(|(workload, nemesis)| !(workload.spoils_requests() && nemesis.fails_no_request()));
     tests.retain(|(workload, nemesis)| *workload != Workload::S3Coded || nemesis.allows_codes());
     tests
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use quoit_client::{Client, Level, Table, TableError};
+use quoit_client::{Client, Level, QuotaChange, Table, TableError};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
@@ -25,7 +25,7 @@ use crate::observers::{Observers, Setting, initial_tracking};
 use crate::recorder::{Details, Recorder};
 use crate::sdk::Sdk;
 use crate::workload::{
-    Completion, Connection, Items, Memory, Objects, Plan, Request, Workload, create_tables,
+    Completion, Connection, Items, Memory, Objects, Plan, Request, Volume, Workload, create_tables,
 };
 
 /// Number of clients that the processes share. Each has connections of its own.
@@ -34,6 +34,8 @@ const CLIENTS: usize = 4;
 const TABLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two questions for such a table.
 const TABLE_PAUSE: Duration = Duration::from_millis(250);
+/// The quota of [`Workload::Throttled`].
+const THROTTLED_RATE: QuotaChange = QuotaChange::Rate(std::num::NonZeroU64::new(60));
 /// Timeout of transactions that must succeed. They wait for each other, so on a slow machine the default would be too short.
 const PATIENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between checks of the history so far, in a test that ends at the first anomaly.
@@ -259,6 +261,11 @@ async fn make_table(client: &Client, options: &TestOptions) -> Result<(), Cluste
     };
     let table = quoit_client::TableOptions { replication, read_level, write_level, ..table };
     let (workload, name) = (options.workload, options.workload.name());
+    if workload == Workload::Volume {
+        return Volume::create(client, name, table)
+            .await
+            .map_err(|error| ClusterError::Program(error.to_string()));
+    }
     // Old nodes know neither schemas nor tracked tables. After an upgrade, the observers turn the feed on.
     let are_nodes_new = options.old_program.is_none();
     let made = if workload.has_transactions() {
@@ -267,6 +274,12 @@ async fn make_table(client: &Client, options: &TestOptions) -> Result<(), Cluste
         client.create_tracked_table(name, table, initial_tracking(workload)).await.map(drop)
     } else {
         client.create_table(name, table).await.map(drop)
+    };
+    let made = match made {
+        Ok(()) if workload == Workload::Throttled => {
+            table_of(client, name).await?.change_quota([THROTTLED_RATE]).await.map(drop)
+        }
+        made => made,
     };
     made.map_err(|error| ClusterError::Program(error.to_string()))
 }

@@ -21,6 +21,7 @@ mod register;
 mod request;
 mod session;
 mod transactions;
+mod volume;
 
 use std::collections::BTreeSet;
 
@@ -44,6 +45,7 @@ pub(crate) use self::objects::Objects;
 use self::request::actor_name;
 pub(crate) use self::request::{Completion, Request};
 pub(crate) use self::transactions::create_tables;
+pub(crate) use self::volume::Volume;
 
 /// Number of keys in use at a time, in most workloads.
 const KEYS_ACTIVE: i64 = 5;
@@ -103,6 +105,10 @@ pub(crate) enum Workload {
     S3Object,
     /// The same in a bucket with the erasure code 4+2.
     S3Coded,
+    /// Registers in a block volume, whose servers fence each other: flushed writes stay, each as a whole.
+    Volume,
+    /// Like `add`, in a table that is offered more than its rate: a refused addition never counts, and a delayed one once.
+    Throttled,
 }
 
 impl Workload {
@@ -133,6 +139,8 @@ impl Workload {
             Self::Bank => "bank",
             Self::S3Object => "s3-object",
             Self::S3Coded => "s3-coded",
+            Self::Volume => "volume",
+            Self::Throttled => "throttled",
         }
     }
 
@@ -141,7 +149,7 @@ impl Workload {
             Self::Set | Self::Insert | Self::Scan | Self::Blind => Model::Set,
             Self::Register | Self::Delete => Model::Siblings,
             Self::Latest => Model::Latest,
-            Self::Counter | Self::Add | Self::DynamodbAdd => Model::Counter,
+            Self::Counter | Self::Add | Self::Throttled | Self::DynamodbAdd => Model::Counter,
             Self::Sloppy => Model::Sloppy,
             Self::Session => Model::Session,
             Self::Cas
@@ -149,6 +157,7 @@ impl Workload {
             | Self::DynamodbClaim
             | Self::DynamodbItem
             | Self::S3Object
+            | Self::Volume
             | Self::S3Coded => Model::Register,
             Self::Append => Model::Append,
             Self::Watch => Model::Feed,
@@ -188,6 +197,8 @@ impl Workload {
             | Self::ListAppend
             | Self::S3Object
             | Self::S3Coded
+            | Self::Volume
+            | Self::Throttled
             | Self::Bank => ConflictPolicy::Register,
         };
         TableOptions { policy, sloppy: self == Self::Sloppy, ..TableOptions::default() }
@@ -207,6 +218,11 @@ impl Workload {
     /// Whether the operations go through an endpoint, by a client that spoils some of its requests.
     pub(crate) fn uses_endpoint(self) -> bool {
         self.uses_dynamodb() || matches!(self, Self::S3Object | Self::S3Coded)
+    }
+
+    /// Whether some requests fail on purpose, also without a fault.
+    pub(crate) fn spoils_requests(self) -> bool {
+        self.uses_endpoint() || matches!(self, Self::Volume | Self::Throttled)
     }
 
     /// Whether the table has a feed, and so [observers](crate::observers).
@@ -237,7 +253,7 @@ impl Workload {
             // A node that stands still may receive a change only after another node has made it, and must
             // recognise it then. The nodes remember some 60 changes of a key (`node/docs/promises.md`). So no
             // key may change much more often than once a second.
-            Self::Add | Self::DynamodbAdd => 100,
+            Self::Add | Self::Throttled | Self::DynamodbAdd => 100,
             // The puts of a key follow each other closely, so that they compete.
             Self::DynamodbClaim => 1,
             Self::Lock => 20,
@@ -265,6 +281,7 @@ impl Workload {
             | Self::Lock
             | Self::S3Object
             | Self::S3Coded
+            | Self::Volume
             | Self::DynamodbItem => 150,
             Self::DynamodbClaim => 6,
             // A later write of a key would hide a stuck event or a missing entry. With few operations for each key,
@@ -277,6 +294,7 @@ impl Workload {
             | Self::Session
             | Self::Add
             | Self::Append
+            | Self::Throttled
             | Self::DynamodbAdd => 300,
             Self::Scan => 400,
         }
@@ -332,6 +350,7 @@ pub(crate) struct Plan {
     pub(crate) items: Option<Items>,
     /// The bucket of [`Workload::S3Object`].
     pub(crate) objects: Option<Objects>,
+    volume: Volume,
     /// Whether the nemesis moves the clocks of the nodes.
     pub(crate) moves_clocks: bool,
 }
@@ -349,6 +368,7 @@ impl Plan {
             last_values: LastValues::default(),
             items: None,
             objects: None,
+            volume: Volume::default(),
             moves_clocks: false,
         }
     }
@@ -390,11 +410,13 @@ impl Plan {
             Workload::Insert => elements::next_insert(allocation, random),
             Workload::Register | Workload::Sloppy => register::next(allocation, memory, 10, random),
             Workload::Delete => register::next(allocation, memory, 35, random),
-            Workload::Latest | Workload::WatchLatest => latest::next(allocation, random),
+            Workload::Latest | Workload::WatchLatest | Workload::Volume => {
+                latest::next(allocation, random)
+            }
             Workload::Watch | Workload::Index => {
                 documents::next(allocation, &self.last_values, random)
             }
-            Workload::Counter | Workload::Add | Workload::DynamodbAdd => {
+            Workload::Counter | Workload::Add | Workload::Throttled | Workload::DynamodbAdd => {
                 counter::next(allocation, random)
             }
             Workload::Session => session::next(allocation, memory, random),
@@ -434,7 +456,8 @@ impl Plan {
             Workload::Counter => counter::perform(request, table, memory).await,
             Workload::Session => session::perform(request, table, memory).await,
             Workload::Cas => cas::perform(request, table, &self.last_values).await,
-            Workload::Add => add::perform(request, table).await,
+            Workload::Add | Workload::Throttled => add::perform(request, table).await,
+            Workload::Volume => self.volume.perform(request, connection).await,
             Workload::Append => append::perform(request, table).await,
             Workload::Lock => lock::perform(request, table, memory).await,
             Workload::ListAppend => list_append::perform(request, connection).await,

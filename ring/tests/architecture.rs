@@ -132,7 +132,14 @@ const ARROWS: [(&str, &str, &[&str]); 31] = [
     (
         "quoit-jepsen",
         "jepsen",
-        &["quoit-ring", "quoit-protocol", "quoit-signature", "quoit-client", "quoit-planted"],
+        &[
+            "quoit-ring",
+            "quoit-protocol",
+            "quoit-signature",
+            "quoit-client",
+            "quoit-volumes",
+            "quoit-planted",
+        ],
     ),
     (
         "quoit-simulations",

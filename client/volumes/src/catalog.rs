@@ -68,10 +68,11 @@ impl Catalog {
         Some(self.image(name)?).filter(|image| !image.is_snapshot()).ok_or(Error::ReadOnly)
     }
 
-    pub(crate) fn add(&mut self, name: &str, image: Image) -> Result<Image, Error> {
+    /// The catalog with a further image.
+    pub(crate) fn with(mut self, name: &str, image: Image) -> Result<Self, Error> {
         match self.images.insert(name.to_owned(), image) {
             Some(_) => Err(Error::Exists(name.to_owned())),
-            None => Ok(image),
+            None => Ok(self),
         }
     }
 
@@ -217,7 +218,7 @@ mod tests {
         assert!(catalog.finish().is_ok() && catalog.encode().len() < 2 << 20);
         let mut served = catalog.clone();
         serve(&mut served, 1);
-        catalog.add("v@more", snapshot).unwrap();
+        catalog = catalog.with("v@more", snapshot).unwrap();
         assert!(served.finish().is_err() && catalog.finish().is_err());
     }
 }

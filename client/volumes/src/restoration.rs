@@ -43,15 +43,15 @@ impl Restoration {
             if name.split('@').next() == Some(renamed.0) {
                 name.replace_range(..renamed.0.len(), renamed.1);
             }
-            restored.add(&name, image)?;
+            restored = restored.with(&name, image)?;
         }
         let begun = Self { target, restored, last_copied, reserved: 0..0, is_exact };
-        let reserve = async |catalog: &mut Catalog, _| {
-            begun.check_replaced(catalog).await?;
+        let reserve = async |mut catalog: Catalog, _| {
+            begun.check_replaced(&catalog).await?;
             catalog.restoring = catalog.reserve(begun.restored.last_generation)?;
-            Ok(catalog.restoring.clone())
+            Ok(catalog)
         };
-        Ok(Self { reserved: begun.target.change(reserve).await?, ..begun })
+        Ok(Self { reserved: begun.target.change(reserve).await?.restoring, ..begun })
     }
 
     /// Writes a key of the backup's pieces.
@@ -67,23 +67,25 @@ impl Restoration {
 
     /// Publishes the images. Call this after all pieces are copied.
     pub async fn finish(&self) -> Result<(), Error> {
-        let publish = async |catalog: &mut Catalog, _| {
+        let publish = async |mut catalog: Catalog, _| {
             if std::mem::take(&mut catalog.restoring) != self.reserved {
                 return Err(Error::Invalid(
                     "a later restore into the same table has ended this one".to_owned(),
                 ));
             }
-            for name in self.check_replaced(catalog).await? {
-                self.target.evict(catalog, &name, true).await?;
+            for name in self.check_replaced(&catalog).await? {
+                self.target.evict(&mut catalog, &name, true).await?;
             }
             for (generation, parent) in &self.restored.parents {
                 catalog.parents.insert(self.generation(*generation), self.moved(*parent));
             }
             for (name, image) in &self.restored.images {
-                catalog
-                    .add(name, Image { generation: self.generation(image.generation), ..*image })?;
+                catalog = catalog.with(
+                    name,
+                    Image { generation: self.generation(image.generation), ..*image },
+                )?;
             }
-            Ok(())
+            Ok(catalog)
         };
         self.target.change(publish).await?;
         // If this fails, the nodes free the space of the replaced images within a week.

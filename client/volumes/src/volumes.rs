@@ -46,42 +46,43 @@ impl Volumes {
     /// Creates a volume of zeros. If one with this name and this size exists, nothing changes.
     pub async fn create(&self, name: &str, size_bytes: u64) -> Result<Image, Error> {
         check_name(name).and(check_size(size_bytes))?;
-        self.change(async |catalog, created_ms| match catalog.volume(name) {
-            Ok(image) if image.size_bytes == size_bytes => Ok(image),
-            _ => {
-                let generation = catalog.branch(Point::default())?;
-                catalog.add(name, Image { size_bytes, created_ms, generation, number: None })
+        let edit = |mut catalog: Catalog, created_ms| async move {
+            if catalog.volume(name).is_ok_and(|image| image.size_bytes == size_bytes) {
+                return Ok(catalog);
             }
-        })
-        .await
+            let generation = catalog.branch(Point::default())?;
+            catalog.with(name, Image { size_bytes, created_ms, generation, number: None })
+        };
+        self.change(edit).await?.image(name)
     }
 
     /// Makes the snapshot `VOLUME@NAME`. It has what a crash of the writer would leave: at least all flushed writes.
     pub async fn snapshot(&self, volume: &str, name: &str) -> Result<Image, Error> {
         check_name(volume).and(check_name(name))?;
-        self.change(async |catalog, created_ms| {
+        let name = &format!("{volume}@{name}");
+        let edit = |catalog: Catalog, created_ms| async move {
             let image = catalog.volume(volume)?;
             let number = Some(self.cut(image).await?.point.number);
-            catalog.add(&format!("{volume}@{name}"), Image { created_ms, number, ..image })
-        })
-        .await
+            catalog.with(name, Image { created_ms, number, ..image })
+        };
+        self.change(edit).await?.image(name)
     }
 
     /// Creates a volume with the contents of a snapshot, or with those that a snapshot of a volume would have.
     pub async fn clone_image(&self, source: &str, name: &str) -> Result<Image, Error> {
         check_name(name)?;
-        self.change(async |catalog, created_ms| {
+        let edit = |mut catalog: Catalog, created_ms| async move {
             let source = catalog.image(source)?;
             let generation = catalog.branch(self.cut(source).await?.point)?;
-            catalog.add(name, Image { created_ms, generation, number: None, ..source })
-        })
-        .await
+            catalog.with(name, Image { created_ms, generation, number: None, ..source })
+        };
+        self.change(edit).await?.image(name)
     }
 
     /// Lets a volume grow. An open device keeps its size until [`Device::refresh_size`].
     pub async fn resize(&self, name: &str, size_bytes: u64) -> Result<Image, Error> {
         check_size(size_bytes)?;
-        self.change(async |catalog, _| {
+        let edit = |mut catalog: Catalog, _| async move {
             let image = catalog.volume(name)?;
             if size_bytes < image.size_bytes {
                 return Err(Error::Invalid(format!(
@@ -90,19 +91,19 @@ impl Volumes {
                 )));
             }
             catalog.images.insert(name.to_owned(), Image { size_bytes, ..image });
-            catalog.image(name)
-        })
-        .await
+            Ok(catalog)
+        };
+        self.change(edit).await?.image(name)
     }
 
     /// Deletes a volume or a snapshot. Its snapshots and clones stay. Returns whether nothing is left, so that the caller should drop the
     /// table. Otherwise [`Volumes::collect`] frees the space.
     pub async fn delete(&self, name: &str, takes_over: bool) -> Result<bool, Error> {
-        self.change(async |catalog, _| {
-            self.evict(catalog, name, takes_over).await?;
-            Ok(catalog.is_closed())
-        })
-        .await
+        let edit = |mut catalog: Catalog, _| async move {
+            self.evict(&mut catalog, name, takes_over).await?;
+            Ok(catalog)
+        };
+        Ok(self.change(edit).await?.is_closed())
     }
 
     /// Opens a snapshot, or becomes the only writer of a volume. Without `takes_over`, a volume that is in use is refused.
@@ -116,11 +117,10 @@ impl Volumes {
         if catalog.image(name)?.is_snapshot() {
             return Ok(Device::new(self.clone(), name, catalog, tuning));
         }
-        let begin = async |catalog: &mut Catalog, _| {
-            let (image, reached) = self.evict(catalog, name, takes_over).await?;
+        let begin = |mut catalog: Catalog, _| async move {
+            let (image, reached) = self.evict(&mut catalog, name, takes_over).await?;
             let generation = catalog.branch(reached)?;
-            catalog.add(name, Image { generation, ..image })?;
-            Ok(catalog.clone())
+            catalog.with(name, Image { generation, ..image })
         };
         let catalog = self.change(begin).await?;
         self.advance(catalog.image(name)?, None, 0).await?;
@@ -149,16 +149,16 @@ impl Volumes {
 
     /// Edits the catalog, given the time in milliseconds. The edit is made again if anybody has written the catalog since it was read.
     /// That includes the fence of a collection, so a cut that the edit has read still has all its pieces.
-    pub(crate) async fn change<T>(
+    pub(crate) async fn change<F: Future<Output = Result<Catalog, Error>>>(
         &self,
-        edit: impl AsyncFn(&mut Catalog, u64) -> Result<T, Error>,
-    ) -> Result<T, Error> {
+        edit: impl Fn(Catalog, u64) -> F,
+    ) -> Result<Catalog, Error> {
         for race in 0..RACES_MAX {
-            let (mut catalog, held) = self.catalog().await?;
+            let (catalog, held) = self.catalog().await?;
             if catalog.is_closed() {
                 return Err(Error::Closed);
             }
-            let result = edit(&mut catalog, held.now_ms()).await?;
+            let mut catalog = edit(catalog, held.now_ms()).await?;
             catalog.finish()?;
             let sent = self.keys.send_change(
                 key_of(CATALOG),
@@ -167,7 +167,7 @@ impl Volumes {
                 None,
             );
             if sent.await.map_err(quoit_objects::Error::of_last_step)?.answer.is_done {
-                return Ok(result);
+                return Ok(catalog);
             }
             self.keys.back_off(race).await;
         }

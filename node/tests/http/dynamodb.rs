@@ -8,6 +8,7 @@ mod indexes;
 mod items;
 mod native;
 mod pages;
+mod quotas;
 mod rights;
 mod sizes;
 mod statements;
@@ -66,6 +67,7 @@ async fn programs_use_tables_and_items_through_any_node() {
     statements::form_transactions(&sdk).await;
     bad_input::is_refused_and_changes_nothing(&sdk).await;
     bad_input::cannot_keep_a_node_busy(&sdk).await;
+    quotas::refuse_in_the_form_of_each_api(&sdk).await;
     // From the first token on, requests need one.
     rights::are_those_of_the_token(&sdk).await;
     rights::cover_indexes_streams_transactions_and_statements(&sdk).await;

@@ -96,7 +96,7 @@ fn bytes(size: usize) -> Vec<u8> {
     (0..size).map(|at| (at * 31 / 7 + at / 4_099) as u8).collect()
 }
 
-fn quoit(nodes: &Nodes, arguments: &[&str]) -> String {
+pub(crate) fn quoit(nodes: &Nodes, arguments: &[&str]) -> String {
     let output = Command::new(PROGRAM)
         .args(arguments)
         .arg("--client")
@@ -123,6 +123,7 @@ async fn objects_are_served_whole_and_bad_input_stores_nothing() {
     parts_become_one_object_with_its_checksum(&s3, &other).await;
     a_stored_page_never_runs_beside_the_web_page(&nodes, &s3).await;
     lifecycle_rules_delete_only_what_they_name(&s3).await;
+    a_bucket_keeps_to_its_quota_and_is_emptied_all_the_same(&nodes, &s3).await;
     ordered_keys_are_listed_in_order(&nodes).await;
     a_repeated_creation_of_an_ordered_key_is_made_once(&nodes).await;
     the_nodes_complete_only_the_deletion_that_an_administrator_has_begun(&nodes).await;
@@ -487,4 +488,24 @@ async fn tokens_sign_and_their_roles_hold(nodes: &Nodes) {
             .header("access-control-request-method", method);
         assert_eq!(ask(reader.address, preflight, "").await.status, status, "{origin} {method}");
     }
+}
+
+async fn a_bucket_keeps_to_its_quota_and_is_emptied_all_the_same(nodes: &Nodes, s3: &S3) {
+    let until = async |method, body: &[u8], expected: &str| {
+        let began = Instant::now();
+        while s3.error(method, "/tenant/small", &[], body).await != expected {
+            assert!(began.elapsed() < LIMIT, "no {expected}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    quoit(nodes, &["buckets", "create", "tenant", "--grace", "2s", "--max-rate", "100"]);
+    // An object that costs more than a second of the rate is slowed down, and does not fail.
+    s3.done("PUT", "/tenant/large", &[], &bytes(2 << 20)).await;
+    quoit(nodes, &["buckets", "alter", "tenant", "--max-rate", "none", "--max-bytes", "1M"]);
+    until("PUT", b"x", "403 QuotaExceeded").await;
+    s3.done("DELETE", "/tenant/large", &[], b"").await;
+    until("PUT", b"x", "200 ").await;
+    quoit(nodes, &["buckets", "alter", "tenant", "--max-rate", "1"]);
+    until("GET", b"", "503 SlowDown").await;
+    quoit(nodes, &["tables", "drop", "tenant", "--yes"]);
 }

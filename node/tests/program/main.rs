@@ -32,4 +32,5 @@ mod shards;
 mod tracking;
 mod transactions;
 mod up;
+mod volumes;
 mod watch;

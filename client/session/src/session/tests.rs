@@ -27,6 +27,7 @@ mod registers;
 mod retries;
 mod routing;
 mod tables;
+mod throttling;
 mod traces;
 mod transactions;
 mod unknown_writes;

@@ -55,7 +55,10 @@ fn a_refill_under_load_ends_within_the_calculated_time_and_its_rate_survives_a_r
     world.crash(node(3), true);
     world.start(node(3));
     world.run_ms(5_000);
-    let measured_s = calculated_s(status(&mut world, node(3)).refill_rate());
+    let measured = status(&mut world, node(3)).refill_rate();
+    assert!((calculated_s(measured) - START_S - took_s).abs() < 2.0, "{measured:?} in {took_s} s");
+    // Peers that begin exchanges of their own can make a refill faster than its limit. The command never counts on that.
+    let measured_s = calculated_s(measured.min(before.counter(REFILL_RATE_MAX)));
     for id in [node(1), node(2)] {
         let took_s = refill_under_load(&mut world, id, table);
         assert!(

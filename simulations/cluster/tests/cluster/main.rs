@@ -35,6 +35,7 @@ mod openings;
 mod pages;
 mod power;
 mod power_and_registers;
+mod quotas;
 mod reads;
 mod record;
 mod recovery;

@@ -1,0 +1,113 @@
+//! A running `quoit volume serve`, and a client of NBD that can also send what no real one would.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+
+use crate::cluster::{LIMIT, Up, signal};
+
+pub(super) const READ: u16 = 0;
+pub(super) const WRITE: u16 = 1;
+pub(super) const FLUSH: u16 = 3;
+pub(super) const TRIM: u16 = 4;
+pub(super) const WRITE_ZEROES: u16 = 6;
+
+/// The process is killed when this value is dropped.
+pub(super) struct Server {
+    process: Child,
+    pub(super) socket: PathBuf,
+    pub(super) uri: String,
+}
+
+impl Server {
+    /// Starts a server at the socket with this name.
+    #[track_caller]
+    pub(super) fn start(up: &Up, socket: &str, arguments: &[&str]) -> Self {
+        let (socket, mut command) = (up.directory.join(socket), up.command(&["volume", "serve"]));
+        let mut process = command
+            .args(arguments)
+            .arg("--socket")
+            .arg(&socket)
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let uri = BufReader::new(process.stdout.take().unwrap())
+            .lines()
+            .next()
+            .expect("the server starts")
+            .unwrap();
+        Self { process, socket, uri }
+    }
+
+    /// Stops the server in order, and returns its exit code.
+    pub(super) fn stop(mut self) -> Option<i32> {
+        signal("-TERM", self.process.id());
+        self.process.wait().unwrap().code()
+    }
+
+    /// Connects with the oldest option, so replies are simple ones.
+    pub(super) fn connect(&self) -> Nbd {
+        let mut nbd = Nbd { stream: UnixStream::connect(&self.socket).unwrap(), size_bytes: 0 };
+        nbd.stream.set_read_timeout(Some(LIMIT)).unwrap();
+        nbd.stream.write_all(b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\0").unwrap();
+        nbd.size_bytes = u64::from_be_bytes(nbd.take(28)[18..26].try_into().unwrap());
+        nbd
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = (self.process.kill(), self.process.wait());
+    }
+}
+
+pub(super) struct Nbd {
+    stream: UnixStream,
+    pub(super) size_bytes: u64,
+}
+
+pub(super) fn head(command: u16, offset: u64, length: u32) -> Vec<u8> {
+    [
+        &b"\x25\x60\x95\x13\0\0"[..],
+        &command.to_be_bytes(),
+        b"a cookie",
+        &offset.to_be_bytes(),
+        &length.to_be_bytes(),
+    ]
+    .concat()
+}
+
+impl Nbd {
+    /// Returns the error number of a request without data.
+    pub(super) fn ask(&mut self, command: u16, offset: u64, length: u32) -> u8 {
+        self.exchange(&head(command, offset, length))
+    }
+
+    pub(super) fn write(&mut self, offset: u64, data: &[u8]) -> u8 {
+        self.exchange(&[&head(WRITE, offset, data.len() as u32), data].concat())
+    }
+
+    pub(super) fn read(&mut self, offset: u64, length: usize) -> Vec<u8> {
+        assert_eq!(self.ask(READ, offset, length as u32), 0);
+        self.take(length)
+    }
+
+    pub(super) fn is_closed_by(&mut self, bytes: &[u8]) -> bool {
+        self.stream.write_all(bytes).unwrap();
+        matches!(self.stream.read(&mut [0]), Ok(0))
+    }
+
+    fn exchange(&mut self, request: &[u8]) -> u8 {
+        self.stream.write_all(request).unwrap();
+        let reply = self.take(16);
+        assert_eq!([&reply[..7], &reply[8..]].concat(), b"\x67\x44\x66\x98\0\0\0a cookie");
+        reply[7]
+    }
+
+    fn take(&mut self, length: usize) -> Vec<u8> {
+        let mut bytes = vec![0; length];
+        self.stream.read_exact(&mut bytes).unwrap();
+        bytes
+    }
+}

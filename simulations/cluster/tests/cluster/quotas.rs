@@ -1,0 +1,132 @@
+//! What the nodes do for the quotas of tables (invariant 59).
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use quoit_core::{ConnectionId, Event};
+use quoit_protocol::quota::Exceeded;
+use quoit_protocol::rights::{Grant, Rights, Role};
+use quoit_protocol::{ChangeTables, ClientRequest, ClientResponse, FailureCode, TableChange};
+use quoit_ring::{ConflictPolicy, Epoch, Level, QuotaChange, TableId};
+
+use crate::world::{WEST_AND_EAST, World, delete, node, options, put};
+
+const RATE: QuotaChange = QuotaChange::Rate(NonZeroU64::new(60));
+const FULL: [QuotaChange; 2] = [QuotaChange::Bytes(NonZeroU64::new(1)), QuotaChange::Measured(1)];
+
+fn change_of(table: TableId, changes: &[QuotaChange]) -> ChangeTables {
+    let change = TableChange::ChangeQuota {
+        name: "tenant".to_owned(),
+        table,
+        changes: changes.to_vec(),
+        since: Epoch(0),
+    };
+    ChangeTables { change, deadline_ms: 10_000 }
+}
+
+/// Creates a table with a quota, and one without.
+fn tables(world: &mut World, policy: ConflictPolicy, changes: &[QuotaChange]) -> [TableId; 2] {
+    world.form();
+    let tables = ["tenant", "other"].map(|name| world.table(name, options(policy)));
+    let request = world.send(node(1), change_of(tables[0], changes));
+    assert!(matches!(world.wait(request), ClientResponse::Record(_)));
+    world.run_ms(1_000);
+    tables
+}
+
+/// Offers each of these nodes 100 gets a second for each table. Returns how many succeed in a second, once the burst is used up.
+fn rates(world: &mut World, tables: [TableId; 2], nodes: u64, key: &str) -> [usize; 2] {
+    let mut requests = [Vec::new(), Vec::new()];
+    for step in 0..600 {
+        for (table, requests) in tables.into_iter().zip(&mut requests) {
+            let sent = Vec::from_iter(
+                (1..=nodes).map(|id| world.send_get(node(id), table, key, Level::One)),
+            );
+            requests.extend(sent.into_iter().filter(|_| step >= 200));
+        }
+        world.run_ms(10);
+    }
+    requests.map(|requests| requests.into_iter().filter(|it| world.got(*it).is_ok()).count() / 4)
+}
+
+#[track_caller]
+fn assert_near([limited, other]: [usize; 2], expected: [usize; 2]) {
+    assert!(limited.abs_diff(expected[0]) <= 2 && other == expected[1], "{limited} and {other}");
+}
+
+#[test]
+fn a_table_gets_its_rate_by_size_and_also_while_a_member_is_down_and_others_get_all() {
+    let mut world = World::new(1, 3);
+    let tables = tables(&mut world, ConflictPolicy::Latest, &[RATE]);
+    world.put(node(1), tables[0], put("large", &"v".repeat(48 << 10))).expect("within the rate");
+    assert_near(rates(&mut world, tables, 3, "absent"), [60, 300]);
+    assert_near(rates(&mut world, tables, 3, "large"), [15, 300]);
+    world.crash(node(3), false);
+    assert_near(rates(&mut world, tables, 2, "absent"), [60, 200]);
+}
+
+#[test]
+fn each_datacenter_has_the_whole_rate() {
+    let mut world = World::placed(1, &WEST_AND_EAST, 8, |_| {});
+    let tables = tables(&mut world, ConflictPolicy::Latest, &[RATE]);
+    assert_near(rates(&mut world, tables, 3, "absent"), [60, 300]);
+}
+
+#[test]
+fn a_full_table_of_any_policy_refuses_only_its_own_puts() {
+    for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings, ConflictPolicy::Register] {
+        let mut world = World::new(1, 3);
+        let [tenant, other] = tables(&mut world, policy, &FULL);
+        let refusal = world.put(node(2), tenant, put("k", "v")).expect_err("the table is full");
+        assert_eq!((refusal.exceeded(), refusal.unknown), (Some(Exceeded::Bytes), false));
+        assert!(world.read(node(2), tenant, "k").is_empty());
+        world.put(node(2), tenant, delete("k")).expect("deletions go on");
+        world.put(node(2), other, put("k", "v")).expect("it has no quota");
+    }
+}
+
+#[test]
+fn the_administrator_of_a_table_can_neither_raise_its_quota_nor_be_exempt() {
+    let mut world = World::new(1, 3);
+    let [tenant, _] = tables(&mut world, ConflictPolicy::Latest, &FULL);
+    let mut write = world.write(node(1), tenant, put("k", "v"));
+    write.head.is_exempt = true;
+    let rights = Arc::new(Rights::new(
+        "shop",
+        &[Grant { role: Role::Admin, tables: vec!["tenant".to_owned()] }],
+    ));
+    let raise = ClientRequest::from(change_of(tenant, &[QuotaChange::Bytes(None)]));
+    for (request, message, code) in
+        [(900, raise, FailureCode::Forbidden), (901, write.clone().into(), FailureCode::Overloaded)]
+    {
+        world.pass_event(
+            node(1),
+            Event::Client { connection: ConnectionId(1), request, message, rights: rights.clone() },
+        );
+        assert_eq!(world.written(request).map_err(|it| it.code), Err(code));
+    }
+    let request = world.send(node(1), write);
+    world.written(request).expect("the workers of nodes are exempt");
+}
+
+#[test]
+fn quotas_and_volumes_wait_until_all_members_are_upgraded() {
+    let mut world = World::new(1, 3);
+    world.form();
+    let (tenant, options) =
+        (world.table("tenant", options(ConflictPolicy::Latest)), options(ConflictPolicy::Register));
+    world.set_peer_version(node(3), 6);
+    world.run_ms(1_000);
+    let change = TableChange::CreateForVolumes {
+        name: "disk".to_owned(),
+        options,
+        datacenters: Vec::new(),
+        since: Epoch(0),
+    };
+    for change in [change_of(tenant, &[RATE]), ChangeTables { change, deadline_ms: 10_000 }] {
+        let request = world.send(node(1), change);
+        assert!(
+            world.written(request).is_err_and(|it| it.message.contains("n3 runs an older version"))
+        );
+    }
+}
