@@ -19,16 +19,6 @@ const UNVERIFIED_KIB_MAX: u32 = BODIES_KIB_MAX / 4;
 const SMALL_ONLY_KIB: u32 = UNVERIFIED_KIB_MAX / 8;
 /// Maximum size of a small body, in KiB.
 const SMALL_KIB_MAX: u32 = 16;
-/// Size of the buffers for sending or receiving one large object, in bytes, and the maximum number of such transfers.
-const TRANSFER_BYTES_MAX: u64 = 8 << 20;
-const LARGE_TRANSFERS_MAX: u32 = 48;
-/// Maximum size of a small transfer, in bytes, and of the buffers of all of them, in KiB. Small ones never wait for large ones.
-const SMALL_TRANSFER_BYTES_MAX: u64 = 2 << 20;
-const SMALL_TRANSFERS_KIB_MAX: u32 = 128 << 10;
-/// Maximum number of large transfers that wait. Each counts among the requests in progress, of which other APIs need some too.
-const WAITING_MAX: u32 = 64;
-/// How long a transfer waits for its memory.
-const TRANSFER_WAIT: Duration = Duration::from_secs(20);
 /// Maximum number of bytes that are discarded of a refused body. The connection is closed if there are more.
 const DISCARDED_BYTES_MAX: usize = 1 << 30;
 /// Deadline for a body that is read as a whole, or discarded.
@@ -40,11 +30,6 @@ pub struct BodyMemory {
     all: Arc<Semaphore>,
     /// Unverified bodies need permits of both semaphores.
     unverified: Arc<Semaphore>,
-    /// Transfers of objects are long, so they must not take the memory of other requests.
-    small_transfers: Arc<Semaphore>,
-    /// One permit for each transfer that runs, and one for each that waits.
-    large_transfers: Arc<Semaphore>,
-    waiting: Arc<Semaphore>,
 }
 
 /// A body in memory. Its share of [`BodyMemory`] is free again when this value is dropped.
@@ -66,27 +51,7 @@ pub(crate) enum Sender {
 impl BodyMemory {
     pub(crate) fn new() -> Self {
         let of = |kib: u32| Arc::new(Semaphore::new(kib as usize));
-        Self {
-            all: of(BODIES_KIB_MAX),
-            unverified: of(UNVERIFIED_KIB_MAX),
-            small_transfers: of(SMALL_TRANSFERS_KIB_MAX),
-            large_transfers: of(LARGE_TRANSFERS_MAX),
-            waiting: of(WAITING_MAX),
-        }
-    }
-
-    /// Reserves the buffers for sending or receiving an object, of this size if that is known. Waits for other transfers to end.
-    pub async fn reserve_transfer(
-        &self,
-        bytes: Option<u64>,
-    ) -> Result<OwnedSemaphorePermit, Refusal> {
-        let (pool, wanted, _place) = match bytes.unwrap_or(TRANSFER_BYTES_MAX) {
-            bytes @ ..=SMALL_TRANSFER_BYTES_MAX => (&self.small_transfers, kib(bytes), None),
-            _ => (&self.large_transfers, 1, Some(take(&self.waiting, 1)?)),
-        };
-        let permit =
-            tokio::time::timeout(TRANSFER_WAIT, Arc::clone(pool).acquire_many_owned(wanted)).await;
-        permit.ok().and_then(Result::ok).ok_or(Refusal::TooManyBodies)
+        Self { all: of(BODIES_KIB_MAX), unverified: of(UNVERIFIED_KIB_MAX) }
     }
 
     /// Reserves memory for a body of this size, or refuses the request if too little is free.
@@ -171,7 +136,7 @@ pub fn discard_body(request: HttpRequest) {
     }));
 }
 
-fn kib(bytes: u64) -> u32 {
+pub(crate) fn kib(bytes: u64) -> u32 {
     u32::try_from(bytes / 1_024 + 1).unwrap_or(u32::MAX)
 }
 
@@ -214,21 +179,5 @@ mod tests {
         assert!(matches!(long, Err(Refusal::BodyTooLarge(4_999))));
         drop(reading);
         assert_eq!(memory.all.available_permits(), BODIES_KIB_MAX as usize);
-    }
-
-    #[tokio::test]
-    async fn a_small_transfer_never_waits_for_large_ones_of_which_only_some_wait() {
-        let (memory, mut running) = (BodyMemory::new(), Vec::new());
-        for _ in 0..LARGE_TRANSFERS_MAX {
-            running.push(memory.reserve_transfer(None).await.unwrap());
-        }
-        let mut waiting = Vec::from_iter(
-            (0..WAITING_MAX).map(|_| Box::pin(memory.reserve_transfer(Some(1 << 30)))),
-        );
-        assert!(waiting.iter_mut().all(|it| futures_util::FutureExt::now_or_never(it).is_none()));
-        assert!(matches!(memory.reserve_transfer(None).await, Err(Refusal::TooManyBodies)));
-        assert!(memory.reserve_transfer(Some(2)).await.is_ok());
-        running.pop();
-        assert!(waiting.swap_remove(0).await.is_ok());
     }
 }

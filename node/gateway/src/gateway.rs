@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::cluster::ClusterClient;
 use crate::sizes::RecentSizes;
+use crate::transfers::Room;
 use crate::{
     Authentication, BodyMemory, Caller, EventMemory, GatewaySettings, Host, HttpRequest, Refusal,
     Requester, TraceParent,
@@ -32,6 +33,7 @@ pub struct Gateway {
     event_memory: EventMemory,
     stop: watch::Receiver<bool>,
     pub(crate) body_memory: BodyMemory,
+    pub(crate) transfers: Arc<Room>,
     pub(crate) sizes: Arc<RecentSizes>,
 }
 
@@ -56,6 +58,7 @@ impl Gateway {
             event_memory: EventMemory::new(),
             stop,
             body_memory: BodyMemory::new(),
+            transfers: Room::new(),
             sizes: Arc::default(),
         }
     }

@@ -10,7 +10,8 @@
 //!    of the cluster does.
 //!
 //! Memory is limited before it is used: by the number of connections, by the number of requests in progress
-//! ([`Gateway::admit`]), by the size of request bodies ([`BodyMemory`]), and by that of large events ([`EventMemory`]).
+//! ([`Gateway::admit`]), by the size of request bodies ([`BodyMemory`]), of objects in transfer ([`Transfers`]), and of
+//! large events ([`EventMemory`]).
 //!
 //! **Absent by design:** the node's core and its drivers, of which the gateway knows only [`Host`]; and the format of
 //! errors, since each endpoint converts a [`Refusal`] into an answer of its own kind.
@@ -38,6 +39,7 @@ mod sizes;
 mod target;
 mod tls;
 mod trace_parent;
+mod transfers;
 
 pub use access::{TokenError, check_local_host};
 pub use authentication::{Authentication, AuthenticationError, Caller};
@@ -62,3 +64,4 @@ pub use signed_head::{HeadRefusal, Hosted, SignedHead};
 pub use target::Target;
 pub use tls::HttpsError;
 pub use trace_parent::TraceParent;
+pub use transfers::{Transfer, Transfers};

@@ -40,6 +40,11 @@ pub enum Refusal {
     /// The memory for request bodies is used up.
     #[error("too many request bodies are being received: try again later")]
     TooManyBodies,
+    /// A bucket with a limited rate has its share of the transfers.
+    #[error(
+        "throttled: this bucket has a limited rate, so transfer fewer objects at the same time"
+    )]
+    TooManyTransfers,
     /// The body exceeds this limit, in bytes.
     #[error("the body may have at most {0} bytes")]
     BodyTooLarge(u64),

@@ -5,14 +5,18 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aws_lc_rs::digest;
 use quoit_client::{Client, Profile, TableSize, TraceId};
 use quoit_protocol::rights::{Need, Rights};
+use quoit_ring::TableId;
 use tokio::time::Instant;
 
-use crate::{ActionOutcome, AuditedAction, BodyMemory, Gateway, Refusal, TableDefinition, Target};
+use crate::{
+    ActionOutcome, AuditedAction, BodyMemory, Gateway, Refusal, TableDefinition, Target, Transfers,
+};
 
 /// The authenticated client that has sent a request, with the rights that it had at that moment.
 #[derive(Debug)]
@@ -22,11 +26,13 @@ pub struct Requester {
     address: Option<SocketAddr>,
     /// The trace to which the operations of the request belong.
     trace: Option<TraceId>,
+    /// The first table with a limited rate that the request has used.
+    limited: OnceLock<TableId>,
 }
 
 impl Requester {
     pub(crate) fn new(gateway: Gateway, rights: Rights, address: Option<SocketAddr>) -> Self {
-        Self { gateway, rights, address, trace: None }
+        Self { gateway, rights, address, trace: None, limited: OnceLock::new() }
     }
 
     /// The name of the client.
@@ -55,6 +61,14 @@ impl Requester {
         &self.gateway.body_memory
     }
 
+    /// The room for transfers of objects. Find the request's buckets first.
+    pub fn transfers(&self) -> Transfers {
+        Transfers {
+            room: Arc::clone(&self.gateway.transfers),
+            limited: self.limited.get().copied(),
+        }
+    }
+
     /// Finds a table that the client may read, for a request that must end within `timeout`. A write to this table needs
     /// a [`Requester::check`] of its own.
     pub async fn readable_table(&self, name: &str, timeout: Duration) -> Result<Target, Refusal> {
@@ -71,6 +85,9 @@ impl Requester {
     async fn table(&self, name: &str, timeout: Duration) -> Result<Target, Refusal> {
         let mut target = self.gateway.cluster.table(name, timeout).await?;
         target.table = target.table.for_one_call();
+        if target.table.definition().quota.rate_max.is_some() {
+            self.limited.get_or_init(|| target.table.definition().id);
+        }
         if let Some(trace) = self.trace {
             target.table = target.table.with_profile(&Profile::new().trace(trace));
         }

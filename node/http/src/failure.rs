@@ -59,6 +59,7 @@ impl From<Refusal> for Problem {
             Refusal::TooManyRequests | Refusal::TooManyBodies => {
                 problem(Kind::Overloaded).closing()
             }
+            Refusal::TooManyTransfers => problem(Kind::Throttled).closing(),
             Refusal::BodyTooLarge(_) => problem(Kind::TooLarge).closing(),
             Refusal::BodyTooSlow => problem(Kind::TooSlow).closing(),
             Refusal::BodyBroken(_) => problem(Kind::Invalid).closing(),

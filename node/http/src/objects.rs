@@ -63,7 +63,7 @@ async fn put(
 ) -> Result<Response, Problem> {
     let (attributes, size) = (attributes_of(headers, METADATA), body.size_hint().exact());
     attributes.check()?;
-    let _memory = requester.body_memory().reserve_transfer(size).await?;
+    let _memory = requester.transfers().reserve(size).await?;
     let mut writer = Writer::new(bucket.upload(key, size)?, ());
     while let Some(bytes) = next_bytes(&mut body).await? {
         writer.write(bytes).await?;
@@ -116,10 +116,8 @@ async fn get(
     if status != StatusCode::NOT_MODIFIED {
         headers.insert(CONTENT_LENGTH, length.into());
         if has_body {
-            let memory = requester
-                .body_memory()
-                .reserve_transfer(Some(fetched_bytes(&range, info.size)))
-                .await?;
+            let memory =
+                requester.transfers().reserve(Some(fetched_bytes(&range, info.size))).await?;
             *response.body_mut() =
                 body_of(bucket.read(&object, range.clone()).await?, length).await?;
             response = holding(response, memory);

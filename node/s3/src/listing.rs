@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quoit_client::objects::{ListingRange, Object, UploadId};
-use tokio::sync::OwnedSemaphorePermit;
+use quoit_gateway::Transfer;
 
 use crate::call::Call;
 use crate::checksum;
@@ -28,7 +28,7 @@ struct Page {
     range: ListingRange,
     /// Whether keys are to be escaped as in URLs, because XML cannot hold all characters.
     is_escaped: bool,
-    _memory: OwnedSemaphorePermit,
+    _memory: Transfer,
 }
 
 pub(crate) async fn objects(call: &Call<'_>) -> Outcome {
@@ -147,8 +147,8 @@ impl Page {
         range.limit = call.query.number(limit)?.unwrap_or(range.limit);
         let _memory = call
             .requester
-            .body_memory()
-            .reserve_transfer(Some(range.limit.min(1_000) as u64 * ENTRY_BYTES))
+            .transfers()
+            .reserve(Some(range.limit.min(1_000) as u64 * ENTRY_BYTES))
             .await?;
         match call.query.get("encoding-type") {
             encoding @ (None | Some("url")) => {

@@ -111,7 +111,7 @@ impl Payload {
             }
             (sent, _) => sent.or(required),
         };
-        let _memory = call.requester.body_memory().reserve_transfer(reception.length).await?;
+        let _memory = call.requester.transfers().reserve(reception.length).await?;
         let mut writer = Writer::new(upload, reception.hashes(algorithm));
         while let Some(bytes) = reception.next().await? {
             check_size(reception.received)?;

@@ -507,5 +507,20 @@ async fn a_bucket_keeps_to_its_quota_and_is_emptied_all_the_same(nodes: &Nodes, 
     until("PUT", b"x", "200 ").await;
     quoit(nodes, &["buckets", "alter", "tenant", "--max-rate", "1"]);
     until("GET", b"", "503 SlowDown").await;
+    let mut stalled = Vec::new();
+    for _ in 0..120 {
+        let signature = String::from_iter(
+            ANY_SIGNATURE[1..].iter().map(|(name, value)| format!("{name}: {value}\r\n")),
+        );
+        let head = format!(
+            "PUT /tenant/slow HTTP/1.1\r\nhost: localhost\r\n{signature}content-length: 9999999\r\n\r\n"
+        );
+        let mut stream = std::net::TcpStream::connect(s3.address).expect("it listens");
+        std::io::Write::write_all(&mut stream, head.as_bytes()).expect("it is open");
+        stalled.push(stream);
+    }
+    s3.done("PUT", "/neighbour", &[], b"").await;
+    s3.done("PUT", "/neighbour/large", &[], &bytes(3 << 20)).await;
+    quoit(nodes, &["tables", "drop", "neighbour", "--yes"]);
     quoit(nodes, &["tables", "drop", "tenant", "--yes"]);
 }

@@ -62,7 +62,9 @@ impl From<Refusal> for Error {
             | Refusal::ForeignOrigin
             | Refusal::Forbidden { .. } => Kind::AccessDenied,
             Refusal::Unauthenticated(_) => Kind::UnrecognizedClient,
-            Refusal::TooManyRequests | Refusal::TooManyBodies => Kind::Throttling,
+            Refusal::TooManyRequests | Refusal::TooManyBodies | Refusal::TooManyTransfers => {
+                Kind::Throttling
+            }
             Refusal::BodyTooLarge(_) => Kind::RequestTooLarge,
             Refusal::BodyBroken(_) => Kind::Serialization,
             Refusal::KeyTooLong { .. } => Kind::Validation,

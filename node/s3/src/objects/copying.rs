@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use quoit_client::objects::{Bucket, Checksum, Object, Staged, Upload, Writer};
 use quoit_gateway::objects::{Verdict, condition_of};
-use quoit_gateway::{BodyMemory, Hosted};
+use quoit_gateway::{Hosted, Transfers};
 
 use super::{find, new_attributes, of_put, quoted};
 use crate::address::{Address, Query};
@@ -24,7 +24,7 @@ pub(crate) struct Source {
     bucket: Bucket,
     object: Object,
     range: Range<u64>,
-    memory: BodyMemory,
+    transfers: Transfers,
 }
 
 pub(crate) async fn copy(call: &Call<'_>) -> Outcome {
@@ -90,7 +90,7 @@ impl Source {
                 Code::InvalidRequest.with("One request may copy 5 GiB: use a multipart upload.")
             );
         }
-        Ok(Self { bucket, object, range, memory: call.requester.body_memory().clone() })
+        Ok(Self { bucket, object, range, transfers: call.requester.transfers() })
     }
 
     pub(crate) fn size(&self) -> u64 {
@@ -103,7 +103,7 @@ impl Source {
         upload: Upload,
         algorithm: Option<Algorithm>,
     ) -> Result<(Staged, Option<Checksum>), Error> {
-        let _memory = self.memory.reserve_transfer(Some(self.size())).await?;
+        let _memory = self.transfers.reserve(Some(self.size())).await?;
         let reader = self.bucket.read(&self.object, self.range).await?;
         let (staged, hasher) = Writer::new(upload, Hasher::new(algorithm)).copy(reader).await?;
         Ok((staged, hasher.finish()))

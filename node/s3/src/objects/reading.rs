@@ -57,11 +57,8 @@ pub(crate) async fn get(call: &Call<'_>, has_body: bool) -> Outcome {
     let length = range.end - range.start;
     let mut reply = match has_body {
         true => {
-            let memory = call
-                .requester
-                .body_memory()
-                .reserve_transfer(Some(fetched_bytes(&range, info.size)))
-                .await?;
+            let memory =
+                call.requester.transfers().reserve(Some(fetched_bytes(&range, info.size))).await?;
             Reply(holding(
                 Reply::of_body(body_of(bucket.read(&object, range).await?, length).await?).0,
                 memory,
