@@ -113,6 +113,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found objects with too few fragments"
           action: "restore the bucket from a backup; that writes only the objects that lack chunks or differ"
+      - alert: QuoitTableFull
+        expr: max by (job, table_id) (quoit_table_full) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the table with the id {{ $labels.table_id }} has reached its quota, and refuses data"
+          action: "quoit status names it: delete data, or raise its --max-bytes"
       - alert: QuoitClockOffset
         expr: abs(quoit_clock_offset_seconds) > 1
         for: 10m

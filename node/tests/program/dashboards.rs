@@ -148,6 +148,9 @@ fn text() -> String {
     status.counters.extend(of_backups.map(|name| (format!("backup_{name}"), 1)));
     metrics.take_tracking(&mut sweeping_status(), &tracked_record(true));
     metrics.set_status(&status);
+    let mut limited = ClusterRecord::clone(&tracked_record(true));
+    limited.tables[0].quota.rate_max = Some(std::num::NonZeroU64::MIN);
+    metrics.set_quotas(&status, &limited);
     metrics.set_layout(Some(&layout()));
     metrics.set_directories(&directories("/"));
     for outcome in ["done", "condition_false", "refused", "overloaded", "unavailable", "unknown"] {

@@ -41,7 +41,7 @@ impl ApiSeries {
         );
         registry.register(
             "worker_chores",
-            "Background work for ordered tables and buckets, by kind",
+            "Background work for ordered tables, buckets and volumes, by kind",
             series.chores.clone(),
         );
         series
