@@ -317,6 +317,9 @@ async fn open_targets(
             .into
             .as_deref()
             .unwrap_or(was.schema.as_ref().map_or(&was.name, |it| &it.full_name));
+        if was.has_volumes && name != was.name {
+            quoit_nbd::check_free(client, name, name).await?;
+        }
         found.push((was, name, tables::find(client, name, was).await?));
     }
     let mut targets = BTreeMap::new();

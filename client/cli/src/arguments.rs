@@ -90,7 +90,11 @@ impl ConnectionOptions {
     /// # Errors
     /// As there.
     pub async fn connect_with(&self, throttling: Throttling) -> Result<Client, CommandError> {
-        let builder = self.builder()?.profile(Profile::new().throttling(throttling));
+        let mut builder = self.builder()?.profile(Profile::new().throttling(throttling));
+        if throttling != Throttling::Wait {
+            // Only a fifth of a client's requests may wait for one table. Bulk commands have their own, smaller limits.
+            builder = builder.in_flight_max(1 << 16);
+        }
         let client = builder.connect().await.map_err(|error| self.explained(error))?;
         let datacenter = self.datacenter.as_deref().filter(|name| !name.is_empty());
         let record = client.record();

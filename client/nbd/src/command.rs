@@ -8,11 +8,11 @@ use quoit_cli::{
     command, confirm, count_of, default_table_options, note, parse_size,
 };
 use quoit_client::{Client, Table, TableOptions, Throttling};
-use quoit_volumes::{Error, check_name, check_size};
+use quoit_volumes::{Error, check_size};
 use serde_json::json;
 
 use crate::list::{self, image_json};
-use crate::names::{Found, find, search, volumes_of};
+use crate::names::{Found, check_free, find, volumes_of};
 use crate::serve::{self, ServeArguments};
 
 /// Create, serve, snapshot and clone block devices for virtual machines.
@@ -163,15 +163,6 @@ fn tell(output: Output, json: &serde_json::Value, text: &str) -> Result<(), Comm
     }
     note(text);
     Ok(())
-}
-
-/// Refuses the name for a new volume of `table` if another table has such a volume.
-async fn check_free(client: &Client, name: &str, table: &str) -> Result<(), CommandError> {
-    check_name(name).map_err(failure)?;
-    match search(client, name).await?.iter().any(|it| it.table.name() != table) {
-        true => Err(failure(Error::Exists(name.to_owned()))),
-        false => Ok(()),
-    }
 }
 
 async fn create(

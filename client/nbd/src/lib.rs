@@ -20,4 +20,4 @@ mod serve;
 mod transmission;
 
 pub use command::{VolumeArguments, failure, run};
-pub use names::volumes_of;
+pub use names::{check_free, volumes_of};

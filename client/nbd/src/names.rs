@@ -5,7 +5,7 @@
 
 use quoit_cli::{CommandError, command};
 use quoit_client::{Client, Table};
-use quoit_volumes::{Image, Volumes};
+use quoit_volumes::{Error, Image, Volumes, check_name};
 
 use crate::command::failure;
 
@@ -38,8 +38,17 @@ pub(crate) async fn find(client: &Client, written: &str) -> Result<Found, Comman
     })
 }
 
+/// Refuses the name for a new volume of `table` if another table has such a volume.
+pub async fn check_free(client: &Client, name: &str, table: &str) -> Result<(), CommandError> {
+    check_name(name).map_err(failure)?;
+    match search(client, name).await?.iter().any(|it| it.table.name() != table) {
+        true => Err(failure(Error::Exists(name.to_owned()))),
+        false => Ok(()),
+    }
+}
+
 /// All that a name may mean. The table with the volume's own name has priority.
-pub(crate) async fn search(client: &Client, written: &str) -> Result<Vec<Found>, CommandError> {
+async fn search(client: &Client, written: &str) -> Result<Vec<Found>, CommandError> {
     let volume = written.split('@').next().unwrap_or(written);
     let (table, name) = written.split_once('/').unwrap_or((volume, written));
     let named = |all: Vec<Found>| Vec::from_iter(all.into_iter().filter(|it| it.name == name));

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use clap::Args;
 use quoit_cli::{CommandError, Output, bytes_text, note, say};
-use quoit_client::Client;
-use quoit_volumes::{Error, Tuning};
+use quoit_client::{Client, Table};
+use quoit_volumes::{Device, Error, Tuning};
 use serde_json::json;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
@@ -23,6 +23,8 @@ use crate::names::find;
 const CONNECTIONS_MAX: usize = 64;
 /// Least time between two reports of trouble, and between two attempts to accept after a failure.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How often the server asks whether its table is full. The nodes give it 30 s to notice.
+const QUOTA_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeArguments {
@@ -58,6 +60,7 @@ pub(crate) async fn run(
         tokio::select! {
             never = accept(listener, &server) => match never {},
             never = report(&server) => match never {},
+            never = follow_quota(client, &found.table, &server.device) => match never {},
             () = signals.next() => server.is_stopping.send_replace(true),
         };
         note("flushing and stopping; a second signal gives up the writes that are not stored yet");
@@ -116,6 +119,17 @@ async fn accept(listener: Listener, server: &Arc<Server>) -> Infallible {
                 sleep(PAUSE).await;
             }
         }
+    }
+}
+
+async fn follow_quota(client: &Client, table: &Table, device: &Device) -> Infallible {
+    loop {
+        let is_full =
+            client.record().table_by_id(table.definition().id).is_some_and(|it| it.quota.is_full);
+        device.set_full(is_full);
+        sleep(QUOTA_EVERY).await;
+        // After a failure, the known record will do.
+        let _ = client.refresh_record().await;
     }
 }
 

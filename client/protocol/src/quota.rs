@@ -40,15 +40,22 @@ impl Exceeded {
 
     /// The message of a refusal.
     #[doc(hidden)]
-    pub fn message(self, Table { name, quota, .. }: &Table) -> String {
+    pub fn message(self, table @ Table { name, quota, .. }: &Table) -> String {
         let beginning = self.beginning();
+        let delay = match table {
+            _ if table.is_bucket() => " (deleted objects count until the grace period is over)",
+            _ if table.tracking.is_some() => {
+                " (a feed's events count until their retention is over)"
+            }
+            _ => "",
+        };
         match self {
             Self::Rate => format!(
                 "{beginning}{name} may use {} units a second: send less, or have an operator raise --max-rate",
                 quota.rate_max.map_or(0, u64::from)
             ),
             Self::Bytes => format!(
-                "{beginning}{name} may hold {} in all replicas together: delete data, or have an operator raise --max-bytes",
+                "{beginning}{name} may hold {} in all replicas together: delete data{delay}, or have an operator raise --max-bytes",
                 bytes_text(quota.bytes_max.map_or(0, u64::from))
             ),
         }
@@ -63,6 +70,12 @@ impl Exceeded {
             if self == Self::Rate { "throttled" } else { "refused_full" }
         )
     }
+}
+
+/// The id under which requests for `table` share a rate. The cuts of volumes have one of their own: a server that cannot write its cut
+/// counts as stopped.
+pub fn account_of(table: TableId, owner: &Table) -> TableId {
+    if owner.has_volumes { table } else { owner.id }
 }
 
 impl Failure {

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use quoit_protocol::Failure;
-use quoit_protocol::quota::Exceeded;
+use quoit_protocol::quota::{Exceeded, account_of};
 use quoit_ring::{NodeId, TableId};
 
 use crate::pending::Phase;
@@ -67,7 +67,7 @@ impl Session {
     ) {
         let line = self.line_of(id);
         let table =
-            self.record.as_ref().zip(line).and_then(|(record, table)| record.table_by_id(table));
+            self.record.as_ref().zip(line).and_then(|(record, table)| record.table_or_owner(table));
         // An exempt operation says so only if the session's record has the quota.
         if table.is_some_and(|table| !table.quota.is_set()) {
             self.ask_record(node, effects);
@@ -109,7 +109,7 @@ impl Session {
     fn line_of(&self, id: OperationId) -> LineId {
         let steps = self.operations[&id].operation.request.message.step_sizes();
         let (table, _) = steps.first().filter(|first| steps.iter().all(|it| it.0 == first.0))?;
-        Some(self.record.as_ref()?.table_or_owner(*table)?.id)
+        Some(account_of(*table, self.record.as_ref()?.table_or_owner(*table)?))
     }
 
     fn wait_in_line(

@@ -55,6 +55,7 @@ struct Source {
 #[derive(Default)]
 struct State {
     size_bytes: u64,
+    is_full: bool,
     log: Log,
     regions: Regions,
     fetches: Fetches,
@@ -88,6 +89,11 @@ impl Device {
         let size_bytes = self.source.present_image().await?.size_bytes;
         self.change(|state| state.size_bytes = state.size_bytes.max(size_bytes));
         Ok(())
+    }
+
+    /// Says whether the table has reached its quota. The device then refuses data, but still writes zeros, which make room.
+    pub fn set_full(&self, is_full: bool) {
+        self.state().is_full = is_full;
     }
 
     /// Sends pieces, advances the cut, and collects. To drop this future is like a crash.

@@ -28,8 +28,8 @@ pub enum Error {
     /// The device is useless for good. Writes since its last flush may be lost.
     #[error("another server has taken over, or the volume or snapshot was deleted")]
     Fenced,
-    /// The table has reached its quota. Earlier writes are kept in memory, and are stored once there is room.
-    #[error("the table is full: raise its --max-bytes, or delete snapshots")]
+    /// The table has reached its quota. Earlier writes are stored, at the latest once there is room.
+    #[error("the table is full: raise its --max-bytes, or trim the volume and delete snapshots")]
     Full,
     /// The cluster has not taken earlier writes for too long. They are kept in memory, and may still be stored.
     #[error("the cluster does not take the writes: see `quoit status`")]

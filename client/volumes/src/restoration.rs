@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quoit_protocol::Key;
 
-use crate::catalog::{Catalog, Point};
+use crate::catalog::{Catalog, Point, check_name};
 use crate::piece::Piece;
 use crate::{Error, Image, Volumes};
 
@@ -27,7 +27,9 @@ pub struct Restoration {
 
 impl Restoration {
     /// Begins to restore all images of `source`, of which only single keys are read. The volume `renamed.0` and its snapshots get the name
-    /// `renamed.1`. Images of the target with the same names will be replaced; with `is_exact`, the others will be deleted.
+    /// `renamed.1`. If that differs, clones get it as a prefix, so that the names of the originals stay unique.
+    ///
+    /// Images of the target with the same names will be replaced; with `is_exact`, the others will be deleted.
     pub async fn begin(
         source: &Volumes,
         target: Volumes,
@@ -42,6 +44,9 @@ impl Restoration {
             }
             if name.split('@').next() == Some(renamed.0) {
                 name.replace_range(..renamed.0.len(), renamed.1);
+            } else if renamed.0 != renamed.1 {
+                name = format!("{}.{name}", renamed.1);
+                name.split('@').try_for_each(check_name)?;
             }
             restored = restored.with(&name, image)?;
         }

@@ -36,7 +36,7 @@ fn volumes_keep_their_flushed_writes_and_share_them_with_snapshots_and_clones() 
     a_restore_brings_all_images_back(&up);
     the_nines_follow_the_replicas(&up);
     signal("-KILL", up.nodes[0].1);
-    a_full_table_keeps_the_writes_until_it_has_room(&up);
+    a_full_table_refuses_data_but_is_flushed_and_trimmed(&up);
     the_space_returns(&up);
 }
 
@@ -188,8 +188,11 @@ fn a_restore_brings_all_images_back(up: &Up) {
     up.fails(&restore, 3, "stop its server");
     up.run(&[&restore[..], &["--into", "beside"]].concat());
     assert_eq!((byte_in(&server), server.stop()), (6, Some(0)));
-    assert_eq!(["beside@monday", "beside/twin", "beside"].map(|name| byte_of(up, name)), [3, 5, 4]);
-    up.fails(&["volume", "serve", "twin"], 2, "disk/twin or beside/twin");
+    assert_eq!(
+        ["beside@monday", "beside/beside.twin", "beside", "twin"].map(|name| byte_of(up, name)),
+        [3, 5, 4, 5]
+    );
+    up.fails(&[&restore[..], &["--into", "twin"]].concat(), 2, "twin exists already");
     assert_eq!(up.json(&["tables"])["tables"][2]["quota"]["max_rate"], 100_000);
     up.run(&["tables", "drop", "beside", "--yes"]);
     up.run(&restore);
@@ -211,20 +214,21 @@ fn the_nines_follow_the_replicas(up: &Up) {
     up.run(&["cancel"]);
 }
 
-fn a_full_table_keeps_the_writes_until_it_has_room(up: &Up) {
+fn a_full_table_refuses_data_but_is_flushed_and_trimmed(up: &Up) {
     let server = Server::start(up, "first", &["disk"]);
     let mut nbd = server.connect();
+    let mut last = 1;
+    assert_eq!(nbd.write(0, &[last; 512]), 0);
     up.run(&["tables", "alter", "disk", "--max-bytes", "1M"]);
-    let mut last = 0;
     until("the table is full", || {
-        last = last % 100 + 1;
-        assert_eq!(nbd.write(0, &[last; 512]), 0);
-        nbd.ask(FLUSH, 0, 0) == ENOSPC
+        let error = nbd.write(0, &[last % 100 + 1; 512]);
+        last = if error == 0 { last % 100 + 1 } else { last };
+        error == ENOSPC
     });
-    assert_eq!(nbd.write(0, &[200; 512]), ENOSPC);
+    assert_eq!([nbd.ask(TRIM, AT, 1 << 20), nbd.ask(FLUSH, 0, 0)], [0, 0]);
     up.run(&["volume", "delete", "disk@monday", "--yes"]);
     up.run(&["tables", "alter", "disk", "--max-bytes", "none"]);
-    until("the write is stored", || nbd.ask(FLUSH, 0, 0) == 0);
+    until("the table has room", || nbd.write(512, &[200; 512]) == 0);
     drop(server);
     assert_eq!(
         Server::start(up, "first", &["disk", "--take-over"]).connect().read(0, 512),

@@ -85,6 +85,11 @@ impl Log {
         self.refused.remove(&number);
     }
 
+    /// The number of acknowledged pieces.
+    pub(super) fn acknowledged(&self) -> u64 {
+        self.last - self.queued.len() as u64
+    }
+
     /// The greatest number at which a write ends and up to which all pieces are durable. The cut may go there.
     pub(super) fn durable(&self) -> u64 {
         self.queued.values().next().map_or(self.last, |oldest| oldest.before)

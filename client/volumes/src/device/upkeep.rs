@@ -1,6 +1,6 @@
 //! What a writer does for the regions that it has written: it deletes their dead pieces, and joins scattered blocks.
 //!
-//! After a failure or a crash, dead pieces stay until their region is written again, or until the weekly pass of the nodes.
+//! After a crash, dead pieces stay until their region is written again, or until the weekly pass of the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -41,6 +41,14 @@ impl Backlog {
         *self.regions.entry(region).or_default() += 1;
         self.pieces += 1;
     }
+
+    /// After a failure, the region is tended again in the next round. Failures alone never make a round begin early, or writes wait.
+    fn on_tended(&mut self, region: Region, pieces: usize, is_done: bool) {
+        self.pieces -= pieces;
+        if !is_done && !self.is_closing && self.regions.len() < DUE_PIECES / 2 {
+            self.on_written(region);
+        }
+    }
 }
 
 impl Device {
@@ -58,10 +66,11 @@ impl Device {
             let _ = self.flush().await;
             let survey = &self.source.volumes.survey().await;
             let tend = |(region, pieces): (Region, usize)| async move {
-                if let Ok(survey) = survey {
-                    let _ = self.tend(region, survey).await;
-                }
-                self.change(|state| state.backlog.pieces -= pieces);
+                let is_done = match survey {
+                    Ok(survey) => self.tend(region, survey).await.is_ok(),
+                    Err(_) => false,
+                };
+                self.change(|state| state.backlog.on_tended(region, pieces, is_done));
             };
             stream::iter(regions).for_each_concurrent(AT_ONCE, tend).await;
         }
@@ -84,8 +93,9 @@ impl Device {
             );
             pieces.retain(|piece| shown.contains(piece) || dead.binary_search(piece).is_err());
         });
+        let may_write = |state: &State| !state.is_full && !state.backlog.is_closing;
         for block in self.scattered_blocks(region).await? {
-            if !self.state().backlog.is_closing {
+            if may_write(&self.state()) {
                 self.rewrite(region, block).await?;
             }
         }

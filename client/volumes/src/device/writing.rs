@@ -61,6 +61,9 @@ impl Device {
         if self.source.image.is_snapshot() {
             return Err(Error::ReadOnly);
         }
+        if self.state().is_full && parts.iter().any(|(.., value)| !value.is_empty()) {
+            return Err(Error::Full);
+        }
         let has_room = |state: &State| {
             state.log.has_room() && state.backlog.has_room() && state.log.refused.is_empty()
         };
@@ -91,10 +94,10 @@ impl Device {
         &self,
         mut ready: impl FnMut(&mut State) -> Option<()>,
     ) -> Result<(), Error> {
-        let (mut cut, mut until) = (None, 0);
+        let (mut progress, mut until) = (None, 0);
         self.wait(|state| {
             // A throttled table is slow, but makes progress.
-            if cut.replace(state.log.cut) != cut {
+            if progress.replace((state.log.cut, state.log.acknowledged())) != progress {
                 until = state.seconds + self.tuning.patience_s;
             }
             match ready(state) {

@@ -4,7 +4,7 @@
 
 use quoit_protocol::change::{KeyAction, KeyCondition};
 use quoit_protocol::edit::EditAction;
-use quoit_protocol::quota::Exceeded;
+use quoit_protocol::quota::{Exceeded, account_of};
 use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::transaction::Work;
 use quoit_protocol::{ClientRequest, Failure, FailureCode};
@@ -38,10 +38,14 @@ impl NodeCore {
             let Some(owner) = record.table_or_owner(*table) else { continue };
             let is_bookkeeping =
                 if *table == owner.id { owner.has_volumes } else { only_notes(message) };
-            let refusal = match owner.quota.is_full && stores(message, step) && !is_bookkeeping {
+            *table = account_of(*table, owner);
+            let refusal = match throttles.is_closed(owner, now.instant)
+                && stores(message, step)
+                && !is_bookkeeping
+            {
                 true => Some((Exceeded::Bytes, FULL_PAUSE_MS)),
                 false => throttles
-                    .pause_ms(owner.id, now.instant)
+                    .pause_ms(*table, now.instant)
                     .map(|pause_ms| (Exceeded::Rate, pause_ms)),
             };
             if let Some((exceeded, retry_after_ms)) = refusal {
@@ -51,7 +55,6 @@ impl NodeCore {
                     ..not_done(FailureCode::Overloaded, exceeded.message(owner))
                 });
             }
-            *table = owner.id;
         }
         throttles.on_admitted(from, &steps, now.instant);
         None

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use quoit_protocol::ClientResponse;
 use quoit_protocol::quota::UNIT_BYTES;
-use quoit_ring::{ClusterRecord, Epoch, NodeId, Placement, TableId};
+use quoit_ring::{ClusterRecord, Companion, Epoch, NodeId, Placement, Table, TableId};
 
 use crate::cluster::{ClientRequestId, Cluster};
 use crate::time::Instant;
@@ -16,6 +16,11 @@ use crate::time::Instant;
 const BURST_S: f64 = 1.0;
 /// How often the shares follow the members that are up, in milliseconds.
 const SHARES_EVERY_MS: u64 = 1_000;
+/// The least rate of the catalog and the cuts of volumes. Few replicas share a cut, and each flush writes it.
+const CUTS_RATE_MIN: u64 = 2_048;
+/// For how long a full table of volumes still takes pieces, in milliseconds. Its servers refuse writes meanwhile, and store those that they
+/// have answered. Otherwise those would block the log, and no trim could make room.
+const VOLUME_GRACE_MS: u64 = 30_000;
 
 /// The token buckets of all tables with a limited rate.
 #[derive(Debug, Default)]
@@ -24,6 +29,8 @@ pub(crate) struct Throttles {
     followed: (Epoch, Instant),
     has_quotas: bool,
     buckets: BTreeMap<TableId, Bucket>,
+    /// When this shard first saw each full table so.
+    full_since: BTreeMap<TableId, Instant>,
     /// The table that pays for each step of an unanswered request.
     unanswered: BTreeMap<ClientRequestId, Vec<TableId>>,
 }
@@ -51,15 +58,33 @@ impl Throttles {
             let share = shares
                 .entry(table.placement())
                 .or_insert_with_key(|it| share_of(*it, record, cluster));
-            let owed = before.get(&table.id).map_or(0.0, |it| it.owed_at(now));
-            self.buckets.insert(
-                table.id,
-                Bucket { units_per_second: rate.get() as f64 * *share, owed, at: now },
-            );
+            let mut open = |account, rate: u64| {
+                let owed = before.get(&account).map_or(0.0, |it| it.owed_at(now));
+                self.buckets.insert(
+                    account,
+                    Bucket { units_per_second: rate as f64 * *share, owed, at: now },
+                );
+            };
+            if table.has_volumes {
+                open(Companion::Pieces.of(table.id), rate.get());
+                open(table.id, rate.get().max(CUTS_RATE_MIN));
+            } else {
+                open(table.id, rate.get());
+            }
         }
+        let full = record.tables.iter().filter(|table| table.quota.is_full);
+        self.full_since =
+            full.map(|it| (it.id, *self.full_since.get(&it.id).unwrap_or(&now))).collect();
         self.followed = (record.epoch, now);
         self.has_quotas = record.tables.iter().any(|table| table.quota.is_set());
         self.has_quotas
+    }
+
+    /// Whether a table takes no more data.
+    pub(crate) fn is_closed(&self, table: &Table, now: Instant) -> bool {
+        self.full_since
+            .get(&table.id)
+            .is_some_and(|since| !table.has_volumes || now.ms_since(*since) >= VOLUME_GRACE_MS)
     }
 
     /// How long a table must pause before its next request, in milliseconds; `None` if it need not.

@@ -7,7 +7,7 @@ use quoit_core::{ConnectionId, Event};
 use quoit_protocol::quota::Exceeded;
 use quoit_protocol::rights::{Grant, Rights, Role};
 use quoit_protocol::{ChangeTables, ClientRequest, ClientResponse, FailureCode, TableChange};
-use quoit_ring::{ConflictPolicy, Epoch, Level, QuotaChange, TableId};
+use quoit_ring::{Companion, ConflictPolicy, Epoch, Level, QuotaChange, TableId};
 
 use crate::world::{WEST_AND_EAST, World, delete, node, options, put};
 
@@ -85,6 +85,44 @@ fn a_full_table_of_any_policy_refuses_only_its_own_puts() {
     }
 }
 
+/// Creates a table of volumes with a quota. Returns its pieces, and the table itself.
+fn volumes(world: &mut World, changes: &[QuotaChange]) -> [TableId; 2] {
+    world.form();
+    let request = world.send(node(1), creation_of_volumes("tenant"));
+    let ClientResponse::Record(answer) = world.wait(request) else { panic!("no table") };
+    let table =
+        answer.record.expect("the node follows one").table("tenant").expect("it was created").id;
+    world.send(node(1), change_of(table, changes));
+    world.run_ms(2_000);
+    [Companion::Pieces.of(table), table]
+}
+
+fn creation_of_volumes(name: &str) -> ChangeTables {
+    let (name, options) = (name.to_owned(), options(ConflictPolicy::Register));
+    let change =
+        TableChange::CreateForVolumes { name, options, datacenters: Vec::new(), since: Epoch(0) };
+    ChangeTables { change, deadline_ms: 10_000 }
+}
+
+#[test]
+fn throttled_pieces_do_not_hold_back_the_cuts_of_their_volumes() {
+    let mut world = World::new(1, 3);
+    let tables = volumes(&mut world, &[RATE]);
+    assert_near(rates(&mut world, tables, 3, "absent"), [60, 300]);
+}
+
+#[test]
+fn a_full_table_of_volumes_takes_data_for_half_a_minute_and_zeros_for_ever() {
+    let mut world = World::new(1, 3);
+    let [pieces, _] = volumes(&mut world, &FULL);
+    let mut refusals = Vec::new();
+    for value in ["v", "v", "v", ""] {
+        refusals.push(world.put(node(1), pieces, put("k", value)).err().map(|it| it.exceeded()));
+        world.run_ms(20_000);
+    }
+    assert_eq!(refusals, [None, None, Some(Some(Exceeded::Bytes)), None]);
+}
+
 #[test]
 fn the_administrator_of_a_table_can_neither_raise_its_quota_nor_be_exempt() {
     let mut world = World::new(1, 3);
@@ -113,17 +151,10 @@ fn the_administrator_of_a_table_can_neither_raise_its_quota_nor_be_exempt() {
 fn quotas_and_volumes_wait_until_all_members_are_upgraded() {
     let mut world = World::new(1, 3);
     world.form();
-    let (tenant, options) =
-        (world.table("tenant", options(ConflictPolicy::Latest)), options(ConflictPolicy::Register));
+    let tenant = world.table("tenant", options(ConflictPolicy::Latest));
     world.set_peer_version(node(3), 6);
     world.run_ms(1_000);
-    let change = TableChange::CreateForVolumes {
-        name: "disk".to_owned(),
-        options,
-        datacenters: Vec::new(),
-        since: Epoch(0),
-    };
-    for change in [change_of(tenant, &[RATE]), ChangeTables { change, deadline_ms: 10_000 }] {
+    for change in [change_of(tenant, &[RATE]), creation_of_volumes("disk")] {
         let request = world.send(node(1), change);
         assert!(
             world.written(request).is_err_and(|it| it.message.contains("n3 runs an older version"))
