@@ -4,7 +4,7 @@
 Builds the programs that are not given, and starts its own clusters on loopback. Each
 part replaces its earlier rows in results.json, so parts can be measured separately.
 The part `peers` needs the programs that client/cli/compare/README.md names,
-the part `transactions` needs `etcd`,
+the part `transactions` needs `etcd`, the part `volumes` needs `fio` and `qemu-nbd`,
 and the part `api-rates` needs `dynoxide` (from the crate dynoxide-rs) in the PATH.
 
 Needs Python 3.11. Check this folder with `ruff check`, `ruff format --check` and

@@ -279,6 +279,51 @@ def transactions(part: Part, _: Results) -> str:
     ) + table("store | transactions/s | ratio | p99", beside)
 
 
+def tenants(part: Part, _: Results) -> str:
+    alone = part["rows"][0]["p99_us"]
+    rows = [
+        [
+            f"{row['offered']:,}",
+            f"{row['done']:,.0f}",
+            milliseconds(row["p99_us"]),
+            f"{row['p99_us'] / alone:.2f}",
+            str(row["errors"]),
+        ]
+        for row in part["rows"]
+    ]
+    return table("offered/s | done/s | p99 of the other table | ratio | failed", rows)
+
+
+def volumes(part: Part, _: Results) -> str:
+    rows = [
+        [
+            row["name"],
+            rate(row["quoit"]),
+            rate(row["qemu"]),
+            f"{row['quoit'] / row['qemu']:.2f}",
+        ]
+        for row in part["rows"]
+    ]
+    sizes, peak = part["sizes"], part["rows"][-1]["peak_mib"]
+    return (
+        f"Profile `release`, {sizes['volume_mib']:,} MiB, random requests for up to "
+        f"{sizes['seconds']} s. The server took at most {peak} MiB.\n\n"
+    ) + table("requests a second | Quoit | `qemu-nbd` | ratio", rows)
+
+
+def refill(part: Part, _: Results) -> str:
+    rows = [
+        [
+            f"{row['bytes_per_second'] / 2**20:.0f} MiB/s",
+            f"{int(10 * row['nines']) / 10}",
+            milliseconds(row["p99_us"]),
+            str(row["errors"]),
+        ]
+        for row in part["rows"]
+    ]
+    return table("refill rate | nines of a key | p99 of the clients | failed", rows)
+
+
 def plot(part: Part) -> str:
     """A bar for each store, grouped by whether the store syncs its writes."""
     left, width, step = 300, 400, 28
@@ -332,6 +377,9 @@ TABLES: dict[str, Callable[[Part, Results], str]] = {
     "watch": watch,
     "backfill": backfill,
     "transactions": transactions,
+    "tenants": tenants,
+    "volumes": volumes,
+    "refill": refill,
 }
 
 

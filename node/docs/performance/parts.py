@@ -10,8 +10,11 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 import dynamodb
+import refills
+import tenants
 import tracking
 import transactions
+import volumes
 from cluster import Cluster, MeasurementError, run
 from results import Row, Sizes
 
@@ -223,6 +226,21 @@ def transaction_rates(setup: Setup) -> Iterator[Row]:
     yield from compare(setup, "transactions", ["etcd", "quoit-register"])
 
 
+def tenant_latencies(setup: Setup) -> Iterator[Row]:
+    with ExitStack() as stack:
+        yield from tenants.latencies(setup.cluster(stack), setup.sizes)
+
+
+def volume_rates(setup: Setup) -> Iterator[Row]:
+    with ExitStack() as stack:
+        yield from volumes.rates(setup.cluster(stack), setup.sizes)
+
+
+def refill(setup: Setup) -> Iterator[Row]:
+    with ExitStack() as stack:
+        yield refills.under_load(setup.cluster(stack))
+
+
 PARTS: dict[str, Callable[[Setup], Iterator[Row]]] = {
     "quoit": quoit,
     "profiles": profiles,
@@ -234,4 +252,7 @@ PARTS: dict[str, Callable[[Setup], Iterator[Row]]] = {
     "watch": watch,
     "backfill": backfill,
     "transactions": transaction_rates,
+    "tenants": tenant_latencies,
+    "volumes": volume_rates,
+    "refill": refill,
 }

@@ -34,6 +34,7 @@ class Sizes:
     peer_keys: int = 5_000
     peer_warm_up: int = 8
     peer_seconds: int = 15
+    volume_mib: int = 1024
 
     def longer(self, factor: int) -> "Sizes":
         return replace(
@@ -61,6 +62,7 @@ TRIAL_SIZES = Sizes(
     peer_keys=200,
     peer_warm_up=0,
     peer_seconds=1,
+    volume_mib=16,
 )
 
 
