@@ -104,7 +104,7 @@ impl Share {
         self.waits.1 += u64::from(waited_us > self.wait_us_max);
     }
 
-    /// This node is refilled, or sends data to a peer that lacks a whole range.
+    /// This node is refilled, or sends data to a peer that is.
     pub(crate) fn on_refill(&mut self, now: Instant) {
         self.refill_until = now.plus_ms(ACTIVE_MS);
     }

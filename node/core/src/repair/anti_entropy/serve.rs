@@ -20,7 +20,8 @@ use quoit_storage::store::{
 use quoit_storage::version::SiblingSet;
 
 use super::{
-    ITEMS_MAX, NODES_MAX, ROOTS_MAX, ROW_BYTES_MAX, ROWS_MAX, request_rebuild, shared_vnodes,
+    ITEMS_MAX, NODES_MAX, REFILL_ROW_BYTES_MAX, ROOTS_MAX, ROW_BYTES_MAX, ROWS_MAX,
+    request_rebuild, shared_vnodes,
 };
 use crate::event::{StorageAnswer, StorageRequest, TreeLevel};
 use crate::messages::parts::SET_BYTES_MAX;
@@ -82,6 +83,12 @@ impl Kind {
     }
 }
 
+/// Whether the peer that compares a range is being refilled. While clients write, such a peer has some keys in every range. But only a
+/// refill asks for answers of this size.
+fn is_for_refill(items: &[u64], bytes_max: u32) -> bool {
+    items.is_empty() || bytes_max as usize == REFILL_ROW_BYTES_MAX
+}
+
 impl ExchangeRequest {
     /// The virtual nodes whose comparison begins with this request, if the record has a layout.
     pub(crate) fn first_comparisons(&self) -> &[(VnodeIndex, ConfigurationNumber)] {
@@ -97,7 +104,7 @@ impl ExchangeRequest {
         let now = turn.instant();
         let vnode = match self {
             Self::Reconcile(message) => {
-                if message.items.is_empty() {
+                if is_for_refill(&message.items, message.bytes_max) {
                     pacing.share.on_refill(now);
                 }
                 message.vnode
@@ -427,6 +434,12 @@ pub(super) mod tests {
         record.tables.push(Table::new(TableId(2), "t", options));
         record.table_id_next = TableId(3);
         record
+    }
+
+    #[test]
+    fn a_refill_is_recognised_although_clients_have_written_to_its_range() {
+        let sizes = [super::super::BUSY_ROW_BYTES_MAX, REFILL_ROW_BYTES_MAX, ROW_BYTES_MAX];
+        assert_eq!(sizes.map(|it| is_for_refill(&[7], it as u32)), [false, true, false]);
     }
 
     #[test]
