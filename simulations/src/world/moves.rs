@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::layout::choose_voters;
+use quoit_ring::layout::{choose_voters, dominant_datacenter};
 use quoit_ring::{ConfigurationNumber, NodeId, VnodeIndex};
 use quoit_simulated_cluster::{SimulatedCluster, node_id};
 
@@ -101,7 +101,7 @@ impl World {
         false
     }
 
-    /// Whether no change is left, the members have as many voters as they can, all follow the same record, and no other
+    /// Whether no change is left, the members have the best voters that they can, all follow the same record, and no other
     /// node runs.
     fn are_members_settled(&self, cluster: &SimulatedCluster) -> bool {
         let Some(record) = &self.record else { return false };
@@ -117,7 +117,8 @@ impl World {
             Some(process) => self.is_member(at) && process.epoch() == record.epoch,
             None => !self.is_member(at),
         };
-        let has_all_voters = record.voters.len() == choose_voters(record, |_| true).len();
+        let has_all_voters = record.voters.len() == choose_voters(record, |_| true).len()
+            && dominant_datacenter(record, &record.voters).is_none();
         is_over && has_all_voters && (0..self.histories.len()).all(is_settled)
     }
 

@@ -41,6 +41,13 @@ fn a_cluster_continues_without_most_of_its_voters() {
 }
 
 #[test]
+fn the_voters_are_spread_after_the_last_move_into_a_third_datacenter() {
+    let report = run(&plan::draw(202_612_310_052, Profile::Wide), false);
+    assert_eq!(report.violation, None, "{report}");
+    assert!(report.tally.commands["join"] > 0, "the seed has another run: {report}");
+}
+
+#[test]
 fn what_a_former_owner_copies_for_a_return_that_is_soon_cancelled_is_deleted() {
     let report = run(&plan::draw(20_261_221_014_098, Profile::Swarm), false);
     assert_eq!(report.violation, None, "{report}");
