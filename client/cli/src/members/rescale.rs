@@ -68,7 +68,9 @@ pub(super) async fn show(
         json["durability"] = risks.json();
         return output.json(&json);
     }
-    output.text(&format!("{}\n{}{}", plan.title(), plan.summary(&sizes), risks.render()))
+    let next =
+        format!("To start this plan: {} apply {}", quoit_admin::command::client(), plan.name);
+    output.text(&format!("{}\n{}{}{next}\n", plan.title(), plan.summary(&sizes), risks.render()))
 }
 
 /// `quoit apply`, with the plan's name if the operator has given one.
