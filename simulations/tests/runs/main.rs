@@ -3,7 +3,6 @@
 mod batch;
 mod datacenters;
 mod determinism;
-mod durability;
 mod feeds;
 mod items;
 mod members;

@@ -1,4 +1,5 @@
 //! Invariant 58, for the formula. The scripted tests of the simulated cluster have the time of a refill.
+//! This is a program of its own, because the faulty copy of `quoit-planted` cannot build the tests in `runs`.
 
 use quoit_simulations::experiments::{Experiment, Setting};
 
