@@ -45,7 +45,9 @@ impl Load {
         let rates = self.rates(answers);
         let sizes = TableSizes::of(record, answers);
         let mut tables: Vec<&Table> = record.tables.iter().collect();
-        tables.sort_by_key(|table| std::cmp::Reverse(sizes.get(table.id).map(|size| size.bytes)));
+        tables.sort_by_key(|table| {
+            std::cmp::Reverse(sizes.with_chunks(table).map(|size| size.bytes))
+        });
         let shown = tables.into_iter().take(TABLES_SHOWN_MAX);
         let tables = shown.map(|table| table_json(record, table, &sizes, &rates)).collect();
         let parts = (0..RING_PARTS).map(|part| rates.of(&ring_part_counter(part)));
@@ -99,7 +101,7 @@ fn table_json(record: &ClusterRecord, table: &Table, sizes: &TableSizes, rates: 
     if record.is_separate() {
         shown["replicas"] = table.replicas_text().into();
     }
-    if let Some(size) = sizes.get(table.id) {
+    if let Some(size) = sizes.with_chunks(table) {
         put_size(&mut shown, size);
     }
     shown

@@ -110,7 +110,7 @@ impl Requester {
     ) -> Vec<Option<TableSize>> {
         let sizes = self.gateway.sizes.get(client).await;
         let size = |table: &TableDefinition| {
-            sizes.get(table.id).filter(|_| self.has_right(Need::Read(&table.name)))
+            sizes.with_chunks(table).filter(|_| self.has_right(Need::Read(&table.name)))
         };
         tables.iter().map(size).collect()
     }

@@ -211,7 +211,7 @@ fn the_nines_follow_the_replicas(up: &Up) {
         plan.contains("Durability of disk: the nines of a given key go from 8.8 to 5.0"),
         "{plan}"
     );
-    assert!(plan.contains("To start this plan: quoit "), "{plan}");
+    assert!(plan.contains("MiB in all") && plan.contains("To start this plan: "), "{plan}");
     up.run(&["cancel"]);
 }
 

@@ -21,6 +21,13 @@ pub struct ReplicaPlan {
     record: ClusterRecord,
 }
 
+/// The size of one replica of a table, with its feed, indexes, chunks and pieces. Fragments do not depend on N.
+fn replica_bytes(table: &Table, sizes: &TableSizes) -> Option<u64> {
+    let mut replicated =
+        table.with_hidden_tables().filter(|id| table.placement_of(*id) == table.placement());
+    replicated.try_fold(0_u64, |sum, id| Some(sum.saturating_add(sizes.get(id)?.bytes)))
+}
+
 impl ReplicaPlan {
     /// The plan of a record. `None` if no change of N is staged, or if changes of members come first.
     ///
@@ -69,9 +76,9 @@ impl ReplicaPlan {
     /// The risks of the plan's tables before and after it.
     pub fn risk_changes(&self, durability: &Durability, sizes: &TableSizes) -> RiskChanges {
         let growth = |(table, to): (&Table, &Replicas)| {
-            let (effect, size) =
-                (self.effect(table, to), sizes.with_chunks(table).unwrap_or_default());
-            i128::from(size.bytes) * (effect.added as i128 - effect.removed as i128)
+            let effect = self.effect(table, to);
+            i128::from(replica_bytes(table, sizes).unwrap_or(0))
+                * (effect.added as i128 - effect.removed as i128)
         };
         let record = &self.record;
         let [before, after] =
@@ -88,11 +95,8 @@ impl ReplicaPlan {
         let mut text = String::new();
         for (table, to) in self.tables() {
             let (name, effect) = (&table.name, self.effect(table, to));
-            // The feed and the indexes have the replicas of their table.
-            let tracking_bytes = sizes.of_tracking(table).unwrap_or_default().bytes();
-            let bytes = |copies: usize| match sizes.get(table.id) {
-                Some(size) => {
-                    let once = size.bytes.saturating_add(tracking_bytes);
+            let bytes = |copies: usize| match replica_bytes(table, sizes) {
+                Some(once) => {
                     format!(", about {} in all", bytes_text(once.saturating_mul(copies as u64)))
                 }
                 None => String::new(),
@@ -130,7 +134,7 @@ impl ReplicaPlan {
                 "table": table.name,
                 "from": table.replicas_text(),
                 "to": to.to_string(),
-                "bytes_to_copy": sizes.get(table.id).map(|it| it.bytes.saturating_mul(effect.added as u64)),
+                "bytes_to_copy": replica_bytes(table, sizes).map(|it| it.saturating_mul(effect.added as u64)),
                 "reads_may_miss_writes": effect.parts_levels(table),
             })
         };
