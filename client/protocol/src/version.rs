@@ -25,7 +25,7 @@
 /// [`AskOrigins`]: crate::snapshot::AskOrigins
 /// [`SnapshotAction::CreateWithId`]: crate::snapshot::SnapshotAction::CreateWithId
 /// [`Write`]: crate::Write
-pub const PROTOCOL_VERSION: u16 = 7;
+pub const PROTOCOL_VERSION: u16 = 8;
 /// The oldest client protocol that this program speaks.
 pub const PROTOCOL_VERSION_MIN: u16 = 5;
 /// ALPN name of client connections.
