@@ -142,12 +142,18 @@ pub(crate) struct PlantedArguments {
     pub(crate) common: CommonArguments,
 }
 
-/// Play the stories of clusters over several datacenters, and check each step. Needs root.
+/// Play the stories of several datacenters (1 to 4) and of backups (5), and check each step. Needs root.
 #[derive(Debug, Args)]
 pub(crate) struct StoriesArguments {
     /// Play only this story.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=i64::from(stories::COUNT)))]
     pub(crate) only: Option<u8>,
+    /// How long the story of backups repeats its faults, in seconds. Each fault occurs at least once.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIME_MAX))]
+    pub(crate) time: u64,
+    /// Seed of the random choices in the story of backups [default: random, and printed].
+    #[arg(long)]
+    pub(crate) seed: Option<u64>,
     /// The `quoit` program [default: the one beside this program].
     #[arg(long, value_name = "PATH")]
     pub(crate) quoit: Option<PathBuf>,

@@ -53,8 +53,9 @@ pub fn run() -> ExitCode {
         }
         Command::Planted(PlantedArguments { time, only, seed, common }) => check_rights(&common)
             .and_then(|()| planted::run(Duration::from_secs(time), &only, seed, &common)),
-        Command::Stories(StoriesArguments { only, quoit, out }) => {
-            stories::run(&StoryOptions { only, quoit, out })
+        Command::Stories(StoriesArguments { only, time, seed, quoit, out }) => {
+            let seed = seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
+            stories::run(&StoryOptions { only, quoit, out, time: Duration::from_secs(time), seed })
         }
         Command::List => {
             list();

@@ -26,7 +26,7 @@ use rustls::ClientConfig;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use directory::new_directory;
-pub(crate) use disk::{CutReport, DIRECTORIES, Disk, DiskFaults, DiskKind, Keep};
+pub(crate) use disk::{CutReport, DIRECTORIES, DISK_BYTES, Disk, DiskFaults, DiskKind, Keep};
 pub(crate) use endpoint::{Api, Endpoint, HttpsCertificate, SERVER_NAME};
 pub(crate) use error::{ClusterError, file};
 pub(crate) use membership::{MEMBERS_MIN, Standing};
@@ -206,6 +206,23 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    /// Starts all nodes, and returns a client once they are ready.
+    pub(crate) async fn start_and_connect(&mut self) -> Result<Client, ClusterError> {
+        self.start_all()?;
+        let client = self.client().await?;
+        self.wait_until_recovered(&client).await?;
+        Ok(client)
+    }
+
+    /// Adds a section to the configuration of each member, for its next start.
+    pub(crate) fn add_settings(&self, section: &str) -> Result<(), ClusterError> {
+        self.inside().into_iter().try_for_each(|at| {
+            let path = self.nodes[at].configuration();
+            let text = fs::read_to_string(&path).map_err(file("read", &path))?;
+            fs::write(&path, format!("{section}\n{text}")).map_err(file("written", &path))
+        })
     }
 
     /// Cuts the power of nodes at the same time. Returns what was not synced.

@@ -100,7 +100,8 @@
 //! form that Elle reads, and a cycle of dependencies is drawn with the reason for each edge. `all --transactions` runs both with every
 //! nemesis.
 //!
-//! `stories` plays what operators and clients do with several datacenters, step by step (`stories`).
+//! `stories` plays what operators and clients do with several datacenters, step by step (`stories`). Its last story
+//! makes backups under faults of small disks, and compares each complete one with the history.
 //!
 //! # What is checked
 //!

@@ -7,7 +7,7 @@ mod catalog;
 mod clock;
 mod datacenters;
 mod directories;
-mod disk;
+pub(crate) mod disk;
 mod hang;
 mod members;
 mod packets;
@@ -17,7 +17,7 @@ mod process;
 mod replication;
 mod selection;
 mod sequence;
-mod split;
+pub(crate) mod split;
 mod upgrade;
 
 use std::path::PathBuf;

@@ -134,9 +134,7 @@ pub(crate) async fn run(
     mut interrupt: watch::Receiver<bool>,
 ) -> Result<TestRun, ClusterError> {
     let mut cluster = Cluster::prepare(&options.cluster()).await?;
-    cluster.start_all()?;
-    let client = cluster.client().await?;
-    cluster.wait_until_recovered(&client).await?;
+    let client = cluster.start_and_connect().await?;
     cluster.check_planted_bug()?;
     let plan = Arc::new(make_plan(options, &cluster, &client).await?);
     let recorder = start_recorder(options);

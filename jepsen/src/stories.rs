@@ -1,14 +1,16 @@
-//! The stories of clusters over several datacenters: what operators and clients do, with real processes in network
+//! The stories of several datacenters and of backups: what operators and clients do, with real processes in network
 //! namespaces. Each step has a check and a deadline.
 //!
 //! Each story has a cluster of its own. It is played in a process of its own, because the network belongs to the
 //! process.
 
+mod backups;
 mod creation;
 mod cut;
 mod levels;
 mod replacement;
 mod traffic;
+mod up;
 
 use std::error::Error;
 use std::fmt::Display;
@@ -30,13 +32,14 @@ use crate::cluster::{
 use crate::datacenters::{Datacenters, NODES_EACH};
 
 /// Number of stories.
-pub(crate) const COUNT: u8 = 4;
+pub(crate) const COUNT: u8 = 5;
 /// What each story is about, in the order of their numbers, which count from 1.
 const SUBJECTS: [&str; COUNT as usize] = [
     "clusters over two datacenters are made",
     "each level waits for the datacenters that it names",
     "a datacenter is cut off, burns, and is replaced",
     "writes cross to another datacenter once",
+    "backups stay complete under flipped bits, full disks, kills and splits",
 ];
 /// Deadline for each step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
@@ -55,6 +58,10 @@ pub(crate) struct StoryOptions {
     pub(crate) quoit: Option<PathBuf>,
     /// The folder for the files of the nodes; `None` for a new one.
     pub(crate) out: Option<PathBuf>,
+    /// How long the story of backups repeats its faults.
+    pub(crate) time: Duration,
+    /// Seed of that story's random choices.
+    pub(crate) seed: u64,
 }
 
 /// Plays one story, or all of them. Returns whether all steps have succeeded.
@@ -77,6 +84,8 @@ fn play_all(options: &StoryOptions) -> Result<bool, Box<dyn Error>> {
     for number in 1..=COUNT {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["stories", "--only", &number.to_string()]);
+        command.args(["--time", &options.time.as_secs().to_string()]);
+        command.args(["--seed", &options.seed.to_string()]);
         if let Some(quoit) = &options.quoit {
             command.arg("--quoit").arg(quoit);
         }
@@ -102,7 +111,8 @@ async fn play(number: u8, options: &StoryOptions) -> Result<bool, Box<dyn Error>
             1 => creation::play(&program, &directory).await,
             2 => levels::play(&program, &directory).await,
             3 => cut::play(&program, &directory).await,
-            _ => traffic::play(&program, &directory).await,
+            4 => traffic::play(&program, &directory).await,
+            _ => backups::play(&program, &directory, options.time, options.seed).await,
         }
     };
     let ended = tokio::select! {
@@ -153,6 +163,9 @@ async fn step<T>(
     });
     let result = if ended.is_ok() { "ok" } else { "FAILED" };
     println!("  {result:6} {what} ({:.1} s)", began.elapsed().as_secs_f64());
+    if let Err(error) = &ended {
+        println!("         {}", error.to_string().lines().next().unwrap_or_default());
+    }
     ended
 }
 
@@ -177,7 +190,19 @@ async fn start(
     datacenters: Datacenters,
     members: u16,
 ) -> Result<Cluster, ClusterError> {
-    let mut cluster = Cluster::prepare(&ClusterOptions {
+    let options = cluster_options(program, directory, datacenters, members);
+    let mut cluster = Cluster::prepare(&options).await?;
+    cluster.start_and_connect().await?;
+    Ok(cluster)
+}
+
+fn cluster_options(
+    program: &Program,
+    directory: &Path,
+    datacenters: Datacenters,
+    members: u16,
+) -> ClusterOptions {
+    ClusterOptions {
         shards: None,
         nodes: NODES_EACH * datacenters.count,
         initial_members: members,
@@ -193,12 +218,7 @@ async fn start(
         is_network_disturbed: false,
         has_host_names: false,
         seed: 1,
-    })
-    .await?;
-    cluster.start_all()?;
-    let client = cluster.client().await?;
-    cluster.wait_until_recovered(&client).await?;
-    Ok(cluster)
+    }
 }
 
 /// Runs a command of an operator, and returns its JSON.

@@ -39,7 +39,7 @@ pub(crate) use self::state::DiskFaults;
 pub(crate) use self::tree::CutReport;
 
 /// Size of a node's disk, in bytes.
-pub(super) const DISK_BYTES: usize = 256 << 20;
+pub(crate) const DISK_BYTES: usize = 256 << 20;
 
 /// The kind of disk for a node's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -49,7 +49,12 @@ impl Program {
         }
     }
 
-    async fn run(&self, arguments: &[&str], timeout: Duration) -> Result<String, ClusterError> {
+    /// Runs a command that needs no cluster, and returns what it prints.
+    pub(crate) async fn run(
+        &self,
+        arguments: &[&str],
+        timeout: Duration,
+    ) -> Result<String, ClusterError> {
         run(&self.path.to_string_lossy(), arguments, "", timeout).await
     }
 

@@ -1,7 +1,8 @@
-//! Damages, copies and removes the files of a stopped node, and fills its disk.
+//! Damages, copies and removes the files of a node, and fills its disk.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
@@ -19,7 +20,7 @@ const PLACES_MAX: usize = 3;
 const PAGE: usize = 4_096;
 
 /// Fills the disk, and returns the number of bytes that this took.
-pub(super) fn fill(data: &Path) -> Result<u64, ClusterError> {
+pub(crate) fn fill(data: &Path) -> Result<u64, ClusterError> {
     let path = data.join(FILLER);
     let mut filler = File::create(&path).map_err(file("made", &path))?;
     let (mut written, mut step) = (0, FILL_BYTES);
@@ -36,7 +37,7 @@ pub(super) fn fill(data: &Path) -> Result<u64, ClusterError> {
 }
 
 /// Frees the space again. Returns whether the disk was filled before.
-pub(super) fn free(data: &Path) -> Result<bool, ClusterError> {
+pub(crate) fn free(data: &Path) -> Result<bool, ClusterError> {
     let path = data.join(FILLER);
     match fs::remove_file(&path) {
         Ok(()) => Ok(true),
@@ -74,13 +75,64 @@ fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut left = vec![directory.to_owned()];
     while let Some(directory) = left.pop() {
-        for entry in fs::read_dir(&directory)? {
+        for entry in unless_removed(fs::read_dir(&directory))?.into_iter().flatten() {
             let path = entry?.path();
             if path.is_dir() { left.push(path) } else { found.push(path) }
         }
     }
     found.sort();
     Ok(found)
+}
+
+/// The table files and blob files of all shards, without the files that list them.
+fn table_files(data: &Path) -> Result<Vec<PathBuf>, ClusterError> {
+    let mut found = files(data).map_err(file("read", data))?;
+    found.retain(|path| path.parent().is_some_and(|parent| parent.ends_with("tables/tables")));
+    Ok(found)
+}
+
+/// `None` if the file is gone: a node that runs may remove it at any time.
+fn unless_removed<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Flips a bit or zeroes a page in one table file or blob file, and describes the place. The node may be running.
+pub(crate) fn damage_table(data: &Path, random: &mut Rng) -> Result<String, ClusterError> {
+    let mut found = table_files(data)?;
+    found.retain(|path| path.metadata().is_ok_and(|file| file.len() > 0));
+    random.shuffle(&mut found);
+    for path in found {
+        if let Some(what) =
+            unless_removed(damage_file(&path, random)).map_err(file("damaged", &path))?
+        {
+            return Ok(format!("{what} in {}", path.display()));
+        }
+    }
+    Err(ClusterError::Wrong(format!("{} has no table file", data.display())))
+}
+
+/// Flips a bit of a large value in each file that has it. Returns whether there is such a file. The node may be running.
+pub(crate) fn damage_value(data: &Path, value: &[u8]) -> Result<bool, ClusterError> {
+    let sample = &value[value.len() / 2..][..16];
+    let mut is_found = false;
+    for path in table_files(data)? {
+        let mut work = || -> io::Result<()> {
+            let bytes = fs::read(&path)?;
+            if let Some(at) = memchr::memmem::find(&bytes, sample) {
+                OpenOptions::new()
+                    .write(true)
+                    .open(&path)?
+                    .write_all_at(&[bytes[at] ^ 1], at as u64)?;
+                is_found = true;
+            }
+            Ok(())
+        };
+        unless_removed(work()).map_err(file("damaged", &path))?;
+    }
+    Ok(is_found)
 }
 
 /// Flips bits or zeroes pages in the commit log or the tables, and describes the places. The small files
@@ -108,11 +160,7 @@ pub(super) fn damage(data: &Path, random: &mut Rng) -> Result<String, ClusterErr
 /// Flips a bit in every page of the first half of each table. That half holds the data blocks; the index
 /// is behind them and stays readable.
 pub(super) fn damage_everywhere(data: &Path, random: &mut Rng) -> Result<String, ClusterError> {
-    // The directory above holds the files that list the valid tables. These stay intact.
-    let is_table =
-        |path: &PathBuf| path.parent().is_some_and(|parent| parent.ends_with("tables/tables"));
-    let mut found = files(data).map_err(file("read", data))?;
-    found.retain(is_table);
+    let found = table_files(data)?;
     let mut pages = 0;
     for path in &found {
         let work = |random: &mut Rng| -> io::Result<usize> {

@@ -16,7 +16,7 @@ pub(crate) const SHARDS_MAX: u8 = 8;
 const BEFORE_FAULT_MS: std::ops::Range<u64> = 100..1_500;
 
 /// Doubles the number of shards, unless it is at the maximum. Some nodes fail meanwhile, and start again.
-pub(super) async fn double(
+pub(crate) async fn double(
     cluster: &mut Cluster,
     client: &Client,
     recorder: &Recorder,

@@ -1,14 +1,11 @@
 //! Story 1: a cluster over two datacenters starts from its configuration or with `quoit up`, and its tables have the
 //! wanted number of replicas in each datacenter.
 
-use std::fs::{self, File};
 use std::path::Path;
-use std::process::Stdio;
 
-use tokio::process::{Child, Command};
-
+use super::up::Up;
 use super::{COMMAND_TIMEOUT, eventually, json, start, step, wrong};
-use crate::cluster::{ClusterError, Program, file};
+use crate::cluster::{ClusterError, Program};
 use crate::datacenters::Datacenters;
 
 /// Tables with the value of `--n`, and the number of replicas in each datacenter that follows.
@@ -32,29 +29,11 @@ pub(super) async fn play(program: &Program, directory: &Path) -> Result<(), Clus
         node.kill().await;
     }
 
-    let directory = directory.join("up");
-    // The nodes end with this process.
-    let _up = start_up(program, &directory)?;
-    let client = directory.join("client");
+    let arguments = ["--datacenters", "2", "--nodes", "6", "--distance", "40ms"];
+    let up = Up::start(program, &directory.join("up"), &arguments).await?;
+    let client = up.client();
     step("`quoit up` starts such a cluster too", check_nodes(program, &client)).await?;
     step(replicas, check_tables(program, &client)).await
-}
-
-fn start_up(program: &Program, directory: &Path) -> Result<Child, ClusterError> {
-    fs::create_dir_all(directory).map_err(file("made", directory))?;
-    let path = directory.with_extension("log");
-    let log = File::create(&path).map_err(file("written", &path))?;
-    let errors = log.try_clone().map_err(file("written", &path))?;
-    let mut command = Command::new(&program.path);
-    command
-        .args(["up", "--datacenters", "2", "--nodes", "6", "--distance", "40ms", "--vnodes", "64"])
-        .arg("--dir")
-        .arg(directory)
-        .stdin(Stdio::null())
-        .stdout(log)
-        .stderr(errors)
-        .kill_on_drop(true);
-    command.spawn().map_err(file("started", &program.path))
 }
 
 /// Waits until all nodes serve, and checks in which datacenters they are.

@@ -1,4 +1,6 @@
-//! The few requests of S3 that small backups need, on loopback. `.ci/backups.sh` tests against a real server.
+//! The few requests of S3 that backups need, on loopback. `.ci/backups.sh` tests against a real server.
+//!
+//! The consistency suite includes this file for its story of backups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -9,6 +11,7 @@ use std::thread;
 /// The only access key that the server accepts. It does not check signatures.
 pub(super) const ACCESS_KEY: &str = "TESTACCESSKEY";
 const BUCKET: &str = "/bucket";
+const PARTS: &str = ".parts";
 
 type Objects = BTreeMap<String, Vec<u8>>;
 
@@ -63,16 +66,31 @@ impl Server {
             return (403, error("InvalidAccessKeyId"));
         }
         let Some(target) = target.strip_prefix(BUCKET) else { return (404, error("NoSuchBucket")) };
-        let (mut objects, key) = (self.objects(), target.trim_start_matches('/'));
-        match (method, target.split(['?', '&']).find_map(|it| it.strip_prefix("prefix="))) {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let parameter = |name| query.split('&').find_map(|it| it.strip_prefix(name));
+        let (mut objects, key) = (self.objects(), path.trim_start_matches('/'));
+        // The parts of an upload wait in a folder that no client lists.
+        let part = |number: &str| format!("{PARTS}/{key}/{number}");
+        match (method, parameter("prefix=")) {
             ("GET", Some(prefix)) => (200, listing(&objects, &prefix.replace("%2F", "/")).into()),
             ("GET", None) => {
                 objects.get(key).map_or((404, error("NoSuchKey")), |it| (200, it.clone()))
             }
             ("PUT", _) => {
-                objects.insert(key.to_owned(), body);
+                objects.insert(parameter("partNumber=").map_or(key.to_owned(), part), body);
                 (200, Vec::new())
             }
+            ("POST", _) if parameter("uploads").is_some() => {
+                (200, "<Result><UploadId>1</UploadId></Result>".into())
+            }
+            ("POST", _) => {
+                let parts =
+                    (1..).map_while(|number: u32| objects.remove(&part(&number.to_string())));
+                let whole = Vec::from_iter(parts).concat();
+                objects.insert(key.to_owned(), whole);
+                (200, "<Result><ETag>1</ETag></Result>".into())
+            }
+            ("DELETE", _) if parameter("uploadId=").is_some() => (204, Vec::new()),
             ("DELETE", _) => {
                 objects.remove(key);
                 (204, Vec::new())
