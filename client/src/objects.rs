@@ -164,6 +164,13 @@ impl Bucket {
         self.table.definition()
     }
 
+    /// A handle that stores times as they are given. For the nodes, which have the cluster's clock.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_exact_times(self) -> Self {
+        Self { objects: self.objects.with_exact_times(), ..self }
+    }
+
     /// The text of a setting, when this handle was created.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.definition().bucket.as_ref()?.settings.get(name).map(String::as_str)

@@ -14,7 +14,8 @@
 //! | `reading` | reads the chunks of an object |
 //! | `listing` | lists objects and open uploads |
 //! | `collection` | deletes the chunks that no object needs |
-//! | `restoring` | copies an object exactly |
+//! | `restoring` | copies an object with its parts |
+//! | `time` | keeps a wrong clock out of the times of objects |
 //! | `fragment`, `gathering` | the bytes of fragments, and how a chunk is read from them |
 //! | `conversion`, `rebuilding` | write fragments: at first, and after a loss |
 
@@ -33,18 +34,19 @@ mod reading;
 mod rebuilding;
 pub(crate) mod record;
 mod restoring;
+mod time;
 mod upload;
 
 use bytes::Bytes;
 use futures_util::future::{join, try_join};
-use quoit_protocol::change::{Changed, KeyAction};
+use quoit_protocol::change::{Changed, KeyAction, KeyCondition};
 use quoit_ring::{Code, Companion};
 
 pub use self::attributes::{Attributes, Checksum, HEADERS};
 pub use self::condition::{Condition, Tags};
 pub use self::etag::{Etag, EtagHasher};
 pub use self::listing::{Listing, ListingRange, UploadListing};
-use self::manifest::Manifest;
+use self::manifest::{Content, Manifest};
 pub use self::manifest::{Object, ObjectInfo, Part};
 pub use self::multipart::{Chosen, Completion, PARTS_MAX};
 pub use self::reading::Reader;
@@ -57,6 +59,9 @@ use crate::{Directory, Error};
 
 /// How often the write of a manifest is repeated to learn its outcome.
 const REPETITIONS_MAX: usize = 2;
+/// Number of lost races after which a delete without a condition takes whichever object the key has. The delete then does not learn
+/// which upload has died, so the chunks may stay until the worker's pass.
+const DELETE_RACES_MAX: u32 = RACES_MAX / 2;
 
 /// A bucket with its hidden tables.
 #[derive(Debug, Clone)]
@@ -65,6 +70,7 @@ pub struct Bucket {
     pub(crate) uploads: Table,
     pub(crate) chunks: Table,
     code: Option<Code>,
+    has_exact_times: bool,
 }
 
 impl Bucket {
@@ -72,7 +78,7 @@ impl Bucket {
     pub fn new(directory: Directory, code: Option<Code>) -> Self {
         let [uploads, chunks] =
             [Companion::Uploads, Companion::Chunks].map(|it| directory.keys.companion(it));
-        Self { directory, uploads, chunks, code }
+        Self { directory, uploads, chunks, code, has_exact_times: false }
     }
 
     /// The ordered table of the manifests.
@@ -104,7 +110,9 @@ impl Bucket {
             let present: Option<Manifest> = held.decode()?;
             condition.check(present.as_ref().map(|it| &it.info))?;
             let Some(present) = present else { return Ok(false) };
-            let changed = self.commit(&bytes, &held, KeyAction::Delete).await?;
+            let takes_any = condition.is_empty() && race >= DELETE_RACES_MAX;
+            let expected = if takes_any { KeyCondition::Present } else { held.unchanged() };
+            let changed = self.commit(&bytes, expected, KeyAction::Delete).await?;
             if changed.is_done {
                 join(self.directory.remove(entry), self.note_replaced(Some(&present), &changed))
                     .await;
@@ -119,9 +127,11 @@ impl Bucket {
     async fn publish(
         &self,
         key: &str,
-        manifest: Manifest,
+        info: ObjectInfo,
+        content: Content,
         condition: &Condition,
     ) -> Result<Manifest, Error> {
+        let mut manifest = Manifest { info, content, is_unconditional: condition.is_empty() };
         let (bytes, upload) = (Bytes::copy_from_slice(key.as_bytes()), manifest.upload());
         for race in 0..RACES_MAX {
             let held = self.read_manifest(key).await?;
@@ -140,9 +150,15 @@ impl Bucket {
             if let Some(upload) = upload {
                 self.open_record(key, upload).await?;
             }
-            let changed = self.commit(&bytes, &held, KeyAction::put(manifest.encode())).await?;
+            manifest.info.modified = self.corrected(manifest.info.modified, &held);
+            let changed =
+                self.commit(&bytes, held.unchanged(), KeyAction::put(manifest.encode())).await?;
             if changed.is_done {
                 self.note_replaced(present.as_ref(), &changed).await;
+                return Ok(manifest);
+            }
+            if is_overtaken(&manifest, &held, &changed) {
+                self.note_replaced(Some(&manifest), &changed).await;
                 return Ok(manifest);
             }
             self.uploads.back_off(race).await;
@@ -154,17 +170,17 @@ impl Bucket {
         self.directory.keys.get(key_of(key.to_owned())).await
     }
 
-    /// Changes a manifest if it is unchanged. An unknown outcome is resolved by the id of the change, where that is possible.
+    /// Changes a manifest if it is as expected. An unknown outcome is resolved by the id of the change, where that is possible.
     async fn commit(
         &self,
         key: &Bytes,
-        held: &Held,
+        expected: KeyCondition,
         action: KeyAction,
     ) -> Result<Box<Changed>, Error> {
-        let mut outcome = self.directory.send(key, held.unchanged(), action.clone(), None).await;
+        let mut outcome = self.directory.send(key, expected.clone(), action.clone(), None).await;
         for _ in 0..REPETITIONS_MAX {
             let Err(Error::Unknown { change: id @ Some(_), .. }) = outcome else { break };
-            match self.directory.send(key, held.unchanged(), action.clone(), id).await {
+            match self.directory.send(key, expected.clone(), action.clone(), id).await {
                 // This attempt is not done, which says nothing about the earlier one.
                 Err(error) if !error.is_unknown() => break,
                 repeated => outcome = repeated,
@@ -180,4 +196,19 @@ impl Bucket {
             let _ = self.note(upload, changed.time.wall().0).await;
         }
     }
+}
+
+/// Whether a put whose write was refused counts as done just before the put that has won, and as replaced by that put at once.
+///
+/// Neither put may have a condition: the winner's condition was true of the object before, and might be false of the loser's object.
+fn is_overtaken(own: &Manifest, read: &Held, refusal: &Changed) -> bool {
+    let Some(found) = refusal.value.as_ref().filter(|_| own.is_unconditional) else { return false };
+    // A worker's fence writes the same bytes again. Their put may have ended before this put began.
+    if read.value().as_ref() == Some(&found.value) {
+        return false;
+    }
+    Manifest::decode(&found.value).is_ok_and(|winner| {
+        let is_same_upload = own.upload().is_some() && winner.upload() == own.upload();
+        winner.is_unconditional && !is_same_upload
+    })
 }

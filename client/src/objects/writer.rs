@@ -129,7 +129,7 @@ impl Staged {
         self.etag
     }
 
-    /// Makes the object visible, if its key meets a condition.
+    /// Makes the object visible, if its key meets a condition. `modified` is the present time; the cluster's clock corrects a wrong one.
     ///
     /// # Errors
     /// [`ObjectError::ConditionFalse`], [`ObjectError::NoObject`], or any error of a write.
@@ -145,8 +145,8 @@ impl Staged {
     ) -> Result<ObjectInfo, ObjectError> {
         let mut info = ObjectInfo::new(self.upload.get().size(), self.etag, modified);
         (info.attributes, info.checksum) = (attributes, checksum);
-        let outcome = self.upload.get().publish(info.clone(), condition).await;
-        self.upload.end(outcome.map(|()| info)).await
+        let outcome = self.upload.get().publish_and_describe(info, condition).await;
+        self.upload.end(outcome).await
     }
 
     /// Makes the part available for the completion of its upload.

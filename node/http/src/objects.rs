@@ -33,7 +33,9 @@ pub(crate) async fn serve(
             return Err(Refusal::KeyTooLong { bytes: key.len(), bytes_max: KEY_BYTES_MAX }.into());
         }
         let table = requester.readable_table(bucket, TIMEOUT).await?.table;
-        Bucket::try_from(table).map_err(|error| Problem::new(Kind::UnknownTable, error.to_string()))
+        Bucket::try_from(table)
+            .map(Bucket::with_exact_times)
+            .map_err(|error| Problem::new(Kind::UnknownTable, error.to_string()))
     };
     let of_write = |problem: Problem| {
         if problem.is_unknown() { problem } else { problem.with_outcome(WriteOutcome::NotDone) }

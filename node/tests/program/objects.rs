@@ -174,6 +174,9 @@ fn a_snapshot_brings_deleted_objects_back(up: &Up, top: &Path) {
         up.run(&["--json", "ls", "-r", "quoit://beside"]),
         "with their times"
     );
+    up.run(&["cp", "quoit://photos/2026/empty", "quoit://beside/copy"]);
+    let time_of = |object| up.json(&["ls", object])["modified_ms"].as_u64().unwrap();
+    assert!(time_of("quoit://beside/copy") > time_of("quoit://photos/2026/empty"));
     restore(&["--table", "words", "--into", "again"]);
     assert_eq!(up.run(&["scan", "again"]), up.run(&["scan", "words"]));
 }

@@ -220,15 +220,18 @@ async fn copy(
     (target, key): (&Bucket, &str),
     counter: &mut Counter<'_>,
 ) -> Result<bool, Failure> {
-    if target
-        .head(key)
-        .await?
-        .is_some_and(|it| (it.info.size, it.info.etag) == (object.info.size, object.info.etag))
+    // A copy onto itself could only put older bytes over those of a concurrent put.
+    let is_itself = source.definition().id == target.definition().id && object.key == key;
+    if is_itself
+        || target
+            .head(key)
+            .await?
+            .is_some_and(|it| (it.info.size, it.info.etag) == (object.info.size, object.info.etag))
     {
         return Ok(false);
     }
     // The copy keeps the parts, and so the ETag by which the next run recognises it.
-    target.restore(source, object, key, WallTime(now_ms()), &Condition::default()).await?;
+    target.copy_with_parts(source, object, key, WallTime(now_ms()), &Condition::default()).await?;
     counter.add(object.info.size);
     Ok(true)
 }

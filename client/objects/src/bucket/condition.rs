@@ -51,6 +51,11 @@ impl Condition {
         }
     }
 
+    /// Whether the condition asks for nothing.
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
     /// Checks the condition against what a key holds.
     ///
     /// # Errors

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use quoit_ring::WallTime;
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::{Attributes, Checksum, Etag};
 use crate::Id;
@@ -16,7 +17,7 @@ pub struct ObjectInfo {
     pub size: u64,
     /// The hash of the bytes.
     pub etag: Etag,
-    /// When the object was written, by the clock of its writer.
+    /// When the object was written, by the cluster's clock. A writer's time that differs from this clock by more than 20 s is replaced.
     pub modified: WallTime,
     /// What the writer has said about it.
     pub attributes: Attributes,
@@ -37,10 +38,13 @@ pub struct Object {
 }
 
 /// The value of a key in a bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct Manifest {
     pub(super) info: ObjectInfo,
     pub(super) content: Content,
+    /// Whether the put is known to have had no condition.
+    #[serde(default)]
+    pub(super) is_unconditional: bool,
 }
 
 /// Where the bytes of an object are.
@@ -64,7 +68,7 @@ pub struct Part {
     pub size: u64,
     /// The hash of the bytes.
     pub etag: Etag,
-    /// When the part was written, by the clock of its writer.
+    /// When the part was written, by the cluster's clock.
     pub modified: WallTime,
     /// A further hash that the writer has chosen.
     pub checksum: Option<Checksum>,
@@ -90,7 +94,11 @@ impl ObjectInfo {
 }
 
 impl Object {
-    pub(super) fn new(key: String, Manifest { info, content }: Manifest, read_at_ms: u64) -> Self {
+    pub(super) fn new(
+        key: String,
+        Manifest { info, content, .. }: Manifest,
+        read_at_ms: u64,
+    ) -> Self {
         Self { key, info, content, read_at_ms }
     }
 }
@@ -102,6 +110,20 @@ impl Manifest {
             Content::Inline(_) => None,
             Content::Chunks { upload, .. } => Some(upload),
         }
+    }
+}
+
+/// Earlier releases refuse an array with a third field, but skip the unknown entries of a map. The map's keys are the fields' indexes.
+impl Serialize for Manifest {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if !self.is_unconditional {
+            return (&self.info, &self.content).serialize(serializer);
+        }
+        let mut map = serializer.serialize_map(Some(3))?;
+        map.serialize_entry(&0_u8, &self.info)?;
+        map.serialize_entry(&1_u8, &self.content)?;
+        map.serialize_entry(&2_u8, &self.is_unconditional)?;
+        map.end()
     }
 }
 
@@ -123,5 +145,33 @@ impl Stored for PartList {
 
     fn is_valid(&self) -> bool {
         self.0.iter().try_fold(0_u64, |sum, part| sum.checked_add(part.size)).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Earlier {
+        info: ObjectInfo,
+        content: Content,
+    }
+
+    impl Stored for Earlier {
+        const NAME: &'static str = "the manifest of an earlier release";
+    }
+
+    #[test]
+    fn this_release_and_earlier_ones_read_each_others_manifests() {
+        let info = ObjectInfo::new(1, Etag::of(b"x"), WallTime(7));
+        let earlier = Earlier { info, content: Content::Inline("x".into()) };
+        let plain = Manifest::decode(&earlier.encode()).unwrap();
+        assert_eq!((plain.is_unconditional, plain.encode()), (false, earlier.encode()));
+        let marked = Manifest { is_unconditional: true, ..plain };
+        let bytes = marked.encode();
+        assert_eq!(Earlier::decode(&bytes), Ok(earlier));
+        assert_eq!(Manifest::decode(&bytes), Ok(marked));
+        assert!((0..bytes.len()).all(|end| Manifest::decode(&bytes[..end]).is_err()));
     }
 }

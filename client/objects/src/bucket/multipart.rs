@@ -60,9 +60,10 @@ impl Bucket {
     ///
     /// # Errors
     /// [`Error::Invalid`], or any error of a request.
-    pub async fn begin_multipart(&self, key: &str, multipart: Multipart) -> Result<Id, Error> {
+    pub async fn begin_multipart(&self, key: &str, mut multipart: Multipart) -> Result<Id, Error> {
         check_key(key.as_bytes())?;
         multipart.attributes.check()?;
+        multipart.initiated = self.read_time(key, multipart.initiated).await?;
         let upload = Id::draw_after(multipart.initiated.0, TIME_BITS, &*self.uploads.cluster);
         let chunk_bytes = self.directory.tuning.chunk_bytes;
         let record = Record {
@@ -184,9 +185,8 @@ impl Bucket {
             Upload::new(self, &key, (first, Some(0)), u32::MAX, Some(bytes.len() as u64));
         writing.write(&bytes).await?;
         writing.flush().await?;
-        let manifest =
-            Manifest { info, content: Content::Chunks { upload, chunk_bytes, list: Some(list) } };
-        let info = match self.publish(&key, manifest, condition).await {
+        let content = Content::Chunks { upload, chunk_bytes, list: Some(list) };
+        let info = match self.publish(&key, info, content, condition).await {
             Err(Error::NoUpload) => return self.completed(&key, upload, etag).await,
             Ok(published) if published.info.etag != etag => return Err(Error::NoUpload),
             published => published?.info,

@@ -61,7 +61,7 @@ pub(super) enum Kept {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Multipart {
-    /// When the upload began, by the clock of its writer.
+    /// When the upload began, by the cluster's clock. A writer's time that differs from this clock by more than 20 s is replaced.
     pub initiated: WallTime,
     /// The attributes of the object.
     pub attributes: Attributes,

@@ -1,4 +1,4 @@
-//! Copies an object exactly: with its ETag, its time and its parts. A restore reads its source from a snapshot.
+//! Copies an object with its ETag and its parts. A restore also keeps the time, and reads its source from a snapshot.
 //!
 //! The copy is a new upload. Under the old id, a worker that is still deleting the old chunks could delete the new ones.
 
@@ -14,6 +14,36 @@ impl Bucket {
     /// # Errors
     /// [`Error::Missing`] if the source lacks a chunk, [`Error::ConditionFalse`], or any error of a request.
     pub async fn restore(
+        &self,
+        source: &Self,
+        object: &Object,
+        key: &str,
+        now: WallTime,
+        condition: &Condition,
+    ) -> Result<(), Error> {
+        let is_in_parts = object.info.etag.parts().is_some();
+        let now = if is_in_parts { self.read_time(key, now).await? } else { now };
+        self.clone().with_exact_times().write_copy(source, object, key, now, condition).await
+    }
+
+    /// Like [`Bucket::restore`], but the copy is a new object, whose age begins now.
+    ///
+    /// # Errors
+    /// The same as those of a restore.
+    pub async fn copy_with_parts(
+        &self,
+        source: &Self,
+        object: &Object,
+        key: &str,
+        now: WallTime,
+        condition: &Condition,
+    ) -> Result<(), Error> {
+        let mut object = object.clone();
+        object.info.modified = now;
+        self.write_copy(source, &object, key, now, condition).await
+    }
+
+    async fn write_copy(
         &self,
         source: &Self,
         object: &Object,

@@ -11,7 +11,7 @@ use quoit_protocol::change::KeyCondition;
 use quoit_ring::WallTime;
 
 use super::chunk::{ATTEMPTS_MAX, ChunkId, begin_value, split_value};
-use super::manifest::{Content, Manifest};
+use super::manifest::Content;
 use super::record::{Attempt, Record, State, attempt_key, record_key};
 use super::{Bucket, Checksum, Condition, Etag, ObjectInfo, Part};
 use crate::directory::check_key;
@@ -151,6 +151,16 @@ impl Upload {
     /// # Panics
     /// If this is a part, or if `info` has another size.
     pub async fn publish(&mut self, info: ObjectInfo, condition: &Condition) -> Result<(), Error> {
+        self.publish_and_describe(info, condition).await.map(drop)
+    }
+
+    /// Like [`Upload::publish`], but returns `info` with the time that was stored.
+    #[doc(hidden)]
+    pub async fn publish_and_describe(
+        &mut self,
+        info: ObjectInfo,
+        condition: &Condition,
+    ) -> Result<ObjectInfo, Error> {
         assert!(
             self.part.is_none() && info.size == self.size,
             "{info:?} does not describe {self:?}"
@@ -169,7 +179,7 @@ impl Upload {
                 false if self.buffered == 0 => Content::Inline(Bytes::new()),
                 false => Content::Inline(split_value(&self.value.clone().freeze())?.1),
             };
-        self.bucket.publish(&self.key, Manifest { info, content }, condition).await.map(drop)
+        Ok(self.bucket.publish(&self.key, info, content, condition).await?.info)
     }
 
     /// Makes the part available for the completion of its upload.
@@ -187,6 +197,7 @@ impl Upload {
     ) -> Result<Part, Error> {
         let number = self.part.expect("only parts are finished");
         self.flush().await?;
+        let modified = self.bucket.read_time(&self.key, modified).await?;
         let part =
             Part { number, size: self.size, etag, modified, checksum, attempt: self.next.attempt };
         let row = Attempt { chunks: self.next.number, part: Some(part.clone()) };

@@ -204,7 +204,7 @@ impl User {
     }
 
     pub(super) fn bucket(&self) -> Bucket {
-        Bucket::new(self.directory.clone(), self.table.code())
+        Bucket::new(self.directory.clone(), self.table.code()).with_exact_times()
     }
 
     /// The bucket as another cluster shows it.
