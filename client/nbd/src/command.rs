@@ -12,7 +12,7 @@ use quoit_volumes::{Error, check_size};
 use serde_json::json;
 
 use crate::list::{self, image_json};
-use crate::names::{Found, check_free, find, volumes_of};
+use crate::names::{Found, check_free, find, find_table, volumes_of};
 use crate::serve::{self, ServeArguments};
 
 /// Create, serve, snapshot and clone block devices for virtual machines.
@@ -111,7 +111,7 @@ async fn execute(client: &Client, action: &Action, output: Output) -> Result<(),
         Action::Serve(arguments) => return serve::run(client, arguments, output).await,
         Action::Delete(arguments) => return delete(client, arguments, output.of_change()).await,
         Action::Collect { name } => {
-            let pieces = find(client, name).await?.volumes.collect().await.map_err(failure)?;
+            let pieces = find_table(client, name).await?.collect().await.map_err(failure)?;
             return tell(
                 output,
                 &json!({ "deleted_pieces": pieces }),

@@ -38,6 +38,17 @@ pub(crate) async fn find(client: &Client, written: &str) -> Result<Found, Comman
     })
 }
 
+/// The table of a volume or a snapshot, or else the table with this name. After an interrupted restore, a table may have no volume.
+pub(crate) async fn find_table(client: &Client, written: &str) -> Result<Volumes, CommandError> {
+    let is_table = client.record().table(written).is_some_and(|it| it.has_volumes);
+    match find(client, written).await {
+        Err(CommandError::BadInput(_)) if is_table => {
+            Ok(volumes_of(client, &client.table(written).await?))
+        }
+        found => Ok(found?.volumes),
+    }
+}
+
 /// Refuses the name for a new volume of `table` if another table has such a volume.
 pub async fn check_free(client: &Client, name: &str, table: &str) -> Result<(), CommandError> {
     check_name(name).map_err(failure)?;

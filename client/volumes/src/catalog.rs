@@ -20,6 +20,8 @@ const NAME_BYTES_MAX: usize = 64;
 const IMAGES_MAX: usize = 1 + 1_024;
 /// Maximum number of generations that the images of a table include.
 const GENERATIONS_MAX: usize = 65_536;
+/// A reservation that protects no piece. It keeps a catalog without images from being closed, so that its restore can be repeated.
+pub(crate) const KEPT_OPEN: Range<u32> = 0..1;
 
 /// A place in the history of a volume. The default includes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -118,6 +120,9 @@ impl Catalog {
 
     /// Forgets the generations that no image includes, and checks the limits. Call this after each change.
     pub(crate) fn finish(&mut self) -> Result<(), Error> {
+        if self.restoring == KEPT_OPEN && !self.images.is_empty() {
+            self.restoring = 0..0;
+        }
         let mut all = std::mem::take(&mut self.parents);
         for mut generation in self.images.values().map(|image| image.generation) {
             while let Some(parent) = all.remove(&generation) {

@@ -5,6 +5,7 @@
 //! So a piece that a survey finds dead stays dead, however long the collector is paused.
 
 use std::collections::BTreeSet;
+use std::future::ready;
 
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use quoit_objects::table::{PAGE_ROWS, RACES_MAX, in_batches, key_of};
@@ -14,6 +15,7 @@ use quoit_ring::VnodeIndex;
 use crate::catalog::Catalog;
 use crate::cut::Cut;
 use crate::piece::{Piece, Region, WHOLE, resolve};
+use crate::reservation::Patience;
 use crate::volumes::CATALOG;
 use crate::{Error, Volumes};
 
@@ -51,16 +53,25 @@ impl Survey {
 
 impl Volumes {
     /// Deletes all dead pieces of the table, and returns their number. To repeat this after an error does no harm.
+    ///
+    /// A restore that has been silent for 10 s loses its pieces too.
     pub async fn collect(&self) -> Result<u64, Error> {
-        let survey = self.survey().await?;
+        let mut survey = self.survey().await?;
+        if self.release_if_silent(&survey.catalog.restoring, Patience::OF_COMMAND).await? {
+            survey = self.survey().await?;
+        }
         let collections =
             stream::iter(self.vnodes.all()).map(|vnode| self.collect_by(&survey, vnode));
-        collections.buffer_unordered(AT_ONCE).try_fold(0, async |sum, count| Ok(sum + count)).await
+        collections.buffer_unordered(AT_ONCE).try_fold(0, |sum, count| ready(Ok(sum + count))).await
     }
 
-    /// The same for one virtual node.
+    /// The same for one virtual node. If a restore has been silent for minutes, the whole table is collected.
     pub async fn collect_vnode(&self, vnode: VnodeIndex) -> Result<u64, Error> {
-        self.collect_by(&self.survey().await?, vnode).await
+        let survey = self.survey().await?;
+        if self.release_if_silent(&survey.catalog.restoring, Patience::OF_PASS).await? {
+            return self.collect().await;
+        }
+        self.collect_by(&survey, vnode).await
     }
 
     pub(crate) async fn survey(&self) -> Result<Survey, Error> {

@@ -12,6 +12,7 @@
 //! | `device` | [`Device`]: reads, writes and flushes |
 //! | `collection` | deletes the pieces that nothing shows |
 //! | `restoration` | [`Restoration`]: copies volumes out of a backup |
+//! | `reservation` | protects the pieces of a restore for as long as it runs |
 //!
 //! All are async functions over [`quoit_objects::Cluster`], so the simulator runs the same code as `quoit volume`. No safety property
 //! depends on a clock.
@@ -25,6 +26,7 @@ pub mod decoding;
 mod device;
 mod error;
 mod piece;
+mod reservation;
 mod restoration;
 mod tuning;
 mod volumes;

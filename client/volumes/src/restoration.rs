@@ -4,15 +4,18 @@
 //! changes no volume, and snapshots and clones still share their pieces.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use quoit_protocol::Key;
 
 use crate::catalog::{Catalog, Point, check_name};
 use crate::piece::Piece;
+use crate::reservation::HEARTBEAT_MS;
 use crate::{Error, Image, Volumes};
 
-/// A restore in progress. A later one into the same table ends it.
+/// A restore in progress. A later one into the same table ends it. So does a collection, unless [`Restoration::heartbeat`] is polled.
 #[derive(Debug)]
 pub struct Restoration {
     target: Volumes,
@@ -23,6 +26,9 @@ pub struct Restoration {
     /// The generations of the target that stand for those from 1 on.
     reserved: Range<u32>,
     is_exact: bool,
+    replaced: Vec<String>,
+    /// Whether the reservation is known to be gone.
+    has_ended: Arc<AtomicBool>,
 }
 
 impl Restoration {
@@ -50,17 +56,58 @@ impl Restoration {
             }
             restored = restored.with(&name, image)?;
         }
-        let begun = Self { target, restored, last_copied, reserved: 0..0, is_exact };
+        let begun = Self {
+            target,
+            restored,
+            last_copied,
+            reserved: 0..0,
+            is_exact,
+            replaced: Vec::new(),
+            has_ended: Arc::default(),
+        };
         let reserve = async |mut catalog: Catalog, _| {
             begun.check_replaced(&catalog).await?;
             catalog.restoring = catalog.reserve(begun.restored.last_generation)?;
+            begun.target.beat(&catalog.restoring).await?;
             Ok(catalog)
         };
-        Ok(Self { reserved: begun.target.change(reserve).await?.restoring, ..begun })
+        let catalog = begun.target.change(reserve).await?;
+        Ok(Self { replaced: begun.replaced_in(&catalog), reserved: catalog.restoring, ..begun })
+    }
+
+    /// The names of the images that the restore publishes.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.restored.images.keys().map(String::as_str)
+    }
+
+    /// The names of the target's images that the restore replaces or deletes, as of its beginning.
+    pub fn replaced(&self) -> &[String] {
+        &self.replaced
+    }
+
+    /// Keeps the reservation while the future is polled. The future ends when the restore ends or is dropped.
+    pub fn heartbeat(&self) -> impl Future<Output = ()> + Send + use<> {
+        let target = self.target.clone();
+        let reserved = self.reserved.clone();
+        let has_ended = Arc::downgrade(&self.has_ended);
+        async move {
+            while let Some(has_ended) = has_ended.upgrade() {
+                // The next heartbeat makes up for one that fails.
+                let _ = target.beat(&reserved).await;
+                if target.catalog().await.is_ok_and(|(catalog, _)| catalog.restoring != reserved) {
+                    has_ended.store(true, Ordering::Relaxed);
+                    return;
+                }
+                target.keys.cluster.sleep(HEARTBEAT_MS).await;
+            }
+        }
     }
 
     /// Writes a key of the backup's pieces.
     pub async fn copy(&self, key: &Key, value: Bytes) -> Result<(), Error> {
+        if self.has_ended.load(Ordering::Relaxed) {
+            return Err(ended());
+        }
         let (region, piece) =
             Piece::of_key(key).ok_or(quoit_objects::Error::Unreadable("a piece of the volume"))?;
         if piece.point.generation <= self.last_copied {
@@ -74,9 +121,7 @@ impl Restoration {
     pub async fn finish(&self) -> Result<(), Error> {
         let publish = async |mut catalog: Catalog, _| {
             if std::mem::take(&mut catalog.restoring) != self.reserved {
-                return Err(Error::Invalid(
-                    "a later restore into the same table has ended this one".to_owned(),
-                ));
+                return Err(ended());
             }
             for name in self.check_replaced(&catalog).await? {
                 self.target.evict(&mut catalog, &name, true).await?;
@@ -98,17 +143,25 @@ impl Restoration {
         Ok(())
     }
 
+    /// Ends the restore, and deletes the pieces that it has copied. Published images stay.
+    pub async fn abandon(&self) -> Result<(), Error> {
+        self.target.release(&self.reserved).await?;
+        self.target.collect().await.map(drop)
+    }
+
     /// The names of the images that the restore replaces or deletes. None of them may be in use.
     async fn check_replaced(&self, catalog: &Catalog) -> Result<Vec<String>, Error> {
-        let names = catalog
-            .images
-            .keys()
-            .filter(|name| self.is_exact || self.restored.images.contains_key(*name));
-        let names = Vec::from_iter(names.cloned());
+        let names = self.replaced_in(catalog);
         for name in &names {
             self.target.check_unused(name, catalog.images[name]).await?;
         }
         Ok(names)
+    }
+
+    fn replaced_in(&self, catalog: &Catalog) -> Vec<String> {
+        let is_replaced =
+            |name: &&String| self.is_exact || self.restored.images.contains_key(*name);
+        catalog.images.keys().filter(is_replaced).cloned().collect()
     }
 
     fn moved(&self, point: Point) -> Point {
@@ -118,4 +171,10 @@ impl Restoration {
     fn generation(&self, in_backup: u32) -> u32 {
         in_backup.checked_sub(1).map_or(0, |index| self.reserved.start + index)
     }
+}
+
+fn ended() -> Error {
+    let text = "a later restore into the same table has ended this one, or a collection has \
+                while it was silent: repeat the restore";
+    Error::Invalid(text.to_owned())
 }
