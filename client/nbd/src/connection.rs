@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quoit_volumes::{Device, Error};
+use quoit_volumes::{Content, Device, Error};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::sync::{Mutex, RwLock, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::alignment::{self, Writes};
 use crate::listener::{Input, Output};
 use crate::negotiation::{Export, GREETING, Next, Terms, option_head};
 use crate::transmission::{Answer, Command, PAYLOAD_BYTES_MAX, REQUEST_BYTES, Request};
@@ -29,9 +30,17 @@ pub(crate) struct Server {
     pub(crate) device: Device,
     /// The latest problem, for the operator.
     pub(crate) trouble: watch::Sender<String>,
-    /// Whether the server stops. From then on, no request succeeds: the last flush may not cover it.
-    pub(crate) is_stopping: watch::Sender<bool>,
+    /// Whether the server stops. Each request holds the lock while it is carried out, so the last flush covers all that succeed.
+    is_stopping: RwLock<bool>,
     memory: Arc<Semaphore>,
+    writes: Writes,
+}
+
+/// The requests of one connection.
+#[derive(Default)]
+struct Requests {
+    running: JoinSet<()>,
+    has_written: bool,
 }
 
 impl Server {
@@ -43,17 +52,26 @@ impl Server {
             trouble,
             is_stopping,
             memory: Arc::new(Semaphore::new(MEMORY_BYTES_MAX)),
+            writes: Writes::default(),
         }
     }
 
+    /// Waits for the requests in progress, and refuses all further ones.
+    pub(crate) async fn stop(&self) {
+        *self.is_stopping.write().await = true;
+    }
+
     /// Serves a client until it leaves or breaks the protocol.
-    pub(crate) async fn serve(self: Arc<Self>, (input, mut output): (Input, Output)) {
-        let (mut input, mut requests) = (BufReader::new(input), JoinSet::new());
+    pub(crate) async fn serve(self: Arc<Self>, (input, output): (Input, Output)) {
+        let mut input = BufReader::new(input);
+        let output = Arc::new(Mutex::new(output));
+        let mut requests = Requests::default();
         let served = async {
-            match timeout(NEGOTIATION_TIMEOUT, self.negotiate(&mut input, &mut output)).await?? {
+            let negotiation = async { self.negotiate(&mut input, &mut *output.lock().await).await };
+            let terms = timeout(NEGOTIATION_TIMEOUT, negotiation).await??;
+            match terms {
                 Some(terms) => {
-                    self.transmit((&mut input, Arc::new(Mutex::new(output))), terms, &mut requests)
-                        .await
+                    self.transmit((&mut input, Arc::clone(&output)), terms, &mut requests).await
                 }
                 None => Ok(()),
             }
@@ -61,7 +79,14 @@ impl Server {
         if let Some(error) = served.await.err().filter(|it| it.kind() == ErrorKind::InvalidData) {
             self.trouble.send_replace(format!("a connection is closed: {error}"));
         }
-        requests.join_all().await;
+        requests.running.join_all().await;
+        // `nbdcopy` sends no flush, but waits until the connection is closed. A snapshot after its end must have its writes.
+        if requests.has_written
+            && let Err(error) = self.device.flush().await
+        {
+            self.trouble.send_replace(format!("a client has left unflushed writes: {error}"));
+        }
+        drop(output);
     }
 
     async fn negotiate(
@@ -97,7 +122,7 @@ impl Server {
         self: &Arc<Self>,
         (input, output): (&mut BufReader<Input>, Arc<Mutex<Output>>),
         terms: Terms,
-        requests: &mut JoinSet<()>,
+        requests: &mut Requests,
     ) -> io::Result<()> {
         let own_memory = Arc::new(Semaphore::new(PAYLOAD_BYTES_MAX as usize));
         loop {
@@ -114,17 +139,16 @@ impl Server {
             let reserved = (reserve(&own_memory).await, reserve(&self.memory).await);
             let payload = read_bytes(input, request.payload_bytes() as usize).await?;
             let (server, output) = (Arc::clone(self), Arc::clone(&output));
-            while requests.try_join_next().is_some() {}
-            requests.spawn(async move {
+            requests.has_written |= request.is_write();
+            while requests.running.try_join_next().is_some() {}
+            requests.running.spawn(async move {
                 let outcome = server.execute(request, &payload, terms).await;
                 if let Err(error) = &outcome {
                     server.trouble.send_replace(format!("a request has failed: {error}"));
                 }
-                if !*server.is_stopping.borrow() {
-                    // If the client is gone, the next read ends the connection.
-                    let _ = write_parts(&mut *output.lock().await, &request.reply(outcome, terms))
-                        .await;
-                }
+                // If the client is gone, the next read ends the connection.
+                let _ =
+                    write_parts(&mut *output.lock().await, &request.reply(outcome, terms)).await;
                 drop(reserved);
             });
         }
@@ -136,16 +160,23 @@ impl Server {
         payload: &[u8],
         terms: Terms,
     ) -> Result<Answer, Error> {
+        let is_stopping = self.is_stopping.read().await;
+        if *is_stopping {
+            return Ok(Answer::Stopping);
+        }
         let (device, offset, length) = (&self.device, request.offset, u64::from(request.length));
         let done = |()| Answer::Done;
+        let write = |content| self.writes.write(device, offset, content, request.is_durable());
         match request.command(terms)? {
-            Command::Read => device.read(offset, length).await.map(Answer::Data),
-            Command::Write => device.write(offset, payload, request.is_durable()).await.map(done),
-            Command::WriteZeros => {
-                device.write_zeros(offset, length, request.is_durable()).await.map(done)
-            }
+            Command::Read => alignment::read(device, offset, length).await.map(Answer::Data),
+            Command::Write => write(Content::Data(payload)).await.map(done),
+            Command::WriteZeros => write(Content::Hole(length)).await.map(done),
+            Command::Provision => write(Content::Zeros(length)).await.map(done),
+            Command::ProvisionFast => Ok(Answer::NotFast),
             Command::Flush => device.flush().await.map(done),
-            Command::Describe => device.stretches(offset, length).await.map(Answer::Stretches),
+            Command::Describe => {
+                alignment::stretches(device, offset, length).await.map(Answer::Stretches)
+            }
         }
     }
 }

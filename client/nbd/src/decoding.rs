@@ -31,7 +31,10 @@ fn converse(mut input: &[u8], commands: &mut Vec<Command>) -> Option<()> {
             request.command(terms).inspect(|it| commands.push(*it)).map(|command| match command {
                 Command::Read => Answer::Data(Vec::new()),
                 Command::Describe => Answer::Stretches(Vec::new()),
-                Command::Write | Command::WriteZeros | Command::Flush => Answer::Done,
+                Command::Write | Command::WriteZeros | Command::Provision | Command::Flush => {
+                    Answer::Done
+                }
+                Command::ProvisionFast => Answer::NotFast,
             });
         assert!(request.reply(answer, terms)[0].len() < 1_000);
     }

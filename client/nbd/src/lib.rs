@@ -7,8 +7,10 @@
 //! | `names` | finds the table of a volume |
 //! | `serve`, `listener` | `quoit volume serve`, and its socket |
 //! | `connection` | reads the requests of one client, and answers them |
+//! | `alignment` | requests for parts of sectors |
 //! | `negotiation`, `transmission` | the messages of NBD's two phases, without I/O |
 
+mod alignment;
 mod command;
 mod connection;
 pub mod decoding;

@@ -1,7 +1,6 @@
 //! NBD's first phase, the "fixed newstyle" negotiation. Names of constants are those of NBD's `proto.md`.
 
 use bytes::{Buf, BufMut};
-use quoit_volumes::SECTOR_BYTES;
 
 use crate::transmission::{ALLOCATION_ID, PAYLOAD_BYTES_MAX};
 
@@ -12,6 +11,7 @@ const CLIENT_FLAGS: u32 = 3;
 const REPLY_MAGIC: u64 = 0x0003_e889_0455_65a9;
 /// Maximum size of an option's data.
 const OPTION_BYTES_MAX: usize = 64 << 10;
+const ALIGNMENT_BYTES: u32 = 1;
 const PREFERRED_BYTES: u32 = 4_096;
 const ALLOCATION: &[u8] = b"base:allocation";
 
@@ -141,7 +141,7 @@ impl Terms {
                     .ok()
                     .filter(|count| 2 * usize::from(*count) == data.len())
                     .ok_or(ERR_INVALID)?;
-                let sizes = words(&[SECTOR_BYTES as u32, PREFERRED_BYTES, PAYLOAD_BYTES_MAX]);
+                let sizes = words(&[ALIGNMENT_BYTES, PREFERRED_BYTES, PAYLOAD_BYTES_MAX]);
                 let infos = [(INFO_EXPORT, export.description()), (INFO_BLOCK_SIZE, sizes)];
                 Ok(infos.map(|(kind, data)| (REP_INFO, [&kind[..], &data].concat())).into())
             }

@@ -12,7 +12,7 @@ use quoit_volumes::{Device, Error, Tuning};
 use serde_json::json;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::command::{failure, unless_taken_over};
 use crate::connection::Server;
@@ -25,6 +25,8 @@ const CONNECTIONS_MAX: usize = 64;
 const PAUSE: Duration = Duration::from_secs(1);
 /// How often the server asks whether its table is full. The nodes give it 30 s to notice.
 const QUOTA_EVERY: Duration = Duration::from_secs(5);
+/// How long a server that has made its last flush waits for its clients to leave. Their requests get `ESHUTDOWN` meanwhile.
+const LEAVING_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeArguments {
@@ -57,15 +59,23 @@ pub(crate) async fn run(
     let server = Arc::new(Server::new(found.name, opened.map_err(unless_taken_over)?));
     announce(&server, &listener.uri(), output);
     let serve = async {
+        let mut connections = JoinSet::new();
         tokio::select! {
-            never = accept(listener, &server) => match never {},
+            never = accept(listener, &server, &mut connections) => match never {},
             never = report(&server) => match never {},
             never = follow_quota(client, &found.table, &server.device) => match never {},
-            () = signals.next() => server.is_stopping.send_replace(true),
-        };
+            () = signals.next() => {}
+        }
         note("flushing and stopping; a second signal gives up the writes that are not stored yet");
+        let close = async {
+            server.stop().await;
+            server.device.close().await
+        };
         tokio::select! {
-            closed = server.device.close() => closed.map_err(failure),
+            closed = close => {
+                let _ = timeout(LEAVING_TIMEOUT, connections.join_all()).await;
+                closed.map_err(failure)
+            }
             () = signals.next() => Err(CommandError::Unknown("writes since the last flush may be lost".to_owned())),
         }
     };
@@ -101,9 +111,12 @@ fn announce(Server { name, device, .. }: &Server, uri: &str, output: Output) {
     say(uri);
 }
 
-/// Serves clients. Dropping the future closes their connections.
-async fn accept(listener: Listener, server: &Arc<Server>) -> Infallible {
-    let mut connections = JoinSet::new();
+/// Serves clients. Dropping the future closes the socket, but no connection.
+async fn accept(
+    listener: Listener,
+    server: &Arc<Server>,
+    connections: &mut JoinSet<()>,
+) -> Infallible {
     loop {
         let accepted = listener.accept().await;
         while connections.try_join_next().is_some() {}

@@ -39,6 +39,8 @@ const EPERM: u32 = 1;
 const EIO: u32 = 5;
 const EINVAL: u32 = 22;
 const ENOSPC: u32 = 28;
+const ENOTSUP: u32 = 95;
+const ESHUTDOWN: u32 = 108;
 
 /// The head of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +59,10 @@ pub(crate) enum Command {
     Write,
     /// Also a trim.
     WriteZeros,
+    /// Writes zeros that take space.
+    Provision,
+    /// Provisions only if that is faster than a write, which it never is.
+    ProvisionFast,
     Flush,
     Describe,
 }
@@ -66,6 +72,10 @@ pub(crate) enum Answer {
     Done,
     Data(Vec<Bytes>),
     Stretches(Vec<Stretch>),
+    /// Refuses [`Command::ProvisionFast`].
+    NotFast,
+    /// Refuses any command, because the server stops.
+    Stopping,
 }
 
 impl Request {
@@ -106,6 +116,10 @@ impl Request {
         self.kind == CMD_DISC
     }
 
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self.kind, CMD_WRITE | CMD_TRIM | CMD_WRITE_ZEROES)
+    }
+
     pub(crate) fn is_durable(&self) -> bool {
         self.flags & CMD_FLAG_FUA != 0
     }
@@ -121,8 +135,13 @@ impl Request {
             CMD_WRITE => (Command::Write, 0),
             CMD_FLUSH => (Command::Flush, 0),
             CMD_TRIM => (Command::WriteZeros, 0),
-            // No write goes to reserved space, so there is nothing that `NO_HOLE` could reserve.
-            CMD_WRITE_ZEROES => (Command::WriteZeros, CMD_FLAG_NO_HOLE | CMD_FLAG_FAST_ZERO),
+            CMD_WRITE_ZEROES if self.flags & CMD_FLAG_NO_HOLE == 0 => {
+                (Command::WriteZeros, CMD_FLAG_FAST_ZERO)
+            }
+            CMD_WRITE_ZEROES if self.flags & CMD_FLAG_FAST_ZERO == 0 => {
+                (Command::Provision, CMD_FLAG_NO_HOLE)
+            }
+            CMD_WRITE_ZEROES => (Command::ProvisionFast, CMD_FLAG_NO_HOLE | CMD_FLAG_FAST_ZERO),
             CMD_BLOCK_STATUS if terms.has_allocation => (Command::Describe, CMD_FLAG_REQ_ONE),
             _ => return invalid("the command is unknown, or was not negotiated"),
         };
@@ -161,16 +180,25 @@ impl Request {
                 }
                 vec![self.structured(REPLY_TYPE_BLOCK_STATUS, &fields, 0)]
             }
-            Err(error) if terms.is_structured => {
-                // QEMU closes the connection if an error has more than 1,000 bytes.
-                let text = format!("{:.200}", error.to_string());
-                fields.put_u32(self.errno(&error));
-                fields.put_u16(text.len() as u16);
-                fields.extend(text.bytes());
-                vec![self.structured(REPLY_TYPE_ERROR, &fields, 0)]
+            Ok(Answer::NotFast) => {
+                vec![self.error(ENOTSUP, "zeros without a hole are as slow as data", terms)]
             }
-            Err(error) => vec![self.simple(self.errno(&error))],
+            Ok(Answer::Stopping) => vec![self.error(ESHUTDOWN, "the server stops", terms)],
+            Err(error) => vec![self.error(self.errno(&error), &error.to_string(), terms)],
         }
+    }
+
+    fn error(&self, errno: u32, text: &str, terms: Terms) -> Bytes {
+        if !terms.is_structured {
+            return self.simple(errno);
+        }
+        // QEMU closes the connection if an error has more than 1,000 bytes.
+        let text = format!("{text:.200}");
+        let mut fields = Vec::new();
+        fields.put_u32(errno);
+        fields.put_u16(text.len() as u16);
+        fields.extend(text.bytes());
+        self.structured(REPLY_TYPE_ERROR, &fields, 0)
     }
 
     fn errno(&self, error: &Error) -> u32 {

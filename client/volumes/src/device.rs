@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `log` | the pieces that are not durable yet, and the flushes that wait for them |
 //! | `regions` | the cached keys of pieces |
+//! | `occupancy` | which regions have no data |
 //! | `reading` | reads, and the lists that they need |
 //! | `writing` | writes and flushes; the tasks that send pieces and advance the cut |
 //! | `upkeep` | collects and rewrites the regions that were written |
 
 mod log;
+mod occupancy;
 mod reading;
 mod regions;
 mod upkeep;
@@ -23,10 +25,12 @@ use std::task::{Context, Poll, Waker};
 use futures_util::future::try_join4;
 
 use self::log::Log;
+use self::occupancy::Occupancy;
 use self::reading::Fetches;
 pub use self::reading::Stretch;
 use self::regions::Regions;
 use self::upkeep::Backlog;
+pub use self::writing::Content;
 use crate::catalog::Catalog;
 use crate::{Error, Image, SECTOR_BYTES, Tuning, Volumes};
 
@@ -58,6 +62,7 @@ struct State {
     is_full: bool,
     log: Log,
     regions: Regions,
+    occupancy: Occupancy,
     fetches: Fetches,
     backlog: Backlog,
     /// Seconds since the device was opened.

@@ -32,7 +32,7 @@ mod tuning;
 mod volumes;
 
 pub use catalog::{Image, check_name, check_size};
-pub use device::{Device, Stretch};
+pub use device::{Content, Device, Stretch};
 pub use error::Error;
 pub use piece::{REGION_BYTES, SECTOR_BYTES};
 pub use restoration::Restoration;

@@ -23,7 +23,7 @@ pub(crate) type Sectors = Range<u16>;
 
 /// The index of a region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Region(u32);
+pub(crate) struct Region(pub(crate) u32);
 
 /// An immutable write within a region. A greater piece hides a lesser one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +43,10 @@ pub(crate) struct Extent {
 }
 
 impl Region {
+    pub(crate) fn of_key(key: &Key) -> Option<Self> {
+        Some(Self(u32::from_be_bytes(key.partition[..].try_into().ok()?)))
+    }
+
     pub(crate) fn partition(self) -> Bytes {
         Bytes::copy_from_slice(&self.0.to_be_bytes())
     }
@@ -61,7 +65,7 @@ impl Piece {
 
     /// Reverses [`Piece::key`].
     pub(crate) fn of_key(key: &Key) -> Option<(Region, Self)> {
-        let region = Region(u32::from_be_bytes(key.partition[..].try_into().ok()?));
+        let region = Region::of_key(key)?;
         let mut sort = Some(&key.sort[..]).filter(|it| it.len() == SORT_KEY_BYTES)?;
         let point = Point { generation: sort.get_u32(), number: sort.get_u64() };
         let (start, end, kind) = (sort.get_u16(), sort.get_u16(), sort.get_u8());

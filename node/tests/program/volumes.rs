@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "the checks are parts of one test")]
 
 mod judges;
+mod protocol;
 mod server;
 
 use std::os::unix::fs::PermissionsExt;
@@ -29,6 +30,7 @@ fn volumes_keep_their_flushed_writes_and_share_them_with_snapshots_and_clones() 
     let up = Up::start(&scratch.path().join("data"), port);
     up.run(&["volume", "create", "disk", "--size", "20G", "--max-rate", "100000"]);
     bad_requests_change_nothing(&up);
+    protocol::check(&up);
     bad_commands_name_their_cause(&up);
     a_second_server_fences_the_first(&up);
     a_clone_and_its_origin_go_their_own_ways(&up);
@@ -78,17 +80,14 @@ fn bad_requests_change_nothing(up: &Up) {
         (READ, u64::MAX - 511, 1_024, EINVAL),
         (READ, 0, u32::MAX - 511, EINVAL),
         (READ, 0, 0, EINVAL),
-        (TRIM, AT, u32::MAX, EINVAL),
+        (TRIM, SIZE - 1, u32::MAX, EINVAL),
         (TRIM, SIZE - 512, 1_024, EINVAL),
         (WRITE_ZEROES, SIZE - 512, 1_024, ENOSPC),
         (99, AT, 512, EINVAL),
     ] {
         assert_eq!(nbd.ask(command, offset, length), error, "{command} at {offset}");
     }
-    assert_eq!(
-        (nbd.write(SIZE - 512, &[9; 1_024]), nbd.write(AT + 1, &[9; 512])),
-        (ENOSPC, EINVAL)
-    );
+    assert_eq!((nbd.write(SIZE - 512, &[9; 1_024]), nbd.write(AT + 1, &[])), (ENOSPC, EINVAL));
     assert!(server.connect().is_closed_by(&head(WRITE, AT, u32::MAX - 511)));
     assert!(server.connect().is_closed_by(&[b"oops", &head(TRIM, AT, 512)[4..]].concat()));
     assert_eq!(nbd.read(SIZE - 512, 512), [0; 512]);

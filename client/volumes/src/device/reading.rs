@@ -16,7 +16,7 @@ use crate::piece::{Extent, Piece, Region, Sectors, WHOLE, bytes_of, resolve, spl
 use crate::{Error, REGION_BYTES};
 
 /// Maximum number of lists or pieces that one request reads at the same time.
-const AT_ONCE: usize = 32;
+pub(super) const AT_ONCE: usize = 32;
 /// Number of keys in the first page of a list. The page goes on into other regions, so it is only a little larger than a region that was
 /// written once.
 const FIRST_PAGE_KEYS: u32 = 48;
@@ -54,7 +54,9 @@ impl Device {
     /// Says where the holes are. The stretches begin at `offset`, and may end before `length`.
     pub async fn stretches(&self, offset: u64, length: u64) -> Result<Vec<Stretch>, Error> {
         let end = self.check(offset, length)?.end.min(offset + DESCRIBED_BYTES_MAX);
-        let parts = stream::iter(split(offset..end, WHOLE.end)).map(|part| self.extents(part));
+        let parts = split(offset..end, WHOLE.end);
+        self.patiently(|| self.scan_for(&parts)).await?;
+        let parts = stream::iter(parts).map(|part| self.extents(part));
         let mut stretches = Vec::<Stretch>::new();
         for extent in parts.buffered(AT_ONCE).try_concat().await? {
             let (bytes, is_hole) = (bytes_of(&extent.sectors) as u64, extent.data().is_none());
@@ -69,8 +71,10 @@ impl Device {
     /// Those of these parts of regions that are not all zeros.
     pub(super) async fn with_data(
         &self,
-        parts: Vec<(Region, Sectors)>,
+        mut parts: Vec<(Region, Sectors)>,
     ) -> Result<Vec<(Region, Sectors)>, Error> {
+        self.patiently(|| self.scan_for(&parts)).await?;
+        parts.retain(|(region, _)| !self.is_vacant(*region));
         let checked = stream::iter(parts).map(|part| async move {
             let has_data = self.extents(part.clone()).await?.iter().any(|it| it.data().is_some());
             Ok(Vec::from_iter(has_data.then_some(part)))
@@ -82,6 +86,9 @@ impl Device {
         &self,
         (region, sectors): (Region, Sectors),
     ) -> Result<Vec<Extent>, Error> {
+        if self.is_vacant(region) {
+            return Ok(vec![Extent { sectors, piece: None }]);
+        }
         self.patiently(|| {
             self.with_pieces(region, |pieces| resolve(sectors.clone(), pieces.iter().rev()))
         })

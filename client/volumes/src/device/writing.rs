@@ -21,19 +21,21 @@ const FULL_RETRY_MS: u64 = 2_000;
 /// The place and the value of a piece. The value of zeros is empty.
 pub(super) type Part = (Region, Sectors, Bytes);
 
+/// What a write puts into adjacent whole sectors.
+#[derive(Debug, Clone, Copy)]
+pub enum Content<'a> {
+    /// These bytes. Blocks of zeros among them become holes.
+    Data(&'a [u8]),
+    /// This number of zero bytes, which take no space.
+    Hole(u64),
+    /// This number of zero bytes, which are stored like data.
+    Zeros(u64),
+}
+
 impl Device {
     /// Writes whole sectors. With `is_durable` (FUA), a flush follows; otherwise the call waits only for room in the log.
     pub async fn write(&self, offset: u64, data: &[u8], is_durable: bool) -> Result<(), Error> {
-        let (blocks, mut rest) =
-            (split(self.check(offset, data.len() as u64)?, self.tuning.block_sectors), data);
-        let parts = blocks.into_iter().map(|(region, sectors)| {
-            let value = value_of(
-                rest.split_off(..bytes_of(&sectors))
-                    .expect("the blocks have the length of the data"),
-            );
-            (region, sectors, value)
-        });
-        self.submit(parts.collect(), is_durable).await
+        self.write_all(&[(offset, Content::Data(data))], is_durable).await
     }
 
     /// Like [`Device::write`], for zeros. Their space is freed unless a snapshot or a clone needs it.
@@ -43,18 +45,48 @@ impl Device {
         length: u64,
         is_durable: bool,
     ) -> Result<(), Error> {
-        let parts = self.with_data(split(self.check(offset, length)?, WHOLE.end)).await?;
-        self.submit(
-            parts.into_iter().map(|(region, sectors)| (region, sectors, Bytes::new())).collect(),
-            is_durable,
-        )
-        .await
+        self.write_all(&[(offset, Content::Hole(length))], is_durable).await
+    }
+
+    /// Like [`Device::write`], for several contents at offsets where they do not overlap. A crash leaves all of them or none.
+    pub async fn write_all(
+        &self,
+        contents: &[(u64, Content<'_>)],
+        is_durable: bool,
+    ) -> Result<(), Error> {
+        let mut parts = Vec::new();
+        for &(offset, content) in contents {
+            parts.extend(self.parts_of(offset, content).await?);
+        }
+        self.submit(parts, is_durable).await
     }
 
     /// Waits until all writes that have returned are durable on a quorum, and below the cut.
     pub async fn flush(&self) -> Result<(), Error> {
         let wanted = self.change(|state| state.log.on_flush());
         self.wait_for_log(|state| (state.log.cut >= wanted).then_some(())).await
+    }
+
+    async fn parts_of(&self, offset: u64, content: Content<'_>) -> Result<Vec<Part>, Error> {
+        let block_sectors = self.tuning.block_sectors;
+        Ok(match content {
+            Content::Data(mut rest) => {
+                let blocks = split(self.check(offset, rest.len() as u64)?, block_sectors);
+                with_values(blocks, |bytes| {
+                    value_of(rest.split_off(..bytes).expect("the blocks are as long as the data"))
+                })
+            }
+            Content::Hole(length) => {
+                let regions = split(self.check(offset, length)?, WHOLE.end);
+                with_values(self.with_data(regions).await?, |_| Bytes::new())
+            }
+            Content::Zeros(length) => {
+                // All pieces share one block of memory.
+                let zeros = Bytes::from(vec![0; bytes_of(&(0..block_sectors))]);
+                let blocks = split(self.check(offset, length)?, block_sectors);
+                with_values(blocks, |bytes| zeros.slice(..bytes))
+            }
+        })
     }
 
     async fn submit(&self, mut parts: Vec<Part>, is_durable: bool) -> Result<(), Error> {
@@ -82,6 +114,7 @@ impl Device {
             let piece =
                 Piece { point, start: sectors.start, end: sectors.end, is_zeros: value.is_empty() };
             state.regions.change(region, |pieces| _ = pieces.insert(piece));
+            state.occupancy.mark(region);
             state.backlog.on_written(region);
             state.log.push(Queued { region, piece, value, before });
         }
@@ -159,6 +192,13 @@ impl Device {
             }
         }
     }
+}
+
+/// Gives each place the value that a function returns for its length in bytes.
+fn with_values(places: Vec<(Region, Sectors)>, mut value: impl FnMut(usize) -> Bytes) -> Vec<Part> {
+    let part =
+        |(region, sectors): (Region, Sectors)| (region, sectors.clone(), value(bytes_of(&sectors)));
+    places.into_iter().map(part).collect()
 }
 
 /// The value of a piece with these bytes. It is a copy, so that a delayed piece does not keep a large request in memory.

@@ -9,6 +9,7 @@ use crate::cluster::{LIMIT, Up, signal};
 
 pub(super) const READ: u16 = 0;
 pub(super) const WRITE: u16 = 1;
+pub(super) const DISCONNECT: u16 = 2;
 pub(super) const FLUSH: u16 = 3;
 pub(super) const TRIM: u16 = 4;
 pub(super) const WRITE_ZEROES: u16 = 6;
@@ -98,7 +99,7 @@ impl Nbd {
         matches!(self.stream.read(&mut [0]), Ok(0))
     }
 
-    fn exchange(&mut self, request: &[u8]) -> u8 {
+    pub(super) fn exchange(&mut self, request: &[u8]) -> u8 {
         self.stream.write_all(request).unwrap();
         let reply = self.take(16);
         assert_eq!([&reply[..7], &reply[8..]].concat(), b"\x67\x44\x66\x98\0\0\0a cookie");
