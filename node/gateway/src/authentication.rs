@@ -51,6 +51,11 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// Whether the connection uses TLS.
+    pub fn is_encrypted(&self) -> bool {
+        self.remote.encrypted
+    }
+
     /// Whether the client has connected to the port of the S3 endpoint.
     pub fn is_of_s3(&self) -> bool {
         self.is_of_s3

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use hyper::header::HOST;
-use hyper::http::request::Parts;
 use percent_encoding::percent_decode_str;
 use quoit_client::objects::KEY_BYTES_MAX;
 use quoit_gateway::Hosted;
@@ -21,19 +19,6 @@ pub(crate) struct Address {
 /// The decoded parameters of a request. Of several with one name, the first counts.
 #[derive(Debug, Default)]
 pub(crate) struct Query(BTreeMap<String, String>);
-
-/// What the host name of a request says. `domain` is in lower case.
-pub(crate) fn hosted(head: &Parts, domain: Option<&str>) -> Hosted {
-    let host =
-        head.uri.host().or_else(|| head.headers.get(HOST)?.to_str().ok()).unwrap_or_default();
-    let name = host.split(':').next().unwrap_or_default().to_ascii_lowercase();
-    match domain.and_then(|domain| name.strip_suffix(domain)) {
-        Some("") => Hosted::Domain,
-        rest => rest
-            .and_then(|it| it.strip_suffix('.'))
-            .map_or(Hosted::Elsewhere, |bucket| Hosted::Bucket(bucket.to_owned())),
-    }
-}
 
 impl Address {
     /// Reads an escaped path.
@@ -104,7 +89,10 @@ impl Query {
 
 #[cfg(test)]
 mod tests {
+    use hyper::header::HOST;
+
     use super::*;
+    use crate::host::hosted;
 
     fn address(host: &str, path: &str) -> Result<(String, String), Code> {
         let head = hyper::Request::builder().header(HOST, host).body(()).unwrap().into_parts().0;

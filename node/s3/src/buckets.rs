@@ -115,6 +115,12 @@ pub(crate) async fn setting(call: &Call<'_>, name: &str, absent: Code) -> Outcom
     ))
 }
 
+/// Answers a request for a configuration that no bucket of Quoit can have.
+pub(crate) async fn absent(call: &Call<'_>, code: Code) -> Outcome {
+    call.readable().await?;
+    Err(code.with("The bucket has no such configuration."))
+}
+
 pub(crate) async fn delete_setting(call: &Call<'_>, name: &str) -> Outcome {
     call.configure(name, async { Ok(None) }).await?;
     Ok(Reply::empty(StatusCode::NO_CONTENT))

@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use hyper::HeaderMap;
+use hyper::http::request::Parts;
 use quoit_client::objects::Bucket;
 use quoit_client::{Client, WallTime};
 use quoit_gateway::{ActionOutcome, Gateway, Need, Requester};
@@ -18,6 +19,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Call<'a> {
     pub(crate) gateway: &'a Gateway,
     pub(crate) requester: Requester,
+    pub(crate) head: &'a Parts,
+    pub(crate) is_encrypted: bool,
+    /// The headers of `head`, and the parameters that stand for headers.
     pub(crate) headers: &'a HeaderMap,
     pub(crate) address: &'a Address,
     pub(crate) query: &'a Query,
@@ -46,7 +50,8 @@ impl Call<'_> {
 
     /// Any bucket that the client may read.
     pub(crate) async fn other_readable(&self, name: &str) -> Result<Bucket, Error> {
-        Ok(self.requester.readable_table(name, TIMEOUT).await?.table.try_into()?)
+        let table = self.requester.readable_table(name, TIMEOUT).await?.table;
+        Ok(Bucket::try_from(table)?.with_exact_times())
     }
 
     /// The bucket of the request, which the client must be allowed to write.

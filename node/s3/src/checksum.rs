@@ -147,6 +147,11 @@ impl Algorithm {
     }
 }
 
+/// Whether a header has a checksum, and another one than that of an empty body.
+pub(crate) fn is_of_some_bytes(header: &str, value: &str) -> bool {
+    Hasher::new(Algorithm::find(header).ok()).finish().is_some_and(|empty| empty.value != value)
+}
+
 impl Hasher {
     pub(crate) fn new(algorithm: Option<Algorithm>) -> Self {
         let Some(algorithm) = algorithm else { return Self::None };

@@ -12,14 +12,16 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method};
 use quoit_client::NodeId;
 use quoit_gateway::{
-    Caller, Endpoint, FinishedOperation, FinishedRequest, Gateway, HttpRequest, HttpResponse,
-    SignedHead, TraceParent, TracedCall, holding,
+    Caller, Endpoint, FinishedOperation, FinishedRequest, Gateway, Hosted, HttpRequest,
+    HttpResponse, SignedHead, TraceParent, TracedCall, holding,
 };
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::address::{Address, Query, hosted};
+use crate::address::{Address, Query};
 use crate::call::Call;
+use crate::checksum::is_of_some_bytes;
 use crate::error::{Code, Error, excerpt};
+use crate::host::{check_path_style, hosted};
 use crate::operation::Operation;
 use crate::payload::Payload;
 use crate::reply::{Outcome, Reply};
@@ -79,6 +81,10 @@ impl S3 {
         let is_copy = headers.as_ref().is_ok_and(|it| it.contains_key(objects::COPY_SOURCE));
         let operation = Operation::find(&head.method, &address, &query, is_copy);
         progress.name = operation.as_ref().ok().map(|it| it.name());
+        // A form has its signature in the body, so it would be refused as unsigned.
+        if operation.is_err() {
+            unsupported::check_form(head)?;
+        }
 
         let SignedHead { requester, chunks } = gateway.authenticate_head(caller, head, &hosted)?;
         if chunks.is_none() {
@@ -91,6 +97,9 @@ impl S3 {
             progress.headers.push((CONTENT_SECURITY_POLICY, "sandbox".to_owned()));
         }
         (payload.signatures, progress.permit) = (chunks, Some(gateway.admit()?));
+        if hosted == Hosted::Elsewhere {
+            check_path_style(gateway, head, &address, &query).await?;
+        }
         let (operation, headers) = (operation?, headers?);
         unsupported::check(&headers, &query)?;
         progress.trace = gateway.trace_parent(&headers);
@@ -101,6 +110,8 @@ impl S3 {
         let call = Call {
             gateway,
             requester,
+            head,
+            is_encrypted: caller.is_encrypted(),
             headers: &headers,
             address: &address,
             query: &query,
@@ -113,6 +124,7 @@ impl S3 {
 }
 
 async fn run(operation: Operation, call: &Call<'_>, payload: &mut Payload) -> Outcome {
+    let absent = |code| buckets::absent(call, code);
     match operation {
         Operation::ListBuckets => buckets::list(call).await,
         Operation::CreateBucket => buckets::create(call, payload).await,
@@ -125,6 +137,21 @@ async fn run(operation: Operation, call: &Call<'_>, payload: &mut Payload) -> Ou
         Operation::GetBucketAcl | Operation::GetObjectAcl => buckets::acl(call).await,
         Operation::PutBucketAcl | Operation::PutObjectAcl => buckets::keep_private(call).await,
         Operation::GetBucketTagging | Operation::GetObjectTagging => buckets::tags(call).await,
+        Operation::GetBucketPolicy | Operation::GetBucketPolicyStatus => {
+            absent(Code::NoSuchBucketPolicy).await
+        }
+        Operation::GetObjectLockConfiguration => {
+            absent(Code::ObjectLockConfigurationNotFoundError).await
+        }
+        Operation::GetBucketEncryption => {
+            absent(Code::ServerSideEncryptionConfigurationNotFoundError).await
+        }
+        Operation::GetBucketWebsite => absent(Code::NoSuchWebsiteConfiguration).await,
+        Operation::GetBucketReplication => {
+            absent(Code::ReplicationConfigurationNotFoundError).await
+        }
+        Operation::GetPublicAccessBlock => absent(Code::NoSuchPublicAccessBlockConfiguration).await,
+        Operation::GetBucketOwnershipControls => absent(Code::OwnershipControlsNotFoundError).await,
         Operation::GetBucketCors => {
             buckets::setting(call, cors::SETTING, Code::NoSuchCORSConfiguration).await
         }
@@ -158,12 +185,14 @@ async fn run(operation: Operation, call: &Call<'_>, payload: &mut Payload) -> Ou
 /// The headers of a request, and those that a presigned URL has as parameters.
 fn with_parameters(headers: &HeaderMap, query: &Query) -> Result<HeaderMap, Error> {
     let mut headers = headers.clone();
-    // SDKs put the checksum of an empty body into a presigned URL, and S3 ignores it.
-    let is_header = |name: &str| {
-        name.starts_with("x-amz-") && !name.starts_with("x-amz-checksum-")
-            || matches!(name, "content-type" | "content-md5")
+    let is_header = |name: &str, value: &str| {
+        if name.starts_with("x-amz-checksum-") {
+            // An SDK that does not know the body puts the checksum of an empty one into a presigned URL.
+            return is_of_some_bytes(name, value);
+        }
+        name.starts_with("x-amz-") || matches!(name, "content-type" | "content-md5")
     };
-    for (name, value) in query.all().filter(|(name, _)| is_header(name)) {
+    for (name, value) in query.all().filter(|(name, value)| is_header(name, value)) {
         let wrong = || {
             Code::InvalidArgument
                 .with(format!("The parameter {} cannot stand for a header.", excerpt(name)))

@@ -41,16 +41,23 @@ pub(crate) enum Code {
     MethodNotAllowed,
     MissingContentLength,
     NoSuchBucket,
+    NoSuchBucketPolicy,
     NoSuchCORSConfiguration,
     NoSuchKey,
     NoSuchLifecycleConfiguration,
+    NoSuchPublicAccessBlockConfiguration,
     NoSuchTagSet,
     NoSuchUpload,
+    NoSuchWebsiteConfiguration,
     NotImplemented,
+    ObjectLockConfigurationNotFoundError,
+    OwnershipControlsNotFoundError,
     PreconditionFailed,
     QuotaExceeded,
+    ReplicationConfigurationNotFoundError,
     RequestTimeTooSkewed,
     RequestTimeout,
+    ServerSideEncryptionConfigurationNotFoundError,
     ServiceUnavailable,
     SignatureDoesNotMatch,
     SlowDown,
@@ -85,7 +92,14 @@ impl Code {
             | Self::NoSuchKey
             | Self::NoSuchLifecycleConfiguration
             | Self::NoSuchTagSet
-            | Self::NoSuchUpload => StatusCode::NOT_FOUND,
+            | Self::NoSuchUpload
+            | Self::NoSuchBucketPolicy
+            | Self::NoSuchPublicAccessBlockConfiguration
+            | Self::NoSuchWebsiteConfiguration
+            | Self::ObjectLockConfigurationNotFoundError
+            | Self::OwnershipControlsNotFoundError
+            | Self::ReplicationConfigurationNotFoundError
+            | Self::ServerSideEncryptionConfigurationNotFoundError => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Self::BucketAlreadyExists | Self::BucketNotEmpty => StatusCode::CONFLICT,
             Self::MissingContentLength => StatusCode::LENGTH_REQUIRED,
@@ -195,8 +209,11 @@ impl From<Refusal> for Error {
         let code = match refusal {
             // The text of this error has the names of all tables.
             Refusal::Table(TableError::Unknown { .. }) => return Self::no_bucket(),
+            Refusal::ForeignHost => {
+                let advice = "set [s3] domain to the host name of the endpoint";
+                return Code::AccessDenied.with(format!("{refusal}: {advice}"));
+            }
             Refusal::HttpsRequired
-            | Refusal::ForeignHost
             | Refusal::ForeignOrigin
             | Refusal::Unauthenticated(_)
             | Refusal::Forbidden { .. } => Code::AccessDenied,

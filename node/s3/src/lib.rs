@@ -4,7 +4,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `address`, `operation` | find the bucket, the key and the operation |
+//! | `host`, `address`, `operation` | find the bucket, the key and the operation |
 //! | `endpoint` | has the client authenticated, runs the operation, and counts it |
 //! | `unsupported` | refuses headers that ask for what Quoit lacks |
 //! | `call` | gives the operation its parameters and its bucket |
@@ -23,6 +23,7 @@ mod date;
 pub mod decoding;
 mod endpoint;
 mod error;
+mod host;
 pub mod lifecycle;
 mod listing;
 mod multipart;

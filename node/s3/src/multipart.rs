@@ -13,8 +13,8 @@ use crate::checksum::{
 };
 use crate::date::iso;
 use crate::error::{Code, Error};
+use crate::host::url_of;
 use crate::lifecycle;
-use crate::listing::escaped;
 use crate::objects::{Source, new_attributes, quoted};
 use crate::payload::Payload;
 use crate::reply::{Outcome, Reply};
@@ -106,7 +106,7 @@ pub(crate) async fn complete(call: &Call<'_>, payload: &mut Payload) -> Outcome 
         }
     };
     let mut document = Document::new("CompleteMultipartUploadResult");
-    document.text("Location", format_args!("/{}/{}", bucket.name(), escaped(call.key())));
+    document.text("Location", url_of(call.head, call.is_encrypted));
     document.text("Bucket", bucket.name()).text("Key", call.key()).text("ETag", quoted(info.etag));
     checksum::write(
         document.each("ChecksumType", info.checksum.as_ref().map(checksum::type_of)),

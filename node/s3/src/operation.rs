@@ -29,6 +29,14 @@ operations! {
     GetBucketAcl = "GET" Bucket "acl",
     PutBucketAcl = "PUT" Bucket "acl",
     GetBucketTagging = "GET" Bucket "tagging",
+    GetBucketPolicy = "GET" Bucket "policy",
+    GetBucketPolicyStatus = "GET" Bucket "policyStatus",
+    GetObjectLockConfiguration = "GET" Bucket "object-lock",
+    GetBucketEncryption = "GET" Bucket "encryption",
+    GetBucketWebsite = "GET" Bucket "website",
+    GetBucketReplication = "GET" Bucket "replication",
+    GetPublicAccessBlock = "GET" Bucket "publicAccessBlock",
+    GetBucketOwnershipControls = "GET" Bucket "ownershipControls",
     GetBucketCors = "GET" Bucket "cors",
     PutBucketCors = "PUT" Bucket "cors",
     DeleteBucketCors = "DELETE" Bucket "cors",
@@ -58,9 +66,8 @@ operations! {
 }
 
 /// The subresources of AWS's other operations that read.
-const OTHER_SUBRESOURCES: &str = "abac accelerate analytics encryption intelligent-tiering inventory legal-hold logging \
-    metadataConfiguration metadataTable metrics notification object-lock ownershipControls policy policyStatus publicAccessBlock \
-    replication requestPayment retention session torrent website";
+const OTHER_SUBRESOURCES: &str = "abac accelerate analytics intelligent-tiering inventory legal-hold logging \
+    metadataConfiguration metadataTable metrics notification requestPayment retention session torrent";
 /// The parameters that a write may have beside its subresource and those that stand for headers.
 const WRITE_PARAMETERS: [&str; 8] = [
     "x-id",
@@ -170,7 +177,7 @@ mod tests {
             find(Method::PUT, "/b/k?partNumber=1%26uploadId%3D7"),
             Err(Code::InvalidRequest)
         );
-        assert_eq!(find(Method::GET, "/b?policy"), Err(Code::NotImplemented));
+        assert_eq!(find(Method::GET, "/b?logging"), Err(Code::NotImplemented));
         assert_eq!(
             find(Method::PUT, "/b/k?partNumber=1&uploadId=7&x-id=UploadPart&X-Amz-Date=1"),
             Ok(Operation::UploadPart)

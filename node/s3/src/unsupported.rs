@@ -1,12 +1,14 @@
 //! Refuses the headers that ask for something that Quoit does not do. A client must never believe that its object is encrypted or locked.
 
-use hyper::HeaderMap;
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Method};
 
 use crate::address::Query;
+use crate::call::text_of;
 use crate::error::{Code, Error, excerpt};
 
 /// The beginnings of such headers, what they ask for, and the values that ask for nothing.
-const HEADERS: [(&str, &str, &[&str]); 12] = [
+const HEADERS: [(&str, &str, &[&str]); 13] = [
     (
         "x-amz-server-side-encryption",
         "server-side encryption: encrypt the disks, or encrypt in the client",
@@ -23,6 +25,7 @@ const HEADERS: [(&str, &str, &[&str]); 12] = [
         &["private", "bucket-owner-full-control", "bucket-owner-read"],
     ),
     ("x-amz-grant-", "ACLs: use roles, or presigned URLs", &[]),
+    ("x-amz-meta-snowball-auto-extract", "unpacking archives: put each object", &["false"]),
     ("x-amz-website-redirect-location", "websites", &[]),
     ("x-amz-write-offset-bytes", "appending to objects", &[]),
     ("x-amz-if-match-", "conditions on sizes and times: use If-Match", &[]),
@@ -48,6 +51,17 @@ pub(crate) fn check(headers: &HeaderMap, query: &Query) -> Result<(), Error> {
                 excerpt(name.as_str())
             )));
         }
+    }
+    Ok(())
+}
+
+/// Refuses the upload of an HTML form.
+pub(crate) fn check_form(head: &Parts) -> Result<(), Error> {
+    let media_type =
+        text_of(&head.headers, "content-type").unwrap_or_default().to_ascii_lowercase();
+    if head.method == Method::POST && media_type.starts_with("multipart/form-data") {
+        return Err(Code::NotImplemented
+            .with("Quoit does not implement form uploads: use a presigned PUT."));
     }
     Ok(())
 }

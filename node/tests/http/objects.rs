@@ -1,5 +1,7 @@
 //! Objects through the S3 endpoint and through `/v1/buckets`, and ordered tables. All checks share one cluster.
 
+mod clients;
+
 use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -119,6 +121,10 @@ async fn objects_are_served_whole_and_bad_input_stores_nothing() {
     s3.done("PUT", "/photos", &[], b"").await;
     bad_bodies_are_refused(&s3).await;
     keys_are_any_text(&s3, &other).await;
+    clients::what_quoit_lacks_is_answered_as_by_s3(&s3).await;
+    clients::a_checksum_in_the_url_is_verified(&s3).await;
+    clients::a_plus_in_the_source_of_a_copy_is_a_space(&s3).await;
+    clients::a_copy_onto_itself_undoes_no_put(&s3, &other).await;
     of_rival_conditional_puts_one_wins(&s3, &other).await;
     parts_become_one_object_with_its_checksum(&s3, &other).await;
     a_stored_page_never_runs_beside_the_web_page(&nodes, &s3).await;
@@ -264,9 +270,11 @@ async fn parts_become_one_object_with_its_checksum(s3: &S3, other: &S3) {
     }
     assert_eq!(s3.error("GET", "/photos/film", &[], b"").await, "404 NoSuchKey");
     let document = format!("<CompleteMultipartUpload>{named}</CompleteMultipartUpload>");
-    let completed = s3.done("POST", &target, &[], document.as_bytes()).await;
+    let host = [("host", "s3.test:81")];
+    let completed = s3.done("POST", &target, &host, document.as_bytes()).await;
+    assert_eq!(texts(&completed, "Location"), ["http://s3.test:81/photos/film"]);
     assert_eq!(
-        other.done("POST", &target, &[], document.as_bytes()).await.body,
+        other.done("POST", &target, &host, document.as_bytes()).await.body,
         completed.body,
         "a repetition has the same answer"
     );
@@ -466,6 +474,8 @@ async fn tokens_sign_and_their_roles_hold(nodes: &Nodes) {
             "{method} {target}"
         );
     }
+
+    clients::a_bucket_in_the_host_name_is_reached_or_refused(&admin).await;
 
     let rule = "<CORSRule><AllowedOrigin>https://*.example</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule>";
     admin

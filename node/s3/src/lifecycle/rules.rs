@@ -14,6 +14,8 @@ pub(crate) const ROOT: &str = "LifecycleConfiguration";
 const RULES_MAX: usize = 1_000;
 const ID_BYTES_MAX: usize = 255;
 const DELETE_MARKERS: &str = "ExpiredObjectDeleteMarker";
+const OLD_VERSIONS: &str = "NoncurrentVersionExpiration";
+const OLD_VERSION_FIELDS: [&str; 2] = ["NoncurrentDays", "NewerNoncurrentVersions"];
 const DAY_MS: u64 = 86_400_000;
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub(super) struct Rule {
     expiry: Option<Expiry>,
     /// Age at which an incomplete upload is aborted.
     pub(super) abort_days: Option<u32>,
+    /// The fields of the expiry of old versions. Without versioning, there are none, so the fields are only given back.
+    old_versions: Vec<(&'static str, u32)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,6 +86,7 @@ impl Rule {
             "Prefix",
             "Filter",
             "Expiration",
+            OLD_VERSIONS,
             "AbortIncompleteMultipartUpload",
         ])?;
         let id = rule
@@ -111,8 +116,9 @@ impl Rule {
         };
         let abort = rule.child("AbortIncompleteMultipartUpload")?;
         let abort_days = abort.map(|it| days(it.required("DaysAfterInitiation")?)).transpose()?;
+        let old_versions = old_versions_of(rule)?;
         match (rule.child("Expiration")?.map(Expiry::read).transpose()?, abort_days) {
-            (None, None) => {
+            (None, None) if old_versions.is_empty() => {
                 Err(Code::InvalidRequest
                     .with("At least one action needs to be specified in a rule."))
             }
@@ -123,6 +129,7 @@ impl Rule {
                 has_filter: filter.is_some(),
                 expiry,
                 abort_days,
+                old_versions,
             }),
         }
     }
@@ -146,6 +153,13 @@ impl Rule {
                 _ = document.element("Expiration", |it| _ = it.text(DELETE_MARKERS, is_on))
             }
             None => {}
+        }
+        if !self.old_versions.is_empty() {
+            document.element(OLD_VERSIONS, |it| {
+                for (name, count) in &self.old_versions {
+                    it.text(name, count);
+                }
+            });
         }
         if let Some(days) = self.abort_days {
             document.element("AbortIncompleteMultipartUpload", |it| {
@@ -197,6 +211,17 @@ impl Expiry {
 fn prefix_of(parent: &Element) -> Result<String, Error> {
     let Some(prefix) = parent.child("Prefix")? else { return Ok(String::new()) };
     prefix.allow_only(&[]).and(check_key_length(&prefix.text)).map(|()| prefix.text.clone())
+}
+
+fn old_versions_of(rule: &Element) -> Result<Vec<(&'static str, u32)>, Error> {
+    let mut fields = Vec::new();
+    if let Some(element) = rule.child(OLD_VERSIONS)? {
+        element.allow_only(&OLD_VERSION_FIELDS)?;
+        for name in OLD_VERSION_FIELDS {
+            fields.extend(element.value::<u32>(name)?.map(|count| (name, count)));
+        }
+    }
+    Ok(fields)
 }
 
 fn days(count: i32) -> Result<u32, Error> {

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use quoit_client::objects::{Bucket, Checksum, Object, Staged, Upload, Writer};
+use quoit_client::objects::{
+    Bucket, Checksum, Condition, Object, ObjectError, Staged, Upload, Writer,
+};
 use quoit_gateway::objects::{Verdict, condition_of};
 use quoit_gateway::{Hosted, Transfers};
 
@@ -29,9 +31,10 @@ pub(crate) struct Source {
 
 pub(crate) async fn copy(call: &Call<'_>) -> Outcome {
     let (bucket, source) = (call.writable().await?, Source::find(call, None).await?);
+    let is_onto_itself = (source.bucket.name(), &*source.object.key) == (bucket.name(), call.key());
     let attributes = match call.header("x-amz-metadata-directive").unwrap_or("COPY") {
         "REPLACE" => new_attributes(call)?,
-        "COPY" if (source.bucket.name(), &*source.object.key) == (bucket.name(), call.key()) => {
+        "COPY" if is_onto_itself => {
             let text = "This copy request is illegal because it is trying to copy an object to itself without changing its metadata.";
             return Err(Code::InvalidRequest.with(text));
         }
@@ -44,17 +47,26 @@ pub(crate) async fn copy(call: &Call<'_>) -> Outcome {
     };
     let of_source = source.object.info.checksum.as_ref().map(|it| it.algorithm.as_str());
     let algorithm = call.header(ALGORITHM_HEADER).or(of_source).map(Algorithm::find).transpose()?;
-    let (upload, condition, gateway) = (
-        bucket.upload(call.key(), Some(source.size()))?,
-        condition_of(call.headers),
-        call.gateway.clone(),
-    );
+    let mut condition = condition_of(call.headers);
+    if is_onto_itself {
+        // Otherwise the older bytes would undo a put or a delete that is acknowledged during the copy.
+        condition.check(Some(&source.object.info))?;
+        condition = Condition::unchanged(&source.object.info);
+    }
+    let failure = move |error| match error {
+        ObjectError::ConditionFalse | ObjectError::NoObject if is_onto_itself => {
+            Code::SlowDown.with("The object has changed during its copy onto itself: try again.")
+        }
+        error => of_put(error),
+    };
+    let upload = bucket.upload(call.key(), Some(source.size()))?;
+    let gateway = call.gateway.clone();
     Reply::of_long_work(async move {
         let (staged, checksum) = source.stage(upload, algorithm).await?;
         let info = staged
             .publish(attributes, checksum, gateway.host().corrected_clock(), &condition)
             .await
-            .map_err(of_put)?;
+            .map_err(failure)?;
         let mut document = Document::new("CopyObjectResult");
         document.text("ETag", quoted(info.etag)).text("LastModified", iso(info.modified));
         checksum::write(
@@ -72,7 +84,8 @@ impl Source {
         let named = call.header(COPY_SOURCE).unwrap_or_default();
         let (path, query) = named.split_once('?').unwrap_or((named, ""));
         check_version(Query::parse(query).get("versionId"))?;
-        let address = Address::of(path, &Hosted::Elsewhere)?;
+        // Unlike in the path of a request, S3 takes a plus for a space here.
+        let address = Address::of(&path.replace('+', " "), &Hosted::Elsewhere)?;
         if address.key.is_empty() {
             return Err(Code::InvalidArgument.with(
                 "Copy Source must mention the source bucket and key: sourcebucket/sourcekey.",

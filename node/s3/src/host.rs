@@ -1,0 +1,83 @@
+//! The host name of a request, which may name its bucket.
+
+use std::net::Ipv4Addr;
+
+use hyper::Method;
+use hyper::http::request::Parts;
+use quoit_gateway::{Gateway, Hosted};
+
+use crate::address::{Address, Query};
+use crate::call::{TIMEOUT, text_of};
+use crate::error::{Code, Error, excerpt};
+
+/// The domain that needs no setting. All names under it mean loopback (RFC 6761), so none can be that of a web site.
+const LOCAL_DOMAIN: &str = "localhost";
+
+/// What the host name of a request says. `domain` is in lower case.
+pub(crate) fn hosted(head: &Parts, domain: Option<&str>) -> Hosted {
+    let name = name_of(head);
+    let under = |domain: &str| match name.strip_suffix(domain)? {
+        "" => Some(Hosted::Domain),
+        rest => Some(Hosted::Bucket(rest.strip_suffix('.')?.to_owned())),
+    };
+    domain.and_then(under).or_else(|| under(LOCAL_DOMAIN)).unwrap_or(Hosted::Elsewhere)
+}
+
+/// Refuses a request whose host is under no known domain, and evidently names a bucket. The first folder of its key would be taken for
+/// the bucket.
+pub(crate) async fn check_path_style(
+    gateway: &Gateway,
+    head: &Parts,
+    address: &Address,
+    query: &Query,
+) -> Result<(), Error> {
+    let name = name_of(head);
+    if !name.contains('.') || name.parse::<Ipv4Addr>().is_ok() {
+        return Ok(());
+    }
+    let record = gateway.unchecked_current_client(TIMEOUT).await?.record();
+    let is_in_host = |bucket: &str| name.strip_prefix(bucket).is_some_and(|it| it.starts_with('.'));
+    // An endpoint may well be called after its bucket, as in `files.example.com/files/key`.
+    let names_other =
+        !is_in_host(&address.bucket) && record.buckets().any(|it| is_in_host(&it.name));
+    // A new bucket with such a name would lock the endpoint's clients out of all other buckets.
+    let is_creation = head.method == Method::PUT
+        && address.key.is_empty()
+        && record.table(&address.bucket).is_none();
+    let would_name_new = is_creation && is_in_host(&address.bucket);
+    if !names_other && !would_name_new && !is_path_too_short(&head.method, address, query) {
+        return Ok(());
+    }
+    Err(Code::InvalidRequest.with(format!(
+        "The host name {} seems to name a bucket, but is not under the node's [s3] domain. Set \
+         that to the host name of the endpoint. If the client has added the bucket to that name, \
+         its option forcePathStyle helps too.",
+        excerpt(&name)
+    )))
+}
+
+/// The URL of a request as its client has written it, without the parameters.
+pub(crate) fn url_of(head: &Parts, is_encrypted: bool) -> String {
+    let is_https = is_encrypted || text_of(&head.headers, "x-forwarded-proto") == Some("https");
+    let scheme = if is_https { "https" } else { "http" };
+    format!("{scheme}://{}{}", authority_of(head), head.uri.path())
+}
+
+/// Whether the path lacks a bucket or a key that the operation needs. Some SDKs name the operation in `x-id`.
+fn is_path_too_short(method: &Method, address: &Address, query: &Query) -> bool {
+    if address.bucket.is_empty() {
+        return !method.is_safe() || query.has("list-type");
+    }
+    address.key.is_empty() && query.get("x-id").is_some_and(|it| it.ends_with("Object"))
+}
+
+/// The host without its port, in lower case.
+fn name_of(head: &Parts) -> String {
+    let host = head.uri.host().unwrap_or_else(|| authority_of(head));
+    host.split(':').next().unwrap_or_default().to_ascii_lowercase()
+}
+
+fn authority_of(head: &Parts) -> &str {
+    let of_target = head.uri.authority().map(|it| it.as_str());
+    of_target.or_else(|| text_of(&head.headers, "host")).unwrap_or_default()
+}
