@@ -11,5 +11,6 @@ mod objects;
 mod plans;
 mod registers;
 mod scenarios;
+mod scripted;
 mod transactions;
 mod volumes;
