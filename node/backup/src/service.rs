@@ -31,6 +31,11 @@ const NICENESS: i32 = 10;
 
 /// What backups need from their node. Errors are texts for people.
 pub trait Host: Send + Sync {
+    /// The data directories that work. Parts may wait in any of them, because their order can change.
+    fn data_directories(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
     /// The corrected clock.
     fn now(&self) -> WallTime;
 
@@ -207,7 +212,10 @@ impl Shared {
 
     /// Only a record with an extension can ever have had a schedule, so other clusters do not even look.
     fn has_directory(&self, record: &ClusterRecord) -> bool {
-        record.extension.is_some() && self.directory.exists()
+        record.extension.is_some()
+            && Snapshots::new(&self.directory)
+                .in_directories(&self.host.data_directories())
+                .exists()
     }
 
     /// Changes the state, and wakes the threads.

@@ -31,7 +31,11 @@ pub(crate) struct SnapshotSpool {
 
 impl SnapshotSpool {
     pub(crate) fn new(directory: &Path, host: Arc<dyn Host>) -> Self {
-        Self { snapshots: Snapshots::new(directory), host, making: Mutex::new(()) }
+        Self {
+            snapshots: Snapshots::new(directory).in_directories(&host.data_directories()),
+            host,
+            making: Mutex::new(()),
+        }
     }
 
     /// Removes the unfinished snapshots that a crash has left. Only for the start.

@@ -103,6 +103,11 @@ impl Directories {
         &self.all
     }
 
+    /// The paths of the directories that work.
+    pub(crate) fn working_paths(&self) -> Vec<PathBuf> {
+        self.all.iter().filter(|it| it.trouble().is_none()).map(|it| it.path.clone()).collect()
+    }
+
     /// The directory of a shard.
     pub fn of(&self, shard: ShardId) -> &Directory {
         &self.all[self.shards[shard.index()].0]

@@ -112,7 +112,7 @@ impl SnapshotService {
         clock: Clock,
         answers: UnboundedSender<SnapshotAnswer>,
     ) -> Self {
-        let snapshots = Snapshots::new(directory);
+        let snapshots = Snapshots::new(directory).in_directories(&directories.working_paths());
         if let Err(error) = snapshots.clean() {
             let reason = quoit_ring::with_sources(&error);
             tracing::warn!(
@@ -154,6 +154,11 @@ impl SnapshotService {
         let part = self.inner.freeze(&format!("backup {name}"))?;
         let took = part.took;
         self.inner.store(snapshots, name, Some(id), part).map(|_| took)
+    }
+
+    /// The paths of the data directories that work.
+    pub fn data_directories(&self) -> Vec<PathBuf> {
+        self.inner.directories.working_paths()
     }
 
     /// Passes a step of the core on to the thread that makes the part.

@@ -1,6 +1,6 @@
 //! Connects the backups to the server. The two packages do not know each other.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +41,10 @@ struct Server {
 }
 
 impl Host for Server {
+    fn data_directories(&self) -> Vec<PathBuf> {
+        self.snapshots.data_directories()
+    }
+
     fn now(&self) -> WallTime {
         self.clock.corrected()
     }

@@ -148,31 +148,57 @@ impl HeldStore<'_> {
 /// The folder of a node's snapshots.
 pub struct Snapshots {
     root: PathBuf,
+    /// The same folder in the other data directories. These have annexes, and the snapshots from when another directory was the first.
+    other_roots: Vec<PathBuf>,
     operations: Arc<dyn FileOperations>,
 }
 
 impl Snapshots {
     /// Uses a folder for snapshots. The first snapshot creates it.
     pub fn new(root: &Path) -> Self {
-        Self { root: root.to_owned(), operations: Arc::new(FileSystem) }
+        Self { root: root.to_owned(), other_roots: Vec::new(), operations: Arc::new(FileSystem) }
     }
 
-    /// Removes snapshots that are incomplete or partly deleted. Only for the start, when no snapshot is being created
-    /// or deleted.
+    /// Also finds the snapshots and annexes in the same folder of these data directories. Has no effect if the folder is in none of them.
+    #[must_use]
+    pub fn in_directories(mut self, tops: &[PathBuf]) -> Self {
+        let root = std::path::absolute(&self.root).unwrap_or_else(|_| self.root.clone());
+        if let Some(folder) = tops.iter().find_map(|top| root.strip_prefix(top).ok()) {
+            self.other_roots =
+                tops.iter().map(|top| top.join(folder)).filter(|it| *it != root).collect();
+        }
+        self
+    }
+
+    fn roots(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.root].into_iter().chain(&self.other_roots)
+    }
+
+    /// Whether any data directory has the folder of the snapshots.
+    pub fn exists(&self) -> bool {
+        self.roots().any(|root| root.exists())
+    }
+
+    /// Removes snapshots that are incomplete or partly deleted, and corrects the links to disks that are mounted elsewhere. Only for
+    /// the start, when no snapshot is being created or deleted.
     ///
     /// # Errors
     /// The disk failed.
     pub fn clean(&self) -> Result<(), SnapshotError> {
-        for (name, path) in self.folders()? {
-            if let Some(name) = name.strip_prefix(MAKING).or(name.strip_prefix(DELETING)) {
-                self.remove_with_annexes(&path, name)
-                    .map_err(SnapshotError::io("removed", &path))?;
+        let clean = |(name, path): (String, PathBuf)| match name
+            .strip_prefix(MAKING)
+            .or(name.strip_prefix(DELETING))
+        {
+            Some(name) => {
+                self.remove_with_annexes(&path, name).map_err(SnapshotError::io("removed", &path))
             }
-        }
-        Ok(())
+            None => self.relink(&path, &name).map_err(SnapshotError::io("linked", &path)),
+        };
+        // Try all folders, even if one fails.
+        self.folders()?.into_iter().map(clean).fold(Ok(()), Result::and)
     }
 
-    /// The folder of all snapshots.
+    /// The folder that gets new snapshots.
     pub fn root(&self) -> &Path {
         &self.root
     }
@@ -187,8 +213,19 @@ impl Snapshots {
     }
 
     fn folders(&self) -> Result<Vec<(String, PathBuf)>, SnapshotError> {
-        let failed = SnapshotError::io("read", &self.root);
-        let entries = match fs::read_dir(&self.root) {
+        // A disk that has failed costs only its own snapshots.
+        let mut folders = match Self::folders_in(&self.root) {
+            Err(_) if !self.other_roots.is_empty() => Vec::new(),
+            found => found?,
+        };
+        folders.extend(self.other_roots.iter().flat_map(|root| Self::folders_in(root)).flatten());
+        folders.sort_unstable();
+        Ok(folders)
+    }
+
+    fn folders_in(root: &Path) -> Result<Vec<(String, PathBuf)>, SnapshotError> {
+        let failed = SnapshotError::io("read", root);
+        let entries = match fs::read_dir(root) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(failed(error)),
@@ -202,7 +239,6 @@ impl Snapshots {
                 folders.push((name, entry.path()));
             }
         }
-        folders.sort_unstable();
         Ok(folders)
     }
 
@@ -212,7 +248,10 @@ impl Snapshots {
     /// The disk failed.
     pub fn names(&self) -> Result<Vec<SnapshotName>, SnapshotError> {
         let folders = self.folders()?.into_iter();
-        Ok(folders.filter_map(|(name, _)| name.parse().ok()).collect())
+        let mut names: Vec<SnapshotName> =
+            folders.filter_map(|(name, _)| name.parse().ok()).collect();
+        names.dedup();
+        Ok(names)
     }
 
     /// All snapshots, ascending by name.
@@ -233,7 +272,8 @@ impl Snapshots {
 
     /// The folder of a snapshot.
     pub fn folder(&self, name: &SnapshotName) -> PathBuf {
-        self.root.join(name.to_string())
+        let mut folders = self.roots().map(|root| root.join(name.to_string()));
+        folders.find(|it| it.exists()).unwrap_or_else(|| self.root.join(name.to_string()))
     }
 
     /// Checks whether a snapshot with this name can be created.
@@ -268,12 +308,6 @@ impl Snapshots {
             manifest.files.extend(store.files(shard)?);
         }
         self.check_space(stores, &manifest)?;
-        for root in stores.iter().filter_map(|it| it.annex) {
-            // The order of the data directories has changed since a snapshot with this name was made.
-            if Self::new(root).folder(&manifest.name).exists() {
-                return Err(SnapshotError::Exists(manifest.name));
-            }
-        }
         let making = self.root.join(format!("{MAKING}{}", manifest.name));
         let made = self.fill(&making, &manifest, stores);
         let made = made.and_then(|()| {
@@ -362,20 +396,30 @@ impl Snapshots {
         written.map_err(failed("written", &whole))
     }
 
-    /// Deletes a snapshot.
+    /// Deletes a snapshot, or the annexes that are left of one.
     ///
     /// # Errors
     /// [`SnapshotError`]. If the disk has failed, the next start removes the rest of the snapshot.
     pub fn delete(&self, name: &SnapshotName) -> Result<(), SnapshotError> {
-        let (folder, deleting) = (self.folder(name), self.root.join(format!("{DELETING}{name}")));
-        if !folder.is_dir() {
+        let text = name.to_string();
+        let holders = Vec::from_iter(self.roots().filter(|root| root.join(&text).is_dir()));
+        if holders.is_empty() && self.annexes(&text).next().is_none() {
             return Err(SnapshotError::Unknown(name.clone()));
         }
+        holders.into_iter().try_for_each(|root| self.delete_in(root, &text))?;
+        self.annexes(&text).try_for_each(|annex| {
+            self.operations.remove(&annex).map_err(SnapshotError::io("deleted", &annex))
+        })
+    }
+
+    fn delete_in(&self, root: &Path, name: &str) -> Result<(), SnapshotError> {
+        let folder = root.join(name);
+        let deleting = root.join(format!("{DELETING}{name}"));
         self.operations
             .remove(&deleting)
             .and_then(|()| self.operations.rename(&folder, &deleting))
-            .and_then(|()| self.operations.sync_directory(&self.root))
-            .and_then(|()| self.remove_with_annexes(&deleting, &name.to_string()))
+            .and_then(|()| self.operations.sync_directory(root))
+            .and_then(|()| self.remove_with_annexes(&deleting, name))
             .map_err(SnapshotError::io("deleted", &folder))
     }
 }

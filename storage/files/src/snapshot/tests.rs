@@ -266,7 +266,7 @@ fn a_crash_while_creating_or_deleting_leaves_a_whole_snapshot_or_none() {
     let frozen = freeze(&mut node);
     let folder = root.join("a");
     for steps in 0.. {
-        let stopped = Snapshots { root: root.clone(), operations: StopsAfter::new(steps) };
+        let stopped = Snapshots { operations: StopsAfter::new(steps), ..Snapshots::new(&root) };
         let made = stopped.create(manifest("a"), &[store(&frozen)]);
         let again = Snapshots::new(&root);
         again.clean().unwrap();
@@ -289,7 +289,7 @@ fn a_crash_while_creating_or_deleting_leaves_a_whole_snapshot_or_none() {
         if whole.list().unwrap().is_empty() {
             whole.create(manifest("a"), &[store(&frozen)]).unwrap();
         }
-        let stopped = Snapshots { root: root.clone(), operations: StopsAfter::new(steps) };
+        let stopped = Snapshots { operations: StopsAfter::new(steps), ..Snapshots::new(&root) };
         let deleted = stopped.delete(&name("a"));
         let again = Snapshots::new(&root);
         again.clean().unwrap();

@@ -106,7 +106,7 @@ fn a_crash_leaves_a_snapshot_of_all_shards_or_none() {
     let mut shards = split(directory.path());
     let frozen: Vec<_> = shards.iter_mut().map(freeze).collect();
     for steps in 0.. {
-        let stopped = Snapshots { root: root.clone(), operations: StopsAfter::new(steps) };
+        let stopped = Snapshots { operations: StopsAfter::new(steps), ..Snapshots::new(&root) };
         let made = stopped.create(manifest("a"), &Vec::from_iter(frozen.iter().map(store)));
         let again = Snapshots::new(&root);
         again.clean().unwrap();
@@ -123,4 +123,36 @@ fn only_a_folder_with_an_index_is_that_of_a_shard() {
     for name in ["tables/7", "list", "shard-1", "shard-/list", "shard-../list"] {
         assert_eq!(split_file_name(name), ("", name));
     }
+}
+
+#[test]
+fn a_snapshot_is_read_and_deleted_wherever_its_disks_are_mounted() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = |path: &str| directory.path().join(path);
+    let start = |tops: &[&str]| {
+        let tops = Vec::from_iter(tops.iter().map(|top| at(top)));
+        let snapshots = Snapshots::new(&tops[0].join("snapshots")).in_directories(&tops);
+        snapshots.clean().unwrap();
+        snapshots
+    };
+    let mut shards = split(directory.path());
+    let frozen: Vec<_> = shards.iter_mut().map(freeze).collect();
+    let annex = at("y/snapshots");
+    let mut stores = Vec::from_iter(frozen.iter().map(store));
+    stores[2..].iter_mut().for_each(|it| it.annex = Some(&annex));
+    for text in ["a", "deleted", "orphan"] {
+        start(&["x", "y"]).create(manifest(text), &stores).unwrap();
+    }
+    fs::rename(at("y"), at("z")).unwrap();
+    start(&["x"]).delete(&name("deleted")).unwrap();
+    fs::remove_dir_all(at("x/snapshots/orphan")).unwrap();
+    fs::rename(at("x"), at("y")).unwrap();
+
+    let snapshots = start(&["z", "y"]);
+    assert_eq!(snapshots.names().unwrap(), [name("a")]);
+    assert!(matches!(snapshots.check_new(&name("a")), Err(SnapshotError::Exists(_))));
+    assert_eq!(read(&snapshots.folder(&name("a"))), expected(2));
+    snapshots.delete(&name("a")).unwrap();
+    snapshots.delete(&name("orphan")).unwrap();
+    assert_eq!(snapshots.folders().unwrap(), []);
 }
