@@ -293,3 +293,32 @@ fn a_node_is_ready_after_ten_seconds_while_the_other_datacenter_is_away() {
 pub fn at(world: &World) -> quoit_core::Now {
     quoit_core::Now { instant: quoit_core::Instant(world.time_us()), wall: quoit_ring::WallTime(0) }
 }
+
+/// Three of five replicas are intact, so they have every state that a majority has accepted.
+#[test]
+fn a_dead_member_and_a_wiped_one_need_no_accepted_loss_with_five_replicas() {
+    let mut world = World::sized(1, 6, 8, often);
+    world.form();
+    let table =
+        world.table("t", TableOptions { replication: 5, ..options(ConflictPolicy::Register) });
+    let keys = write_keys(&mut world, 1, table, 40, Level::Quorum);
+    world.wipe(node(5));
+    world.wipe(node(6));
+    world.start(node(5));
+    world.run_ms(5_000);
+    assert!(world.core(node(5)).recovering().1 > 0, "n6 may still come back");
+    begin(&mut world, 1, vec![Staged::Remove(node(6))]);
+    finish(&mut world, 1, |_| {});
+    world.run_ms(20_000);
+    assert_eq!(world.core(node(5)).recovering().1, 0);
+    for key in keys {
+        for id in world.primaries(table, key) {
+            assert_eq!(
+                world.stored(id, table, key).map(|it| it.versions().len()),
+                Some(1),
+                "{key} at {id}"
+            );
+        }
+    }
+    world.end();
+}

@@ -41,8 +41,11 @@ pub(super) struct Progress {
     pub(super) has_restarted: bool,
     /// Whether the store was asked to trust the virtual node, and has not answered.
     pub(super) is_trusting: bool,
-    /// The owners that were found to be refilling in the present joint configuration, so that their data does not count.
-    refilling: BTreeSet<NodeId>,
+    /// The owners that were found to be refilling a placement in the present joint configuration, so that their data does not count.
+    refilling: BTreeSet<(Placement, NodeId)>,
+    /// The refilling owners that have compared a placement under this configuration number. A refusal does not show as much: its
+    /// sender may be starting, with intact data and an earlier record.
+    compared_distrusted: BTreeSet<(Placement, NodeId)>,
     /// Whether an operator has accepted that nobody has more data than the owners that are not dead.
     pub(super) is_loss_accepted: bool,
     /// The joint configuration for which the source coordinates no writes any more, or cannot be waited for.
@@ -77,6 +80,7 @@ impl Progress {
             has_restarted: it.is_joint,
             is_trusting: false,
             refilling: BTreeSet::new(),
+            compared_distrusted: BTreeSet::new(),
             is_loss_accepted: false,
             taken_over: None,
             take_over_since: None,
@@ -122,6 +126,7 @@ impl Progress {
 
     fn begin_again(&mut self, now: Instant) {
         self.refilling.clear();
+        self.compared_distrusted.clear();
         self.take_over_since = None;
         self.asked = None;
         self.next_at = now;
@@ -167,7 +172,10 @@ impl Progress {
             Err(failure) => failure.is_of_refill(),
         };
         if is_refilling && !is_fill {
-            self.refilling.insert(peer);
+            self.refilling.insert((placement, peer));
+            if ended.result.is_ok() && ended.configuration == self.running.configuration {
+                self.compared_distrusted.insert((placement, peer));
+            }
         }
         let Ok(result) = &ended.result else {
             self.failed = Some(peer);
@@ -277,8 +285,8 @@ impl Progress {
         // With a living source, only owners are asked whose data is needed.
         !self.refilling.is_empty()
             && (self.living_source(record).is_some()
-                || !self.is_enough(record, |peer, _| {
-                    !record.is_dead(peer) && !self.refilling.contains(&peer)
+                || !self.is_enough(record, |peer, placement| {
+                    !record.is_dead(peer) && !self.refilling.contains(&(placement, peer))
                 }))
     }
 
@@ -307,8 +315,18 @@ impl Progress {
         }
         let required = RequiredMerges::of(record);
         let RunningMove { vnode, source, learner, .. } = self.running;
-        self.kinds(record)
-            .all(|placement| required.is_met(record, vnode, placement, learner, source, &is_merged))
+        // An owner that is being refilled waits for the dead source, so this move must end first. The source counts as one more
+        // replica that has lost its data: it loses its seat, so no cancelled removal brings its states back.
+        let may_skip = source.is_some() && !self.compared_distrusted.is_empty();
+        let after_all = may_skip.then(|| RequiredMerges::after_all_comparisons(record));
+        self.kinds(record).all(|placement| {
+            let is_compared = |peer| {
+                is_merged(peer, placement) || self.compared_distrusted.contains(&(placement, peer))
+            };
+            let rule =
+                after_all.as_ref().filter(|_| self.others(record, placement).all(is_compared));
+            rule.unwrap_or(&required).is_met(record, vnode, placement, learner, source, &is_merged)
+        })
     }
 
     /// The owners whose data completes the copy while the source is alive.

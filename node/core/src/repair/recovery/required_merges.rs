@@ -19,7 +19,7 @@ impl RequiredMerges {
     /// The rule for a replica that has compared itself with all others, some of which distrust their own data. These
     /// follow the record that names the loss too, so no round relies on a lost promise. What is left to find are the
     /// states of `register` tables, each of which was accepted by a majority.
-    pub(super) fn after_all_comparisons(record: &ClusterRecord) -> Self {
+    pub(crate) fn after_all_comparisons(record: &ClusterRecord) -> Self {
         Self::with_registers_at(record, Level::Quorum)
     }
 
