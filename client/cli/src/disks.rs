@@ -3,6 +3,7 @@
 //! The node carries out an order by itself, and starts again for it. So the command may be interrupted.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
@@ -19,6 +20,7 @@ use crate::failure::CommandError;
 use crate::output::{Output, confirm, note};
 use crate::progress::Lines;
 use crate::render::Grid;
+use crate::repair::losses::Losses;
 
 /// The word that the user types to give up a directory.
 const CONFIRMATION: &str = "replace";
@@ -112,10 +114,18 @@ async fn replace(
     yes: bool,
 ) -> Result<Disks, CommandError> {
     let before = client.disks(node, DisksAction::List).await?;
+    // The node refuses a directory that it does not have, or that works.
+    let listed = before.directories.iter().rfind(|it| Path::new(&it.path) == Path::new(directory));
+    let mut consequences =
+        format!("{node} gives up the data of {directory} for good, and starts again");
+    if let Some(failed) = listed.filter(|it| it.problem.is_some()) {
+        let risk = Losses::ask(client).await.of_directory(node, failed);
+        consequences = format!("{consequences}; {risk}");
+        if yes {
+            note(&risk);
+        }
+    }
     if !yes {
-        let consequences = format!(
-            "{node} gives up the data of {directory} for good, and starts again; tables with N = 1 lose the keys that were there"
-        );
         match confirm(&format!("{consequences}; type `{CONFIRMATION}` to continue:"), CONFIRMATION)
         {
             Some(true) => {}

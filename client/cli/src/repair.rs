@@ -1,6 +1,7 @@
 //! `quoit repair`: shows how far replicas are in sync, starts a comparison, and accepts the loss of data that no
 //! replica has any more.
 
+pub(crate) mod losses;
 mod rounds;
 
 use std::time::Duration;
@@ -11,10 +12,13 @@ use quoit_protocol::status::NodeStatus;
 use quoit_ring::{NodeId, VnodeIndex};
 use serde_json::{Value, json};
 
+use self::losses::Losses;
 use crate::command;
 use crate::failure::CommandError;
-use crate::output::Output;
+use crate::output::{Output, confirm, note};
 
+/// The word that the user types to accept a loss.
+const CONFIRMATION: &str = "accept";
 /// Pause between two requests for the node's status after a loss was accepted.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of requests for the node's status after a loss was accepted. Then the command prints the last
@@ -39,7 +43,8 @@ enum RepairAction {
     /// Data that the other replicas have lost too is then gone for good. If members were removed from the cluster
     /// before, make sure that they are off.
     ///
-    /// The feeds of the tables concerned end, and their indexes are built anew.
+    /// The feeds of the tables concerned end, and their indexes are built anew. The command first says what is given up,
+    /// and asks for confirmation if it runs on a terminal.
     AcceptLoss(AcceptLossArguments),
 }
 
@@ -50,6 +55,9 @@ struct AcceptLossArguments {
     node: NodeId,
     #[command(flatten)]
     selection: VnodeSelection,
+    /// Do not ask for confirmation on a terminal.
+    #[arg(long)]
+    yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -83,6 +91,16 @@ async fn accept_loss(
     output: Output,
 ) -> Result<(), CommandError> {
     let vnode = vnode_of(client, arguments.selection.vnode)?;
+    if client.record().member(arguments.node).is_some() {
+        note(&Losses::ask(client).await.of_acceptance(arguments.node, vnode));
+        let question = format!("this cannot be undone; type `{CONFIRMATION}` to continue:");
+        // Without a terminal, the name of the command is the confirmation: scripts rely on that.
+        if !arguments.yes && confirm(&question, CONFIRMATION) == Some(false) {
+            return Err(CommandError::BadInput(format!(
+                "no loss was accepted: the word that was typed is not `{CONFIRMATION}`"
+            )));
+        }
+    }
     let mut status = client.accept_loss(arguments.node, vnode).await.map_err(to_command_error)?;
     // The node stores the decision after it has answered, so ask until its status shows the change.
     // With `--vnode`, one virtual node less must be recovering; with `--all`, none may be left.
