@@ -24,7 +24,7 @@ use super::writer::Batch;
 use super::{Maintainer, Reader, Shared, StoreOptions, Writer, lock};
 use crate::disk::Disk;
 use crate::engine::{Engine, Sequence};
-use crate::log::Log;
+use crate::log::{Log, free_spares};
 use crate::trees::Trees;
 
 /// An open store.
@@ -125,6 +125,28 @@ pub fn open(
     }
     let maintainer = Maintainer { engine: engine.clone(), disk, shared: shared.clone() };
     Ok(Opened { writer, reader: Reader::new(engine, shared), maintainer, report: found.report })
+}
+
+impl Writer {
+    /// Whether the log has segments of a store with longer ones, as after a split that has copied them.
+    pub fn has_oversized_log(&self) -> bool {
+        self.log.size_bytes() > self.options.segment_bytes * self.log.segment_count() as u64
+    }
+
+    /// Flushes all records, and replaces the log by one empty segment. Adds no record, so the store does not seem newer to its
+    /// peers. Only for a store that was just opened, and whose maintainer does not run.
+    ///
+    /// # Errors
+    /// The disk is full or has failed. The log still has all records that the tables lack.
+    pub fn empty_log(&mut self) -> Result<(), OpenError> {
+        free_spares(&*self.disk);
+        save_findings(self)?;
+        // The older segments go first, because the new one may need their space.
+        let next = Sequence(self.log.last_sequence().0 + 1);
+        self.log.truncate_before(next)?;
+        self.log.begin_segment()?;
+        Ok(self.log.truncate_before(next)?)
+    }
 }
 
 /// Saves the findings of the start in a checkpoint, so that the next start does not report the damage again.

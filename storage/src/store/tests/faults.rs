@@ -373,3 +373,20 @@ fn a_periodic_commit_is_synced_before_the_tables_are_flushed() {
         assert!(last == absent() || last == value("unsynced", &key(4), 9));
     }
 }
+
+#[test]
+fn an_emptied_log_is_one_segment_of_the_present_size_and_loses_nothing() {
+    let mut rig = Rig::new(1);
+    (0..KEYS).for_each(|number| _ = rig.apply(write(&key(number), 1, "unflushed")));
+    rig.options.segment_bytes = 1 << 10;
+    let mut rig = rig.kill();
+    assert!(rig.writer.has_oversized_log());
+    rig.writer.empty_log().unwrap();
+    let again = rig.crash();
+    assert!(again.is_clean());
+    assert_eq!((again.report.replayed, again.report.sequence), (0, rig.report.sequence));
+    assert_eq!(again.writer.log.size_bytes(), 1 << 10);
+    for key in (0..KEYS).map(key) {
+        assert_eq!(again.read(&key), value("unflushed", &key, 1));
+    }
+}
