@@ -8,10 +8,12 @@
 //! |---|---|
 //! | `assignments` | which disk has which shard, and which should |
 //! | `survey` | what each directory is at a start |
+//! | [`provisional`] | directories that may have been created in place of unmounted disks |
 //! | [`moves`] | moves shards to other directories |
 
 mod assignments;
 pub(crate) mod moves;
+pub(crate) mod provisional;
 mod survey;
 
 use std::io;

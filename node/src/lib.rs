@@ -10,6 +10,7 @@ pub mod command_groups;
 pub mod config;
 pub mod credentials;
 pub mod decoding;
+pub mod descriptors;
 mod disks;
 mod endpoints;
 pub mod identity;

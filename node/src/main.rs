@@ -179,6 +179,7 @@ enum Failure {
 fn main() -> ExitCode {
     let mut arguments: Arguments = quoit_cli::parse_command_line();
     set_modes_of_new_files(&arguments.command);
+    quoit_node::descriptors::raise_limit();
     suggest_this_program(&arguments.command);
     if arguments.command.is_client()
         && let Err(error) = ca::identify(&mut arguments.connection)

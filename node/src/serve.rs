@@ -10,9 +10,11 @@ mod enrol;
 mod error;
 mod join;
 mod lobby;
+mod mounts;
 mod parts;
 mod place;
 mod shards;
+mod split;
 
 use std::io;
 use std::path::Path;
@@ -47,6 +49,7 @@ pub use quoit_server::file_rules::SecretError;
 
 use crate::config::{Config, Source};
 use crate::credentials::{expiry_times, read_credentials, token_secret};
+use crate::descriptors::Descriptors;
 use crate::disks::DataDirectories;
 use crate::endpoints::{GatewayFollower, NodeHost, open_http};
 use crate::log::LogLevel;
@@ -63,6 +66,7 @@ use lobby::{Notices, Prepared};
 pub(crate) use parts::random;
 use parts::start_gossip;
 use shards::{Port, Worker};
+use split::{Ports, SplitCheck};
 
 /// The status of a node until its data directory is open.
 const RECOVERING: &str = "recovering: opening the tables and replaying the log";
@@ -81,6 +85,15 @@ pub enum Served {
     Stopped,
     /// The node is to have more shards, or to use its directories differently. The program must start again, and does that then.
     StartsAgain,
+}
+
+/// Why [`run_node`] has returned.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ended {
+    /// The node is no member any more, or is a member that was told to stop.
+    As(Standing),
+    ToStartAgain,
+    ToAwaitDisks,
 }
 
 /// Options of `quoit serve` that are not in the configuration.
@@ -146,8 +159,13 @@ async fn serve(config: Config, options: ServeOptions) -> Result<Served, ServeErr
     };
     let prepared = prepared?;
     let config = prepared.config.clone();
-    let standing = run_node(prepared, options, clock.clone(), &service, &mut signals).await?;
-    let Some(standing) = standing else {
+    let ended = run_node(prepared, options, clock.clone(), &service, &mut signals).await?;
+    if ended == Ended::ToAwaitDisks {
+        let waiting = mounts::wait(&config, &clock, &service);
+        let waited = until_stopped(waiting, &service, &mut signals, &AuditLog::default()).await;
+        return Ok(waited.transpose()?.map_or(Served::Stopped, |()| Served::StartsAgain));
+    }
+    let Ended::As(standing) = ended else {
         // The new start would not know of a signal that has come meanwhile.
         let signal = tokio::time::timeout(Duration::from_millis(1), signals.next()).await;
         let stops = signal.is_ok_and(|reason| reason != StopReason::Hangup);
@@ -161,15 +179,14 @@ async fn serve(config: Config, options: ServeOptions) -> Result<Served, ServeErr
     Ok(Served::Stopped)
 }
 
-/// Runs the node until it is told to stop, or is no member any more. It counts as a member if it was told to stop. Returns `None` if
-/// the node has stopped to start again.
+/// Runs the node until it is told to stop, or stops by itself.
 async fn run_node(
     prepared: Prepared,
     options: ServeOptions,
     clock: Clock,
     service: &Arc<ServiceManager>,
     signals: &mut StopSignals,
-) -> Result<Option<Standing>, ServeError> {
+) -> Result<Ended, ServeError> {
     let Prepared { config, place, mut joined } = prepared;
     let health = NodeHealth::new();
     let metrics = Metrics::new();
@@ -179,7 +196,7 @@ async fn run_node(
     let finding = DataDirectories::find(config.node.directories());
     let Some(directories) = until_stopped(finding, service, signals, &AuditLog::default()).await
     else {
-        return Ok(Some(Standing::Member));
+        return Ok(Ended::As(Standing::Member));
     };
     let mut directories = directories?;
     let audit = AuditLog::open(&config.audit_in(directories.home().0))?;
@@ -229,7 +246,7 @@ async fn run_node(
         && !has_record(&config, &clock, &mut directories)?
     {
         let joining = until_stopped(candidate.join(follow_rules), service, signals, &audit);
-        let Some(record) = joining.await else { return Ok(Some(Standing::Member)) };
+        let Some(record) = joining.await else { return Ok(Ended::As(Standing::Member)) };
         joined = Some(record?);
     }
     service.status(RECOVERING);
@@ -244,10 +261,13 @@ async fn run_node(
     gateway.set_members(&relocation.members(&recorded));
     let opening = recover(&config, clock.clone(), directories, joined);
     let Some(data) = until_stopped(opening, service, signals, &audit).await else {
-        return Ok(Some(Standing::Member));
+        return Ok(Ended::As(Standing::Member));
     };
-    let Data { identity, directories, shards: stores } = data?;
+    let data = data?;
+    let must_be_new = mounts::must_be_new(&data, &health);
+    let Data { identity, directories, shards: stores } = data;
     let (count, home) = (stores[0].shard.count(), directories.home().0.to_owned());
+    Descriptors::of_process().warn(count, config.http.connections_max);
     let running_directories = Arc::new(directories.running(config.node.id, count));
     let (gossip, gossip_events, to_gossip) =
         start_gossip(&config, place, &first.transport, identity.generation()).await?;
@@ -258,7 +278,10 @@ async fn run_node(
     let transports: Vec<_> = ports.iter().map(|port| port.transport.clone()).collect();
     let start = |store| Worker::start(&config, &identity, store, (&clock, &metrics));
     let workers: io::Result<Vec<Worker>> = stores.into_iter().map(start).collect();
-    let workers = workers.map_err(ServeError::System)?;
+    let mut workers = workers.map_err(ServeError::System)?;
+    if must_be_new {
+        workers.iter_mut().for_each(|worker| worker.core.expect_to_be_new());
+    }
     let (answered, snapshot_answers) = mpsc::unbounded_channel();
     let snapshots = SnapshotService::new(
         &config.snapshot_directory_in(&home),
@@ -269,7 +292,10 @@ async fn run_node(
         answered.clone(),
     );
     let (own, all) = ((config.node.id, identity.boot_count), running_directories.clone());
-    let disk_service = DiskService::new(own, (directories, count), all, snapshots.clone());
+    let further = transports.iter().skip(1).flat_map(|it| it.local_address()).map(|it| it.port());
+    let taken = Ports { listen: place.listen, own: further.collect(), reserved };
+    let split = SplitCheck { source: options.source.clone(), config: config.clone(), ports: taken };
+    let disk_service = DiskService::new(own, (directories, count), all, snapshots.clone(), split);
     let (disk_questions, questions) = mpsc::channel(DISK_QUESTIONS_MAX);
     tokio::spawn(disk_service.clone().answer_all(questions, answered));
     let backups = backups::service(&config, &home, snapshots.clone(), clock.clone());
@@ -345,7 +371,7 @@ async fn run_node(
             if let Some(Ending::Split(count)) = shards.ending() {
                 let _ = tokio::time::timeout(SPLIT_HTTP_WAIT, http.stop()).await;
                 want_split(&running_directories, count)?;
-                return Ok(None);
+                return Ok(Ended::ToStartAgain);
             }
             if standing == Standing::Left && may_be_balanced {
                 let lingering = tokio::time::sleep(HTTP_LINGER);
@@ -355,16 +381,17 @@ async fn run_node(
             }
             // The port is needed again if the process stays.
             http.stop().await;
-            return Ok(Some(standing));
+            let awaits_disks = shards.ending() == Some(Ending::AwaitDisks);
+            return Ok(if awaits_disks { Ended::ToAwaitDisks } else { Ended::As(standing) });
         }
         () = wait_for_stop(signals, reloader, service) => {}
         () = disk_service.wants_restart() => {
             tokio::select! {
                 () = http.stop() => shards.end(Ending::Restart),
-                _ = &mut running => return Ok(None),
+                _ = &mut running => return Ok(Ended::ToStartAgain),
             }
             running.await;
-            return Ok(None);
+            return Ok(Ended::ToStartAgain);
         }
         // Stop at once: an orderly stop would go on acknowledging writes.
         lost = disks::watch(running_directories.clone()) => return Err(lost.into()),
@@ -380,11 +407,11 @@ async fn run_node(
     // Finish the requests by HTTP first. They are carried out through the cluster, perhaps by this very node.
     tokio::select! {
         () = http.stop() => {}
-        _ = &mut running => return Ok(Some(Standing::Member)),
+        _ = &mut running => return Ok(Ended::As(Standing::Member)),
     }
     stopper.send_replace(true);
     running.await;
-    Ok(Some(Standing::Member))
+    Ok(Ended::As(Standing::Member))
 }
 
 /// Notes that the next start is to split the data. One directory is enough for that.

@@ -6,8 +6,9 @@
 //! | `shards-4/0` to `shards-4/3` | the store and the documents of each of four shards, or of those that lie in this directory |
 //! | `shards-8.new` | a split into eight shards that is wanted, or was interrupted |
 //!
-//! A split gives each new shard a copy of the store that had its keys. Table files never change, so they are linked. Renaming the
-//! folder completes the split. So after a crash it begins again, or only the former data is left to delete.
+//! A split gives each new shard a copy of the store that had its keys. Table files never change, so they are linked, and the
+//! log was emptied before (`serve::split`). Renaming the folder completes the split.
+//! So after a crash it begins again, or only the former data is left to delete.
 
 pub(crate) mod copying;
 
@@ -106,6 +107,14 @@ impl ShardFolders {
             self.count = wanted;
         }
         self.remove_former()
+    }
+
+    /// Frees the space that an interrupted split takes. The split stays wanted.
+    pub(crate) fn remove_leftovers(&self) -> io::Result<()> {
+        let wanted = self.count_after(self.count)?;
+        self.remove_former()?;
+        // After a crash at this point, the cluster record or a peer asks for the split again.
+        if wanted > self.count { self.want(wanted) } else { Ok(()) }
     }
 
     /// Deletes the data from before the last split, and what interrupted splits have left.
@@ -274,6 +283,8 @@ mod tests {
         make_folder(&top.path().join("shards-2.new/0")).expect("ours");
         fs::write(top.path().join("shards-2.new/0/record.a"), "torn").expect("ours");
         assert_eq!(ShardFolders::of(top.path()).expect("ours").count(), ShardCount::ONE);
+        folders.remove_leftovers().expect("ours");
+        assert_eq!(listed(&top.path().join("shards-2.new")), "");
         folders.split_to(ShardCount::ONE, |_| true).expect("ours");
         let record = top.path().join("shards-2/0/record.a");
         assert_eq!(fs::read(&record).expect("copied"), b"record.a");

@@ -1,11 +1,14 @@
 //! Operators' requests about the data directories of one node.
 
-use quoit_ring::NodeId;
+use quoit_ring::{NodeId, ShardCount};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
 use crate::members::SHARDS_SINCE;
 use crate::rights::Need;
+
+/// The first client protocol with [`DisksAction::CheckSplit`].
+const CHECK_SPLIT_SINCE: u16 = 8;
 
 /// Asks a node about its data directories, or gives it an order about them. Answered at once, by [`Disks`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +26,8 @@ pub enum DisksAction {
     Replace(String),
     /// Copy shards until each directory has its share, and start again.
     Balance,
+    /// Refuse, with the reason, unless the node has the space, the file descriptors and the ports for this number of shards.
+    CheckSplit(ShardCount),
 }
 
 impl Describe for AskDisks {
@@ -30,14 +35,19 @@ impl Describe for AskDisks {
 
     fn facts(&self) -> Facts<'_> {
         let audit = match self.action {
-            DisksAction::List => None,
+            DisksAction::List | DisksAction::CheckSplit(_) => None,
             DisksAction::Replace(_) => Some("replace_disk"),
             DisksAction::Balance => Some("balance_disks"),
         };
+        let is_check = matches!(self.action, DisksAction::CheckSplit(_));
         Facts {
-            version_min: SHARDS_SINCE,
+            version_min: if is_check { CHECK_SPLIT_SINCE } else { SHARDS_SINCE },
             target: Target::Node,
-            needs: Needs::Other(if audit.is_some() { Need::Operate } else { Need::Observe }),
+            needs: Needs::Other(if audit.is_some() || is_check {
+                Need::Operate
+            } else {
+                Need::Observe
+            }),
             // A repetition could give up a later loss too.
             repeat: Repeat::Never,
             is_write: audit.is_some(),

@@ -152,6 +152,8 @@ pub enum Effect {
     FollowRecord(Box<quoit_ring::ClusterRecord>),
     /// Stop the process: the record in force has this node as a member no more, so it has left the cluster.
     LeftCluster,
+    /// Stop the node until an operator acts: its data directories were missing, but the members remember that it had data.
+    AwaitDisks,
     /// Write a line to the log.
     Note(String),
     /// Export the trace of a client's request, which is answered now.

@@ -41,6 +41,8 @@ pub enum Ending {
     Restart,
     /// The node is to start again with this number of shards.
     Split(ShardCount),
+    /// The node has had data, and its disks seem not to be mounted.
+    AwaitDisks,
     /// The node has left the cluster.
     Left,
 }

@@ -8,6 +8,7 @@ use quoit_ring::Address;
 
 use super::document::Section;
 use super::values::{address, count, non_empty};
+use crate::descriptors::Descriptors;
 
 /// Default maximum number of open HTTP connections.
 const HTTP_CONNECTIONS_MAX: usize = 1_024;
@@ -69,7 +70,7 @@ impl HttpSettings {
             tls: self.tls.clone(),
             token_file: self.token_file.clone(),
             require_token: self.require_token,
-            connections_max: self.connections_max,
+            connections_max: self.connections_max.min(Descriptors::of_process().connections()),
             connections_per_source_max: self.connections_per_source_max,
             in_flight_max: self.in_flight_max,
             threads: if self.threads == 0 { fitting_threads() } else { self.threads },

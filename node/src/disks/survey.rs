@@ -13,7 +13,9 @@ use quoit_storage::disk::Disk;
 use quoit_storage::small_file::SmallFile;
 
 use super::assignments::{Assignments, DiskId};
-use super::{DISKS_FILE, DataDirectories, Directory, DisksError, Document, failed_in, lock};
+use super::{
+    DISKS_FILE, DataDirectories, Directory, DisksError, Document, failed_in, lock, provisional,
+};
 use crate::identity::is_in_new_directory;
 use crate::serve::{ServeError, check_rights, random};
 
@@ -61,11 +63,15 @@ impl DataDirectories {
         paths: &[PathBuf],
         found: Vec<Result<Found, ServeError>>,
     ) -> Result<Self, ServeError> {
+        let is_empty = found.iter().all(|it| matches!(it, Ok(Found::Nothing)));
         for (at, (path, found)) in paths.iter().zip(found).enumerate() {
             // The identity says whether the files of the first one are this node's.
             if let (1.., Found::Other(example)) = (at, found?) {
                 return Err(DisksError::NotEmpty { path: path.clone(), example }.into());
             }
+        }
+        if paths.len() > 1 && is_empty && !paths.iter().all(|path| path.exists()) {
+            paths.iter().try_for_each(|path| provisional::mark(path).map_err(failed_in(path)))?;
         }
         let all = paths.iter().map(|path| Directory::new(path)).collect::<Result<Vec<_>, _>>()?;
         let mut assignments = Assignments::on(all[0].id);

@@ -192,3 +192,18 @@ fn what_a_start_without_any_disk_has_created_is_not_mixed_with_the_disks() {
     assert!(error.to_string().contains("do not belong together"), "{error}");
     assert_eq!(places(&host.start("real-a real-b", four()), four()), "real-a real-a real-b real-b");
 }
+
+#[test]
+fn only_several_directories_without_data_that_a_start_has_to_create_are_provisional() {
+    let host = Host::new();
+    ["c", "d", "e"].iter().for_each(|name| make_folder(&host.path(name)).expect("ours"));
+    for (names, is_marked) in
+        [("a b", false), ("c d", false), ("e f", true), ("g h", true), ("i", false)]
+    {
+        drop(host.survey(names).expect("they can be used"));
+        assert!(
+            names.split(' ').all(|it| provisional::is_marked(&host.path(it)) == is_marked),
+            "{names}"
+        );
+    }
+}

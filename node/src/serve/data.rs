@@ -18,11 +18,11 @@ use quoit_storage::disk::Disk;
 use quoit_storage::small_file::{SmallFile, SmallFileError};
 use quoit_storage::store::{self, BootId, OpenError, Opened, StoreOptions};
 use quoit_storage_files::tables::{OpenReport, Tables, TablesOptions, remove_leftovers};
-use rustix::process::{Resource, getrlimit};
 
 use super::ServeError;
 use super::parts::random;
 use crate::config::Config;
+use crate::descriptors::Descriptors;
 use crate::disks::{DISKS_FILE, DataDirectories, DisksError, failed_in, lock};
 use crate::identity::{DATA_DIRECTORIES, IDENTITY_FILE, Identity, is_own_file};
 use crate::shard_folders::{ShardFolders, folder_of, remove_folder};
@@ -117,7 +117,7 @@ pub(super) fn empty_directories(directories: &DataDirectories) -> Result<(), Ser
     directories.working().try_for_each(|(top, _)| empty_directory(top))
 }
 
-fn empty_directory(top: &Path) -> Result<(), ServeError> {
+pub(super) fn empty_directory(top: &Path) -> Result<(), ServeError> {
     let is_copy_of =
         |name: &str, document| name.rsplit_once('.').is_some_and(|it| it.0 == document);
     let empty = || -> io::Result<()> {
@@ -165,6 +165,9 @@ pub(super) fn open_data(
     identity.has_shards |= count > ShardCount::ONE || directories.is_spread();
     directories.settle(count)?;
     directories.try_each(|_, _, disk| Ok(identity.count_start(disk.clone())?))?;
+    if let Some(record) = &known {
+        super::split::empty_logs(config, &directories, record.vnodes, count);
+    }
     directories.split_to(count)?;
     // To stay quick, a start copies at most as many bytes as one memtable holds.
     // Larger shards wait for `quoit disks balance`.
@@ -184,7 +187,10 @@ fn tidy(config: &Config, top: &Path) {
     if let Err(error) = remove_folder(&top.join(PLACEHOLDERS)) {
         tracing::warn!(%error, "cannot delete the placeholders of stopped shards");
     }
-    // Do this before the first write: files left by failed flushes and compactions may fill the disk.
+    // Do this before the first write: files left by failed splits, flushes and compactions may fill the disk.
+    if let Err(error) = ShardFolders::of(top).and_then(|it| it.remove_leftovers()) {
+        tracing::warn!(%error, "cannot delete files that an interrupted split has left");
+    }
     for folder in ShardFolders::of(top).iter().flat_map(ShardFolders::paths) {
         if let Err(error) = remove_leftovers(&folder.join("tables")) {
             tracing::warn!(%error, "cannot delete files that failed flushes and compactions have left");
@@ -268,6 +274,11 @@ fn open_shard(
         options.segment_bytes = options.segment_bytes.min(SHARE_BYTES_MIN);
     }
     let mut opened = store::open(disk, tables.clone(), options, lost.clone(), random())?;
+    if opened.writer.has_oversized_log()
+        && let Err(error) = opened.writer.empty_log()
+    {
+        tracing::warn!(%error, "cannot free the space of long segments of the log");
+    }
     let lost_power = record
         .begin_run((config.node.id, shard), &mut opened.writer, boot_id())
         .map_err(OpenError::from)?;
@@ -322,7 +333,7 @@ fn read_small(disk: &Arc<dyn Disk>, name: &str) -> Result<Option<Bytes>, SmallFi
 }
 
 /// Opens the sorted tables. If they were lost or damaged, also returns the reason.
-fn open_tables(
+pub(super) fn open_tables(
     config: &Config,
     (shards, path): (ShardCount, &Path),
     disk: &Arc<dyn Disk>,
@@ -337,7 +348,7 @@ fn open_tables(
         memtable_bytes: share(config.storage.memtable_bytes, shards),
         compaction_bytes: share(config.limits.memory.compaction, shards)
             / compaction_threads(shards) as u64,
-        open_files_max: open_files_max().div_ceil(shards.get()),
+        open_files_max: Descriptors::of_process().table_files(shards),
         ..TablesOptions::default()
     };
     let (tables, report) = Tables::open(&path.join("tables"), options)?;
@@ -363,18 +374,16 @@ fn open_tables(
     Ok((Arc::new(tables), lost))
 }
 
-/// Number of table files that may stay open: half of what the process may open. The rest is for HTTP connections.
-fn open_files_max() -> usize {
-    let limit = getrlimit(Resource::Nofile).current.and_then(|it| usize::try_from(it).ok());
-    (limit.unwrap_or(usize::MAX) / 2).clamp(1, 1 << 20)
-}
-
 /// What one shard gets of a size that is set for the whole node.
 fn share(bytes: u64, shards: ShardCount) -> u64 {
     (bytes / shards.get() as u64).max(bytes.min(SHARE_BYTES_MIN))
 }
 
-fn store_options(config: &Config, vnodes: VnodeCount, shards: ShardCount) -> StoreOptions {
+pub(super) fn store_options(
+    config: &Config,
+    vnodes: VnodeCount,
+    shards: ShardCount,
+) -> StoreOptions {
     StoreOptions {
         vnodes,
         durability: config.storage.durability,

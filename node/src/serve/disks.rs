@@ -9,7 +9,7 @@ use quoit_core::operation::not_done;
 use quoit_protocol::disks::{Balance, Disks, DisksAction};
 use quoit_protocol::{ClientResponse, FailureCode};
 use quoit_ring::{NodeId, ShardCount, with_sources};
-use quoit_server::directories::{Directories, Directory, DiskQuestion, Trouble};
+use quoit_server::directories::{Directories, DiskQuestion, Trouble};
 use quoit_server::snapshots::{SnapshotAnswer, SnapshotService};
 use quoit_storage_files::snapshot::remove_orphans;
 use tokio::sync::Notify;
@@ -18,6 +18,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 use super::backups;
 use super::directory::{DirectoryError, Presence};
+use super::split::SplitCheck;
 use crate::disks::DataDirectories;
 use crate::disks::moves::Move;
 use crate::shard_folders::folder_of;
@@ -65,7 +66,7 @@ async fn watch_one(directories: Arc<Directories>, at: usize) -> Option<Directory
     None
 }
 
-/// Deletes the files of the waiting backups whose folders were on a disk that is given up. Those of snapshots stay, because an
+/// Deletes the files of the waiting backups whose folders are gone, as with a replaced disk. Those of snapshots stay, because an
 /// operator may have moved a snapshot's folder elsewhere, with its links to them.
 fn remove_orphaned_backups(directories: &DataDirectories) {
     let roots = Vec::from_iter(directories.working().map(|(top, _)| top.join(backups::FOLDER)));
@@ -80,6 +81,7 @@ pub(super) struct DiskService {
     boot_count: u64,
     running: Arc<Directories>,
     snapshots: SnapshotService,
+    split: SplitCheck,
     /// The moves that would give each directory its share.
     moves: Vec<Move>,
     stored: Mutex<DataDirectories>,
@@ -94,7 +96,11 @@ impl DiskService {
         (stored, count): (DataDirectories, ShardCount),
         running: Arc<Directories>,
         snapshots: SnapshotService,
+        split: SplitCheck,
     ) -> Arc<Self> {
+        if stored.is_spread() && stored.do_all_work() {
+            remove_orphaned_backups(&stored);
+        }
         let moves = stored.moves(count);
         if !moves.is_empty() {
             tracing::warn!(
@@ -103,7 +109,17 @@ impl DiskService {
         }
         let balance = Mutex::new(if moves.is_empty() { Balance::Even } else { Balance::Uneven });
         let (stored, restart) = (Mutex::new(stored), Notify::new());
-        Arc::new(Self { node, boot_count, running, snapshots, moves, stored, balance, restart })
+        Arc::new(Self {
+            node,
+            boot_count,
+            running,
+            snapshots,
+            split,
+            moves,
+            stored,
+            balance,
+            restart,
+        })
     }
 
     /// Answers requests one after the other, until the event loops have ended.
@@ -130,6 +146,7 @@ impl DiskService {
             DisksAction::List => Ok(()),
             DisksAction::Replace(path) => self.replace(Path::new(path)),
             DisksAction::Balance => self.begin_balance(),
+            DisksAction::CheckSplit(count) => self.split.run(&self.running, *count),
         };
         if let Err(reason) = done {
             return not_done(FailureCode::Invalid, reason).into();
@@ -139,16 +156,7 @@ impl DiskService {
     }
 
     fn replace(&self, path: &Path) -> Result<(), String> {
-        let mut stored = lock(&self.stored);
-        stored.give_up(path, &self.running)?;
-        // The first directory has the folders, and it may not be listed any more. Those on another disk that is away may come back.
-        let is_out = |it: &&Directory| it.trouble().is_some();
-        let is_first = |it: &Directory| {
-            it.path == self.running.all()[0].path || it.trouble() == Some(&Trouble::Unlisted)
-        };
-        if self.running.all().iter().filter(is_out).all(|it| it.path == path && is_first(it)) {
-            remove_orphaned_backups(&stored);
-        }
+        lock(&self.stored).give_up(path, &self.running)?;
         tracing::warn!(directory = %path.display(), "an operator has given up the data of a directory");
         self.restart.notify_one();
         Ok(())

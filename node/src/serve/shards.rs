@@ -103,7 +103,7 @@ pub(super) fn ports_of_members(
 }
 
 /// The port of a shard after the first one; 0 for any free one. On loopback, the following ports usually belong to other nodes.
-fn port_of(shard: ShardId, listen: SocketAddr, configured: Option<u16>) -> u16 {
+pub(super) fn port_of(shard: ShardId, listen: SocketAddr, configured: Option<u16>) -> u16 {
     let following = listen.port().checked_add(1).filter(|_| !listen.ip().is_loopback());
     let offset = u16::try_from(shard.index() - 1).expect("there are 64 shards at most");
     configured.or(following).and_then(|second| second.checked_add(offset)).unwrap_or(0)

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::{is_document, make_folder, names_in, sync};
 use crate::identity::DATA_DIRECTORIES;
@@ -12,6 +12,8 @@ use crate::identity::DATA_DIRECTORIES;
 pub(crate) const TABLE_FILES: &str = "tables/tables";
 /// Files of the commit log that only hold space.
 const SPARE_FILES: [&str; 5] = ["spare", "next", "filling", "dropped", "retired"];
+/// A link that exists for a moment, to find out whether table files can be linked.
+const LINK_PROBE: &str = ".link";
 /// The unit in which files are copied. One that has only zeros is left as a hole.
 const CHUNK_BYTES: u64 = 1 << 20;
 
@@ -26,6 +28,26 @@ pub(crate) fn complete_copy(from: &Path, to: &Path) -> io::Result<()> {
         copy_folder(from, to, Path::new(folder))?;
     }
     sync(to)
+}
+
+/// The space that a copy of the shard in `from` takes in the data directory `top`, without the log. The store may be open.
+pub(crate) fn copy_bytes(from: &Path, top: &Path) -> io::Result<u64> {
+    let files = |folder: PathBuf| {
+        names_in(&folder).map(|names| Vec::from_iter(names.iter().map(|name| folder.join(name))))
+    };
+    let documents = names_in(from)?.into_iter().filter(|name| is_document(name));
+    let mut copied = Vec::from_iter(documents.map(|name| from.join(name)));
+    copied.extend(files(from.join("tables"))?);
+    let tables = files(from.join(TABLE_FILES))?;
+    let probe = top.join(LINK_PROBE);
+    let _ = fs::remove_file(&probe);
+    // A compaction may have deleted some of the files since.
+    if tables.iter().any(|file| fs::hard_link(file, &probe).is_ok()) {
+        fs::remove_file(probe)?;
+    } else {
+        copied.extend(tables);
+    }
+    Ok(copied.iter().flat_map(fs::metadata).map(|it| it.len()).sum())
 }
 
 /// Deletes the files of an earlier attempt, except for the table files that are still right.

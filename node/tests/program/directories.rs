@@ -8,7 +8,7 @@ use quoit_client::{ClientBuilder, Context, NodeId, blocking};
 use serde_json::Value;
 
 use crate::backup::{carry, client, fill, held};
-use crate::cluster::Up;
+use crate::cluster::{Up, describe, serve, signal};
 use crate::disks::until;
 use crate::ports::free_base_port;
 
@@ -113,6 +113,7 @@ fn a_failed_disk_costs_only_its_shards_and_is_refilled_after_its_replacement() {
     assert_eq!(fs::read_dir(&lost).expect("ours").count(), 0);
     up.fails(&["disks", "balance", "n1"], 2, "is empty or missing");
     up.fails(&["disks", "replace", "n1", text(&lost)], 2, "--yes");
+    up.fails(&["disks", "replace", "n1", text(&lost)], 2, "writes to single may be lost");
     up.run(&["disks", "replace", "n1", text(&lost), "--yes"]);
     assert_eq!(shares(&up, 0), "1 1 1 1");
     assert!(has_annex(&directory.join("n1/b")), "the folder of a snapshot may be elsewhere");
@@ -192,4 +193,32 @@ fn shards_move_to_further_disks_and_snapshots_stay_on_the_disks_of_their_shards(
     other.run(&["restore", &folders[0]]);
     assert!(before == tables(&other));
     other.stop();
+}
+
+#[test]
+fn a_known_member_without_any_of_its_disks_waits_for_them_and_loses_nothing() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let (directory, base_port) = (scratch.path().join("cluster"), free_base_port());
+    let up = Up::start(&directory, base_port);
+    up.run(&["tables", "create", "single", "--n", "1"]);
+    signal("-KILL", up.nodes[0].1);
+    up.wait_for("n1 died");
+    let at = |name: &str| directory.join("n1").join(name);
+    add_directories(&directory, &["n1"], r#""b""#);
+    fs::rename(at("data"), at("unmounted")).expect("ours");
+    let config = at("quoit.toml");
+    let mut node = serve(&config);
+    until("the node waits", || {
+        let output = up.command(&["ready", "--config", text(&config)]).output().expect("it runs");
+        describe(&output).contains("waits for its disks")
+    });
+    assert!(!at("data/log").exists());
+    fs::remove_dir_all(at("data")).expect("ours");
+    fs::rename(at("unmounted"), at("data")).expect("ours");
+    fs::remove_file(at("b/.provisional")).expect("ours");
+    // A node that had taken a new incarnation would stay degraded, because of the table with N = 1.
+    up.wait_for_states(&["serving"; 3]);
+    drop(node.stdin.take());
+    assert!(node.wait().expect("ours").success());
+    up.stop();
 }

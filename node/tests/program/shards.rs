@@ -168,3 +168,35 @@ fn a_shard_that_has_missed_a_record_in_all_members_gets_it_from_the_other_shards
         up.stop();
     }
 }
+
+#[test]
+fn a_split_is_refused_until_the_member_can_start_again_and_copies_no_log() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let up = Up::start_sized(
+        &scratch.path().join("data"),
+        free_base_port(),
+        1,
+        &[("QUOIT_STORAGE_SEGMENT_MIB", "4")],
+    );
+    up.run(&["tables", "create", "t"]);
+    up.run(&["put", "t", "k", "a value from before the split"]);
+    let config = up.directory.join("n1/quoit.toml");
+    let right = fs::read_to_string(&config).expect("ours");
+    let socket = std::net::UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    let taken = format!("shard_port = {}", socket.local_addr().expect("bound").port());
+    for (line, reason) in [(taken.as_str(), "UDP port"), ("mistake = 1", "would not start")] {
+        fs::write(&config, right.replace("[node]\n", &format!("[node]\n{line}\n"))).expect("ours");
+        up.fails(&["shards", "2", "--yes"], 2, reason);
+    }
+    fs::write(&config, right).expect("ours");
+    up.run(&["shards", "2", "--yes"]);
+    assert!(up.run(&["get", "t", "k"]).contains("before the split"));
+    let log = up.directory.join("n1/data/shards-2/1/log");
+    up.stop();
+    for entry in fs::read_dir(log).expect("ours").flatten() {
+        let bytes = fs::read(entry.path()).expect("ours");
+        assert!(
+            bytes.len() <= 2 << 20 && !String::from_utf8_lossy(&bytes).contains("before the split")
+        );
+    }
+}

@@ -171,6 +171,7 @@ impl SimulatedCluster {
             | Effect::Part { .. }
             | Effect::Backups { .. }
             | Effect::Disks { .. }
+            | Effect::AwaitDisks
             | Effect::AccessFiles { .. } => {}
         }
     }

@@ -1,13 +1,16 @@
 //! `quoit shards`: shows the shards of the members, or raises their number.
 //!
-//! The command only changes the cluster record. Each member then splits its data and restarts by itself, so the command
-//! may be interrupted and repeated at any time.
+//! The command has each member confirm that it can run more shards, and changes the cluster record. Each member then splits its
+//! data and restarts by itself, so the command may be interrupted and repeated at any time.
 
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use futures_util::future::join_all;
 use quoit_admin::{ClusterView, count_of, count_text, list_text};
 use quoit_client::{Client, MembersError};
+use quoit_protocol::FailureCode;
+use quoit_protocol::disks::DisksAction;
 use quoit_protocol::members::MembersChange;
 use quoit_ring::{ClusterRecord, NodeId, SEATS_WANTED, ShardCount, ShardId};
 
@@ -67,8 +70,11 @@ pub(crate) async fn run(
     // A script may ask again for the number that the cluster has.
     if count > record.shard_count() {
         seats_warning(record, count).iter().for_each(|warning| note(warning));
+        check_members(client, record, count).await?;
         if !arguments.yes {
             confirm_split(count)?;
+            // The question may have been open for a long time.
+            check_members(client, record, count).await?;
         }
         match present.change(client, MembersChange::Shards(count)).await {
             // The member may have restarted before its answer was sent. The statuses show the outcome.
@@ -82,6 +88,40 @@ pub(crate) async fn run(
     }
     note(&format!("each member runs {}", count_of(view.shards().unwrap_or(1), "shard")));
     Ok(())
+}
+
+/// Fails unless each living member confirms that it can run `count` shards.
+async fn check_members(
+    client: &Client,
+    record: &ClusterRecord,
+    count: ShardCount,
+) -> Result<(), CommandError> {
+    let living = record.members.iter().map(|member| member.id).filter(|it| !record.is_dead(*it));
+    let ask =
+        |node| async move { (node, client.disks(node, DisksAction::CheckSplit(count)).await) };
+    let mut reasons = Vec::new();
+    let mut is_refused = false;
+    for (node, answer) in join_all(living.map(ask)).await {
+        match answer {
+            Ok(_) => {}
+            Err(error @ MembersError::Forbidden { .. }) => return Err(error.into()),
+            Err(MembersError::Refused { code: FailureCode::Invalid, message }) => {
+                is_refused = true;
+                reasons.push(format!("{node}: {message}"));
+            }
+            Err(error) => reasons.push(format!(
+                "{node} has not confirmed ({error}): start, upgrade or remove {node}"
+            )),
+        }
+    }
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "not split: each member must confirm that it can run {count} shards\n{}",
+        reasons.join("\n")
+    );
+    Err(if is_refused { CommandError::BadInput(text) } else { CommandError::NotDone(text) })
 }
 
 /// Returns the table of members, and that of the shards if there are several.

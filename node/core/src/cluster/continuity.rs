@@ -20,6 +20,8 @@
 //! - **What follows from a loss.** The store begins a new era: it distrusts all keys until the data of enough other
 //!   replicas has been merged (`repair::recovery`). When the era is durable, the node takes an incarnation greater than
 //!   any that is remembered. It votes again once a cluster record names this incarnation (see [`crate::cluster::record`]).
+//! - **Disks that may only be unmounted.** A new incarnation would make their data count as an older copy. So the driver may declare
+//!   that an empty store is right only for a new member. If a member remembers the node, the check then ends without an incarnation.
 //! - **Late answers.** A member that did not answer at the start may later report a greater life than this node ever
 //!   had. Then the node has served with lost data. It becomes unconfirmed, and continues as after any other loss.
 //! - **A member that was declared dead** may start again while it still has seats. The moves of these seats do not copy
@@ -68,6 +70,8 @@ enum Stage {
     Saving,
     /// The node serves as a replica, and may vote.
     Confirmed,
+    /// The node had to be new, but a member remembers it. It is never confirmed.
+    LacksDisks,
 }
 
 /// A request of [`Continuity`] to the core.
@@ -78,6 +82,8 @@ pub(crate) enum Step {
     /// Begin a new era of the store, because this node has lost data: the other members remember more than the disk
     /// held.
     BeginEra { remembered: Life, held: Life },
+    /// Stop the node, because its data may be on disks that are not mounted.
+    AwaitDisks,
 }
 
 /// The life of this node, the lives of its peers, and the check for a loss.
@@ -133,6 +139,8 @@ pub(crate) struct Continuity {
     retry_at: Option<Instant>,
     /// Why the shard has stopped: its disk has failed. It is never confirmed again.
     stop_reason: Option<String>,
+    /// Whether a store that was never confirmed must not take the place of lost data.
+    pub(crate) must_be_new: bool,
 }
 
 impl Continuity {
@@ -180,6 +188,7 @@ impl Continuity {
             is_declared_dead: false,
             retry_at: None,
             stop_reason: None,
+            must_be_new: false,
         }
     }
 
@@ -350,6 +359,10 @@ impl Continuity {
             // Not before `held` is durable: otherwise, after a crash, the additions of this start would count as part
             // of the disk.
             Stage::Asking if self.is_noted && self.has_heard_enough(members) => match self.loss() {
+                Some(_) if self.must_be_new && self.state.incarnation == 0 => {
+                    self.stage = Stage::LacksDisks;
+                    return Some(Step::AwaitDisks);
+                }
                 Some(remembered) => {
                     return Some(self.begin_era(remembered, self.held, instant, wall));
                 }
@@ -374,7 +387,7 @@ impl Continuity {
                     return Some(self.begin_era(earlier, self.held, instant, wall));
                 }
             }
-            Stage::Asking | Stage::BeginningEra(_) | Stage::Saving => {}
+            Stage::Asking | Stage::BeginningEra(_) | Stage::Saving | Stage::LacksDisks => {}
         }
         self.save(members, instant)
     }

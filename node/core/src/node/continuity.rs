@@ -17,6 +17,12 @@ const REFILL_EVERY_MS: u64 = 60_000;
 const SILENT_SHOWN_MAX: usize = 3;
 
 impl NodeCore {
+    /// Declares that the store may be empty only because the node's disks are not mounted. If a member remembers the node, the core
+    /// asks for [`Effect::AwaitDisks`], and is not refilled. Call this before the first event.
+    pub fn expect_to_be_new(&mut self) {
+        self.cluster.continuity.must_be_new = true;
+    }
+
     /// Executes all steps that [`crate::cluster::continuity::Continuity`] has to make now.
     pub(super) fn advance_continuity(&mut self, now: Now, effects: &mut Effects) {
         let members: Vec<NodeId> = self.cluster.consensus.members().collect();
@@ -30,6 +36,7 @@ impl NodeCore {
                     let mut turn = turn!(self, now, effects);
                     turn.outbox.ask_storage_for_core(CoreTask::Continuity, request);
                 }
+                Step::AwaitDisks => effects.push(Effect::AwaitDisks),
                 Step::BeginEra { remembered, held } => {
                     self.on_loss(remembered, held, now, effects);
                 }

@@ -145,6 +145,7 @@ impl EventLoop {
                 batch.writes.push(Request { tag, request, until, sent_at: now.instant });
             }
             Effect::ToShard { to, letter } => self.outgoing[to.index()].push(Post::Letter(letter)),
+            Effect::AwaitDisks => self.shards.end(Ending::AwaitDisks),
             Effect::Split(count) => self.shards.end(Ending::Split(count)),
             Effect::Disconnect { node, reason } => {
                 tracing::warn!(

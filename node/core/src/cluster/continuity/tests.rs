@@ -47,6 +47,7 @@ impl Node {
                     self.saved = ContinuityState::read(Some(&bytes)).expect("just written");
                     self.continuity.on_saved(&Ok(()), self.time);
                 }
+                Step::AwaitDisks => {}
                 Step::BeginEra { .. } => {
                     self.eras += 1;
                     self.continuity.on_era_begun(&Ok(()), self.time);
@@ -251,6 +252,7 @@ fn a_failed_save_or_era_is_tried_again() {
                 eras += 1;
                 continuity.on_era_begun(&Ok(()), now.instant);
             }
+            Step::AwaitDisks => panic!("the node has its disk"),
         }
     }
     assert!(eras == 1 && continuity.is_confirmed());
@@ -316,4 +318,17 @@ fn is_confirmed_by_neighbours(state: Option<ContinuityState>) -> bool {
 fn the_neighbours_are_enough_after_a_while_unless_the_disk_is_new() {
     assert!(is_confirmed_by_neighbours(Node::confirmed(100).saved));
     assert!(!is_confirmed_by_neighbours(None));
+}
+
+#[test]
+fn a_node_that_must_be_new_takes_no_incarnation_if_a_member_remembers_it() {
+    for (remembered, stage) in [(None, Stage::Confirmed), (Some(life(5, 2, 9)), Stage::LacksDisks)]
+    {
+        let mut node = Node::start(None, 1, 0);
+        node.continuity.must_be_new = true;
+        node.wait(10 * LISTEN_MS);
+        node.hear(2, remembered);
+        assert_eq!((node.continuity.stage, node.eras), (stage, 0));
+        assert_eq!(node.continuity.life().is_some(), remembered.is_none());
+    }
 }

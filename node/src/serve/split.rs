@@ -1,0 +1,197 @@
+//! What a node does before a split, which cannot be undone: it confirms that it can run more shards, and it empties its logs.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::SystemTime;
+
+use quoit_core::record::RECORD_FILE;
+use quoit_ring::{ShardCount, ShardId, VnodeCount, bytes_text, with_sources};
+use quoit_server::directories::{Directories, Directory};
+use quoit_storage::store;
+
+use super::data::{open_tables, store_options};
+use super::shards::port_of;
+use super::{ServeError, check_files, random};
+use crate::config::{Config, Source, environment};
+use crate::descriptors::Descriptors;
+use crate::disks::DataDirectories;
+use crate::shard_folders::copying::copy_bytes;
+use crate::shard_folders::folder_of;
+
+/// One part of this many of a file system must stay free, so that the new shards can rewrite the files that they share.
+const REWRITE_DIVISOR: u64 = 16;
+/// Upper limit of this space.
+const REWRITE_BYTES_MAX: u64 = 1 << 30;
+
+/// Checks whether a running node could start with more shards.
+pub(super) struct SplitCheck {
+    pub(super) source: Source,
+    /// The configuration with which the node has started.
+    pub(super) config: Config,
+    pub(super) ports: Ports,
+}
+
+/// The UDP ports that a node knows to be taken on its host.
+pub(super) struct Ports {
+    /// The address of the first shard.
+    pub(super) listen: SocketAddr,
+    /// The ports of the further shards, which the split frees.
+    pub(super) own: Vec<u16>,
+    /// The ports of the members on this host.
+    pub(super) reserved: Vec<u16>,
+}
+
+impl SplitCheck {
+    /// Fails with all that the node lacks for `count` shards, as text for operators.
+    pub(super) fn run(&self, directories: &Directories, count: ShardCount) -> Result<(), String> {
+        let config = self
+            .next_config()
+            .map_err(|reason| format!("the node would not start again: {reason}"))?;
+        let options = store_options(&config, config.cluster.vnodes, count);
+        // A segment of the log, its spare, and one flush with its index.
+        let shard_bytes = 2 * options.segment_bytes + options.memory_bytes_max * 5 / 4;
+        let mut shortages = space_shortages(directories.all(), count, shard_bytes)
+            .map_err(|error| format!("the data directories cannot be measured: {error}"))?;
+        shortages.extend(Descriptors::of_process().shortage(count));
+        shortages.extend(self.ports.shortage(count, config.node.shard_port));
+        if shortages.is_empty() { Ok(()) } else { Err(shortages.join("; ")) }
+    }
+
+    /// Reads and checks the configuration and the certificates, as the start after the split will.
+    fn next_config(&self) -> Result<Config, String> {
+        // A pipe cannot be read again. An operator starts such a node.
+        if self.source.file.as_deref().is_some_and(|file| file.exists() && !file.is_file()) {
+            return Ok(self.config.clone());
+        }
+        let config = self.source.load(&environment()).map_err(|error| with_sources(&error))?;
+        crate::credentials::check(&config, SystemTime::now())
+            .map_err(|error| with_sources(&error))?;
+        check_files(&config).map_err(|error| with_sources(&error))?;
+        Ok(config)
+    }
+}
+
+impl Ports {
+    /// Names the first port of a shard that cannot be opened. The shard would take any other one, which a firewall may block.
+    fn shortage(&self, count: ShardCount, configured: Option<u16>) -> Option<String> {
+        let wanted = count.first().siblings().map(|shard| port_of(shard, self.listen, configured));
+        wanted.filter(|port| *port != 0 && !self.own.contains(port)).find_map(|port| {
+            let reason = if self.reserved.contains(&port) {
+                "a member has it".to_owned()
+            } else {
+                UdpSocket::bind((self.listen.ip(), port)).err()?.to_string()
+            };
+            Some(format!("a shard cannot use the UDP port {port} ({reason}): free it, or set `[node] shard_port`"))
+        })
+    }
+}
+
+/// Names the file systems that lack the space for `count` shards. Each needs `shard_bytes` beside the copies of its parent's files.
+fn space_shortages(
+    directories: &[Directory],
+    count: ShardCount,
+    shard_bytes: u64,
+) -> io::Result<Vec<String>> {
+    let mut file_systems = BTreeMap::new();
+    // A directory that does not work splits when it is back.
+    for directory in directories.iter().filter(|it| it.trouble().is_none()) {
+        let top = &directory.path;
+        let (_, needed) = file_systems.entry(top.metadata()?.dev()).or_insert((directory, 0));
+        for parent in &directory.shards {
+            let children = (count.get() / parent.count().get()) as u64;
+            *needed += children * (shard_bytes + copy_bytes(&folder_of(top, *parent), top)?);
+        }
+    }
+    let shortage = |(directory, needed): (&Directory, u64)| {
+        directory.measure();
+        let space = directory.space()?;
+        let free = space.free_bytes;
+        let needed = needed + (space.size_bytes / REWRITE_DIVISOR).min(REWRITE_BYTES_MAX);
+        (free < needed).then(|| {
+            format!(
+                "{} has {} free, and the split needs {}: free some space",
+                directory.path.display(),
+                bytes_text(free),
+                bytes_text(needed)
+            )
+        })
+    };
+    Ok(file_systems.into_values().filter_map(shortage).collect())
+}
+
+/// Empties the log of each shard that is about to be split. Otherwise every new shard would copy the log, and flush it by itself. No
+/// store may be open.
+pub(super) fn empty_logs(
+    config: &Config,
+    directories: &DataDirectories,
+    vnodes: VnodeCount,
+    count: ShardCount,
+) {
+    let empty = |top: &Path, parent: ShardId| -> Result<(), ServeError> {
+        let disk = directories.lock_shard(top, parent)?;
+        let (tables, lost) =
+            open_tables(config, (parent.count(), &folder_of(top, parent)), &disk, true)?;
+        let mut options = store_options(config, vnodes, parent.count());
+        options.segment_bytes = store_options(config, vnodes, count).segment_bytes;
+        // The store saves the damage that it finds, so the new shards inherit the distrust.
+        let mut opened = store::open(disk, tables, options, lost, random())?;
+        opened.report.damage.iter().for_each(|line| tracing::error!("{line}"));
+        opened.report.notes.iter().for_each(|line| tracing::warn!("{line}"));
+        Ok(opened.writer.empty_log()?)
+    };
+    std::thread::scope(|scope| {
+        for (top, _) in directories.working() {
+            // The split reports a directory that cannot be listed.
+            let shards = directories.shards_in(top).unwrap_or_default().into_iter();
+            for parent in shards.filter(|it| it.count() < count && has_served(&folder_of(top, *it)))
+            {
+                scope.spawn(move || {
+                    if let Err(error) = empty(top, parent) {
+                        let reason = with_sources(&error);
+                        tracing::warn!(reason, "cannot empty the log, so the split copies it");
+                    }
+                });
+            }
+        }
+    });
+}
+
+/// Whether the shard in a folder has a cluster record. Only then is a missing store a loss.
+fn has_served(folder: &Path) -> bool {
+    ["a", "b"].iter().any(|copy| folder.join(RECORD_FILE).with_extension(copy).exists())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_lacking_if_another_process_or_member_has_it() {
+        let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
+        let listen = socket.local_addr().expect("bound");
+        let shortage = |own, reserved| {
+            Ports { listen, own, reserved }.shortage(ShardCount::at_most(2), Some(listen.port()))
+        };
+        assert!(shortage(vec![], vec![]).is_some_and(|it| it.contains("in use")));
+        assert!(shortage(vec![], vec![listen.port()]).is_some_and(|it| it.contains("a member")));
+        assert_eq!(shortage(vec![listen.port()], vec![]), None);
+    }
+
+    #[test]
+    fn directories_on_one_file_system_need_the_sum_of_their_space() {
+        let top = tempfile::tempdir().expect("a temporary directory");
+        let directory = |shard| Directory::new(top.path().to_owned(), vec![shard], None);
+        let directories = Vec::from_iter(ShardCount::at_most(2).all().map(directory));
+        let shortages =
+            |bytes| space_shortages(&directories, ShardCount::at_most(8), bytes).expect("ours");
+        assert!(shortages(1).is_empty());
+        let [shortage] = &shortages(1 << 50)[..] else { panic!("one file system") };
+        assert!(
+            shortage.contains(&format!("needs {}", bytes_text((8 << 50) + REWRITE_BYTES_MAX))),
+            "{shortage}"
+        );
+    }
+}
