@@ -20,6 +20,8 @@ use crate::layout::{StoredKey, due_lists, leaf_range, table_of, token_of, vnode_
 
 /// Maximum number of entries that a step reads.
 const ENTRIES_MAX: usize = 512;
+/// Maximum number of adjacent virtual nodes that a step reads. Removed entries cost time too, but count for no other limit.
+const VNODES_MAX: usize = 32;
 /// A step ends once it has read this many bytes.
 const BYTES_MAX: usize = 1 << 20;
 
@@ -146,9 +148,16 @@ impl Writer {
         let later = unwanted.vnodes.range(count.vnode_of(token_of(&from))..).copied();
         let mut ranges =
             later.filter(|it| self.may_forget(*it)).map(|it| vnode_contents(count, it));
-        let Some(range) = ranges.find(|range| from < range.end) else {
+        let Some(mut range) = ranges.find(|range| from < range.end) else {
             return Ok(CleanupPosition::DueLists(due_lists().start));
         };
+        // After a split, most of the ring is unwanted. A step for each virtual node would keep the event loops busy.
+        for next in ranges.take(VNODES_MAX - 1) {
+            if next.start != range.end {
+                break;
+            }
+            range.end = next.end;
+        }
         let (keys, until) = self.next_entries(Scope::All, &from.max(range.start), &range.end)?;
         keys.iter().try_for_each(|key| self.forget(key))?;
         Ok(CleanupPosition::Vnodes(until.unwrap_or(range.end)))

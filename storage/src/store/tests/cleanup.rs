@@ -328,3 +328,14 @@ proptest! {
         rig.check_holds(&model);
     }
 }
+
+#[test]
+fn one_step_cleans_adjacent_virtual_nodes_and_stops_before_a_wanted_one() {
+    let mut rig = filled(false);
+    let vnodes = [0, 1, 3].map(VnodeIndex);
+    rig.writer.distrust(&vnodes);
+    rig.writer.commit().unwrap();
+    rig.writer.clean(all_but(&BOTH, &vnodes), CleanupPosition::Vnodes(Bytes::new())).unwrap();
+    rig.writer.commit().unwrap();
+    assert_eq!(rig.stored_keys(), [key(6)]);
+}
