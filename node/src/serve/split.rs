@@ -51,8 +51,8 @@ impl SplitCheck {
             .next_config()
             .map_err(|reason| format!("the node would not start again: {reason}"))?;
         let options = store_options(&config, config.cluster.vnodes, count);
-        // A segment of the log, its spare, and one flush with its index.
-        let shard_bytes = 2 * options.segment_bytes + options.memory_bytes_max * 5 / 4;
+        // A segment of the log, and one flush with its index. The spare segments get the space of the former logs.
+        let shard_bytes = options.segment_bytes + options.memory_bytes_max * 5 / 4;
         let mut shortages = space_shortages(directories.all(), count, shard_bytes)
             .map_err(|error| format!("the data directories cannot be measured: {error}"))?;
         shortages.extend(Descriptors::of_process().shortage(count));
