@@ -3,18 +3,26 @@
 //! A restore merges the snapshots of several replicas, key by key: a pair that one replica holds, and another one has
 //! seen deleted, is deleted. A complete replica has seen all dots up to the floor of the virtual node (see
 //! `version::floor`), not only those that its sets name. So each row has this time, and an absent key has one too.
+//!
+//! A snapshot whose files were damaged afterwards has **gaps**. In a gap, a row may be outdated and an absent key may be lost, so
+//! neither has such a time.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, Token, VnodeIndex};
+use quoit_ring::{
+    ConflictPolicy, HybridTime, NodeId, Placement, TableId, Token, VnodeCount, VnodeIndex,
+};
 
 use super::flushed::{Flushed, FlushedError};
 use super::stand_in_data::StandInData;
 use super::vnodes::Vnodes;
 use crate::codec;
 use crate::engine::{Engine, EngineError};
-use crate::layout::{StoredKey, after_prefix, stand_ins_prefix};
+use crate::file_list::{Border, FamilyId, KeyRange, overlap};
+use crate::layout::{
+    StoredKey, after_prefix, all_stand_ins_prefix, stand_ins_prefix, vnode_contents,
+};
 use crate::stored::Stored;
 use crate::version::{OutOfLineValue, SiblingSet, Version};
 
@@ -88,7 +96,9 @@ impl FrozenTrust {
 #[derive(Clone)]
 pub struct Frozen {
     engine: Arc<dyn Engine>,
-    vnodes: Vnodes,
+    /// `None` if the state is lost.
+    vnodes: Option<Vnodes>,
+    gaps: Vec<(FamilyId, KeyRange)>,
 }
 
 impl Frozen {
@@ -97,20 +107,63 @@ impl Frozen {
     /// # Errors
     /// [`FlushedError`].
     pub fn open(engine: Arc<dyn Engine>, flushed: &[u8]) -> Result<Self, FlushedError> {
-        Ok(Self { engine, vnodes: Flushed::decode(flushed)?.vnodes })
+        Ok(Self { engine, vnodes: Some(Flushed::decode(flushed)?.vnodes), gaps: Vec::new() })
+    }
+
+    /// Opens a frozen store whose state is lost. Its rows can be read, but none of its data is trusted.
+    pub fn without_state(engine: Arc<dyn Engine>) -> Self {
+        Self { engine, vnodes: None, gaps: Vec::new() }
+    }
+
+    /// Sets the ranges of keys in which the files of each family have lost entries.
+    #[must_use]
+    pub fn with_gaps(self, gaps: Vec<(FamilyId, KeyRange)>) -> Self {
+        Self { gaps, ..self }
+    }
+
+    /// Whether the node's own row of a key may be lost or outdated.
+    pub fn is_in_gap(&self, key: &StoredKey) -> bool {
+        let bytes = key.bytes();
+        self.gaps_of(key.table()).any(|gap| !gap.start.is_after(bytes) && gap.end.is_after(bytes))
+    }
+
+    /// Whether a table has a gap in a virtual node.
+    pub fn has_gap(&self, table: TableId, vnode: VnodeIndex, vnodes: VnodeCount) -> bool {
+        self.gaps_of(table).any(|gap| {
+            let keys = vnode_contents(vnodes, vnode);
+            overlap(gap, &(Border::before(&keys.start)..Border::before(&keys.end))).is_some()
+        })
+    }
+
+    /// Whether writes that the node kept for other nodes may be lost.
+    pub fn has_gap_in_stand_ins(&self) -> bool {
+        self.gaps.iter().filter(|(id, _)| *id == FamilyId::Shared).any(|(_, gap)| {
+            let prefix = all_stand_ins_prefix();
+            let end = after_prefix(&prefix).map_or(Border::END, |end| Border::before(&end));
+            overlap(gap, &(Border::before(&prefix)..end)).is_some()
+        })
+    }
+
+    fn gaps_of(&self, table: TableId) -> impl Iterator<Item = &KeyRange> {
+        let own = self.gaps.iter().filter(move |(id, _)| match id {
+            FamilyId::Shared => !self.engine.is_separate(table),
+            FamilyId::Table(of) => *of == table,
+        });
+        own.map(|(_, gap)| gap)
     }
 
     /// Whether the node trusted its data of a virtual node, in tables with this placement.
     pub fn is_trusted(&self, vnode: VnodeIndex, placement: Placement) -> bool {
-        !self.vnodes.is_distrusted(vnode, Some(placement))
+        self.vnodes.as_ref().is_some_and(|it| !it.is_distrusted(vnode, Some(placement)))
     }
 
     /// What the node knew about a key without a row, if it was a primary of the key. `placement` is that of the key's
-    /// table.
+    /// table. Does not hold for a key [in a gap](Self::is_in_gap).
     pub fn absent(&self, token: Token, placement: Placement) -> Known {
-        let vnode = self.vnodes.vnode_of(token);
+        let Some(vnodes) = &self.vnodes else { return Known::default() };
+        let vnode = vnodes.vnode_of(token);
         let is_trusted = self.is_trusted(vnode, placement);
-        let until = if is_trusted { self.vnodes.floor(vnode) } else { HybridTime::ZERO };
+        let until = if is_trusted { vnodes.floor(vnode) } else { HybridTime::ZERO };
         Known { set: SiblingSet::default(), until }
     }
 
@@ -188,7 +241,10 @@ impl Frozen {
     /// # Errors
     /// The tables cannot be read.
     pub fn value(&self, key: &StoredKey, version: &Version) -> Result<Option<Bytes>, EngineError> {
-        let found = self.engine.get(key.value_key(version.dot).bytes())?;
+        let found = match self.engine.get(key.value_key(version.dot).bytes()) {
+            Err(EngineError::Damaged(_)) => None,
+            found => found?,
+        };
         Ok(found.filter(|bytes| version.is_value(bytes, key.token())))
     }
 
@@ -196,9 +252,11 @@ impl Frozen {
         let opened = Stored::open(key.bytes(), sealed).ok();
         let opened = opened.and_then(|it| Some((it.standing, codec::decode(&it.set).ok()?)));
         let Some((standing, set)) = opened else { return damaged_row(key, true) };
-        let trusted_from = self.vnodes.trusted_from(&key, Some(standing.placement));
-        let is_complete = !standing.incomplete && standing.era >= trusted_from;
-        let until = if is_complete { self.vnodes.floor_of(key.token()) } else { HybridTime::ZERO };
+        let complete = self.vnodes.as_ref().filter(|vnodes| {
+            let trusted_from = vnodes.trusted_from(&key, Some(standing.placement));
+            !standing.incomplete && standing.era >= trusted_from && !self.is_in_gap(&key)
+        });
+        let until = complete.map_or(HybridTime::ZERO, |vnodes| vnodes.floor_of(key.token()));
         let known = Known { set, until };
         FrozenRow { key, known, is_damaged: false, is_own: true, values: Vec::new() }
     }

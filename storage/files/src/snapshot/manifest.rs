@@ -21,8 +21,6 @@ pub const MANIFEST_FILE: &str = "manifest.json";
 const FORMAT: u32 = 4;
 /// The format of a folder with several shards.
 pub(super) const SHARDED_FORMAT: u32 = 4;
-/// Maximum length of a manifest: room for the record of a large cluster and 100,000 files.
-const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 /// Maximum length of a snapshot's name, which is also the name of its folder.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -177,7 +175,7 @@ pub enum ManifestError {
         source: io::Error,
     },
     /// The manifest is damaged, so the folder is useless. Use another copy of it, or the snapshots of the other nodes.
-    #[error("{path} is damaged ({reason}): take another copy of the folder, or leave it out")]
+    #[error("{path} is damaged ({reason}): take another copy of the folder if there is one")]
     Damaged {
         /// The file.
         path: String,
@@ -209,6 +207,9 @@ struct Format {
 impl Manifest {
     /// The format of new snapshots of one shard, which programs that know no shards can read too.
     pub const FORMAT: u32 = 3;
+    /// Maximum length of a manifest, for its writer and its readers: room for 40 million files. A node of 16 TB has 16 million if all
+    /// are blob files of the least size.
+    pub const BYTES_MAX: u64 = 4 << 30;
 
     /// Whether the part needed a hold, and was made outside of it.
     pub fn lacks_hold(&self) -> bool {
@@ -266,12 +267,26 @@ impl Manifest {
     }
 
     /// Encodes the manifest's file.
-    pub(super) fn seal(&self) -> io::Result<Vec<u8>> {
+    ///
+    /// # Errors
+    /// The file would be longer than [`Manifest::BYTES_MAX`].
+    pub fn seal(&self) -> io::Result<Vec<u8>> {
+        self.seal_within(Self::BYTES_MAX)
+    }
+
+    pub(super) fn seal_within(&self, bytes_max: u64) -> io::Result<Vec<u8>> {
         let manifest = serde_json::to_string(self)?;
         let checksum = checksum_text(xxh3_128(manifest.as_bytes()));
         let manifest = RawValue::from_string(manifest)?;
         let mut bytes = serde_json::to_vec(&Sealed { checksum, manifest })?;
         bytes.push(b'\n');
+        if bytes.len() as u64 > bytes_max {
+            return Err(io::Error::other(format!(
+                "the manifest of {} files would be longer than the {bytes_max} bytes that a restore reads: spread the data \
+                 over more nodes",
+                self.files.len()
+            )));
+        }
         Ok(bytes)
     }
 
@@ -283,10 +298,13 @@ impl Manifest {
         let path = folder.join(MANIFEST_FILE);
         let shown = path.display().to_string();
         let mut bytes = Vec::new();
-        let read = fs::File::open(&path)
-            .and_then(|file| file.take(MANIFEST_BYTES_MAX + 1).read_to_end(&mut bytes));
-        match read {
-            Ok(_) => {}
+        let read = fs::File::open(&path).and_then(|file| {
+            let length = file.metadata()?.len();
+            file.take(if length > Self::BYTES_MAX { 0 } else { length }).read_to_end(&mut bytes)?;
+            Ok(length)
+        });
+        let length = match read {
+            Ok(length) => length,
             Err(error) if is_absent(&error) => {
                 let name = folder.display().to_string();
                 return Err(if folder.is_dir() {
@@ -296,10 +314,10 @@ impl Manifest {
                 });
             }
             Err(source) => return Err(ManifestError::Io { path: shown, source }),
-        }
+        };
         let damaged = |reason: String| ManifestError::Damaged { path: shown.clone(), reason };
-        if bytes.len() as u64 > MANIFEST_BYTES_MAX {
-            return Err(damaged(format!("it has more than {MANIFEST_BYTES_MAX} bytes")));
+        if length > Self::BYTES_MAX {
+            return Err(damaged(format!("it has more than {} bytes", Self::BYTES_MAX)));
         }
         let sealed: Sealed =
             serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;

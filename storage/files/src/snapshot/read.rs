@@ -1,5 +1,9 @@
 //! Verifying and reading a snapshot's folder, which may have been copied to another machine.
 
+mod selection;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -7,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quoit_ring::{Placement, ShardId, VnodeIndex};
+use quoit_storage::engine::Scope;
 use quoit_storage::store::{FlushedError, Frozen, FrozenTrust};
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -17,6 +22,8 @@ use crate::tables::{Tables, TablesError, TablesOptions};
 
 /// Size of one read when a file is verified.
 const PIECE_BYTES: usize = 1 << 20;
+/// lsm-tree rounds a limit of open files up to a multiple of this at most, because it divides them among the parts of a cache.
+const OPEN_FILES_STEP: usize = 32;
 
 /// A file that does not match the manifest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -75,15 +82,34 @@ impl Snapshot {
         Ok(Self { folder: folder.to_owned(), manifest: Manifest::read(folder)? })
     }
 
+    /// Takes the files that `scope` does not need out of the manifest in memory.
+    pub fn narrow(&mut self, scope: Scope<'_>) {
+        let mut needed = Vec::new();
+        let Ok(()) = Self::select(
+            &self.folder,
+            &self.manifest.files,
+            |it| &it.name,
+            scope,
+            |files| {
+                needed.extend(files.into_iter().cloned());
+                Ok::<(), Infallible>(())
+            },
+        );
+        self.manifest.files = needed;
+    }
+
     /// Reads every file, and compares it with the manifest. Calls `on_bytes` with the length of each piece that was
     /// read. Returns the damaged files.
     pub fn verify(&self, on_bytes: &mut dyn FnMut(u64)) -> Vec<FileDamage> {
         let mut damaged = Vec::new();
+        let mut reasons = BTreeMap::new();
         for (file, twin) in self.manifest.files_with_twins() {
             let path = self.folder.join(&file.name);
             let verified = match twin {
                 None => verify_file(&path, file, on_bytes),
-                Some(twin) if is_same_file(&path, &self.folder.join(&twin.name)) => continue,
+                Some(twin) if is_same_file(&path, &self.folder.join(&twin.name)) => {
+                    Ok(reasons.get(&twin.name).cloned())
+                }
                 // The folder was copied without its links. The manifest's total counts this file only once.
                 Some(_) => verify_file(&path, file, &mut |_| {}),
             };
@@ -92,6 +118,7 @@ impl Snapshot {
                 Ok(Some(reason)) => reason,
                 Err(error) => error.to_string(),
             };
+            reasons.insert(&file.name, reason.clone());
             damaged.push(FileDamage { path, reason });
         }
         damaged
@@ -102,15 +129,42 @@ impl Snapshot {
     /// # Errors
     /// [`ReadError`].
     pub fn read(&self, options: &TablesOptions) -> Result<FrozenShards, ReadError> {
+        self.salvage(options, Scope::All, &[], Path::new(""))
+    }
+
+    /// Like [`Snapshot::read`], for the tables of `scope`, and in spite of the files that [`Snapshot::verify`] has found `damaged`. The
+    /// stores have gaps where entries are lost. `scratch` gets copies of damaged files, and must outlive the stores.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub fn salvage(
+        &self,
+        options: &TablesOptions,
+        scope: Scope<'_>,
+        damaged: &[FileDamage],
+        scratch: &Path,
+    ) -> Result<FrozenShards, ReadError> {
         let shards = self.manifest.shards;
         let block_cache_bytes = options.block_cache_bytes / shards.get() as u64;
-        let open_files_max = options.open_files_max.div_ceil(shards.get());
+        // With a limit of 0, each read opens its file anew.
+        let open_files_max =
+            options.open_files_max / shards.get() / OPEN_FILES_STEP * OPEN_FILES_STEP;
         let options = TablesOptions { block_cache_bytes, open_files_max, ..options.clone() };
         let open = |shard| {
             let folder = self.folder.join(folder_of(shard));
-            let tables = Tables::open_frozen(&folder, &options)
+            let names =
+                damaged.iter().filter_map(|it| it.path.strip_prefix(&folder).ok()?.to_str());
+            let mut names: BTreeSet<&str> = names.collect();
+            let has_state = !names.remove(FLUSHED_FILE);
+            let scratch = scratch.join(folder_of(shard));
+            let (tables, gaps) = Tables::open_intact(&folder, &options, scope, &names, &scratch)
                 .map_err(|source| ReadError::Tables { folder, source })?;
-            self.with_flushed(shard, |flushed| Frozen::open(Arc::new(tables), flushed))
+            let frozen = if has_state {
+                self.with_flushed(shard, |flushed| Frozen::open(Arc::new(tables), flushed))?
+            } else {
+                Frozen::without_state(Arc::new(tables))
+            };
+            Ok(frozen.with_gaps(gaps))
         };
         let stores = shards.all().map(open).collect::<Result<_, _>>()?;
         Ok(FrozenShards::new(stores, self.manifest.record.vnodes))

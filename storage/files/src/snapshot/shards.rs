@@ -33,6 +33,21 @@ impl FrozenShards {
         shard.is_some_and(|shard| self.stores[shard.index()].is_trusted(vnode, placement))
     }
 
+    /// See [`Frozen::is_in_gap`].
+    pub fn is_in_gap(&self, key: &StoredKey) -> bool {
+        self.store_of(key.token()).is_in_gap(key)
+    }
+
+    /// See [`Frozen::has_gap`].
+    pub fn has_gap(&self, table: TableId, vnode: VnodeIndex) -> bool {
+        self.store_of(self.vnodes.first_token(vnode)).has_gap(table, vnode, self.vnodes)
+    }
+
+    /// See [`Frozen::has_gap_in_stand_ins`].
+    pub fn has_gap_in_stand_ins(&self) -> bool {
+        self.stores.iter().any(Frozen::has_gap_in_stand_ins)
+    }
+
     /// See [`Frozen::absent`].
     pub fn absent(&self, token: Token, placement: Placement) -> Known {
         self.store_of(token).absent(token, placement)

@@ -17,6 +17,7 @@ use crate::disk::FileDisk;
 use crate::tables::{Tables, TablesOptions};
 
 mod blobs;
+mod salvage;
 mod shards;
 
 const KEYS: u64 = 50;

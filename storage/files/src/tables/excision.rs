@@ -203,7 +203,7 @@ pub(super) fn has_damage<'a>(mut tables: impl Iterator<Item = &'a Table>) -> boo
 /// Copies a table's file, and replaces its damaged blocks. On return the copy is durable. Returns its checksum.
 ///
 /// Only errors of reading the original count as damage, not errors of writing the copy.
-fn write_copy(
+pub(super) fn write_copy(
     from: &Path,
     to: &Path,
     damaged: &[DamagedBlock],

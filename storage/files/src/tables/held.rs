@@ -3,14 +3,17 @@
 //! Table files never change after they are written. While they are held, none of them is deleted, so there is time to make
 //! hard links.
 
+mod salvage;
+
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quoit_storage::engine::Scope;
+
 use super::files::Files;
-use super::open::{Opened, TablesPaths, open_listed};
-use super::pinned::BlockReader;
-use super::{Tables, TablesError, TablesOptions, list_copies, migration};
-use crate::file_operations::FileSystem;
+use super::open::TablesPaths;
+use super::{Tables, TablesError, TablesOptions};
 
 /// The name of the file list in a snapshot.
 const LIST_FILE: &str = "list";
@@ -60,14 +63,8 @@ impl Tables {
     /// # Errors
     /// [`TablesError`]; damage is an [`std::io::ErrorKind::InvalidData`].
     pub fn open_frozen(directory: &Path, options: &TablesOptions) -> Result<Tables, TablesError> {
-        let paths = TablesPaths { directory: directory.to_owned() };
-        let (blocks, path) = (BlockReader::new(options), directory.join(LIST_FILE));
-        let opened = match path.try_exists().map_err(TablesError::io(&path))? {
-            true => list_copies::read(&path).and_then(|list| open_listed(&paths, &blocks, list)),
-            false => migration::open(&paths, &blocks),
-        };
-        let contents = opened.map_err(|flaw| flaw.into_error(directory))?;
-        let opened = Opened { contents, blocks, lock: None };
-        Ok(Tables::new(paths, opened, options.clone(), Arc::new(FileSystem)))
+        let opened =
+            Self::open_intact(directory, options, Scope::All, &BTreeSet::new(), Path::new(""));
+        opened.map(|(tables, _)| tables)
     }
 }
