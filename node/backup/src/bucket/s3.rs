@@ -1,14 +1,16 @@
 //! A bucket of Amazon S3, or of a server with the same API.
 
 use std::error::Error;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::HttpError;
+use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{
-    Certificate, ClientOptions, MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig,
+    Certificate, ClientOptions, MultipartId, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig,
 };
 use quoit_ring::backup::Destination;
 use tokio::runtime::Runtime;
@@ -30,10 +32,16 @@ const RETRIES_MAX: usize = 5;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(20);
 /// Maximum length of a text from the server in an error, in characters.
 const QUOTE_CHARACTERS_MAX: usize = 64;
+/// The codes with which a server may refuse a header that it does not know.
+const UNKNOWN_HEADER_CODES: [&str; 3] = ["NotImplemented", "InvalidArgument", "InvalidRequest"];
 
 /// The connections to a bucket. They have a runtime of their own, which runs only on the threads that call.
 pub(crate) struct S3Bucket {
     store: AmazonS3,
+    /// The same bucket, for uploads with a checksum header. A bucket with Object Lock needs the header, and not every server knows it.
+    with_checksums: AmazonS3,
+    /// Whether the server has refused this header.
+    refuses_checksums: AtomicBool,
     runtime: Runtime,
     prefix: String,
     /// The destination and its server, for errors.
@@ -53,11 +61,21 @@ impl S3Bucket {
         let unusable = |error: &dyn Error| {
             BackupError::Settings(format!("no client for {place} can be made: {}", cause(error)))
         };
-        let store = builder(connection)?.with_bucket_name(destination.bucket()).build();
-        let store = store.map_err(|error| unusable(&error))?;
+        let builder = builder(connection)?.with_bucket_name(destination.bucket());
+        let store = builder.clone().build().map_err(|error| unusable(&error))?;
+        let builder = builder.with_credentials(store.credentials().clone());
+        let with_checksums = builder.with_checksum_algorithm(Checksum::SHA256).build();
+        let with_checksums = with_checksums.map_err(|error| unusable(&error))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| unusable(&error))?;
-        Ok(Self { store, runtime, prefix: destination.prefix().to_owned(), place })
+        Ok(Self {
+            store,
+            with_checksums,
+            refuses_checksums: AtomicBool::new(false),
+            runtime,
+            prefix: destination.prefix().to_owned(),
+            place,
+        })
     }
 
     fn location(&self, path: &str) -> Path {
@@ -72,19 +90,65 @@ impl S3Bucket {
         self.runtime.block_on(request).map_err(|error| explain(&error, &self.place, path))
     }
 
-    /// Uploads `part`, and the further parts.
-    fn put_parts(
+    /// Like [`Self::run`], for a request with a body. S3 answers `400 RequestTimeout` if the body stalls, and the library repeats no
+    /// request with this status.
+    fn send<T>(
         &self,
         path: &str,
-        upload: &mut dyn MultipartUpload,
-        mut part: Vec<u8>,
+        request: impl AsyncFn() -> object_store::Result<T>,
+    ) -> Result<T, BackupError> {
+        for _ in 0..RETRIES_MAX {
+            match self.run(path, request()) {
+                Err(error) if is_answer(&error, &["RequestTimeout"]) => {}
+                result => return result,
+            }
+        }
+        self.run(path, request())
+    }
+
+    /// Uploads an object that begins with `first`.
+    fn put_object(
+        &self,
+        store: &AmazonS3,
+        path: &str,
+        first: &mut Option<PutPayload>,
         parts: &mut Parts<'_>,
     ) -> Result<(), BackupError> {
-        while !part.is_empty() {
-            self.run(path, async { upload.put_part(part.into()).await })?;
-            part = parts.cut()?;
+        let location = self.location(path);
+        if let Some(whole) = first.as_ref().filter(|it| it.content_length() < PART_BYTES) {
+            return self.send(path, async || store.put(&location, whole.clone()).await).map(drop);
         }
-        self.run(path, upload.complete()).map(drop)
+        let id = self.run(path, store.create_multipart(&location))?;
+        let uploaded = self.put_parts(store, path, &id, first, parts);
+        if uploaded.is_err() {
+            // If this fails too, the parts stay until a lifecycle rule of the bucket removes them.
+            let _ = self.run(path, store.abort_multipart(&location, &id));
+        }
+        uploaded
+    }
+
+    /// Uploads all parts. Clears `first` once the server has it.
+    fn put_parts(
+        &self,
+        store: &AmazonS3,
+        path: &str,
+        id: &MultipartId,
+        first: &mut Option<PutPayload>,
+        parts: &mut Parts<'_>,
+    ) -> Result<(), BackupError> {
+        let location = self.location(path);
+        let mut done = Vec::new();
+        loop {
+            let part = first.clone().map_or_else(|| parts.cut().map(PutPayload::from), Ok)?;
+            if part.content_length() == 0 {
+                return self.run(path, store.complete_multipart(&location, id, done)).map(drop);
+            }
+            let index = done.len();
+            done.push(
+                self.send(path, async || store.put_part(&location, id, index, part.clone()).await)?,
+            );
+            *first = None;
+        }
     }
 }
 
@@ -108,16 +172,15 @@ impl Bucket for S3Bucket {
 
     fn put(&self, path: &str, source: Source<'_>) -> Result<(), BackupError> {
         let mut parts = Parts::new(source);
-        let (location, first) = (self.location(path), parts.cut()?);
-        if first.len() < PART_BYTES {
-            return self.run(path, self.store.put(&location, first.into())).map(drop);
+        let mut first = Some(parts.cut()?.into());
+        if !self.refuses_checksums.load(Ordering::Relaxed) {
+            match self.put_object(&self.with_checksums, path, &mut first, &mut parts) {
+                Err(error) if first.is_some() && is_answer(&error, &UNKNOWN_HEADER_CODES) => {}
+                result => return result,
+            }
         }
-        let mut upload = self.run(path, self.store.put_multipart(&location))?;
-        let uploaded = self.put_parts(path, &mut *upload, first, &mut parts);
-        if uploaded.is_err() {
-            // If this fails too, the parts stay until a lifecycle rule of the bucket removes them.
-            let _ = self.run(path, upload.abort());
-        }
+        let uploaded = self.put_object(&self.store, path, &mut first, &mut parts);
+        self.refuses_checksums.store(uploaded.is_ok(), Ordering::Relaxed);
         uploaded
     }
 
@@ -238,10 +301,18 @@ fn explain(error: &object_store::Error, place: &str, path: &str) -> BackupError 
     }
 }
 
+/// Whether an error of [`explain`] is an answer with one of these codes.
+fn is_answer(error: &BackupError, codes: &[&str]) -> bool {
+    matches!(error, BackupError::Unavailable { reason, .. } if codes.iter().any(|code| reason.ends_with(code)))
+}
+
 /// The innermost cause of an error, such as `Connection refused`.
 fn cause(error: &dyn Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }
+
+#[cfg(test)]
+mod upload_tests;
 
 #[cfg(test)]
 mod tests {
